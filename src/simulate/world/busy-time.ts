@@ -1,16 +1,24 @@
 /** For how long something was on its way: what travels at the same time counts once. */
 export class BusyTime {
-  #allMs = 0;
-  #untilMs = 0;
+  #beforeMs = 0;
+  #sinceMs = 0;
+  #open = 0;
 
-  /** @param fromMs no earlier than that of what was added before */
-  add(fromMs: number, toMs: number): void {
-    this.#allMs += Math.max(0, toMs - Math.max(fromMs, this.#untilMs));
-    this.#untilMs = Math.max(this.#untilMs, toMs);
+  begins(nowMs: number): void {
+    if (this.#open++ === 0) this.#sinceMs = nowMs;
+  }
+
+  ends(nowMs: number): void {
+    if (--this.#open === 0) this.#beforeMs += nowMs - this.#sinceMs;
+  }
+
+  allEnd(nowMs: number): void {
+    this.#beforeMs = this.at(nowMs);
+    this.#open = 0;
   }
 
   /** Until now. */
   at(nowMs: number): number {
-    return this.#allMs - Math.max(0, this.#untilMs - nowMs);
+    return this.#beforeMs + (this.#open === 0 ? 0 : nowMs - this.#sinceMs);
   }
 }

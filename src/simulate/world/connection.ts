@@ -1,7 +1,7 @@
 import { BusyTime } from './busy-time.ts';
-import { Meter } from './meter.ts';
-import { type Passage, type Pipe, sendThrough } from './pipe.ts';
+import type { Pipe } from './pipe.ts';
 import { Reception } from './reception.ts';
+import { type Passage, Stream } from './stream.ts';
 import type { Timeline } from './timeline.ts';
 
 /** Both directions of a link. */
@@ -19,72 +19,88 @@ export interface Traffic {
 export class Connection {
   readonly #timeline: Timeline;
   readonly #own: Link;
-  readonly #host: Link;
   readonly #roundTripMs: number;
   /** How often it broke. */
   #breaks = 0;
   /** With the coordinator. */
-  readonly #up = new Meter();
-  readonly #down = new Meter();
-  /** Of what the coordinator sends. */
-  readonly reception = new Reception();
+  readonly #up: Stream;
+  readonly #down: Stream;
+  #reception = new Reception();
   /** In either direction, whoever is at the other end. */
   readonly #busy = new BusyTime();
-  /** With other islands. */
-  readonly #directUp = new Meter();
-  readonly #directDown = new Meter();
+  /** With other islands: what is over, and how each that is on its way is ended. */
+  readonly #direct = { sentBytes: 0, receivedBytes: 0 };
+  readonly #directEnds = new Set<() => void>();
 
   /** @param own link of who dialled @param host link of the coordinator, which sends up what others get down */
   constructor(timeline: Timeline, own: Link, host: Link, roundTripMs: number) {
     this.#timeline = timeline;
     this.#own = own;
-    this.#host = host;
+    this.#up = new Stream(timeline, [own.up, host.down]);
+    this.#down = new Stream(timeline, [host.up, own.down]);
     this.#roundTripMs = roundTripMs;
+  }
+
+  /** Of what the coordinator sends. */
+  get reception(): Reception {
+    return this.#reception;
   }
 
   /** From the coordinator. */
   sendDown(bytes: number, arrive: () => void): void {
-    const { toMs: thereMs } = this.#send([this.#host.up, this.#own.down], this.#down, bytes, arrive);
-    this.reception.sent(bytes, this.#timeline.nowMs, thereMs);
+    this.#reception.sent(bytes, this.#timeline.nowMs);
+    this.#send(this.#down, bytes, () => {
+      this.#reception.arrived(this.#timeline.nowMs);
+      arrive();
+    });
   }
 
-  /** To the coordinator. @param ready of what is still being computed @returns from when on it is sent, behind what others send, and when it arrives */
+  /** To the coordinator. @param ready of what is still being computed */
   sendUp(bytes: number, arrive: () => void, ready?: Promise<unknown>): Passage {
-    return this.#send([this.#own.up, this.#host.down], this.#up, bytes, arrive, ready);
+    return this.#send(this.#up, bytes, arrive, ready);
   }
 
   /**
    * From one island to another. Nobody has described the way between them: it is as long as that past the coordinator.
    *
    * @param asked whether it was asked for before, or the question is still to be sent
+   * @returns what gives it up
    */
-  sendTo(other: Connection, bytes: number, arrive: () => void, asked: 'asked' | 'with question' = 'asked'): void {
-    const wayMs = (this.#roundTripMs + other.#roundTripMs) / 2;
+  sendTo(other: Connection, bytes: number, arrive: () => void, asked: 'asked' | 'with question' = 'asked'): () => void {
+    const timeline = this.#timeline;
+    const wayMs = (this.#roundTripMs + other.#roundTripMs) / (asked === 'asked' ? 2 : 1);
     // Islands behind one link are in one network.
-    const pipes = this.#own === other.#own ? [] : [this.#own.up, other.#own.down];
-    const { nowMs } = this.#timeline;
-    const passage = sendThrough(pipes, bytes, nowMs);
-    this.#directUp.add(bytes, passage, nowMs);
-    other.#directDown.add(bytes, passage, nowMs);
-    const arrivesMs = passage.toMs + (asked === 'asked' ? wayMs : 2 * wayMs);
-    this.#busy.add(nowMs, arrivesMs);
-    other.#busy.add(nowMs, arrivesMs);
-    this.#timeline.at(arrivesMs, this.unlessBroken(other.unlessBroken(arrive)));
+    const stream = new Stream(timeline, this.#own === other.#own ? [] : [this.#own.up, other.#own.down]);
+    const end = (): boolean => {
+      if (!this.#directEnds.has(end)) return false;
+      stream.clear();
+      this.#direct.sentBytes += stream.carriedBytes;
+      other.#direct.receivedBytes += stream.carriedBytes;
+      for (const side of [this, other]) {
+        side.#directEnds.delete(end);
+        side.#busy.ends(timeline.nowMs);
+      }
+      return true;
+    };
+    for (const side of [this, other]) {
+      side.#directEnds.add(end);
+      side.#busy.begins(timeline.nowMs);
+    }
+    stream.send(bytes, () => timeline.at(timeline.nowMs + wayMs, () => end() && arrive()));
+    return end;
   }
 
   /** With the coordinator, so far. */
   get hostTraffic(): Traffic {
-    const { nowMs } = this.#timeline;
-    return { sentBytes: this.#up.bytesAt(nowMs), receivedBytes: this.#down.bytesAt(nowMs) };
+    return { sentBytes: this.#up.carriedBytes, receivedBytes: this.#down.carriedBytes };
   }
 
   /** Of its own link, all together. */
   get traffic(): Traffic {
-    const { nowMs } = this.#timeline;
     const { sentBytes, receivedBytes } = this.hostTraffic;
     return {
-      sentBytes: Math.round(sentBytes + this.#directUp.bytesAt(nowMs)),
-      receivedBytes: Math.round(receivedBytes + this.#directDown.bytesAt(nowMs)),
+      sentBytes: Math.round(sentBytes + this.#direct.sentBytes),
+      receivedBytes: Math.round(receivedBytes + this.#direct.receivedBytes),
     };
   }
 
@@ -110,15 +126,20 @@ export class Connection {
   /** What is on its way does not arrive. */
   break(): void {
     this.#breaks++;
+    this.#up.clear();
+    this.#down.clear();
+    for (const end of this.#directEnds) end();
+    this.#busy.allEnd(this.#timeline.nowMs);
+    this.#reception = new Reception();
   }
 
-  #send(pipes: readonly Pipe[], meter: Meter, bytes: number, arrive: () => void, ready?: Promise<unknown>): Passage {
-    const { nowMs } = this.#timeline;
-    const passage = sendThrough(pipes, bytes, nowMs);
-    meter.add(bytes, passage, nowMs);
-    const arrivesMs = passage.toMs + this.#roundTripMs / 2;
-    this.#busy.add(nowMs, arrivesMs);
-    this.#timeline.at(arrivesMs, this.unlessBroken(arrive), ready);
-    return { fromMs: passage.fromMs, toMs: arrivesMs };
+  #send(stream: Stream, bytes: number, arrive: () => void, ready?: Promise<unknown>): Passage {
+    const timeline = this.#timeline;
+    const end = this.unlessBroken(() => {
+      this.#busy.ends(timeline.nowMs);
+      arrive();
+    });
+    this.#busy.begins(timeline.nowMs);
+    return stream.send(bytes, () => timeline.at(timeline.nowMs + this.#roundTripMs / 2, end, ready));
   }
 }

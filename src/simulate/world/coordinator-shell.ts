@@ -135,8 +135,8 @@ export class CoordinatorShell implements Upstream {
     this.#measureDownlinks();
     for (const fragment of waitsThatEnd(this.#state, nowMs)) {
       const shares = [...this.#members.values()].flatMap(({ name, sending }) =>
-        sending?.fragment === fragment && nowMs > sending.fromMs
-          ? [{ island: name, share: Math.min(1, (nowMs - sending.fromMs) / (sending.toMs - sending.fromMs)) }]
+        sending?.fragment === fragment && sending.passage.carriedBytes > 0
+          ? [{ island: name, share: sending.passage.carriedBytes / sending.passage.bytes }]
           : [],
       );
       if (shares.length > 0) this.dispatch({ kind: 'arriving', fragment, shares });
@@ -148,8 +148,10 @@ export class CoordinatorShell implements Upstream {
   #measureLinks(): void {
     const { settings, timeline } = this.#parts;
     for (const { name, sending } of this.#members.values()) {
-      if (sending === undefined || timeline.nowMs - sending.fromMs < MEASURED_MS) continue;
-      const event = { kind: 'link', island: name, upBitsPerS: sending.bitsPerS } as const;
+      const passedMs = timeline.nowMs - (sending?.passage.beganMs ?? timeline.nowMs);
+      if (passedMs < MEASURED_MS) continue;
+      const upBitsPerS = (8_000 * sending!.passage.carriedBytes) / passedMs;
+      const event = { kind: 'link', island: name, upBitsPerS } as const;
       if (isNews(settings, islandOf(this.#state.islands, name)!, event.upBitsPerS)) this.dispatch(event);
     }
   }

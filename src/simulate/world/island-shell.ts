@@ -357,11 +357,8 @@ export class IslandShell implements Member {
       upstream.contribute({ ...counts, ...(isOffered ? { isOffered } : {}) }, update?.result);
     };
     handsIn?.();
-    const { fromMs, toMs } = this.connection.sendUp(bytes, arrive, update?.ready);
-    this.#sendings = [
-      ...this.#sendings,
-      { fragment, round, fromMs, toMs, bitsPerS: (8_000 * bytes) / (toMs - fromMs) },
-    ];
+    const passage = this.connection.sendUp(bytes, arrive, update?.ready);
+    this.#sendings = [...this.#sendings, { fragment, round, passage }];
   }
 
   #evaluate({ evaluation, of }: Evaluate, part: number): void {

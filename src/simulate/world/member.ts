@@ -3,6 +3,7 @@ import type { Global, Merged, Place, Told } from '../../island/state.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Connection } from './connection.ts';
 import type { Reception } from './reception.ts';
+import type { Passage } from './stream.ts';
 
 /**
  * What a simulated coordinator and those that train for it know of each other. A member may be an island, or whoever stands for many: then it is a member here, and a coordinator to
@@ -38,10 +39,7 @@ export interface Downward {
 export interface Sending {
   readonly fragment: number;
   readonly round: number;
-  readonly fromMs: number;
-  readonly toMs: number;
-  /** What the link carries of it. */
-  readonly bitsPerS: number;
+  readonly passage: Passage;
 }
 
 /** What a coordinator sends down. */

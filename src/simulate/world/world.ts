@@ -120,11 +120,11 @@ class World {
       onMeasured,
       onRecord: witness && ((record) => witness.recorded(record, timeline.nowMs, exchanged(record))),
     });
-    const hostLink = newLink(host);
-    const linkOf = linksOf();
+    const hostLink = newLink(timeline, host);
+    const linkOf = linksOf(timeline);
     const relays = new Map(
       (description.relays ?? []).map(({ name, roundTripMs, ...link }) => {
-        const connection = new Connection(timeline, newLink(link), hostLink, roundTripMs);
+        const connection = new Connection(timeline, newLink(timeline, link), hostLink, roundTripMs);
         return [name, new RelayShell(name, connection, coordinator)] as const;
       }),
     );
@@ -134,7 +134,7 @@ class World {
     const open = (described: SimulatedIsland, home: IslandHome | undefined, handsIn?: () => void): IslandShell => {
       const relay = described.relay === undefined ? undefined : relays.get(described.relay)!;
       // Between a relay and its islands the coordinator's link has no part.
-      const far = relay === undefined ? hostLink : newLink(UNBOUNDED);
+      const far = relay === undefined ? hostLink : newLink(timeline, UNBOUNDED);
       const connection = new Connection(timeline, linkOf(described), far, described.roundTripMs);
       if (relay === undefined) hostEnds.push(connection);
       connections.set(described.name, connection);
@@ -245,22 +245,22 @@ function equalFragments({ parameters, outer }: SimulatedRun): readonly Fragment[
   }));
 }
 
-const newLink = ({
-  upBitsPerS,
-  downBitsPerS,
-}: Pick<WorldDescription['host'], 'upBitsPerS' | 'downBitsPerS'>): Link => ({
-  up: new Pipe(upBitsPerS),
-  down: new Pipe(downBitsPerS),
+const newLink = (
+  timeline: Timeline,
+  { upBitsPerS, downBitsPerS }: Pick<WorldDescription['host'], 'upBitsPerS' | 'downBitsPerS'>,
+): Link => ({
+  up: new Pipe(timeline, upBitsPerS),
+  down: new Pipe(timeline, downBitsPerS),
 });
 /** A relay's link to its own islands: theirs are what counts. */
 const UNBOUNDED = { upBitsPerS: Number.POSITIVE_INFINITY, downBitsPerS: Number.POSITIVE_INFINITY };
 
 /** Each its own, but for those that share one. */
-function linksOf(): (island: SimulatedIsland) => Link {
+function linksOf(timeline: Timeline): (island: SimulatedIsland) => Link {
   const shared = new Map<string, Link>();
   return (island) => {
-    if (island.sharedLink === undefined) return newLink(island);
-    const link = shared.get(island.sharedLink) ?? newLink(island);
+    if (island.sharedLink === undefined) return newLink(timeline, island);
+    const link = shared.get(island.sharedLink) ?? newLink(timeline, island);
     shared.set(island.sharedLink, link);
     return link;
   };

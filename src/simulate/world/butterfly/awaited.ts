@@ -9,6 +9,7 @@ export class Awaited {
   readonly #open: Set<number>;
   /** So many are open when half of them are here. */
   readonly #half: number;
+  readonly #giveUps: (() => void)[] = [];
   #over: ((missing: readonly number[]) => void) | undefined;
 
   /** @param bytes of all @param over told once what never came */
@@ -26,7 +27,12 @@ export class Awaited {
     timeline.at(timeline.nowMs + longestMs(bytes), () => this.#end());
   }
 
-  came(place: number): void {
+  /** Has a piece sent, for as long as it is waited for. @param send returns what gives it up */
+  fetch(place: number, send: (arrive: () => void) => () => void): void {
+    if (this.#over !== undefined) this.#giveUps.push(send(() => this.#came(place)));
+  }
+
+  #came(place: number): void {
     const { nowMs } = this.#timeline;
     this.#open.delete(place);
     if (this.#open.size === 0) this.#end();
@@ -37,6 +43,7 @@ export class Awaited {
   #end(): void {
     const over = this.#over;
     this.#over = undefined;
+    for (const giveUp of this.#giveUps.splice(0)) giveUp();
     over?.([...this.#open]);
   }
 }

@@ -138,7 +138,8 @@ export class ButterflyShell {
       const awaited = new Awaited(timeline, others, bytes * others.length, own.unlessBroken(send));
       for (const place of others) {
         const name = reduction.parts[place]!.island;
-        if (offers.get(name)!()) this.#linkOf(name).sendTo(own, bytes, () => awaited.came(place), 'with question');
+        if (offers.get(name)!())
+          awaited.fetch(place, (arrive) => this.#linkOf(name).sendTo(own, bytes, arrive, 'with question'));
       }
     });
   }

@@ -68,7 +68,7 @@ export class Gathering {
 
   #handOn(from: number, to: number): void {
     const [giver, taker] = [this.#gatherers[from]!, this.#gatherers[to]!];
-    giver.connection.sendTo(taker.connection, this.#pieceBytes, () => taker.awaited!.came(from));
+    taker.awaited!.fetch(from, (arrive) => giver.connection.sendTo(taker.connection, this.#pieceBytes, arrive));
   }
 
   /** What nobody has given the coordinator has. */

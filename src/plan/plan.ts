@@ -105,8 +105,9 @@ export function planWith(
   // Whole hundreds, which rounds divide.
   const planned = 100 * Math.ceil(aimed / count / batch / 100);
   const ruled = chooseSettings({ islands: count, steps: planned, inner: 'muon' }).innerSteps;
-  const innerSteps = ruled * stretch;
-  const gap = gapOf(parameters, count, stretch, exchange);
+  // As many steps from each fragment to the next.
+  const innerSteps = exchange.fragments * Math.ceil((ruled * stretch) / exchange.fragments);
+  const gap = gapOf(parameters, count, innerSteps / ruled, exchange);
   const tokens = 'tokens' in until ? until.tokens : tokensFor(parameters, until.loss / (1 + gap.likely));
   if (!Number.isFinite(tokens)) return undefined;
 

@@ -47,18 +47,18 @@ const large = (islands: object): readonly string[] => {
 
 it('says at once that there is a faster way, by which deadline, and what it costs', () => {
   const lines = large({});
-  expect(lines[0]).toMatch(/^Yes, with 9 of the 20: .* take 9 islands \(32 H100 each\) 144 days, /);
+  expect(lines[0]).toMatch(/^Yes, with 10 of the 20: .* take 10 islands \(32 H100 each\) 133 days, /);
   expect(lines[1]).toMatch(
-    /^ {2}sooner +13 islands 100 days \(--deadline 100d\), and end 4\.3 % above the loss of one cluster$/,
+    /^ {2}sooner +14 islands 93 days \(--deadline 93d\), and end 4\.8 % above the loss of one cluster$/,
   );
-  expect(lines.join('\n')).toMatch(/8 times as fast .*, 20 islands would take 65 days, and end 4\.2 % above the loss/);
+  expect(lines.join('\n')).toMatch(/8 times as fast .*, 20 islands would take 68 days, and end 4\.3 % above the loss/);
 });
 
 it('begins with a no where it takes years, and goes on with what would help', () => {
   const [first, second, third] = large({ device: 'rtx-4090', uplinkMbitPerS: 20, hoursPerDay: 7 });
   expect(first).toMatch(/^Not in practice: .* take 5 islands \(128 RTX 4090 each\) 3\.6 years at the soonest, /);
   expect(second).toMatch(
-    /^ {2}would work +with links 4 times as fast and a coordinator 8 times as fast .*: 19 islands/,
+    /^ {2}would work +with links 4 times as fast and a coordinator 4 times as fast .*: 19 islands/,
   );
   expect(third).toMatch(/^ +with a model of 10 B parameters: 20 islands/);
 });
@@ -69,5 +69,5 @@ it('says of a faster coordinator that it brings a lower loss, where it could be 
   const found = findPlan(asked)!;
   const lines = answerLines(asked, found, judge(asked, found)).join('\n');
   expect(lines).toMatch(/sooner +20 islands 22 days .* 6\.9 % above/);
-  expect(lines).toMatch(/20 islands would take 23 days, and end 4\.2 % above .*, in place of 6\.9 % without\./);
+  expect(lines).toMatch(/19 islands would take 24 days, and end 4\.2 % above .*, in place of 6\.9 % without\./);
 });

@@ -21,7 +21,8 @@ describe('a plan', () => {
     const question = asked(107e9, { count: 20, uplinkMbitPerS: 1_000 });
     const plan = findPlan(question)!;
     const verdict = judge(question, plan);
-    expect(plan.islands).toMatchObject([{ count: 9, devices: 32, fits: true }]);
+    expect(plan.islands).toMatchObject([{ count: 10, devices: 32, fits: true }]);
+    expect(plan.innerSteps % plan.exchange.fragments).toBe(0);
     expect(verdict.works).toBe(true);
     expect(verdict.allIslands!.plan.islands[0]).toMatchObject({ count: 20 });
     expect(verdict.allIslands!.obstacles).not.toEqual([]);

@@ -1,14 +1,10 @@
 import type { Socket } from 'node:net';
 import type { WebSocket } from 'ws';
-import { StreamRate } from './protocol/stream-rate.ts';
+import { LEAST_BYTES, StreamRate, smoothedRate } from './protocol/stream-rate.ts';
 
 /** A round trip is measured so often; the shortest of so many counts, as others were behind something else. */
 const PING_MS = 30_000;
 const ROUND_TRIPS = 5;
-/** What is shorter is over before the link is full. */
-const LEAST_BYTES = 64 * 1024;
-/** Weight of the newest transfer. */
-const NEWEST = 0.3;
 
 /**
  * What a connection carries in each direction, from what is exchanged anyway. Every WebSocket answers a ping (RFC 6455, section 5.5.2), those of browsers and of other
@@ -94,9 +90,7 @@ export class LinkMeter {
     }
     const tookMs = nowMs - transfer.beginsMs - (this.roundTripMs ?? 0);
     if (tookMs <= 0) return;
-    const bitsPerS = (8_000 * transfer.bytes) / tookMs;
-    const before = this.#outBitsPerS ?? bitsPerS;
-    this.#outBitsPerS = (1 - NEWEST) * before + NEWEST * bitsPerS;
+    this.#outBitsPerS = smoothedRate(this.#outBitsPerS, (8_000 * transfer.bytes) / tookMs);
   }
 }
 

@@ -3,6 +3,7 @@ import { chosen } from '../sections.ts';
 import { butterfly } from './butterfly.ts';
 import { homes } from './homes.ts';
 import { links } from './links.ts';
+import { oneThin } from './one-thin.ts';
 import { published } from './published.ts';
 import { regions } from './regions.ts';
 import { relays } from './relays.ts';
@@ -10,7 +11,7 @@ import { right } from './right.ts';
 import type { Section } from './section.ts';
 import { worlds } from './worlds.ts';
 
-const SECTIONS: readonly Section[] = [worlds, homes, published, right, relays, regions, butterfly, links];
+const SECTIONS: readonly Section[] = [worlds, homes, published, right, oneThin, relays, regions, butterfly, links];
 
 /** Islands all over the planet: how fast they are simulated, and what links, relays and regions change. `only` names sections. */
 export async function planet(options: {

@@ -122,8 +122,12 @@ function groupLines(group: WorldGroup, members: Simulated, endedMs: number, unit
 
 /** Below it nobody asks what the time was. */
 const LEAST_TIME_SHARE = 0.005;
-/** Reasons of an owner's rules that are the sun's. */
-const SUN_REASONS = new Set(['no-sun', 'starts-soon']);
+/** Reasons to rest that are told apart from an owner's other rules. */
+const RESTS: Readonly<Record<string, string>> = {
+  'no-sun': 'without sun',
+  'starts-soon': 'without sun',
+  'thin-downlink': 'behind, as merges come faster than its downlink carries them',
+};
 
 /** What the time went to: 8.9 % training, 81 % without sun, 10 % exchanging. */
 function timeWords(members: Simulated, endedMs: number): string {
@@ -137,7 +141,7 @@ function timeWords(members: Simulated, endedMs: number): string {
     const { restingMs, linkMs, failedMs } = idle;
     let leftMs = endedMs - computedMs - linkMs - failedMs;
     for (const [reason, ms] of Object.entries(restingMs)) {
-      add(SUN_REASONS.has(reason) ? 'without sun' : "resting by its owner's rules", ms);
+      add(RESTS[reason] ?? "resting by its owner's rules", ms);
       leftMs -= ms;
     }
     add('exchanging', linkMs);

@@ -24,6 +24,8 @@ const LONGEST_MS = 14 * 24 * 3_600_000;
 export function islandStands(step: Step, event: Event & { readonly kind: 'standing' }): void {
   const { island: name, standing, atS } = event;
   const island = step.islandOf(name);
+  // It says it again when that rest is over, and it connects anew.
+  if (island.rest?.isOrdered) return;
   step.island(name, { told: standing, ...(atS === undefined ? {} : { toldS: atS }) });
   const isAway = standing.state === 'away';
   if (island.status === 'training' && isAway) goAway(step, name, event);

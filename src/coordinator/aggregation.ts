@@ -230,6 +230,12 @@ export class Aggregation {
       return { squares, addTo, weight };
     });
     const merged = this.#merge(fragment, contributions, samples);
+    this.#keepOnly(fragment, later);
+    return merged;
+  }
+
+  #keepOnly(fragment: number, later: readonly string[]): void {
+    const waiting = this.#waiting[fragment]!;
     const kept = later.flatMap((island) => {
       const one = waiting.get(island);
       return one === undefined ? [] : [{ island, one, payload: one.payload().slice() }];
@@ -238,7 +244,6 @@ export class Aggregation {
     this.#buffers[fragment]!.clear();
     for (const { island, one, payload } of kept)
       waiting.set(island, { ...one, payload: this.#buffers[fragment]!.put(payload) });
-    return merged;
   }
 
   /**
@@ -265,7 +270,11 @@ export class Aggregation {
   }
 
   /** Merges what islands have added up among each other, and what others have handed in here: to the outer optimizer it is one contribution. */
-  mergeReduced(fragment: number, others: readonly { readonly island: string; readonly scale: number }[]): Merged {
+  mergeReduced(
+    fragment: number,
+    others: readonly { readonly island: string; readonly scale: number }[],
+    later: readonly string[] = [],
+  ): Merged {
     const { global, layout } = this.#states[fragment]!;
     const waiting = this.#waiting[fragment]!;
     const sum = this.#reduced[fragment] ?? new Float32Array(layout.elements);
@@ -274,8 +283,7 @@ export class Aggregation {
       addContribution({ form, payload: payload() }, codec, global.parameters, sum, scale);
     }
     this.dropChunks(fragment);
-    waiting.clear();
-    this.#buffers[fragment]!.clear();
+    this.#keepOnly(fragment, later);
     return this.#merge(fragment, [contributionOf(sum, 1)]);
   }
 

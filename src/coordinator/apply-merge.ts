@@ -1,5 +1,6 @@
 import { fastestSpeed, usualPace } from './claims.ts';
 import { claimedSpeedOf } from './due.ts';
+import { keepsUp } from './falling-behind.ts';
 import { settleLate } from './late-merges.ts';
 import { lateOf } from './late-updates.ts';
 import { type LengthVote, withVotes } from './length-bound.ts';
@@ -9,7 +10,7 @@ import { addedUp } from './region-sums.ts';
 import { allIslands } from './roster.ts';
 import { isPicked, pickRound, waitForTurn } from './sampling.ts';
 import { spentEpsilon } from './secure-sum.ts';
-import { askSlow, keepsUp } from './slow-downlinks.ts';
+import { askSlow } from './slow-downlinks.ts';
 import type { Island, Merged } from './state.ts';
 import type { Step } from './step.ts';
 
@@ -44,7 +45,7 @@ export function applyMerge(step: Step, decision: MergeDecision, asked: readonly 
     ),
   );
   const contributors = new Set(contributions.map(({ island }) => island));
-  settleLate(step, index, asked, contributors);
+  settleLate(step, index, contributors);
   askSlow(step, index, new Set(asked));
   const present = lengths.filter(({ island }) => step.islandOf(island).status === 'training');
   step.fragment(index, {
@@ -80,8 +81,10 @@ export function applyMerge(step: Step, decision: MergeDecision, asked: readonly 
     });
   }
   // Also of those who are gone: they may come back with it.
-  for (const { island, round } of contributions)
-    step.island(island, { merged: step.islandOf(island).merged.with(index, round) });
+  for (const { island, round } of contributions) {
+    const { merged, fellBehind } = step.islandOf(island);
+    step.island(island, { merged: merged.with(index, round), ...(fellBehind ? { fellBehind: 0 } : {}) });
+  }
   const tokens = contributions.reduce((sum, contribution) => sum + contribution.tokens, 0);
   step.update({
     merges: step.state.merges + 1,
@@ -109,7 +112,7 @@ function receiversOf(step: Step, index: number, merged: readonly string[]): read
   const { pull: who, sampling } = step.settings.outer;
   if (sampling !== undefined) return pickRound(step, index);
   const all = who === 'due' ? merged : allIslands(step.state.islands).map(({ name }) => name);
-  return all.filter((name) => isConnected(step.islandOf(name)) && keepsUp(step.islandOf(name), step.state.merges));
+  return all.filter((name) => isConnected(step.islandOf(name)) && keepsUp(step, step.islandOf(name)));
 }
 
 /** After a merge that the next ones are sent: the last ones rest. */

@@ -54,11 +54,12 @@ const NOBODY_CAN =
 const NOTHING_COUNTS =
   'nothing of the held-out data counts: prompts, or what comes before the answers, fill the whole context';
 
-const evaluators = (step: Step): readonly Island[] =>
-  panelOf(
-    step,
-    training(step.state).filter(({ evaluates }) => evaluates),
-  );
+/** Not those who still receive an earlier merge, as long as others can measure in their place. */
+function evaluators(step: Step): readonly Island[] {
+  const able = training(step.state).filter(({ evaluates }) => evaluates);
+  const prompt = able.filter(({ downlink }) => downlink?.is !== 'receiving');
+  return panelOf(step, prompt.length === 0 || step.settings.evaluation.own === true ? able : prompt);
+}
 
 /** Advances the evaluation as far as possible. Most events change nothing of it; then no island is looked at. */
 export function advanceEvaluation(step: Step): void {

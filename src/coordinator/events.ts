@@ -41,6 +41,7 @@ export type Event =
   | { readonly kind: 'progress'; readonly island: string; readonly progress: Progress }
   /** What its uplink carries, as it was measured: of those who can hand in as their link allows. Null: it is thin no more. */
   | { readonly kind: 'link'; readonly island: string; readonly upBitsPerS: number | null }
+  | { readonly kind: 'relay-link'; readonly relay: string; readonly upBitsPerS: number | null }
   /** How an island receives what it is sent, beside the others. */
   | { readonly kind: 'downlink'; readonly island: string; readonly is: Downlink }
   | {
@@ -137,6 +138,8 @@ export type Event =
 /** What of a merge lies at one relay. */
 export interface Region {
   readonly relay: string;
+  /** Of its sum, where that is not the run's own. */
+  readonly codec?: ThinLink['codec'];
   readonly members: readonly { readonly island: string; readonly weight: number }[];
 }
 
@@ -275,6 +278,7 @@ export type RunRecord =
   | { readonly kind: 'left-out'; readonly island: string; readonly fragment: number; readonly reason: string }
   /** An island hands in otherwise from now on, as its link is thin, or (null) as the others do. */
   | { readonly kind: 'link'; readonly island: string; readonly thin: ThinLink | null }
+  | { readonly kind: 'relay-link'; readonly relay: string; readonly thin: ThinLink | null }
   /** Nobody waits for an island any more that receives slowly, or it is waited for again. */
   | { readonly kind: 'downlink'; readonly island: string; readonly isSlow: boolean }
   /** An island exchanges directly from now on, or (null) by the coordinator. */

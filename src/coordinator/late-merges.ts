@@ -1,8 +1,8 @@
+import type { ThinLink } from '../protocol/thin-link.ts';
 import { training } from './due.ts';
 import type { Event } from './events.ts';
 import { isTooOld, lateOf, mayBeLate, mayComeLate } from './late-updates.ts';
 import { entriesOf, entryOf, mapFrom, withEntry, withoutEntry } from './persistent-map.ts';
-import { canHandIn } from './roster.ts';
 import { pullFor } from './secure-sum.ts';
 import type { Arrived, LateUpdate } from './state.ts';
 import type { Step } from './step.ts';
@@ -10,15 +10,15 @@ import { followLinks } from './thin-links.ts';
 
 /** Late updates from one merge to the next: who is asked for one, what comes of it, and what a merge leaves (`late-updates.ts`). */
 
-/** The others do not wait for them any more. */
-export function askLate(step: Step, index: number, names: readonly string[]): void {
+/** The others do not wait for them any more. @param thin how they hand in this once */
+export function askLate(step: Step, index: number, names: readonly string[], thin?: ThinLink): void {
   const fragment = step.state.fragments[index]!;
   const asked = { sinceMs: step.nowMs, version: fragment.version };
   step.fragment(index, { late: names.reduce((late, name) => withEntry(late, name, asked), lateOf(fragment)) });
   for (const name of names) {
     const island = step.islandOf(name);
     step.island(name, { expected: island.expected.with(index, false), due: island.due.with(index, null) });
-    step.send(name, pullFor(step.state.fragments[index]!, index, island)!);
+    step.send(name, pullFor(step.state.fragments[index]!, index, { ...island, thin: thin ?? island.thin })!);
   }
 }
 
@@ -35,42 +35,50 @@ export function lateArrives(
   });
 }
 
-/** A merge that was decided: what is in it is late no more, nor what took too long. Who was waited for in vain, as its link turned out to be thin, is from now on. */
-export function settleLate(step: Step, index: number, asked: readonly string[], merged: ReadonlySet<string>): void {
+/**
+ * A merge waits no longer. Who was waited for in vain is late from now on, and not only from the merge on: its update may come while relays or islands add up the others.
+ *
+ * @param missing who was asked to hand in, and has not
+ */
+export function turnOutLate(step: Step, index: number, missing: readonly string[], sinceMs: number): void {
+  if (missing.length === 0 || !mayBeLate(step.settings.outer)) return;
   const fragment = step.state.fragments[index]!;
-  const isOver = (name: string, one: LateUpdate): boolean =>
-    merged.has(name) || (one.arrived !== undefined && isTooOld(one, fragment));
-  const before = entriesOf(lateOf(fragment));
-  const still = before.filter(([name, one]) => !isOver(name, one));
-  const late = [...still, ...turnedOutLate(step, index, asked, merged)];
-  if (before.length + late.length > 0) step.fragment(index, { late: mapFrom(late) });
+  const asked = { sinceMs, version: fragment.version };
+  const late = mayComeLate(step.settings)
+    ? missing.map((name) => [name, asked] as const)
+    : thinOf(step, index, missing, asked);
+  if (late.length > 0) step.fragment(index, { late: mapFrom([...entriesOf(lateOf(fragment)), ...late]) });
 }
 
-function turnedOutLate(
+/** Where the others hand in parameters: those whose link has turned out to be thin. */
+function thinOf(
   step: Step,
   index: number,
-  asked: readonly string[],
-  merged: ReadonlySet<string>,
+  missing: readonly string[],
+  asked: LateUpdate,
 ): readonly (readonly [string, LateUpdate])[] {
-  const { outer } = step.settings;
-  const { stage, version } = step.state.fragments[index]!;
-  const missing = asked.filter((name) => !merged.has(name) && canHandIn(step.islandOf(name)));
-  if (missing.length === 0 || !mayBeLate(outer)) return [];
-  const sinceMs = 'sinceMs' in stage ? stage.sinceMs : step.nowMs;
-  if (mayComeLate(step.settings)) return missing.map((name) => [name, { sinceMs, version }] as const);
   const wereThin = new Set(missing.filter((name) => step.islandOf(name).thin !== undefined));
   return followLinks(step, index, training(step.state)).flatMap(({ name, thin }) =>
     thin === undefined || !missing.includes(name)
       ? []
-      : [[name, { sinceMs, version, ...(wereThin.has(name) ? {} : { isWhole: true }) }] as const],
+      : [[name, { ...asked, ...(wereThin.has(name) ? {} : { isWhole: true }) }] as const],
   );
 }
 
-/** Its connection is gone, and with it what was on its way. */
+/** A merge that was decided: what is in it is late no more, nor what took too long. */
+export function settleLate(step: Step, index: number, merged: ReadonlySet<string>): void {
+  const fragment = step.state.fragments[index]!;
+  const isOver = (name: string, one: LateUpdate): boolean =>
+    merged.has(name) || (one.arrived !== undefined && isTooOld(one, fragment));
+  const before = entriesOf(lateOf(fragment));
+  if (before.length > 0) step.fragment(index, { late: mapFrom(before.filter(([name, one]) => !isOver(name, one))) });
+}
+
+/** Its connection is gone, and with it what was on its way. What lay at its relay may be, and a sum fails that lacks one part. */
 export function forgetLate(step: Step, name: string): void {
   for (const [index, fragment] of step.state.fragments.entries()) {
     const entry = entryOf(lateOf(fragment), name);
-    if (entry !== undefined && entry.arrived === undefined)
+    if (entry !== undefined && (entry.arrived === undefined || entry.arrived.relay !== undefined))
       step.fragment(index, { late: withoutEntry(lateOf(fragment), name) });
   }
 }

@@ -20,7 +20,9 @@ export const mayBeLate = ({ pull, exactOverlap, oneStepDelay, carryOver }: Outer
  * where all have to do the same (`outer/up-codecs.ts`).
  */
 export const mayComeLate = ({ outer, upCodecs = [] }: Pick<RunSettings, 'outer' | 'upCodecs'>): boolean =>
-  mayBeLate(outer) && upCodecs.length > 0 && !(outer.upCodec === 'f32' && outer.maxStaleness === 0);
+  mayBeLate(outer) &&
+  upCodecs.length > 0 &&
+  !(outer.upCodec === 'f32' && outer.maxStaleness === 0 && outer.topology === 'star');
 
 export const lateOf = ({ late }: Pick<FragmentState, 'late'>): PersistentMap<LateUpdate> => late ?? emptyMap;
 

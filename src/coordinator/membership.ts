@@ -125,6 +125,7 @@ export function admit(step: Step, event: Event & { readonly kind: 'joined' }): v
     joins: (known?.joins ?? 0) + 1,
     ...sinceOf(known, event),
     ...(known?.energy === undefined ? {} : { energy: known.energy }),
+    ...(known?.fellBehind === undefined ? {} : { fellBehind: known.fellBehind }),
     ...(known?.sums === undefined ? {} : { sums: known.sums }),
     ...(known?.measured === undefined ? {} : { measured: known.measured }),
     ...(masking === undefined ? {} : { masking }),

@@ -14,7 +14,7 @@ import {
   wholeRound,
 } from './due.ts';
 import type { Event } from './events.ts';
-import { askLate, lateArrives } from './late-merges.ts';
+import { askLate, lateArrives, turnOutLate } from './late-merges.ts';
 import { hasArrivedLate, lateOf, mayComeLate, withLate } from './late-updates.ts';
 import { withVotes } from './length-bound.ts';
 import { isConnected, leave } from './membership.ts';
@@ -249,14 +249,9 @@ function advanceFragment(step: Step, index: number): void {
     case 'grace':
       if (allDue || step.nowMs >= closesMs(step.settings, stage)) pull(step, index, islandsWithWork(step, index));
       return;
-    case 'pulling': {
-      if ((stage.open > 0 && step.nowMs < stage.untilMs) || !step.mayMerge) return;
-      for (const name of unanswered(step, stage)) step.island(name, { missed: step.islandOf(name).missed + 1 });
-      if (stage.sum !== undefined) return sumUp(step, index, stage.sum, stage);
-      const all = { ...stage, arrived: withLate(step.state.fragments[index]!, stage.arrived) };
-      if (askForSums(step, index, all, weighed(step, all.arrived))) return;
-      return summedUp(step, index, all);
-    }
+    case 'pulling':
+      if ((stage.open <= 0 || step.nowMs >= stage.untilMs) && step.mayMerge) endPull(step, index, stage);
+      return;
     case 'summing':
       if (stage.isDone && step.mayMerge) summedUp(step, index, stage);
       return;
@@ -267,6 +262,19 @@ function advanceFragment(step: Step, index: number): void {
       if (step.nowMs >= stage.untilMs) dropSum(step, index, stage, 'too few of its committee answered in time');
       return;
   }
+}
+
+/** All have answered, or their time is over. */
+function endPull(step: Step, index: number, stage: Pulling): void {
+  const missing = unanswered(step, stage);
+  for (const name of missing) step.island(name, { missed: step.islandOf(name).missed + 1 });
+  if (stage.sum !== undefined) return sumUp(step, index, stage.sum, stage);
+  const all = { ...stage, arrived: withLate(step.state.fragments[index]!, stage.arrived) };
+  const contributions = weighed(step, all.arrived);
+  // An offer is good for this merge alone; and where nothing is merged, all are asked again.
+  const sending = missing.filter((name) => stage.direct?.includes(name) !== true);
+  if (contributions.some(({ weight }) => weight > 0)) turnOutLate(step, index, sending, stage.sinceMs);
+  if (!askForSums(step, index, all, contributions)) summedUp(step, index, all);
 }
 
 /** Where some of the islands train a round. */

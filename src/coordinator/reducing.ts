@@ -3,10 +3,10 @@ import type { OuterSettings } from '../outer/settings.ts';
 import { MAX_CHUNKS } from '../protocol/butterfly.ts';
 import type { Pulling } from './due.ts';
 import type { Event } from './events.ts';
+import { lateOf } from './late-updates.ts';
 import { entriesOf, entryOf, has, keysOf, mapFrom, type PersistentMap } from './persistent-map.ts';
 import { addedUp, nameInSum, without } from './region-sums.ts';
 import { canHandIn } from './roster.ts';
-import { downlinkOf } from './slow-downlinks.ts';
 import type { Arrived, Island, Merged } from './state.ts';
 import type { Step } from './step.ts';
 
@@ -16,7 +16,7 @@ import type { Step } from './step.ts';
  */
 
 /**
- * Who exchanges directly in a merge, in the order of names: those that reach one another, if there are at least two. One that receives slowly would have the others wait for its part of
+ * Who exchanges directly in a merge, in the order of names: those that reach one another, if there are at least two. One with a thin link would have the others wait for its part of
  * the sum: it hands in to the coordinator.
  */
 export function directIslands(
@@ -25,11 +25,13 @@ export function directIslands(
 ): readonly string[] {
   if (topology !== 'butterfly') return [];
   const reaching = (reach: Island['reach']): readonly string[] =>
-    islands.filter((island) => island.reach === reach && downlinkOf(island) === 'usual').map(({ name }) => name);
+    islands.filter((island) => island.reach === reach && hasUsualLink(island)).map(({ name }) => name);
   const [near, open] = [reaching('near'), reaching('open')];
   const direct = open.length > near.length ? open : near;
   return direct.length < 2 ? [] : direct.toSorted().slice(0, MAX_CHUNKS);
 }
+
+export const hasUsualLink = ({ thin, downlink }: Island): boolean => thin === undefined && downlink === undefined;
 
 export function reachable(step: Step, { island, reach }: Event & { readonly kind: 'reachable' }): void {
   const { reach: _, ...before } = step.islandOf(island);
@@ -74,7 +76,8 @@ export function reduced(step: Step, { fragment: index, version, lost }: Event & 
   if (stage.kind !== 'reducing' || version !== now) return;
   if (lost !== null)
     return step.fragment(index, { stage: { ...stage, arrived: without(stage.arrived, lost), isReduced: true } });
-  const { asked } = stage;
+  const late = lateOf(step.state.fragments[index]!);
+  const asked = mapFrom(entriesOf(stage.asked).filter(([name]) => !has(late, name)));
   const arrived = mapFrom(entriesOf(stage.arrived).filter(([, { isOffered }]) => isOffered !== true));
   const lacking = keysOf(asked).filter((name) => !has(arrived, name) && canHandIn(step.islandOf(name)));
   const { nowMs, settings } = step;

@@ -1,8 +1,9 @@
 import type { Event, Region } from './events.ts';
 import { entriesOf, entryOf, mapFrom, type PersistentMap, withoutEntry } from './persistent-map.ts';
 import { canHandIn } from './roster.ts';
-import type { Arrived, FragmentState, Merged } from './state.ts';
+import type { FragmentState, Merged } from './state.ts';
 import type { Step } from './step.ts';
+import { followRelays } from './thin-links.ts';
 
 /**
  * What of a merge is different where islands are behind relays (`protocol/relay.ts`): their contributions lie there. Which of them count, and how much, is decided here as for
@@ -26,6 +27,7 @@ export function askForSums(
     ({ relay }) => relay!,
   );
   if (regions.size === 0) return false;
+  const codecs = followRelays(step, index, contributions);
   const session = `${step.state.fragments[index]!.version}-${Math.floor(step.nowMs)}`;
   step.fragment(index, { stage: { kind: 'summing', session, isDone: false, asked, arrived } });
   step.effect({
@@ -33,7 +35,11 @@ export function askForSums(
     fragment: index,
     session,
     regions: [...regions].map(
-      ([relay, members]): Region => ({ relay, members: members.map(({ island, weight }) => ({ island, weight })) }),
+      ([relay, members]): Region => ({
+        relay,
+        codec: codecs.get(relay),
+        members: members.map(({ island, weight }) => ({ island, weight })),
+      }),
     ),
   });
   return true;
@@ -43,11 +49,15 @@ export function askForSums(
 export function summed(step: Step, { fragment, session, lost }: Event & { readonly kind: 'summed' }): void {
   const stage = step.state.fragments[fragment]?.stage;
   if (stage?.kind !== 'summing' || stage.session !== session) return;
-  step.fragment(fragment, { stage: { ...stage, arrived: without(stage.arrived, lost), isDone: true } });
+  const { late } = step.state.fragments[fragment]!;
+  step.fragment(fragment, {
+    stage: { ...stage, arrived: without(stage.arrived, lost), isDone: true },
+    ...(late && { late: without(late, lost) }),
+  });
 }
 
 /** What arrived, but for what was lost of it since: its islands go on from the merge's result. */
-export function without(arrived: PersistentMap<Arrived>, lost: readonly string[]): PersistentMap<Arrived> {
+export function without<Update>(arrived: PersistentMap<Update>, lost: readonly string[]): PersistentMap<Update> {
   const gone = new Set(lost);
   return mapFrom(entriesOf(arrived).filter(([island]) => !gone.has(island)));
 }

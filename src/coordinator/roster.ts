@@ -43,6 +43,7 @@ export function withIsland(roster: Roster, island: Island): Roster {
     canHandIn(before) === canHandIn(island) &&
     before?.due === island.due &&
     before?.expected === island.expected &&
+    before?.downlink === island.downlink &&
     isOverdue(before) === isOverdue(island);
   return {
     ...roster,

@@ -5,6 +5,7 @@ import { countTraining, firstDue, nextDue, training } from './due.ts';
 import { islandClaimsEnergy } from './energy.ts';
 import { advanceEvaluation, answerEvaluation, beginEvaluation, passEvaluation, wakeEvaluation } from './evaluation.ts';
 import type { Effect, Event } from './events.ts';
+import { endRests } from './falling-behind.ts';
 import { admit, forgetKeys, leave, offend, present, rememberRelay, revoke } from './membership.ts';
 import { advanceFragments, contributed, islandDue, leftOut, unmasked } from './merging.ts';
 import { waitForArriving } from './patience.ts';
@@ -14,11 +15,11 @@ import { askAgain, summed } from './region-sums.ts';
 import { emptyRoster, islandOf, mapIslands, trainingNames } from './roster.ts';
 import { isPicked, pickRound, waitForTurn } from './sampling.ts';
 import { clipMeasured, pullFor, withoutOpened } from './secure-sum.ts';
-import { downlinkIs } from './slow-downlinks.ts';
+import { downlinkIs, mayBeSlow } from './slow-downlinks.ts';
 import type { Phase, RunSettings, RunState } from './state.ts';
 import { NEVER_MS, Step } from './step.ts';
 import { isMerging, isStopping, isUnsettled, settle, whyComplete } from './stop-rules.ts';
-import { linkMeasured } from './thin-links.ts';
+import { linkMeasured, relayMeasured } from './thin-links.ts';
 
 /**
  * The coordinator's one decision function: pure, total over its events, and the only place where phases change.
@@ -164,6 +165,8 @@ function accept(step: Step, event: Exclude<Event, { readonly kind: 'recovered' |
       return islandClaimsEnergy(step, event);
     case 'link':
       return linkMeasured(step, event);
+    case 'relay-link':
+      return relayMeasured(step, event);
     case 'downlink':
       return downlinkIs(step, event);
     case 'due':
@@ -209,7 +212,7 @@ function accept(step: Step, event: Exclude<Event, { readonly kind: 'recovered' |
     case 'stop-requested':
       return step.update({ stopRequested: true });
     case 'tick':
-      return;
+      return mayBeSlow(step.settings.outer) ? endRests(step) : undefined;
   }
 }
 

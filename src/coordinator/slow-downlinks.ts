@@ -3,13 +3,14 @@ import type { Fragment } from '../outer/fragments.ts';
 import { mergedCodec, type OuterSettings } from '../outer/settings.ts';
 import { training } from './due.ts';
 import type { Downlink, Event } from './events.ts';
+import { hasReceived, holdIfBehind } from './falling-behind.ts';
 import { askLate } from './late-merges.ts';
-import { lateOf, mayComeLate } from './late-updates.ts';
-import { leave } from './membership.ts';
+import { lateOf, mayBeLate, mayComeLate } from './late-updates.ts';
 import { has } from './persistent-map.ts';
 import { islandOf } from './roster.ts';
 import type { Island, Roster } from './state.ts';
 import type { Step } from './step.ts';
+import { thriftyCodecs } from './thin-links.ts';
 
 /**
  * Islands that receive for much longer than the others what all are sent, as little comes over their links. Nobody waits for them. Whatever they are told waits behind what they still
@@ -25,8 +26,6 @@ const SLOWER_THAN_A_ROUND = 3;
 const LEAST_MS = 10_000;
 /** One that was slow is so until it takes less than this share of that: its link carries more as soon as it is sent less. */
 const STAYS = 0.5;
-/** So many merges are sent to one that still receives. Further behind, the newest model is shorter than all that it has missed. */
-const MOST_MERGES = 8;
 
 export interface Delivery {
   readonly island: string;
@@ -34,6 +33,8 @@ export interface Delivery {
   readonly receivingMs: number;
   /** How long a merge takes to it, by what its link has carried; 0 while that is not known. */
   readonly mergeMs: number;
+  /** Both are of the way from its relay alone. */
+  readonly isRelayed?: boolean;
 }
 
 /** Where islands are merged one by one, or some of them train a round, nobody waits for one that is slow; and masks need all who agreed on them. */
@@ -50,11 +51,17 @@ export function downlinksOf(
   wasSlow: (island: string) => boolean = () => false,
   areDue = false,
 ): ReadonlyMap<string, Downlink> {
-  const needMs = deliveries.map(({ receivingMs, mergeMs }) => Math.max(receivingMs, mergeMs)).sort((a, b) => a - b);
-  const usualMs = needMs[Math.floor((needMs.length - 1) / 2)] ?? 0;
-  const slowMs = LEAST_MS + (areDue ? SLOWER_THAN_A_ROUND : SLOWER) * usualMs;
+  const slowBeside = (others: readonly Delivery[]): number => {
+    const needMs = others.map(({ receivingMs, mergeMs }) => Math.max(receivingMs, mergeMs)).sort((a, b) => a - b);
+    const usualMs = needMs[Math.floor((needMs.length - 1) / 2)] ?? 0;
+    return LEAST_MS + (areDue ? SLOWER_THAN_A_ROUND : SLOWER) * usualMs;
+  };
+  // Beside the short ways from a relay every whole way would look slow.
+  const directMs = slowBeside(deliveries.filter(({ isRelayed }) => !isRelayed));
+  const relayedMs = deliveries.some(({ isRelayed }) => isRelayed) ? slowBeside(deliveries) : directMs;
   return new Map(
-    deliveries.map(({ island, receivingMs, mergeMs }) => {
+    deliveries.map(({ island, receivingMs, mergeMs, isRelayed }) => {
+      const slowMs = isRelayed ? relayedMs : directMs;
       const isSlow = Math.max(receivingMs, mergeMs) > (wasSlow(island) ? STAYS : 1) * slowMs;
       return [island, !isSlow ? 'usual' : receivingMs > 0 ? 'receiving' : 'slow'];
     }),
@@ -72,37 +79,34 @@ export function downlinkNews(islands: Roster, deliveries: readonly Delivery[]): 
 
 export const downlinkOf = ({ downlink }: Pick<Island, 'downlink'>): Downlink => downlink?.is ?? 'usual';
 
-/** Whether it is sent what is merged now. */
-export const keepsUp = ({ downlink }: Island, merges: number): boolean =>
-  downlink?.is !== 'receiving' || merges - downlink.sinceMerges < MOST_MERGES;
-
 export function downlinkIs(step: Step, { island: name, is }: Event & { readonly kind: 'downlink' }): void {
   const island = step.islandOf(name);
   const was = downlinkOf(island);
   if (is === was || island.status !== 'training') return;
-  step.island(name, { downlink: is === 'usual' ? undefined : { is, sinceMerges: step.state.merges } });
+  step.island(name, {
+    downlink: is === 'usual' ? undefined : { is, sinceMerges: step.state.merges, sinceMs: step.nowMs },
+  });
   if (was === 'usual' || is === 'usual') step.record({ kind: 'downlink', island: name, isSlow: is !== 'usual' });
-  const hasNewest = step.state.fragments.every(({ version }, index) => version === island.sent[index]);
-  if (was !== 'receiving' || hasNewest) return;
-  leave(step, name, 'connects anew for the newest model', 'connected-again');
-  step.effect({ kind: 'disconnect', island: name });
+  if (was === 'receiving') hasReceived(step, island);
 }
 
 /**
- * Whoever received for so long that it was not asked for this merge hands in for the next, before it is sent the result: what it has trained would be lost.
+ * Whoever received for so long that it was not asked for this merge hands in for the next, before it is sent the result: what it has trained would be lost. Whoever is further behind holds.
  *
  * @param asked for this merge
  */
 export function askSlow(step: Step, index: number, asked: ReadonlySet<string>): void {
-  if (!mayComeLate(step.settings)) return;
+  if (!mayBeSlow(step.settings.outer)) return;
+  const islands = training(step.state);
+  for (const island of islands) holdIfBehind(step, island);
+  if (!mayBeLate(step.settings.outer)) return;
   const late = lateOf(step.state.fragments[index]!);
-  const slow = training(step.state).filter(
-    (island) => downlinkOf(island) === 'slow' && !has(late, island.name) && !asked.has(island.name),
-  );
-  if (slow.length > 0)
-    askLate(
-      step,
-      index,
-      slow.map(({ name }) => name),
-    );
+  const [codec] = thriftyCodecs(step.settings).thriftyCodecs ?? [];
+  for (const { name, downlink, thin, upBitsPerS } of islands) {
+    if (downlink?.is !== 'slow' || has(late, name) || asked.has(name)) continue;
+    if (mayComeLate(step.settings) || thin?.codec !== undefined) askLate(step, index, [name]);
+    // Parameters cannot come late, and a difference can. Whose uplink was measured knows how to send one.
+    else if (codec !== undefined && upBitsPerS !== undefined)
+      askLate(step, index, [name], { codec, merges: 1, upBitsPerS });
+  }
 }

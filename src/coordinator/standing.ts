@@ -1,6 +1,7 @@
 import { stepText } from '../protocol/endless.ts';
 import type { IslandMessage } from '../protocol/messages.ts';
 import { type Standing, standing } from '../protocol/standing.ts';
+import { CATCHES_UP } from './falling-behind.ts';
 import { entryOf } from './persistent-map.ts';
 import { isOver, nextMergeStepOf, runStepOf } from './run.ts';
 import { isPicked } from './sampling.ts';
@@ -50,6 +51,7 @@ function atWork(settings: RunSettings, state: RunState, island: Island): Standin
     );
   if (!isPicked({ settings, state }, 0, island.name))
     return standing('holding', 'waits-for-turn', 'Other islands train this round. It is picked for one of the next.');
+  if (island.downlink?.holds) return CATCHES_UP;
   const due = island.due.every((at) => at !== null);
   const at = nextMergeStepOf(state);
   return due
@@ -66,8 +68,10 @@ function atWork(settings: RunSettings, state: RunState, island: Island): Standin
 }
 
 /** Where islands exchange directly: whether this one does. */
-function wayOf({ outer }: RunSettings, { reach }: Island): string {
+function wayOf({ outer }: RunSettings, { reach, thin, downlink }: Island): string {
   if (outer.topology !== 'butterfly') return '';
+  if (thin !== undefined || downlink !== undefined)
+    return ' It exchanges by the coordinator: its link is thinner than the others’.';
   return reach === undefined
     ? ' It exchanges by the coordinator: no other island reaches it.'
     : ` It exchanges directly with islands ${reach === 'near' ? 'in its network' : 'that reach it'}.`;

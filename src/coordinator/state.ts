@@ -61,6 +61,9 @@ export interface KnownRelay {
   readonly key: string;
   /** The id of what it came with first. */
   readonly invitation: string;
+  /** What its uplink carries, where that is little; and what its sums are packed in, where that is not the run's own codec (`thin-links.ts`). */
+  readonly upBitsPerS?: number | undefined;
+  readonly codec?: ThinLink['codec'];
 }
 
 export interface RunState {
@@ -210,10 +213,21 @@ export interface Island {
   /** What its uplink carries, where that is little; and how it hands in over it, where that is not as the others do. */
   readonly upBitsPerS?: number | undefined;
   readonly thin?: ThinLink | undefined;
+  /** Of one that exchanges directly: whether its link looked thin at the last merge, for the first time. */
+  readonly seemsThin?: boolean;
   /** Where that takes longer than a merge waits: the share of a round's steps after which it is asked, so that its update is there in time. */
   readonly earlyShare?: number | undefined;
-  /** How it receives what is merged, where that takes much longer than with the others; and the run's merges when that began. */
-  readonly downlink?: { readonly is: 'receiving' | 'slow'; readonly sinceMerges: number } | undefined;
+  /** How it receives what is merged, where that takes much longer than with the others; since when; and whether it was told to hold. */
+  readonly downlink?:
+    | {
+        readonly is: 'receiving' | 'slow';
+        readonly sinceMerges: number;
+        readonly sinceMs: number;
+        readonly holds?: true;
+      }
+    | undefined;
+  /** How often it has missed merges for that, since it was last merged (`falling-behind.ts`). */
+  readonly fellBehind?: number;
   /** Who reaches it, where islands exchange directly: those in the coordinator's own network, or all; nothing where it hands in to the coordinator. */
   readonly reach?: 'near' | 'open';
 }
@@ -224,6 +238,8 @@ export interface Rest {
   readonly untilMs: number;
   /** Whether it is connected. Only then it can still hand in what it had trained. */
   readonly connected: boolean;
+  /** By the coordinator, as it fell behind, and not by its owner's rules. */
+  readonly isOrdered?: true;
 }
 
 export interface FragmentState {

@@ -5,7 +5,7 @@ import type { Manifest } from '../protocol/manifest.ts';
 import { MOST_MERGES } from '../protocol/thin-link.ts';
 import type { Event } from './events.ts';
 import { mayBeLate } from './late-updates.ts';
-import type { Island, RunSettings } from './state.ts';
+import type { Island, Merged, RunSettings } from './state.ts';
 import type { Step } from './step.ts';
 
 /**
@@ -18,7 +18,7 @@ import type { Step } from './step.ts';
 const LEAST_MS = 1_000;
 const ROUND_SHARE = 0.2;
 const FRAGMENT_SHARE = 0.4;
-/** And as much longer again as it usually takes: where the host's own link is the narrow one, islands have unequal shares of it. */
+/** In the run's own codec also by this share of what it usually takes: where the host's own link is the narrow one, islands have unequal shares of it. */
 const ALIKE = 0.5;
 /** What is better has to fit by so much: so nothing goes back and forth. */
 const CLEARLY = 0.7;
@@ -59,12 +59,14 @@ export function followLinks(step: Step, index: number, islands: readonly Island[
   if (upCodecs.length === 0 || islands.every(({ upBitsPerS, thin }) => upBitsPerS === undefined && thin === undefined))
     return islands;
   const usualMs = lowerMedian(islands.map(({ upBitsPerS }) => sendMs(upCodecs[0]!, upBitsPerS)));
-  const passedMs = lowerMedian(islands.map(({ paces }) => step.nowMs - (paces[index]!.receivedMs ?? step.nowMs)));
-  // The first round of a fragment is shorter, and the last one may be.
-  const { nextStep, runStep } = step.state.fragments[index]!;
-  const roundMs = (passedMs * innerStepsAt(step.settings.outer, runStep)) / Math.max(1, nextStep - runStep);
+  const roundMs = roundMsOf(step, index, islands);
   for (const island of islands) {
     const { thin, earlyShare } = wayOf(step.settings, island, usualMs, roundMs);
+    // One that exchanges directly may have been measured while it sent to others as well: once is no proof.
+    const seemsThin =
+      thin !== undefined && island.thin === undefined && island.reach !== undefined && !island.seemsThin;
+    if (seemsThin !== (island.seemsThin ?? false)) step.island(island.name, { seemsThin });
+    if (seemsThin) continue;
     if (thin === island.thin && earlyShare === island.earlyShare) continue;
     step.island(island.name, { thin, earlyShare });
     if (thin?.codec !== island.thin?.codec || thin?.merges !== island.thin?.merges)
@@ -73,23 +75,78 @@ export function followLinks(step: Step, index: number, islands: readonly Island[
   return islands.map(({ name }) => step.islandOf(name));
 }
 
+export function relayMeasured(step: Step, { relay, upBitsPerS }: Event & { readonly kind: 'relay-link' }): void {
+  const { relays = [] } = step.state;
+  step.update({
+    relays: relays.map((each) => (each.name === relay ? { ...each, upBitsPerS: upBitsPerS ?? undefined } : each)),
+  });
+}
+
+/** The same for regions: a relay packs its sum smaller where it would take longer than the whole way of most contributions. @returns the codecs of those that do */
+export function followRelays(
+  step: Step,
+  index: number,
+  contributions: readonly Merged[],
+): ReadonlyMap<string, NumberCodecName | undefined> {
+  const { upCodecs = [] } = step.settings;
+  const { relays: before = [] } = step.state;
+  if (upCodecs.length < 2 || before.every(({ upBitsPerS, codec }) => (upBitsPerS ?? codec) === undefined))
+    return new Map();
+  const islands = contributions.map(({ island }) => step.islandOf(island));
+  const relayMs = new Map<string | undefined, number>(
+    before.map(({ name, upBitsPerS }) => [name, sendMs(upCodecs[0]!, upBitsPerS)]),
+  );
+  const usualMs = lowerMedian(
+    contributions.map(({ relay }, i) => sendMs(upCodecs[0]!, islands[i]!.upBitsPerS) + (relayMs.get(relay) ?? 0)),
+  );
+  const times = { usualMs, roundMs: roundMsOf(step, index, islands) };
+  const relays = before.map((relay) => {
+    const beforeAt = upCodecs.findIndex(({ codec }) => codec === relay.codec);
+    const at = fittingAt(step.settings, relay.upBitsPerS, beforeAt, times);
+    const codec = at === 0 ? undefined : (upCodecs.at(at)!.codec as NumberCodecName);
+    if (codec === relay.codec) return relay;
+    const thin = codec === undefined ? null : { codec, merges: 1, upBitsPerS: relay.upBitsPerS! };
+    step.record({ kind: 'relay-link', relay: relay.name, thin });
+    return { ...relay, codec };
+  });
+  step.update({ relays });
+  return new Map(relays.map(({ name, codec }) => [name, codec]));
+}
+
+function roundMsOf(step: Step, index: number, islands: readonly Island[]): number {
+  const passedMs = lowerMedian(islands.map(({ paces }) => step.nowMs - (paces[index]!.receivedMs ?? step.nowMs)));
+  // The first round of a fragment is shorter, and the last one may be.
+  const { nextStep, runStep } = step.state.fragments[index]!;
+  return (passedMs * innerStepsAt(step.settings.outer, runStep)) / Math.max(1, nextStep - runStep);
+}
+
+/** Place of the first codec in which an update is there about when the others are; −1 where there is none. @param better how many are better than what it does now */
+function fittingAt(
+  { upCodecs = [], outer }: RunSettings,
+  upBitsPerS: number | undefined,
+  better: number,
+  { usualMs, roundMs }: { readonly usualMs: number; readonly roundMs: number },
+): number {
+  const fittingMs = Math.max(LEAST_MS, roundMs * Math.min(ROUND_SHARE, FRAGMENT_SHARE / outer.fragments));
+  const slackMs = (i: number): number => (i === 0 ? Math.max(fittingMs, ALIKE * usualMs) : fittingMs);
+  return upCodecs.findIndex(
+    (codec, i) => sendMs(codec, upBitsPerS) <= usualMs + (i < better ? CLEARLY : 1) * slackMs(i),
+  );
+}
+
 type Way = Pick<Island, 'thin' | 'earlyShare'>;
 const USUAL: Way = { thin: undefined, earlyShare: undefined };
 
 function wayOf(
-  { upCodecs = [], outer }: RunSettings,
+  settings: RunSettings,
   { upBitsPerS, thin: before, earlyShare }: Island,
   usualMs: number,
   roundMs: number,
 ): Way {
   if (upBitsPerS === undefined) return USUAL;
-  const fittingMs = Math.max(LEAST_MS, roundMs * Math.min(ROUND_SHARE, FRAGMENT_SHARE / outer.fragments));
-  const slackMs = Math.max(fittingMs, ALIKE * usualMs);
+  const { upCodecs = [], outer } = settings;
   const beforeAt = before === undefined ? 0 : upCodecs.findIndex(({ codec }) => codec === before.codec);
-  const at = upCodecs.findIndex((codec, i) => {
-    const isBetter = i < beforeAt || (i === beforeAt && earlyShare !== undefined);
-    return sendMs(codec, upBitsPerS) <= usualMs + (isBetter ? CLEARLY : 1) * slackMs;
-  });
+  const at = fittingAt(settings, upBitsPerS, beforeAt + (earlyShare === undefined ? 0 : 1), { usualMs, roundMs });
   if (at === 0) return USUAL;
   const chosen = at < 0 ? upCodecs.at(-1)! : upCodecs[at]!;
   // Only the run's own is none of the thrifty ones.

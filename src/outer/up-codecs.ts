@@ -12,10 +12,10 @@ export interface UpCodec {
 /** For thin links, from the one that loses least: all of them keep every number, as what sparse ones hold back comes too late (docs/decisions/0022-links.md). */
 const THRIFTY: readonly NumberCodecName[] = ['int8', 'int4', 'int2', 'sign'];
 
-export type Exchanging = Pick<OuterSettings, 'upCodec' | 'secureAggregation' | 'topology' | 'sampling' | 'averaging'>;
+export type Exchanging = Pick<OuterSettings, 'upCodec' | 'secureAggregation' | 'sampling' | 'averaging'>;
 
 /**
- * The run's own codec first, then those that are smaller. None, as all have to do the same, where updates are added up under masks or by other islands, who have to know how each is packed; where rules
+ * The run's own codec first, then those that are smaller. None, as all have to do the same, where updates are added up under masks; where rules
  * compare them, to which a coarse one would look like a lie; and where only some islands train a round, who keep nothing between two.
  */
 export function upCodecsOf(outer: Exchanging, fragments: readonly Fragment[]): readonly UpCodec[] {
@@ -25,10 +25,7 @@ export function upCodecsOf(outer: Exchanging, fragments: readonly Fragment[]): r
   });
   const usual = inCodec(outer.upCodec);
   const mayDiffer =
-    outer.secureAggregation === undefined &&
-    outer.topology === 'star' &&
-    outer.sampling === undefined &&
-    JUDGES_NOBODY.has(outer.averaging);
+    outer.secureAggregation === undefined && outer.sampling === undefined && JUDGES_NOBODY.has(outer.averaging);
   return mayDiffer ? [usual, ...THRIFTY.map(inCodec).filter((each) => bytesOf(each) < bytesOf(usual))] : [];
 }
 

@@ -11,7 +11,14 @@ import { MAX_INVITATION_CHARS } from './invitation.ts';
 import { manifestSchema } from './manifest.ts';
 import { placeSchema } from './place.ts';
 import { receiptSchema } from './receipts.ts';
-import { handedInSchema, MOST_REGION_MERGES, sumRequestSchema, sumSessionSchema, tokenSchema } from './relay.ts';
+import {
+  handedInSchema,
+  MOST_REGION_MERGES,
+  relayedLinkSchema,
+  sumRequestSchema,
+  sumSessionSchema,
+  tokenSchema,
+} from './relay.ts';
 import {
   ANSWER_PART_BYTES,
   bytesSchema,
@@ -212,6 +219,8 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('through'), token: tokenSchema }),
   /** On such a connection: its relay has a contribution of this island, and keeps it until it is asked for their sum. */
   z.object({ kind: z.literal('handed-in'), ...handedInSchema.shape }),
+  /** On such a connection, too: what the relay has measured. */
+  z.object({ kind: z.literal('relayed-link'), ...relayedLinkSchema.shape }),
   /** A relay does not have all that a sum was asked of. */
   z.object({ kind: z.literal('unsummed'), fragment, session: sumSessionSchema }),
 ]);

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { CODEC_PATTERN, type CodecName } from './codec-names.ts';
+import { CODEC_PATTERN, type CodecName, NUMBER_CODECS } from './codec-names.ts';
 import { HASH_PATTERN } from './hash.ts';
 import { SIGNATURE_PATTERN } from './identity.ts';
 
@@ -36,6 +36,20 @@ export const handedInSchema = z.object({
 });
 export type HandedInThrough = z.output<typeof handedInSchema>;
 
+/** A relay tells of an island's link so often, once a transfer has taken so long. */
+export const TELLING_MS = 500;
+
+/** The link between an island and its relay, which the coordinator cannot see. Rates are null while no transfer has told. */
+export const relayedLinkSchema = z.object({
+  upBitsPerS: z.number().min(1).nullable(),
+  downBitsPerS: z.number().min(1).nullable(),
+  /** For how long the island has been receiving; 0 when it has all. */
+  receivingMs: z.number().min(0),
+  /** How much has come of the contribution that it is sending. */
+  arriving: z.object({ fragment, share: z.number().min(0).max(1) }).nullable(),
+});
+export type RelayedLink = z.output<typeof relayedLinkSchema>;
+
 /** With this code the coordinator ends a connection whose island came through a relay before: that relay is back, and the island begins again with the first address of its link. */
 export const RELAY_IS_BACK = 4_001;
 
@@ -51,6 +65,8 @@ const MAX_MEMBERS = 32_000;
 export const sumRequestSchema = z.object({
   fragment,
   session: sumSessionSchema,
+  /** Where the relay's uplink is thin; left out: the run's own. */
+  codec: z.enum(NUMBER_CODECS).optional(),
   members: z
     .array(z.object({ island: z.string().max(63), hash, weight: z.number().positive() }))
     .min(1)

@@ -33,6 +33,7 @@ export const REASONS = [
   'below-quorum',
   'waits-for-merge',
   'waits-for-turn',
+  'thin-downlink',
   'policy',
   /** What an owner's rules say (`energy/policy/`). */
   'paused-by-owner',

@@ -2,12 +2,19 @@
 const GAP_MS = 1_000;
 /** Control messages say nothing of a link, nor does what arrives at once. */
 const LEAST_CHUNK_BYTES = 1_024;
-const LEAST_BYTES = 64 * 1024;
-const LEAST_MS = 50;
+export const LEAST_BYTES = 64 * 1024;
+export const LEAST_MS = 50;
 /** Transfers that count. */
 const MOST = 5;
 /** What comes within {@link LEAST_MS}, and is more than a link with a cap lets through at once, shows that it carries as much at least. */
 const BURST_BYTES = 32 * 1024;
+
+/** Weight of the newest transfer, where whole ones are timed. */
+const NEWEST = 0.3;
+
+/** What a link carries, after one more transfer was timed from end to end. @param before null before the first */
+export const smoothedRate = (before: number | null, bitsPerS: number): number =>
+  (1 - NEWEST) * (before ?? bitsPerS) + NEWEST * bitsPerS;
 
 interface Stretch {
   readonly beginsMs: number;

@@ -310,8 +310,12 @@ export class Puppet {
   }
 
   /** @param signed whether the changes are signed, too */
-  async contribute(values: readonly number[], change: Record<string, unknown> = {}, signed = false): Promise<void> {
-    const payload = new Uint8Array(Float32Array.from(values).buffer);
+  async contribute(
+    values: readonly number[] | Uint8Array<ArrayBuffer>,
+    change: Record<string, unknown> = {},
+    signed = false,
+  ): Promise<void> {
+    const payload = values instanceof Uint8Array ? values : new Uint8Array(Float32Array.from(values).buffer);
     const update = { ...FIRST_UPDATE, ...(signed ? change : {}) };
     const hash = await contentHash(payload);
     const signature = await (await this.identity).sign(updateText(RUN, update, hash));

@@ -147,6 +147,14 @@ const event: fc.Arbitrary<Event> = fc.oneof(
       })
       .map(({ state, ...said }) => ({ ...said, standing: { state, reason: 'policy', next: null, fix: null } })),
   },
+  {
+    weight: 6,
+    arbitrary: fc.record({
+      kind: fc.constant('downlink' as const),
+      island,
+      is: fc.constantFrom('receiving', 'slow', 'usual'),
+    }),
+  },
   { weight: 1, arbitrary: fc.record({ kind: fc.constant('offended' as const), island, reason: fc.constant('r') }) },
   {
     weight: 1,
@@ -173,6 +181,7 @@ const outer = fc.record({
   overlapSteps: fc.constantFrom(0, 4),
   oneStepDelay: fc.boolean(),
   weighting: fc.constantFrom('tokens' as const, 'tokens-times-rate' as const),
+  upCodec: fc.constantFrom('f32' as const, 'int4' as const),
   downCodec: fc.constantFrom('f32' as const, 'int4' as const),
 });
 const settings = fc

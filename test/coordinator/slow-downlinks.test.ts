@@ -3,9 +3,12 @@ import type { AddressInfo } from 'node:net';
 import { describe, expect, it } from 'vitest';
 import { WebSocket, WebSocketServer } from 'ws';
 import type { Event } from '../../src/coordinator/events.ts';
+import { islandOf } from '../../src/coordinator/roster.ts';
 import { initialState, react } from '../../src/coordinator/run.ts';
 import { downlinksOf } from '../../src/coordinator/slow-downlinks.ts';
+import { standingOf } from '../../src/coordinator/standing.ts';
 import { LinkMeter } from '../../src/link-meter.ts';
+import { standing } from '../../src/protocol/standing.ts';
 import { settingsFor } from './world.ts';
 
 const delivery = (island: string, receivingMs: number, mergeMs: number) => ({ island, receivingMs, mergeMs });
@@ -63,12 +66,16 @@ it('receives until it has read all, also what was sent while it was asked for th
 
 describe('one that receives slowly', () => {
   const names = ['a', 'b', 'thin'];
-  const settings = settingsFor({ innerSteps: 10 }, { expectedIslands: 3, steps: 1_000, leaseMs: 1e9 });
+  const settings = settingsFor(
+    { innerSteps: 10, downCodec: 'int4' },
+    { expectedIslands: 3, steps: 1_000, leaseMs: 1e9 },
+  );
 
   function run() {
     let [state, nowMs] = [initialState(settings), 0];
     const said: string[] = [];
-    const tell = (event: Event): void => {
+    const tell = (event: Event, afterMs = 0): void => {
+      nowMs += afterMs;
       const outcome = react(settings, state, event, nowMs);
       state = outcome.state;
       for (const effect of outcome.effects)
@@ -96,7 +103,7 @@ describe('one that receives slowly', () => {
       validate();
       return [...said];
     };
-    return { tell, round, state: () => state };
+    return { tell, round, said, state: () => state };
   }
 
   it('is neither waited for nor asked while it receives, and hands in what it has afterwards', () => {
@@ -112,6 +119,59 @@ describe('one that receives slowly', () => {
     expect(round(['a', 'b'], names)).toContain('thin pull');
     expect(state().merges).toBe(2);
     expect(state().fragments[0]!.runStep).toBe(20);
+  });
+
+  it('is due no more after the merge, though it received again meanwhile', () => {
+    const { tell, round, state } = run();
+    tell({ kind: 'downlink', island: 'thin', is: 'slow' });
+    tell({ kind: 'due', island: 'thin', fragment: 0, version: 0, slackMs: 1e6 }, 1_000);
+    tell({ kind: 'downlink', island: 'thin', is: 'receiving' });
+    round(['a', 'b']);
+    expect([state().merges, state().islands.tallies[0]!.due.size]).toEqual([1, 0]);
+  });
+
+  it('holds from two rounds behind, until it has caught up', () => {
+    const { tell, round, said } = run();
+    tell({ kind: 'downlink', island: 'thin', is: 'receiving' });
+    expect([1, 2, 3].map(() => round(['a', 'b']).includes('thin wait'))).toEqual([false, true, false]);
+    tell({ kind: 'downlink', island: 'thin', is: 'slow' });
+    expect(said.at(-1)).toBe('thin start');
+  });
+
+  function resting() {
+    const made = run();
+    const fallBehind = (): void => {
+      made.tell({ kind: 'downlink', island: 'thin', is: 'receiving' });
+      for (let merge = 0; merge < 10; merge++) made.round(['a', 'b']);
+      made.tell({ kind: 'downlink', island: 'thin', is: 'slow' });
+    };
+    fallBehind();
+    made.tell({ kind: 'joined', island: 'thin', key: 'thin', invitation: null, holds: [] });
+    made.tell({ kind: 'ready', island: 'thin', restored: null });
+    fallBehind();
+    return made;
+  }
+
+  it('rests once it has fallen behind twice, whatever its owner allows; says why; and tries again later', () => {
+    const { tell, round, said, state } = resting();
+    tell({ kind: 'standing', island: 'thin', standing: standing('training', 'policy', null) });
+    expect(standingOf(settings, state(), islandOf(state().islands, 'thin')!)).toMatchObject({
+      state: 'away',
+      reason: 'thin-downlink',
+      next: { what: expect.stringContaining('rests for 10 min') },
+    });
+    expect(round(['a', 'b']).join()).not.toContain('thin');
+    tell({ kind: 'tick' }, 590_000);
+    expect(said).not.toContain('disconnects thin');
+    tell({ kind: 'tick' }, 10_000);
+    expect(said).toContain('disconnects thin');
+  });
+
+  it('rests no longer when the run needs it', () => {
+    const { tell, said } = resting();
+    for (const island of ['a', 'b']) tell({ kind: 'left', island, reason: 'gone' });
+    tell({ kind: 'tick' });
+    expect(said.at(-1)).toBe('disconnects thin');
   });
 
   it('is sent the newest model once it has missed many merges', () => {

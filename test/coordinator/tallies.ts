@@ -10,12 +10,13 @@ export function checkTallies({ islands, fragments, checkpoint }: RunState): void
   equal('islands', islands.all.size, all.length);
   equal('training', keysOf(islands.training).join(), namesOf(training));
   equal('away', keysOf(islands.away).join(), namesOf(all.filter(({ status }) => status === 'away')));
-  equal('overdue', islands.overdue, training.filter(({ overdue }) => overdue === true).length);
+  const awaited = training.filter(({ overdue, downlink }) => overdue !== true && downlink === undefined);
+  equal('overdue', islands.overdue, training.length - awaited.length);
   for (const [index, { stage }] of fragments.entries()) {
-    const due = all.filter((island) => canHandIn(island) && island.due[index] !== null);
-    const lacking = training.filter(
-      ({ expected, due, overdue }) => expected[index] === true && due[index] === null && overdue !== true,
+    const due = all.filter(
+      (island) => canHandIn(island) && island.due[index] !== null && island.downlink?.is !== 'receiving',
     );
+    const lacking = awaited.filter(({ expected, due }) => expected[index] === true && due[index] === null);
     equal(`due for ${index}`, keysOf(islands.tallies[index]!.due).join(), namesOf(due));
     equal(`lacking for ${index}`, islands.tallies[index]!.lacking, lacking.length);
     if (stage.kind === 'pulling') {

@@ -3,10 +3,12 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, describe, expect, it } from 'vitest';
+import { ThrottledLink } from '../../bench/throttle.ts';
 import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
 import { Relay, type RelayOptions } from '../../src/host/relay/relay.ts';
 import { decodeAll } from '../../src/outer/codecs/codec.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';
+import { encodeNumbers } from '../../src/outer/codecs/numbers.ts';
 import { packUpdate } from '../../src/outer/encoded-fragment.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 import { decodeFloats, FrameAssembler, type Transfer } from '../../src/protocol/frame.ts';
@@ -103,6 +105,54 @@ describe('a relay', () => {
     ]);
     const { receipt } = await porto.hears('receipt');
     expect([receipt.island, receipt.share]).toEqual(['porto', 1 / 3]);
+  });
+
+  it('tells of an island’s thin link: it is asked for less, and that is added up', async () => {
+    const elements = 50_000;
+    const upCodecs = [
+      { codec: 'f32', bytes: [4 * elements] },
+      { codec: 'sign', bytes: [elements / 8] },
+    ] as const;
+    const rest = { upCodecs, evaluation: { everyMerges: 9, parts: 0 } };
+    const run = await hosted({}, { elements, islands: 2, outer: { quorum: 'all', graceS: 30 }, leaseMs: 60_000, rest });
+    ends.push(() => run.close());
+    const { port } = await ready(run);
+    const link = await ThrottledLink.open({ bitsPerS: 600e3, roundTripMs: 0, loss: 0 }, { host: '127.0.0.1', port });
+    ends.push(() => link.close());
+    const both = [island(port, 'porto'), island(link.port, 'faro')] as const;
+    const [porto, faro] = both;
+    const pulled = async (version: number) => {
+      for (const each of both) each.say({ kind: 'due', fragment: 0, version, slackMs: 0 });
+      const pulls = () =>
+        both.flatMap(({ told }) =>
+          told.flatMap((each) => (each.kind === 'pull' && each.version === version ? [each] : [])),
+        );
+      await expect.poll(pulls).toHaveLength(2);
+      return pulls().map(({ thin }) => thin?.codec);
+    };
+    for (const each of both) {
+      await each.hello(run.invite(), { capabilities: ['thin-link', 'receipts'] });
+      await each.hears('welcome');
+      each.say({ kind: 'ready', restored: null });
+    }
+    await faro.hears('start');
+    const ones = new Array<number>(elements).fill(1);
+    expect(await pulled(0)).toEqual([undefined, undefined]);
+    await Promise.all(both.map((each) => each.contribute(ones)));
+    await faro.hears('receipt');
+    expect(await pulled(1)).toEqual([undefined, 'sign']);
+    const next = { version: 1, round: 2 };
+    await porto.contribute(
+      ones.map(() => 2),
+      next,
+      true,
+    );
+    await faro.contribute(
+      encodeNumbers('sign', new Float32Array(elements).fill(-2)),
+      { ...next, form: 'update', codec: 'sign' },
+      true,
+    );
+    await expect.poll(async () => (await received(porto)).map((parameters) => parameters.at(-1))).toEqual([0, 1, 2.5]);
   });
 
   it('gives who comes later the model as such, where it has it as what was merged', async () => {

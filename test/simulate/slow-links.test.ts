@@ -1,17 +1,6 @@
 import { expect, it } from 'vitest';
+import { besideGood } from '../../bench/planet/one-thin.ts';
 import { simulated } from './simulated.ts';
-
-const [STEPS, TOKENS] = [1_000, 1_000];
-
-/** Seven good islands, and what becomes of an eighth: how much longer the run takes for it, and how many of its steps are merged. */
-function besideGood(eighth: object, host: object = {}) {
-  const good = { name: 'good', count: 7, tokensPerS: 1_000, uplinkMbitPerS: 20, downlinkMbitPerS: 100 };
-  const run = { parameters: 135e6, steps: STEPS, tokensPerStep: TOKENS };
-  const live = (more: object) =>
-    simulated({ run, host, islands: [good, { ...good, name: 'other', count: 1, ...more }] });
-  const [usual, slowed] = [live({}), live(eighth)];
-  return { times: slowed.endedMs / usual.endedMs, merged: slowed.islands.at(-1)!.mergedTokens / TOKENS / STEPS };
-}
 
 it.each([
   ['receives slowly', { downlinkMbitPerS: 20 }, 1.1, 0.9],
@@ -22,6 +11,44 @@ it.each([
   const { times, merged } = besideGood(eighth);
   expect(times).toBeLessThan(most);
   expect(merged).toBeGreaterThan(least);
+});
+
+const INT4 = { upCodec: 'int4', downCodec: 'int4' };
+const FEDAVG = { strategy: 'fedavg', innerSteps: 40 };
+
+it.each([
+  ['in a butterfly', { uplinkMbitPerS: 4 }, { topology: 'butterfly' }],
+  ['in f32, behind a relay', { uplinkMbitPerS: 4, relay: { uplinkMbitPerS: 1_000 } }, FEDAVG],
+  ['in f32, downwards', { downlinkMbitPerS: 20 }, FEDAVG],
+])('so it is with a thin link %s', (_, eighth, outer) => {
+  const { times, merged } = besideGood(eighth, { outer });
+  expect(times).toBeLessThan(1.1);
+  expect(merged).toBeGreaterThan(0.4);
+});
+
+it.each([
+  ['in rounds', {}, {}],
+  ['decoupled', {}, { strategy: 'decoupled', ...INT4 }],
+  ['behind a relay', { relay: { uplinkMbitPerS: 1_000 } }, {}],
+])('an island that cannot keep up with the merges holds up nobody, and trains little: %s', (_, more, outer) => {
+  const { times, trained } = besideGood({ downlinkMbitPerS: 8, ...more }, { outer });
+  expect(times).toBeLessThan(1.05);
+  expect(trained).toBeLessThan(0.25);
+});
+
+it('a region with a thin uplink sends a smaller sum', () => {
+  // In the run's own codec it would be four times as long.
+  expect(besideGood({ relay: { uplinkMbitPerS: 4, downlinkMbitPerS: 100 } }).times).toBeLessThan(2);
+});
+
+it('behind a host with a thin link alike islands have alike parts in a decoupled run', () => {
+  const { islands } = simulated({
+    run: { parameters: 135e6, steps: 400, tokensPerStep: 1_000, outer: { strategy: 'decoupled', ...INT4 } },
+    host: { uplinkMbitPerS: 100, downlinkMbitPerS: 100 },
+    islands: [{ name: 'lab', count: 8, tokensPerS: 1_000, uplinkMbitPerS: 100 }],
+  });
+  const tokens = islands.map(({ mergedTokens }) => mergedTokens);
+  expect(Math.max(...tokens) / Math.min(...tokens)).toBeLessThan(1.1);
 });
 
 it('behind a host with a thin link nobody trains what the next merge would take the place of', () => {

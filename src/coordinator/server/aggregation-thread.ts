@@ -46,8 +46,8 @@ const calls = {
   mergeSum: (fragment: number, sum: LeftSum): MergeResult => withHash(aggregation!.mergeSum(fragment, sum)),
   takeChunk: (fragment: number, sum: ChunkSum): boolean => aggregation!.takeChunk(fragment, sum),
   dropChunks: (fragment: number): void => aggregation!.dropChunks(fragment),
-  mergeReduced: (fragment: number, others: Parameters<Aggregation['mergeReduced']>[1]): MergeResult =>
-    withHash(aggregation!.mergeReduced(fragment, others)),
+  mergeReduced: (...given: Parameters<Aggregation['mergeReduced']>): MergeResult =>
+    withHash(aggregation!.mergeReduced(...given)),
   follow(fragment: number, delta: Uint8Array<ArrayBuffer>): void {
     aggregation!.follow(fragment, new Float32Array(delta.buffer, delta.byteOffset, delta.byteLength / 4));
   },

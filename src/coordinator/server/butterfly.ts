@@ -5,7 +5,7 @@ import { scalesOf } from '../../outer/merge.ts';
 import type { Gather, Holder, Listens, Offer } from '../../protocol/butterfly.ts';
 import type { Content, Packed, Transfer } from '../../protocol/frame.ts';
 import type { Effect, Event } from '../events.ts';
-import { directIslands } from '../reducing.ts';
+import { directIslands, hasUsualLink } from '../reducing.ts';
 import { allIslands, islandOf } from '../roster.ts';
 import type { RunState } from '../state.ts';
 import { Gathering, MOST_HOLDERS } from './gathering.ts';
@@ -246,12 +246,16 @@ export class Butterfly {
     if (!peer.capabilities.includes('gather') || peer.relay !== undefined) return undefined;
     const { fragment, version } = held;
     const isNear = isNearby(peer.address);
-    const holders = allIslands(this.#context.state().islands).flatMap(({ name, reach, status, shown }) => {
-      const site = this.#sites.get(name);
-      const has =
-        status === 'training' && shown[fragment] === version && (reach === 'open' || (reach === 'near' && isNear));
-      return has && site?.holder !== undefined && site.peer !== peer ? [{ peer: site.peer, holder: site.holder }] : [];
-    });
+    const holders = allIslands(this.#context.state().islands)
+      .filter(hasUsualLink)
+      .flatMap(({ name, reach, status, shown }) => {
+        const site = this.#sites.get(name);
+        const has =
+          status === 'training' && shown[fragment] === version && (reach === 'open' || (reach === 'near' && isNear));
+        return has && site?.holder !== undefined && site.peer !== peer
+          ? [{ peer: site.peer, holder: site.holder }]
+          : [];
+      });
     if (holders.length < 2) return undefined;
     const first = this.#turn++ % holders.length;
     const some = [...holders.slice(first), ...holders.slice(0, first)].slice(0, MOST_HOLDERS);

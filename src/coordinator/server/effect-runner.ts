@@ -52,6 +52,8 @@ export interface EffectContext {
   dataFor(peer: Peer): DataOffer;
   /** What an island is to be sent could not be read: its connection is over. */
   unsent(peer: Peer, error: unknown): void;
+  /** More waits for an island than is kept for one: its connection is over, too. */
+  overrun(peer: Peer): void;
 }
 
 /** How far an island may be behind in reading: this many times the whole model, and at least so many bytes. */
@@ -188,7 +190,7 @@ export class EffectRunner {
     const { encoded, delta, hash, agreement, within } = await (sum !== undefined
       ? aggregation.mergeSum(fragment, sum)
       : others !== undefined
-        ? aggregation.mergeReduced(fragment, others)
+        ? aggregation.mergeReduced(fragment, others, waiting)
         : aggregation.merge(fragment, weights, waiting));
     await blobs.put(hash, delta);
     this.#context.logProgress();
@@ -326,7 +328,7 @@ export class EffectRunner {
     if (peer === undefined) return;
     if (peer.relay !== undefined)
       return peer.channel.send({ kind: 'payload', content: packed.content, hash: packed.hash });
-    if (peer.channel.waitingBytes > this.#mostBehind) return peer.socket.terminate();
+    if (peer.channel.waitingBytes > this.#mostBehind) return this.#context.overrun(peer);
     const there = peer.beginnings.find(({ hash, bytes }) => hash === packed.hash && bytes <= packed.payload.length);
     peer.beginnings = peer.beginnings.filter((beginning) => beginning !== there);
     const from = there?.bytes ?? 0;

@@ -5,6 +5,7 @@ import { Channel, overWebSocket, type Turns } from '../../protocol/channel.ts';
 import type { Reception } from '../../protocol/frame.ts';
 import { type CoordinatorMessage, type IslandMessage, islandMessageSchema } from '../../protocol/messages.ts';
 import type { Place } from '../../protocol/place.ts';
+import type { RelayedLink } from '../../protocol/relay.ts';
 import { strangersLimit, type TokenBucket } from './limits.ts';
 import type { Traffic } from './traffic-counter.ts';
 
@@ -72,6 +73,8 @@ export interface Peer {
   upBitsPerS: number | undefined;
   /** The relay that has opened this connection for its island. */
   relay: string | undefined;
+  /** What that relay has said last of the island's own link. */
+  relayed?: RelayedLink;
   /** Rising with every hello. */
   number: number;
 }

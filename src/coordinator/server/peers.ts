@@ -75,11 +75,11 @@ export class Peers {
   /** What the links of those that are connected carry, from the islands' side. */
   get links(): ReadonlyMap<string, LinkQuality> {
     const links = new Map<string, LinkQuality>();
-    for (const [island, { link }] of this.#peers)
+    for (const [island, { link, relayed }] of this.#peers)
       if (link !== undefined)
         links.set(island, {
-          upBitsPerS: link.inBitsPerS,
-          downBitsPerS: link.outBitsPerS,
+          upBitsPerS: relayed?.upBitsPerS ?? link.inBitsPerS,
+          downBitsPerS: relayed?.downBitsPerS ?? link.outBitsPerS,
           roundTripMs: link.roundTripMs,
         });
     return links;
@@ -101,8 +101,9 @@ export class Peers {
 
   /** How much has come of each contribution to a fragment that is being sent, or looked at. */
   arriving(fragment: number): readonly { readonly island: string; readonly share: number }[] {
-    return [...this.#peers].flatMap(([island, { channel, taking }]) => {
+    return [...this.#peers].flatMap(([island, { channel, taking, relayed }]) => {
       if (taking.has(fragment)) return [{ island, share: 1 }];
+      if (relayed?.arriving?.fragment === fragment) return [{ island, share: relayed.arriving.share }];
       const { content, share } = channel.underway ?? {};
       return content?.kind === 'contribution' && content.fragment === fragment ? [{ island, share: share! }] : [];
     });
@@ -115,10 +116,12 @@ export class Peers {
 
   /** How islands receive what is merged; those behind a relay have it from there. */
   get deliveries(): readonly Delivery[] {
-    return [...this.#peers].flatMap(([island, { link, relay, stage }]) => {
-      if (link === undefined || relay !== undefined || stage !== 'joined') return [];
-      const mergeMs = (8_000 * this.#mergeBytes) / (link.outBitsPerS ?? Number.POSITIVE_INFINITY);
-      return [{ island, receivingMs: link.receivingMs, mergeMs }];
+    return [...this.#peers].flatMap(([island, { link, relay, relayed, stage }]) => {
+      if (link === undefined || stage !== 'joined') return [];
+      const isRelayed = relay !== undefined;
+      const bitsPerS = (isRelayed ? relayed?.downBitsPerS : link.outBitsPerS) ?? Number.POSITIVE_INFINITY;
+      const receivingMs = (isRelayed ? relayed : link)?.receivingMs ?? 0;
+      return [{ island, receivingMs, mergeMs: (8_000 * this.#mergeBytes) / bitsPerS, isRelayed }];
     });
   }
 

@@ -75,7 +75,7 @@ export class RelaySums {
     const arrived = this.#context.arrived(fragment);
     const asked = new Map<string, Asked>();
     const lost: string[] = [];
-    for (const { relay, members } of regions) {
+    for (const { relay, codec, members } of regions) {
       const peer = this.#context.relay(relay);
       const named = members.flatMap(({ island, weight }) => {
         const hash = this.#receipts.hashOf(fragment, island);
@@ -91,7 +91,7 @@ export class RelaySums {
       );
       const mostLength = settings.outer.normBound * longest;
       asked.set(relay, { members, mostLength, came: { share: 0, atMs: nowMs() } });
-      peer.channel.send({ kind: 'sum', fragment, session, members: named });
+      peer.channel.send({ kind: 'sum', fragment, session, codec, members: named });
     }
     const request = { fragment, session };
     this.#sessions.set(keyOf(request), { request, asked, lost });

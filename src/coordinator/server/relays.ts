@@ -8,6 +8,7 @@ import { readInvitation } from '../../protocol/invitation.ts';
 import type { IslandMessage } from '../../protocol/messages.ts';
 import { RefusedForNow } from '../../protocol/refusal.ts';
 import { RELAY_IS_BACK } from '../../protocol/relay.ts';
+import { StreamRate } from '../../protocol/stream-rate.ts';
 import { agreedVersion } from '../../protocol/versions.ts';
 import type { Event, Word } from '../events.ts';
 import { entryOf } from '../persistent-map.ts';
@@ -15,6 +16,7 @@ import { regionName } from '../region-sums.ts';
 import { requireMean } from '../relay-fit.ts';
 import { islandOf } from '../roster.ts';
 import type { KnownRelay, RunState } from '../state.ts';
+import { isNews } from '../thin-links.ts';
 import type { EffectRunner } from './effect-runner.ts';
 import { OWN_VERSIONS } from './handshake.ts';
 import { messageLimit } from './limits.ts';
@@ -50,6 +52,8 @@ interface Link {
   readonly islands: Set<Peer>;
   /** By its ID. */
   readonly invitation: string;
+  /** Of what it sends. */
+  readonly rate: StreamRate;
   heardMs: number;
   heardBytes: number;
   /** Whether it has the model: what is merged from then on is sent to it. */
@@ -173,10 +177,13 @@ export class Relays {
     peer.name = name;
     peer.limit = messageLimit(nowMs());
     const token = randomBytes(32).toString('base64url');
+    const rate = new StreamRate();
+    peer.wire.on('data', ({ length }: Buffer) => rate.came(length, nowMs()));
     this.#links.set(name, {
       name,
       peer,
       token,
+      rate,
       islands: new Set(),
       invitation: this.#context.state().relays?.find((each) => each.name === name)?.invitation ?? '',
       heardMs: nowMs(),
@@ -300,6 +307,10 @@ export class Relays {
         this.forget(link.peer);
         continue;
       }
+      const known = relays?.find(({ name }) => name === link.name);
+      const upBitsPerS = link.rate.bitsPerS;
+      if (known !== undefined && isNews(this.#options.settings, known, upBitsPerS))
+        this.#context.take({ kind: 'relay-link', relay: link.name, upBitsPerS });
       const { bytesRead } = link.peer.wire;
       if (bytesRead !== link.heardBytes) [link.heardBytes, link.heardMs] = [bytesRead, nowMs];
       if (nowMs - link.heardMs > this.#options.settings.leaseMs) {

@@ -121,6 +121,10 @@ export class RunServer {
       dataFor: ({ name, key }) => this.#dataDesk.offerTo(name!, key),
       ended: (effect) => this.#ended.resolve(effect),
       failed: (error) => this.#fail(error),
+      overrun: (peer) => {
+        this.#peers.forget(peer, 'merges come much faster than its downlink carries them', 'thin-downlink');
+        peer.socket.terminate();
+      },
       unsent: (peer, error) => {
         this.#fault(error, `what ${peer.name} is sent`);
         peer.socket.terminate();
@@ -413,7 +417,8 @@ export class RunServer {
     if (island === undefined)
       throw new HelioError('HELIO-4004', `The first message was ${message.kind}.`, 'Say hello first.');
     if (!this.#peers.isThere(peer)) return;
-    this.#peers.heard(peer, island);
+    // That is its relay's word, and no sign of its own life.
+    if (message.kind !== 'relayed-link') this.#peers.heard(peer, island);
     switch (message.kind) {
       case 'resume':
         return this.#handshake.resume(peer, island, message);
@@ -440,6 +445,9 @@ export class RunServer {
         return void this.#receiver
           .takeThrough(peer, island, message)
           .catch((error: unknown) => this.#refuse(peer, error));
+      case 'relayed-link':
+        if (peer.relay !== undefined) peer.relayed = message;
+        return this.#tellLink(peer, island);
       case 'unsummed':
         throw new HelioError('HELIO-4004', 'An island answered as a relay.', 'Islands hand in their own updates.');
       case 'shares':
@@ -474,12 +482,13 @@ export class RunServer {
     }
   }
 
-  /** Not of those behind a relay, which has their updates; nor where work is checked, as another codec makes other numbers. */
-  #tellLink({ link, upBitsPerS: cap, relay, capabilities }: Peer, name: string): void {
-    const known = [link?.inBitsPerS ?? [], cap ?? []].flat();
+  /** Behind a relay once that has told of it, as an older one knows the run's own codec alone. Not where work is checked, as another codec makes other numbers. */
+  #tellLink({ link, upBitsPerS: cap, relay, relayed, capabilities }: Peer, name: string): void {
+    const known = [relayed?.upBitsPerS ?? link?.inBitsPerS ?? [], cap ?? []].flat();
     const upBitsPerS = known.length === 0 ? null : Math.min(...known);
     const island = islandOf(this.#machine.state.islands, name);
-    if (island === undefined || relay !== undefined || !capabilities.includes('thin-link')) return;
+    if (island === undefined || (relay !== undefined && relayed === undefined) || !capabilities.includes('thin-link'))
+      return;
     const { settings, checks } = this.#options;
     if (checks?.isChecked(island.invitation) !== true && isNews(settings, island, upBitsPerS))
       this.#machine.take({ kind: 'link', island: name, upBitsPerS });

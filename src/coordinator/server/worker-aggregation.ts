@@ -107,8 +107,8 @@ export class WorkerAggregation {
     return this.#thread.call('dropChunks', [fragment]);
   }
 
-  mergeReduced(fragment: number, others: Parameters<Aggregation['mergeReduced']>[1]): Promise<MergeResult> {
-    return this.#thread.call('mergeReduced', [fragment, others]);
+  mergeReduced(...given: Parameters<Aggregation['mergeReduced']>): Promise<MergeResult> {
+    return this.#thread.call('mergeReduced', given);
   }
 
   /** Takes an outer step again, that was committed before. @param delta is handed over */

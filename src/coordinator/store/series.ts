@@ -29,6 +29,7 @@ const KINDS: Readonly<Record<RecordKind, true>> = {
   'left-out': true,
   reach: true,
   link: true,
+  'relay-link': true,
   downlink: true,
   checkpoint: true,
   sample: true,

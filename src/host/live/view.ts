@@ -103,6 +103,7 @@ export function fold(before: View, record: LiveRecord): View {
     case 'left-out':
     case 'reach':
     case 'link':
+    case 'relay-link':
     case 'downlink':
     case 'checkpoint':
     case 'sample':

@@ -4,6 +4,7 @@ import { HelioError } from '../../errors.ts';
 import type { Wire } from '../../island/coordinator-socket.ts';
 import { openWebSocket } from '../../island/node/web-socket-wire.ts';
 import type { Route } from '../../island/route-search.ts';
+import { LinkMeter } from '../../link-meter.ts';
 import { Channel, overWebSocket } from '../../protocol/channel.ts';
 import { type Content, encodeFrames, type Packed, sharedAs, type Transfer } from '../../protocol/frame.ts';
 import { InOrder } from '../../protocol/in-order.ts';
@@ -14,7 +15,9 @@ import {
   MAX_MESSAGE_BYTES,
 } from '../../protocol/messages.ts';
 import { refusal } from '../../protocol/refusal.ts';
+import { TELLING_MS } from '../../protocol/relay.ts';
 import type { Averages, Neighbour } from './averages.ts';
+import { LinkReports } from './link-reports.ts';
 import type { Region } from './region.ts';
 import type { Shelf } from './shelf.ts';
 
@@ -55,7 +58,7 @@ export class IslandPipe implements Neighbour {
   );
   /** Fragments that the island was asked for. */
   readonly #asked = new Set<number>();
-  readonly #timer: NodeJS.Timeout;
+  readonly #meter: LinkMeter;
   readonly #mostBehind: number;
   #name = '';
   #heardBytes = 0;
@@ -96,11 +99,16 @@ export class IslandPipe implements Neighbour {
       }
     });
     socket.on('error', () => socket.terminate());
+    this.#meter = new LinkMeter(socket, wire, () => performance.now());
+    const reports = new LinkReports(this.#meter);
+    const timers = [
+      setInterval(() => this.#sayAlive(wire.bytesRead), ALIVE_MS).unref(),
+      setInterval(() => this.#tellLink(reports), TELLING_MS).unref(),
+    ];
     socket.once('close', () => {
-      clearInterval(this.#timer);
+      for (const timer of timers) clearInterval(timer);
       this.#coordinator.terminate();
     });
-    this.#timer = setInterval(() => this.#sayAlive(wire.bytesRead), ALIVE_MS).unref();
   }
 
   /** Ends both connections. */
@@ -115,6 +123,14 @@ export class IslandPipe implements Neighbour {
     if (bytesRead !== this.#heardBytes && this.#isAdmitted && this.#coordinator.isOpen)
       this.#coordinator.send('{"kind":"alive"}');
     this.#heardBytes = bytesRead;
+  }
+
+  #tellLink(reports: LinkReports): void {
+    if (!this.#isAdmitted || !this.#coordinator.isOpen) return;
+    this.#meter.look(this.#channel.waitingBytes === 0);
+    const report = reports.next(this.#channel.underway);
+    if (report !== undefined)
+      this.#coordinator.send(JSON.stringify({ kind: 'relayed-link', ...report } satisfies IslandMessage));
   }
 
   #fromCoordinator(text: string): void {
@@ -170,8 +186,10 @@ export class IslandPipe implements Neighbour {
         const there = this.#beginnings.find((beginning) => beginning.hash === hash);
         this.#beginnings = this.#beginnings.filter((beginning) => beginning !== there);
         const from = there !== undefined && there.bytes <= ready.payload.length ? there.bytes : 0;
+        this.#meter.begins(ready.payload.length - from);
         this.#channel
           .transfer(sharedAs(ready, content), from)
+          .then(() => this.#channel.waitingBytes === 0 && this.#meter.left())
           .catch((error: unknown) => this.close(1011, String(error)));
       }),
     );
@@ -190,6 +208,7 @@ export class IslandPipe implements Neighbour {
         );
       case 'through':
       case 'handed-in':
+      case 'relayed-link':
       case 'unsummed':
         throw new HelioError('HELIO-4004', `An island said ${message.kind}.`, 'Relays say that.');
       case 'hello':

@@ -12,6 +12,7 @@ import {
 import type { Fragment } from '../../outer/fragments.ts';
 import { scalesOf } from '../../outer/merge.ts';
 import type { OuterSettings } from '../../outer/settings.ts';
+import { upCodecsOf } from '../../outer/up-codecs.ts';
 import type { Content, EncodedFragment } from '../../protocol/frame.ts';
 import type { SumRequest } from '../../protocol/relay.ts';
 
@@ -24,6 +25,7 @@ const MEMORY_BYTES = 2 ** 30;
 interface Waiting {
   readonly hash: string;
   readonly form: EncodedFragment['form'];
+  readonly codec: Codec;
   readonly payload: () => EncodedFragment['payload'];
   readonly length: number;
   /** Whether it is in a sum that was handed in. */
@@ -38,7 +40,8 @@ interface Leftover {
 
 interface FragmentState {
   readonly layout: Fragment;
-  readonly codec: Codec;
+  /** The run's own first, then those for thin links. */
+  readonly codecs: readonly [Codec, ...Codec[]];
   readonly buffer: SpillBuffer;
   readonly waiting: Map<string, Waiting>;
   version: number;
@@ -58,11 +61,12 @@ export class Region {
   constructor(fragments: readonly Fragment[], outer: OuterSettings) {
     this.#normBound = outer.normBound;
     this.mostBytes = fragments.map((layout) => Aggregation.mostBytes(layout, outer));
+    const thrifty = upCodecsOf(outer, fragments).slice(1);
     this.#fragments = fragments.map((layout) => {
       const codec = codecFor(outer.upCodec, layout);
       return {
         layout,
-        codec,
+        codecs: [codec, ...thrifty.map((each) => codecFor(each.codec, layout))],
         buffer: new SpillBuffer(MEMORY_BYTES / fragments.length),
         waiting: new Map(),
         version: -1,
@@ -115,10 +119,12 @@ export class Region {
   ): number {
     const state = this.#fragments[fragment]!;
     const encoded = { form: form as EncodedFragment['form'], codec, payload };
-    const length = Math.sqrt(openContribution(encoded, state.codec, state.parameters).squares);
+    const packedIn = codecOf(state, codec);
+    const length = Math.sqrt(openContribution(encoded, packedIn, state.parameters).squares);
     state.waiting.set(island, {
       hash,
       form: encoded.form,
+      codec: packedIn,
       payload: state.buffer.put(payload),
       length,
       isSummed: false,
@@ -127,9 +133,9 @@ export class Region {
   }
 
   /** The weighted mean of what these islands handed in, within the run's bound on lengths; undefined where some of it is not here. */
-  async sum({ fragment, members }: SumRequest): Promise<EncodedFragment | undefined> {
+  async sum({ fragment, codec, members }: SumRequest): Promise<EncodedFragment | undefined> {
     const state = this.#fragments[fragment]!;
-    const { layout, codec, parameters, settled, waiting } = state;
+    const { layout, parameters, settled, waiting } = state;
     const asked = members.flatMap(({ island, hash, weight }) => {
       const known = waiting.get(island);
       return known?.hash === hash ? [{ known, weight }] : [];
@@ -142,11 +148,11 @@ export class Region {
     );
     const mean = new Float32Array(layout.elements);
     for (const [i, { known }] of asked.entries()) {
-      addContribution({ form: known.form, payload: known.payload() }, codec, parameters, mean, scales[i]!);
+      addContribution({ form: known.form, payload: known.payload() }, known.codec, parameters, mean, scales[i]!);
       // Heartbeats go on.
       await nextTurn();
     }
-    const { encoded, residual, memory } = packUpdate(codec, {
+    const { encoded, residual, memory } = packUpdate(codecOf(state, codec), {
       parameters: new Float32Array(layout.elements),
       base: mean,
       sign: -1,
@@ -164,6 +170,10 @@ export class Region {
     }
   }
 }
+
+/** The run's own where it has none of that name: what was packed in another cannot be read then. */
+const codecOf = ({ codecs }: FragmentState, wanted: string | undefined): Codec =>
+  codecs.find(({ name }) => name === wanted) ?? codecs[0];
 
 /** What is merged is forgotten. Who was quick has handed in for the next merge already. */
 function forgetSummed({ waiting, buffer }: FragmentState): void {

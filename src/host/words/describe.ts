@@ -41,9 +41,12 @@ function sentenceOf(record: LiveRecord): string | undefined {
     case 'left-out':
       return `a contribution of ${record.island} to fragment ${record.fragment} was left out: ${record.reason}`;
     case 'link':
+    case 'relay-link': {
+      const who = record.kind === 'link' ? record.island : `the relay ${record.relay}`;
       return record.thin === null
-        ? `the uplink of ${record.island} carries more now: updates are sent as usual`
-        : `the uplink of ${record.island} carries ${bitRate(record.thin.upBitsPerS)}: ${thinWords(record.thin)}`;
+        ? `the uplink of ${who} carries more now: updates are sent as usual`
+        : `the uplink of ${who} carries ${bitRate(record.thin.upBitsPerS)}: ${thinWords(record.thin)}`;
+    }
     case 'downlink':
       return record.isSlow
         ? `${record.island} receives what is merged much more slowly than the others: nobody waits for it`

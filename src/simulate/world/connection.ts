@@ -46,6 +46,11 @@ export class Connection {
     return this.#reception;
   }
 
+  /** As it is measured at the other end; null while no transfer has told. */
+  get upBitsPerS(): number | null {
+    return this.#up.bitsPerS;
+  }
+
   /** From the coordinator. */
   sendDown(bytes: number, arrive: () => void): void {
     this.#reception.sent(bytes, this.#timeline.nowMs);

@@ -3,7 +3,7 @@ import { isAwaited, placeOf } from '../../coordinator/due.ts';
 import type { Effect, Event, RunRecord } from '../../coordinator/events.ts';
 import { deadlineMs } from '../../coordinator/merging.ts';
 import { waitsThatEnd } from '../../coordinator/patience.ts';
-import { islandOf } from '../../coordinator/roster.ts';
+import { canHandIn, islandOf } from '../../coordinator/roster.ts';
 import { initialState, isOver, react, runStepOf } from '../../coordinator/run.ts';
 import { downlinkNews, mayBeSlow, mergeBytesOf } from '../../coordinator/slow-downlinks.ts';
 import type { RunSettings, RunState } from '../../coordinator/state.ts';
@@ -32,8 +32,6 @@ import type { RelayShell } from './relay-shell.ts';
 import type { Timeline } from './timeline.ts';
 
 const RUN = 'simulated';
-/** A real one has heard enough by then. */
-const MEASURED_MS = 1_000;
 
 export interface CoordinatorParts {
   readonly settings: RunSettings;
@@ -114,7 +112,9 @@ export class CoordinatorShell implements Upstream {
   }
 
   addRelay(relay: RelayShell): void {
-    this.#relays.set(relay.name, relay);
+    const { name } = relay;
+    this.#relays.set(name, relay);
+    this.dispatch({ kind: 'relay-came', relay: { name, key: name, invitation: '' } });
   }
 
   /** Lets its clock go. */
@@ -144,27 +144,30 @@ export class CoordinatorShell implements Upstream {
     this.dispatch({ kind: 'tick' });
   }
 
-  /** By what is arriving for a while. */
   #measureLinks(): void {
-    const { settings, timeline } = this.#parts;
-    for (const { name, sending } of this.#members.values()) {
-      const passedMs = timeline.nowMs - (sending?.passage.beganMs ?? timeline.nowMs);
-      if (passedMs < MEASURED_MS) continue;
-      const upBitsPerS = (8_000 * sending!.passage.carriedBytes) / passedMs;
-      const event = { kind: 'link', island: name, upBitsPerS } as const;
-      if (isNews(settings, islandOf(this.#state.islands, name)!, event.upBitsPerS)) this.dispatch(event);
+    const { settings } = this.#parts;
+    if (settings.upCodecs?.length === 0) return;
+    for (const { name, connection } of this.#members.values()) {
+      const { upBitsPerS } = connection;
+      const island = upBitsPerS === null ? undefined : islandOf(this.#state.islands, name);
+      if (canHandIn(island) && isNews(settings, island!, upBitsPerS))
+        this.dispatch({ kind: 'link', island: name, upBitsPerS });
+    }
+    for (const known of this.#state.relays ?? []) {
+      const { upBitsPerS } = this.#relays.get(known.name)!.connection;
+      if (isNews(settings, known, upBitsPerS)) this.dispatch({ kind: 'relay-link', relay: known.name, upBitsPerS });
     }
   }
 
-  /** How those receive that it sends to itself. */
   #measureDownlinks(): void {
     const { settings, timeline } = this.#parts;
     if (!mayBeSlow(settings.outer)) return;
-    const deliveries = [...this.#members.values()].flatMap(({ name, connection: { reception } }) => {
-      if (reception === undefined) return [];
-      const receivingMs = reception.receivingMs(timeline.nowMs);
-      return [{ island: name, receivingMs, mergeMs: (8_000 * this.#mergeBytes) / reception.bitsPerS }];
-    });
+    const deliveries = [...this.#members.values()].map(({ name, direct, connection: { reception } }) => ({
+      island: name,
+      receivingMs: reception.receivingMs(timeline.nowMs),
+      mergeMs: (8_000 * this.#mergeBytes) / reception.bitsPerS,
+      isRelayed: direct === undefined,
+    }));
     for (const event of downlinkNews(this.#state.islands, deliveries)) this.dispatch(event);
   }
 
@@ -241,12 +244,14 @@ export class CoordinatorShell implements Upstream {
   /** Numbers are added up here, each by itself: what a relay's own packing rounds off is left out. */
   #sum({ fragment, session, regions }: Effect & { readonly kind: 'sum' }): void {
     const { settings, fragments } = this.#parts;
-    const { mostBytes } = codecFor(settings.outer.upCodec, fragments[fragment]!);
     let open = regions.length;
     const arrive = (): void => {
       if (--open === 0) this.dispatch({ kind: 'summed', fragment, session, lost: [] });
     };
-    for (const region of regions) this.#relays.get(region.relay)!.sum(region, mostBytes, arrive);
+    for (const region of regions) {
+      const { mostBytes } = codecFor(region.codec ?? settings.outer.upCodec, fragments[fragment]!);
+      this.#relays.get(region.relay)!.sum(region, mostBytes, arrive);
+    }
   }
 
   #record(record: RunRecord): void {

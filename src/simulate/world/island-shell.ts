@@ -70,6 +70,8 @@ export class IslandShell implements Member {
   #failures = 0;
   /** Since it failed, until it is back. */
   #isGone = false;
+  /** Why its coordinator lets it train no more, until it does again. */
+  #heldFor: string | undefined;
   readonly #timeSheet = new TimeSheet();
   #steps = 0;
   /** Time in steps. */
@@ -171,7 +173,8 @@ export class IslandShell implements Member {
     const { rest } = this.#state;
     if (this.#isGone) return { kind: 'failed' };
     if (this.#stepping) return { kind: 'training' };
-    return rest === null ? { kind: 'idle' } : { kind: 'resting', reason: rest.reason };
+    const reason = rest?.reason ?? this.#heldFor;
+    return reason === undefined ? { kind: 'idle' } : { kind: 'resting', reason };
   }
 
   #connect(): void {
@@ -230,7 +233,10 @@ export class IslandShell implements Member {
       case 'message': {
         const { message } = sent;
         if (message.kind === 'pull') this.#exchanging.set(message.fragment, message.direct ?? 0);
-        return this.#tell({ kind: 'told', message });
+        this.#tell({ kind: 'told', message });
+        if (message.kind === 'start') this.#heldFor = undefined;
+        if (message.kind === 'standing' && message.reason === 'thin-downlink') this.#heldFor = message.reason;
+        return;
       }
       case 'welcome':
         this.#learner?.assign(sent.shard);

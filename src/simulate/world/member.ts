@@ -32,8 +32,9 @@ export interface DirectWay {
 export interface Downward {
   /** @param payload what it is called where many are sent the same: behind a relay it comes once for all of them */
   sendDown(bytes: number, arrive: () => void, payload?: string): void;
-  /** Not of what a relay passes on. */
-  readonly reception?: Reception;
+  /** Behind a relay both are of the member's own link, as the relay tells them. */
+  readonly reception: Reception;
+  readonly upBitsPerS: number | null;
 }
 
 export interface Sending {

@@ -1,5 +1,4 @@
-/** What is shorter is over before a link is full. */
-const LEAST_BYTES = 64 * 1024;
+import { LEAST_BYTES, smoothedRate } from '../../protocol/stream-rate.ts';
 
 /** What somebody is sent, as whoever sends it learns of it (`link-meter.ts`): for how long it has been coming, and how fast. */
 export class Reception {
@@ -7,7 +6,7 @@ export class Reception {
   #open = 0;
   /** Of what has followed without a break. */
   #bytes = 0;
-  #bitsPerS = Number.POSITIVE_INFINITY;
+  #bitsPerS: number | null = null;
 
   sent(bytes: number, nowMs: number): void {
     if (this.#open++ === 0) this.#beganMs = nowMs;
@@ -17,7 +16,8 @@ export class Reception {
   arrived(nowMs: number): void {
     if (--this.#open > 0) return;
     const tookMs = nowMs - this.#beganMs;
-    if (this.#bytes >= LEAST_BYTES && tookMs > 0) this.#bitsPerS = (8_000 * this.#bytes) / tookMs;
+    if (this.#bytes >= LEAST_BYTES && tookMs > 0)
+      this.#bitsPerS = smoothedRate(this.#bitsPerS, (8_000 * this.#bytes) / tookMs);
     this.#bytes = 0;
   }
 
@@ -26,8 +26,8 @@ export class Reception {
     return this.#open === 0 ? 0 : nowMs - this.#beganMs;
   }
 
-  /** By the last transfer that has told. */
+  /** By the last transfers that have told. */
   get bitsPerS(): number {
-    return this.#bitsPerS;
+    return this.#bitsPerS ?? Number.POSITIVE_INFINITY;
   }
 }

@@ -57,6 +57,12 @@ export class RelayShell implements Upstream {
   to(name: string, own: Connection): Downward {
     this.#owns.set(name, own);
     return {
+      get reception() {
+        return own.reception;
+      },
+      get upBitsPerS() {
+        return own.upBitsPerS;
+      },
       sendDown: (bytes, arrive, payload) => {
         // What answers a process that has failed since is not for the next one.
         const isSame = this.#joined.get(name)!;

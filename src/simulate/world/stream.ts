@@ -1,20 +1,21 @@
+import { LEAST_BYTES, LEAST_MS } from '../../protocol/stream-rate.ts';
 import type { Flow, Pipe } from './pipe.ts';
 import type { Timeline } from './timeline.ts';
 
 /** How far a transfer has come. */
 export interface Passage {
   readonly bytes: number;
-  /** Undefined while it waits behind others. */
-  readonly beganMs: number | undefined;
   readonly carriedBytes: number;
 }
 
 /** A control message slips between the packets of others: it takes its time, and nobody's share. */
 const SLIPS_BYTES = 512;
+const UNDER_WAY_MS = 1_000;
 
 class Transfer implements Passage {
   readonly bytes: number;
   readonly through: () => void;
+  /** Undefined while it waits behind others. */
   beganMs: number | undefined;
   flows: readonly Flow[] = [];
   next: Transfer | undefined;
@@ -38,6 +39,7 @@ export class Stream {
   #last: Transfer | undefined;
   /** Of transfers that are over. */
   #bytes = 0;
+  #bitsPerS: number | null = null;
 
   constructor(timeline: Timeline, pipes: readonly Pipe[]) {
     this.#timeline = timeline;
@@ -48,6 +50,17 @@ export class Stream {
   /** What has gone through by now: not what waits. */
   get carriedBytes(): number {
     return this.#bytes + (this.#first?.carriedBytes ?? 0);
+  }
+
+  /** As its receiver measures it (`protocol/stream-rate.ts`): by what has been coming for a while, or by the last transfer that was long enough; null before. */
+  get bitsPerS(): number | null {
+    return this.#rateOf(this.#first, UNDER_WAY_MS) ?? this.#bitsPerS;
+  }
+
+  #rateOf(transfer: Transfer | undefined, leastMs: number): number | undefined {
+    if (transfer === undefined || transfer.bytes < LEAST_BYTES) return undefined;
+    const passedMs = this.#timeline.nowMs - transfer.beganMs!;
+    return passedMs < leastMs ? undefined : (8_000 * transfer.carriedBytes) / passedMs;
   }
 
   send(bytes: number, through: () => void): Passage {
@@ -82,6 +95,7 @@ export class Stream {
   #end(transfer: Transfer): void {
     if (transfer !== this.#first) return;
     this.#bytes += transfer.bytes;
+    this.#bitsPerS = this.#rateOf(transfer, LEAST_MS) ?? this.#bitsPerS;
     if (transfer.next === undefined) this.#first = this.#last = undefined;
     else this.#begin(transfer.next);
     transfer.through();

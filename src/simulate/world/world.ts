@@ -210,7 +210,9 @@ class World {
 const behind = (island: IslandShell, relay: RelayShell): Member => ({
   name: island.name,
   connection: relay.to(island.name, island.connection),
-  sending: undefined,
+  get sending() {
+    return island.sending;
+  },
   take: (sent) => island.take(sent),
   cutOff: () => island.cutOff(),
 });

@@ -105,6 +105,7 @@ function weightOf(record: RunRecord, { run, state, fix }: RunAtPresent): Pick<Ev
     case 'sample':
     case 'reach':
     case 'link':
+    case 'relay-link':
     case 'downlink':
       return of('info');
     case 'evaluation-given-up':

@@ -1,5 +1,5 @@
 import type { Effect, Event } from '../../../coordinator/events.ts';
-import { directIslands } from '../../../coordinator/reducing.ts';
+import { directIslands, hasUsualLink } from '../../../coordinator/reducing.ts';
 import { islandOf, trainingNames } from '../../../coordinator/roster.ts';
 import { MOST_HOLDERS } from '../../../coordinator/server/gathering.ts';
 import { AGAIN_MS, Reduction } from '../../../coordinator/server/reduction.ts';
@@ -167,8 +167,8 @@ export class ButterflyShell {
     const { islands, fragments } = this.#parts.state();
     const { version } = fragments[fragment]!;
     const holders = trainingNames(islands).filter((other) => {
-      const { reach, shown } = islandOf(islands, other)!;
-      return other !== name && reach !== undefined && shown[fragment] === version;
+      const island = islandOf(islands, other)!;
+      return other !== name && island.reach !== undefined && hasUsualLink(island) && island.shown[fragment] === version;
     });
     if (own === undefined || holders.length < 2) return undefined;
     const first = this.#turn++ % holders.length;

@@ -1,0 +1,34 @@
+import type { LinkMeter } from '../../link-meter.ts';
+import type { FrameAssembler } from '../../protocol/frame.ts';
+import { type RelayedLink, TELLING_MS } from '../../protocol/relay.ts';
+
+/** What a relay tells the coordinator of an island's own link. Of a fast one nothing: reports cross the link that the relay is there to spare. */
+export class LinkReports {
+  readonly #meter: LinkMeter;
+  #wasSending = false;
+  /** The last report, as it was sent. */
+  #told: string | undefined;
+
+  constructor(meter: LinkMeter) {
+    this.#meter = meter;
+  }
+
+  /** To be called every {@link TELLING_MS}. @param underway from the island @returns undefined where there is no news */
+  next(underway: FrameAssembler['underway']): RelayedLink | undefined {
+    const { inBitsPerS, outBitsPerS, receivingMs } = this.#meter;
+    const { content, share = 0 } = underway ?? {};
+    const isSending = content?.kind === 'contribution';
+    const report = {
+      upBitsPerS: inBitsPerS && Math.ceil(inBitsPerS),
+      downBitsPerS: outBitsPerS && Math.ceil(outBitsPerS),
+      receivingMs: receivingMs < TELLING_MS ? 0 : Math.round(receivingMs),
+      arriving: isSending && this.#wasSending ? { fragment: content.fragment, share } : null,
+    };
+    this.#wasSending = isSending;
+    const isFast = this.#told === undefined && report.receivingMs === 0 && report.arriving === null;
+    const text = JSON.stringify(report);
+    if (isFast || text === this.#told) return undefined;
+    this.#told = text;
+    return report;
+  }
+}

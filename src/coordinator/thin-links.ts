@@ -59,9 +59,11 @@ export function followLinks(step: Step, index: number, islands: readonly Island[
   if (upCodecs.length === 0 || islands.every(({ upBitsPerS, thin }) => upBitsPerS === undefined && thin === undefined))
     return islands;
   const usualMs = lowerMedian(islands.map(({ upBitsPerS }) => sendMs(upCodecs[0]!, upBitsPerS)));
-  const roundMs = roundMsOf(step, index, islands);
+  // Islands that exchange directly begin once all that goes to the coordinator is there.
+  const areDirect = 2 * islands.filter(({ reach }) => reach !== undefined).length > islands.length;
+  const times = { usualMs, waitedMs: areDirect ? 0 : usualMs, roundMs: roundMsOf(step, index, islands) };
   for (const island of islands) {
-    const { thin, earlyShare } = wayOf(step.settings, island, usualMs, roundMs);
+    const { thin, earlyShare } = wayOf(step.settings, island, times);
     // One that exchanges directly may have been measured while it sent to others as well: once is no proof.
     const seemsThin =
       thin !== undefined && island.thin === undefined && island.reach !== undefined && !island.seemsThin;
@@ -99,7 +101,7 @@ export function followRelays(
   const usualMs = lowerMedian(
     contributions.map(({ relay }, i) => sendMs(upCodecs[0]!, islands[i]!.upBitsPerS) + (relayMs.get(relay) ?? 0)),
   );
-  const times = { usualMs, roundMs: roundMsOf(step, index, islands) };
+  const times = { usualMs, waitedMs: usualMs, roundMs: roundMsOf(step, index, islands) };
   const relays = before.map((relay) => {
     const beforeAt = upCodecs.findIndex(({ codec }) => codec === relay.codec);
     const at = fittingAt(step.settings, relay.upBitsPerS, beforeAt, times);
@@ -120,38 +122,41 @@ function roundMsOf(step: Step, index: number, islands: readonly Island[]): numbe
   return (passedMs * innerStepsAt(step.settings.outer, runStep)) / Math.max(1, nextStep - runStep);
 }
 
+interface Times {
+  /** Of most updates on their way; and how long a merge waits for that anyway, beside a smaller one. */
+  readonly usualMs: number;
+  readonly waitedMs: number;
+  readonly roundMs: number;
+}
+
 /** Place of the first codec in which an update is there about when the others are; −1 where there is none. @param better how many are better than what it does now */
 function fittingAt(
   { upCodecs = [], outer }: RunSettings,
   upBitsPerS: number | undefined,
   better: number,
-  { usualMs, roundMs }: { readonly usualMs: number; readonly roundMs: number },
+  { usualMs, waitedMs, roundMs }: Times,
 ): number {
   const fittingMs = Math.max(LEAST_MS, roundMs * Math.min(ROUND_SHARE, FRAGMENT_SHARE / outer.fragments));
-  const slackMs = (i: number): number => (i === 0 ? Math.max(fittingMs, ALIKE * usualMs) : fittingMs);
-  return upCodecs.findIndex(
-    (codec, i) => sendMs(codec, upBitsPerS) <= usualMs + (i < better ? CLEARLY : 1) * slackMs(i),
-  );
+  return upCodecs.findIndex((codec, i) => {
+    const [freeMs, slackMs] = i === 0 ? [usualMs, Math.max(fittingMs, ALIKE * usualMs)] : [waitedMs, fittingMs];
+    return sendMs(codec, upBitsPerS) <= freeMs + (i < better ? CLEARLY : 1) * slackMs;
+  });
 }
 
 type Way = Pick<Island, 'thin' | 'earlyShare'>;
 const USUAL: Way = { thin: undefined, earlyShare: undefined };
 
-function wayOf(
-  settings: RunSettings,
-  { upBitsPerS, thin: before, earlyShare }: Island,
-  usualMs: number,
-  roundMs: number,
-): Way {
+function wayOf(settings: RunSettings, { upBitsPerS, thin: before, earlyShare }: Island, times: Times): Way {
   if (upBitsPerS === undefined) return USUAL;
   const { upCodecs = [], outer } = settings;
   const beforeAt = before === undefined ? 0 : upCodecs.findIndex(({ codec }) => codec === before.codec);
-  const at = fittingAt(settings, upBitsPerS, beforeAt + (earlyShare === undefined ? 0 : 1), { usualMs, roundMs });
+  const at = fittingAt(settings, upBitsPerS, beforeAt + (earlyShare === undefined ? 0 : 1), times);
   if (at === 0) return USUAL;
   const chosen = at < 0 ? upCodecs.at(-1)! : upCodecs[at]!;
   // Only the run's own is none of the thrifty ones.
   const codec = chosen === upCodecs[0] ? {} : { codec: chosen.codec as NumberCodecName };
   if (at > 0 || !mayBeLate(outer)) return { thin: { ...codec, merges: 1, upBitsPerS }, earlyShare: undefined };
+  const { roundMs } = times;
   // All fragments go over the same link in a round.
   const allMs = sendMs(chosen, upBitsPerS) * chosen.bytes.length;
   const rounds = (RESERVE * (allMs > roundMs ? allMs : sendMs(chosen, upBitsPerS))) / Math.max(1, roundMs);

@@ -1,12 +1,15 @@
 import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
 import type { Topology } from '../../src/outer/settings.ts';
-import { hosted } from '../../test/coordinator/hosted.ts';
+import { upCodecsOf } from '../../src/outer/up-codecs.ts';
+import { FRAGMENT, hosted } from '../../test/coordinator/hosted.ts';
 
 /** The coordinator of `butterfly.ts`, in a process of its own: says how it is reached, and then when it has merged. Arguments: topology, islands, elements. */
 const [topology, islands, elements] = process.argv.slice(2) as [Topology, string, string];
 const file = `data: a\nouter: { topology: ${topology} }\nislands: 1\nstop: { steps: 50 }`;
 const job = resolveJob(parseRunFile(file, 'butterfly.yaml'), 'butterfly');
 const codecs = { upCodec: 'int4', downCodec: 'int4' } as const;
+const size = { elements: Number(elements) };
+const upCodecs = upCodecsOf({ ...codecs, averaging: 'mean' }, [{ ...FRAGMENT, ...size }]);
 const say = (line: object): void => void process.stdout.write(`${JSON.stringify(line)}\n`);
 
 const coordinator = await hosted(
@@ -15,14 +18,16 @@ const coordinator = await hosted(
     host: '0.0.0.0',
     onRecord: (record) => {
       if (record.kind === 'merge') say({ merged: record.version });
+      // All links are alike: whoever is treated as thin had bad luck with TCP.
+      if (record.kind === 'link') console.error(`butterfly: ${record.island} sends in ${record.thin?.codec ?? 'int4'}`);
     },
   },
   {
-    elements: Number(elements),
+    ...size,
     islands: Number(islands),
     outer: { ...codecs, topology, quorum: 'all', graceS: 600 },
     leaseMs: 60_000,
-    rest: { steps: 100_000, evaluation: { everyMerges: 1e9, parts: 0 }, checkpointEveryMerges: 1e9 },
+    rest: { upCodecs, steps: 100_000, evaluation: { everyMerges: 1e9, parts: 0 }, checkpointEveryMerges: 1e9 },
   },
 );
 say({ port: coordinator.server.port, invitation: await coordinator.invite({ uses: 1_000, expiresAt: 4e9 }) });

@@ -13,9 +13,11 @@ const island = new FlyingIsland(Number(port), {
   name,
   invitation,
   host,
-  update: async () => {
+  update: async (_, thrifty) => {
     pulledMs = performance.now();
-    return { codec: 'int4', payload };
+    return thrifty === undefined
+      ? { codec: 'int4', payload }
+      : { codec: thrifty, payload: encodeNumbers(thrifty, numbers) };
   },
   mayBegin: async () => {},
   isTireless: true,

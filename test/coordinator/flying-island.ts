@@ -4,10 +4,11 @@ import type { Incoming } from '../../src/island/host.ts';
 import { ButterflyExchange } from '../../src/island/node/butterfly/butterfly-exchange.ts';
 import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
 import { ReconnectingConnection } from '../../src/island/reconnecting-connection.ts';
-import type { CodecName } from '../../src/protocol/codec-names.ts';
+import type { CodecName, NumberCodecName } from '../../src/protocol/codec-names.ts';
 import { type Content, decodeFloats } from '../../src/protocol/frame.ts';
 import { contentHash } from '../../src/protocol/hash.ts';
 import { newIdentity, updateText } from '../../src/protocol/identity.ts';
+import { NO_PROGRESS } from '../../src/protocol/messages.ts';
 import { FRESH, helloOf, RUN } from './hosted.ts';
 
 interface Flight {
@@ -25,7 +26,10 @@ interface Flight {
   /** How long it tries to connect. */
   readonly patienceS?: number;
 }
-type Update = (version: number) => Promise<{ readonly codec: CodecName; readonly payload: Uint8Array<ArrayBuffer> }>;
+type Update = (
+  version: number,
+  thrifty?: NumberCodecName,
+) => Promise<{ readonly codec: CodecName; readonly payload: Uint8Array<ArrayBuffer> }>;
 
 /** An island with its real connection and its real exchange with others, that trains nothing: a test says what it hands in. */
 export class FlyingIsland {
@@ -127,7 +131,7 @@ export class FlyingIsland {
       case 'challenge':
         return connection.send({
           ...(await helloOf(this.name, await this.#identity, message.nonce, this.#invitation)),
-          capabilities: ['gather'],
+          capabilities: ['gather', 'thin-link'],
         } as never);
       case 'admitted':
         return connection.send(FRESH as never);
@@ -140,18 +144,20 @@ export class FlyingIsland {
       case 'start':
         return this.#due(connection);
       case 'pull':
-        return this.#contribute(connection, message.version);
+        return this.#contribute(connection, message.version, message.thin?.codec);
       default:
         return;
     }
   }
 
   #due(connection: ReconnectingConnection): void {
+    // With it the coordinator looks at its link.
+    connection.send({ kind: 'progress', ...NO_PROGRESS });
     connection.send({ kind: 'due', fragment: 0, version: Math.max(0, ...this.merged.keys()), slackMs: 0 });
   }
 
-  async #contribute(connection: ReconnectingConnection, version: number): Promise<void> {
-    const { codec, payload } = await this.#update(version);
+  async #contribute(connection: ReconnectingConnection, version: number, thrifty?: NumberCodecName): Promise<void> {
+    const { codec, payload } = await this.#update(version, thrifty);
     const counts = { fragment: 0, version, round: version + 1, steps: 5, tokens: 50 };
     const update = { kind: 'contribution', ...counts, form: 'update', codec } as const;
     const hash = await contentHash(payload);

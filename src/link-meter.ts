@@ -25,7 +25,8 @@ export class LinkMeter {
   constructor(socket: WebSocket, wire: Socket, nowMs: () => number) {
     this.#socket = socket;
     this.#nowMs = nowMs;
-    wire.on('data', ({ length }: Buffer) => this.#in.came(length, nowMs()));
+    // Before the WebSocket reads them, and finds that they end a transfer.
+    wire.prependListener('data', ({ length }: Buffer) => this.#in.came(length, nowMs()));
     socket.on('pong', () => this.#answered());
   }
 
@@ -52,6 +53,11 @@ export class LinkMeter {
   look(isIdle: boolean): void {
     if (!isIdle || this.#asked !== undefined || this.#nowMs() - this.#pingedMs < PING_MS) return;
     this.#ping(undefined);
+  }
+
+  /** A transfer from the other side is whole. */
+  arrived(): void {
+    this.#in.ended();
   }
 
   /** A transfer is handed over to be sent. Those that follow before it is there count with it. */

@@ -12,6 +12,7 @@ islands:
   - &node
     name: usa
     count: 8
+    location: { latitudeDeg: 39, longitudeDeg: -98 }
     tokensPerS: 43860
     uplinkMbitPerS: 500
     roundTripMs: 60
@@ -19,5 +20,7 @@ islands:
     backAfterMin: 20
     powerW: 7000
     gCO2ePerKWh: 370
-  - { <<: *node, name: europe, count: 4, roundTripMs: 120, gCO2ePerKWh: 250 }
-  - { <<: *node, name: asia, count: 2, roundTripMs: 220, gCO2ePerKWh: 480 }
+  - { <<: *node, name: europe, count: 4, roundTripMs: 120, gCO2ePerKWh: 250,
+      location: { latitudeDeg: 60, longitudeDeg: 25 } }
+  - { <<: *node, name: asia, count: 2, roundTripMs: 220, gCO2ePerKWh: 480,
+      location: { latitudeDeg: 19, longitudeDeg: 73 } }

@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../../schema/world.schema.json
-# Eight solar homes of a street in Freiburg train a model of 135 M parameters for some days of June:
+# Eight solar homes of a street in Freiburg train a model of 135 M parameters on a morning in June:
 #   heliotrope simulate examples/worlds/street.yaml
 from: 2026-06-15T00:00Z
 run: { parameters: 135000000, steps: 4000, tokensPerStep: 8192, outer: { upCodec: int4, downCodec: int4 } }

@@ -8,6 +8,7 @@ import { savePreparation, saveTrained } from '../host/run/trained-model.ts';
 import { openLearning } from '../host/simulated/open-learning.ts';
 import { unitOf } from '../protocol/job.ts';
 import type { Job } from '../protocol/run-file.ts';
+import { seedIn } from '../simulate/seeded.ts';
 import type { CurvePoint, WorldOutcome } from '../simulate/world/description.ts';
 import { trainWorld } from '../simulate/world/world.ts';
 import { type LearningWorld, membersOf } from '../simulate/world-file.ts';
@@ -26,7 +27,8 @@ export async function learnInWorld(
 ): Promise<WorldOutcome> {
   const { islands, ...around } = surroundingsOf(world);
   const names = world.islands.flatMap((group) => membersOf(group).map(({ name }) => name));
-  const { job, folder } = jobOf(world.train, file, names.length);
+  const { job: written, folder } = jobOf(world.train, file, names.length);
+  const job = world.seed === 0 ? written : { ...written, seed: seedIn(world.seed, written.seed) };
   const { learning, run, prepared, close } = await openLearning(job, folder, names, world.dealing, LEASE_MS);
   for (const notice of prepared.notices) tell(notice);
   const { dealing } = world;

@@ -80,7 +80,9 @@ function remedyLines({ remedies }: Verdict): readonly string[] {
         ]),
     ...(smallerModel === undefined
       ? []
-      : [`with a model of ${large(smallerModel.parameters)} parameters: ${taking(smallerModel.plan)}`]),
+      : [
+          `with a model of ${large(smallerModel.parameters)} parameters on the same devices: ${taking(smallerModel.plan)}`,
+        ]),
   ];
   return ways.map((way, i) => fact(i === 0 ? 'would work' : '', way));
 }
@@ -197,7 +199,7 @@ function obstacleWords(obstacle: Obstacle, { groups, deadlineS }: Question, plan
     case 'waiting':
       return `Only ${percent(obstacle.share)} of what islands compute would count: faster links, a faster coordinator or fewer islands.`;
     case 'alone':
-      return `In ${days(plan.calendarS)} one island alone would end lower: at ${obstacle.loss.toFixed(2)}, these at ${plan.loss.toFixed(2)}.`;
+      return `In ${days(plan.calendarS)} one island alone would end lower: at ${obstacle.loss.toFixed(2)}, and ${count(islandsIn(plan.islands), 'island')} at ${plan.loss.toFixed(2)}.`;
     case 'host-memory':
       return `The coordinator would need ${bytes(obstacle.bytes)} of memory, more than one machine has.`;
   }

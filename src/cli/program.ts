@@ -476,6 +476,12 @@ export function buildProgram(finish: (status: number) => void): Command {
     '  heliotrope simulate examples/worlds/street.yaml\n  heliotrope simulate examples/worlds/around-the-sun.yaml --out ./replay\n  heliotrope simulate examples/worlds/clients.yaml --out ./model',
   )
     .option('--out <folder>', 'write there what it was: pages with a replay, or the model that was trained')
+    .option(
+      '--seed <n>',
+      'other clouds, failures and picks; the same seed gives the same result',
+      whole(0, 2 ** 31 - 1),
+    )
+    .option('--speed <times>', 'watch it happen, so many times faster than real: 1440x is a day in a minute')
     .action(async (file: string, options: SimulateOptions) => finish(await simulate(file, options, context())));
   command(
     'plan <model>',

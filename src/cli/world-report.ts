@@ -22,6 +22,14 @@ export function worldLines(world: WorldFile | LearningWorld, outcome: WorldOutco
       return [
         `  ${group.name}${group.count === 1 ? '' : ` × ${group.count}`}`,
         ...groupLines(group, members, endedMs, unit),
+        ...outcome.relays
+          .filter(({ name }) => name === group.name)
+          .map(({ upBytes, downBytes, busyMs }) =>
+            fact(
+              'relay',
+              `${bytes(upBytes)} up and ${bytes(downBytes)} down; its link was in use ${percent(busyMs / endedMs)} of the time`,
+            ),
+          ),
       ];
     }),
   ];

@@ -1,3 +1,4 @@
+import { homeIn } from '../simulate/seeded.ts';
 import type { SimulatedIsland, WorldDescription } from '../simulate/world/description.ts';
 import { isReached, type LearningWorld, membersOf, type WorldFile } from '../simulate/world-file.ts';
 
@@ -6,7 +7,8 @@ export interface Surroundings extends Omit<WorldDescription, 'run' | 'islands'> 
   islands(tokensPerStep: number): readonly SimulatedIsland[];
 }
 
-export const surroundingsOf = ({ from, host, islands }: WorldFile | LearningWorld): Surroundings => ({
+export const surroundingsOf = ({ seed, from, host, islands }: WorldFile | LearningWorld): Surroundings => ({
+  seed,
   startMs: Date.parse(from),
   byTheHour: islands.some(({ skies }) => skies !== undefined),
   host: { upBitsPerS: 1e6 * host.uplinkMbitPerS, downBitsPerS: 1e6 * host.downlinkMbitPerS },
@@ -18,16 +20,18 @@ export const surroundingsOf = ({ from, host, islands }: WorldFile | LearningWorl
           upBitsPerS: 1e6 * relay.uplinkMbitPerS,
           downBitsPerS: 1e6 * (relay.downlinkMbitPerS ?? relay.uplinkMbitPerS),
           roundTripMs: relay.roundTripMs,
+          packetLoss: relay.packetLoss,
         },
   ),
   islands: (tokensPerStep) =>
     islands.flatMap((group) =>
-      membersOf(group).map((member) => ({
+      membersOf({ ...group, home: group.home && homeIn(seed, group.home) }).map((member) => ({
         ...member,
         stepMs: (1_000 * tokensPerStep) / group.tokensPerS,
         upBitsPerS: 1e6 * group.uplinkMbitPerS,
         downBitsPerS: 1e6 * (group.downlinkMbitPerS ?? group.uplinkMbitPerS),
         roundTripMs: group.roundTripMs,
+        packetLoss: group.packetLoss,
         isReached: isReached(group),
         relay: group.relay === undefined ? undefined : group.name,
         sharedLink: group.sharedLink ? `link of ${group.name}` : undefined,

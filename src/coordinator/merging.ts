@@ -38,6 +38,7 @@ import { askForMasks, isBelowMinimum, pullFor, sumOf } from './secure-sum.ts';
 import { downlinkOf } from './slow-downlinks.ts';
 import type { FragmentState, Island, RunSettings, RunState } from './state.ts';
 import { NEVER_MS, type Step } from './step.ts';
+import { isMerging } from './stop-rules.ts';
 import { followLinks } from './thin-links.ts';
 
 /** A fragment from one merge to the next: who is due, who is asked, how long a merge waits, and what is merged (Decoupled DiLoCo, arXiv 2604.21428). */
@@ -220,6 +221,11 @@ export function advanceFragments(step: Step): boolean {
 function advanceFragment(step: Step, index: number): void {
   const { stage, runStep } = step.state.fragments[index]!;
   if (runStep >= step.settings.steps || step.state.checkpoint?.thenStop === true) return;
+  // A stop waits until no merge is under way. Of several fragments one always may be, unless no other begins.
+  if (step.state.stopRequested && !('arrived' in stage) && isMerging(step)) {
+    if (stage.untilMs !== undefined) step.fragment(index, { stage: { kind: 'open' } });
+    return;
+  }
   const { quorum, graceS, pull: who } = step.settings.outer;
   const { due: dueNow, lacking } = step.state.islands.tallies[index]!;
   const due = dueNow.size;

@@ -101,8 +101,11 @@ function cpuOutside(progress: Progress | null, books: EnergyTotals): number {
 /** Nobody knows its source: as if all came from the grid. */
 function estimateOf(cpuS: number, { wattsPerCore, intensityGPerKWh }: Factors): EnergyTotals {
   const { energyWh, gCO2e } = estimateEnergy(cpuS, wattsPerCore, intensityGPerKWh);
-  return assumed(energyWh, gCO2e, { ...NO_TOTALS.counterfactual, extraImportWh: energyWh, averageG: gCO2e });
+  return assumedFromGrid(energyWh, gCO2e);
 }
+
+export const assumedFromGrid = (energyWh: number, gCO2e: number): EnergyTotals =>
+  assumed(energyWh, gCO2e, { ...NO_TOTALS.counterfactual, extraImportWh: energyWh, averageG: gCO2e });
 
 const assumed = (wh: number, g: number, counterfactual: EnergyTotals['counterfactual']): EnergyTotals => ({
   ...NO_TOTALS,

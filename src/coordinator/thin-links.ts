@@ -14,10 +14,10 @@ import type { Step } from './step.ts';
  * (`heliotrope plan`).
  */
 
-/** So much longer than usual an update may take: a second at least, and a fifth of a round; of many fragments less, as the others may have to wait for each. */
+/** So much longer than usual an update may take: a second of a round at least, and a fifth of it; of many fragments less, as the others may have to wait for each. */
 const LEAST_MS = 1_000;
 const ROUND_SHARE = 0.2;
-const FRAGMENT_SHARE = 0.4;
+const FRAGMENT_SHARE = 0.25;
 /** In the run's own codec also by this share of what it usually takes: where the host's own link is the narrow one, islands have unequal shares of it. */
 const ALIKE = 0.5;
 /** What is better has to fit by so much: so nothing goes back and forth. */
@@ -49,7 +49,7 @@ export function isNews(
   if (usual === undefined) return false;
   if (upBitsPerS === null) return before !== undefined;
   return before === undefined
-    ? sendMs(usual, upBitsPerS) > LEAST_MS
+    ? sendMs(usual, upBitsPerS) > LEAST_MS / usual.bytes.length
     : Math.abs(upBitsPerS - before) > NEWS * Math.max(before, upBitsPerS);
 }
 
@@ -136,7 +136,10 @@ function fittingAt(
   better: number,
   { usualMs, waitedMs, roundMs }: Times,
 ): number {
-  const fittingMs = Math.max(LEAST_MS, roundMs * Math.min(ROUND_SHARE, FRAGMENT_SHARE / outer.fragments));
+  const fittingMs = Math.max(
+    LEAST_MS / outer.fragments,
+    roundMs * Math.min(ROUND_SHARE, FRAGMENT_SHARE / outer.fragments),
+  );
   return upCodecs.findIndex((codec, i) => {
     const [freeMs, slackMs] = i === 0 ? [usualMs, Math.max(fittingMs, ALIKE * usualMs)] : [waitedMs, fittingMs];
     return sendMs(codec, upBitsPerS) <= freeMs + (i < better ? CLEARLY : 1) * slackMs;

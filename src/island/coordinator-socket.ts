@@ -35,7 +35,7 @@ export interface Wire extends Socket {
   readonly bytesWritten: number;
   /** What it carries, where the host can measure that. */
   readonly meter?:
-    | Pick<LinkMeter, 'begins' | 'left' | 'look' | 'inBitsPerS' | 'outBitsPerS' | 'roundTripMs'>
+    | Pick<LinkMeter, 'arrived' | 'begins' | 'left' | 'look' | 'inBitsPerS' | 'outBitsPerS' | 'roundTripMs'>
     | undefined;
   /** Closes cleanly: what was sent before still arrives. */
   close(code: number): void;
@@ -338,6 +338,7 @@ export class CoordinatorSocket {
     this.#transferSinceMs ??= performance.now();
     const transfer = this.#channel.frame(frame);
     if (transfer === undefined) return undefined;
+    this.#wire.meter?.arrived();
     const sinceMs = this.#transferSinceMs;
     this.#transferSinceMs = undefined;
     // A piece of what is being gathered is needed before its turn.

@@ -17,7 +17,8 @@ export const smoothedRate = (before: number | null, bitsPerS: number): number =>
   (1 - NEWEST) * (before ?? bitsPerS) + NEWEST * bitsPerS;
 
 interface Stretch {
-  readonly beginsMs: number;
+  /** Later by the pauses between its transfers. */
+  beginsMs: number;
   endsMs: number;
   /** Without what came first: since when that was under way nobody knows. */
   bytes: number;
@@ -26,12 +27,21 @@ interface Stretch {
 /** How fast data come, by the transfers themselves: a link is never filled to measure it. */
 export class StreamRate {
   readonly #stretches: Stretch[] = [];
+  #isBetween = false;
+
+  /** A transfer is whole. Until the next one the link is idle and not slow, however soon that comes. */
+  ended(): void {
+    this.#isBetween = true;
+  }
 
   came(bytes: number, nowMs: number): void {
     if (bytes < LEAST_CHUNK_BYTES) return;
+    const wasBetween = this.#isBetween;
+    this.#isBetween = false;
     const last = this.#stretches.at(-1);
     if (last !== undefined && nowMs - last.endsMs <= GAP_MS) {
-      last.bytes += bytes;
+      if (wasBetween) last.beginsMs += nowMs - last.endsMs;
+      else last.bytes += bytes;
       last.endsMs = nowMs;
       return;
     }

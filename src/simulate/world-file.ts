@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { HelioError } from '../errors.ts';
+import { placeSchema } from '../protocol/place.ts';
 import { parseYaml } from '../yaml-document.ts';
 import { checkHome, homeSchema, type SimulatedSite } from './homes-file.ts';
 import type { Dealing } from './learning/dealing.ts';
@@ -7,6 +8,12 @@ import type { Dealing } from './learning/dealing.ts';
 /** `world.yaml`: islands, their links and homes, and the run that they train together. */
 
 const rate = z.number().positive().max(1e9);
+const packetLoss = z
+  .number()
+  .min(0)
+  .max(0.2)
+  .default(0)
+  .describe('Share of packets that are lost: 0.01 is 1 %. It slows each connection down.');
 const amount = z.number().positive().max(1e15);
 
 /** Of islands that learn: how long that takes is often not what is asked. */
@@ -26,12 +33,14 @@ const groupSchema = z.strictObject({
   uplinkMbitPerS: rate.default(1_000),
   downlinkMbitPerS: rate.optional().describe('Default: as the uplink.'),
   roundTripMs: z.number().min(0).max(60_000).default(80).describe('To the coordinator and back.'),
+  packetLoss,
   sharedLink: z.boolean().default(false).describe('Whether all of the group are behind one such link.'),
   relay: z
     .strictObject({
       uplinkMbitPerS: rate,
       downlinkMbitPerS: rate.optional().describe('Default: as the uplink.'),
       roundTripMs: z.number().min(0).max(60_000).default(80).describe('To the coordinator and back.'),
+      packetLoss,
     })
     .optional()
     .describe('A relay beside them: their own links lead there, and this one from there to the coordinator.'),
@@ -48,6 +57,10 @@ const groupSchema = z.strictObject({
     .optional()
     .describe('How long machine and line last on average, in hours; left out, for ever.'),
   backAfterMin: z.number().min(0).max(1e6).default(5).describe('How long it is gone then, in minutes.'),
+  location: z
+    .strictObject(placeSchema.omit({ withinKm: true }).shape)
+    .optional()
+    .describe('Without a home: where it is on the map of --out.'),
   powerW: z.number().min(0).max(1e9).optional().describe('Without a home: what training draws.'),
   dollarsPerHour: z
     .number()
@@ -88,7 +101,16 @@ const dealingSchema = z.union([
 ]);
 
 export const worldSchema = z.strictObject({
-  from: z.iso.datetime({ precision: -1 }).default('2026-06-20T00:00Z').describe('When the world’s clock begins.'),
+  seed: z
+    .int()
+    .min(0)
+    .max(2 ** 31 - 1)
+    .default(0)
+    .describe('Of all chance: clouds, grids, failures, who is picked. `--seed` takes its place.'),
+  from: z.iso
+    .datetime({ precision: -1, error: 'is a day and a time in UTC, like 2026-06-15T00:00Z' })
+    .default('2026-06-20T00:00Z')
+    .describe('When the world’s clock begins.'),
   run: z
     .strictObject({
       parameters: amount.min(1).describe('Of the model.'),
@@ -233,6 +255,8 @@ function checkGroups({ islands: groups, host }: Described, run: WorldFile['run']
         `${name} fails every ${failsEveryH} hours, and is gone for ${backAfterMin} minutes each time.`,
         'Let it be back before it fails again: a smaller backAfterMin.',
       );
+    if (home !== undefined && group.location !== undefined)
+      refuse(`${name} has a home and a location.`, 'Its home says where it is: leave location out.');
     if (home !== undefined && powerW !== undefined)
       refuse(`${name} has a home and powerW.`, 'Its home says what its machine draws: leave powerW out.');
   }

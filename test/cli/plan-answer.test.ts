@@ -60,7 +60,7 @@ it('begins with a no where it takes years, and goes on with what would help', ()
   expect(second).toMatch(
     /^ {2}would work +with links 4 times as fast and a coordinator 4 times as fast .*: 19 islands/,
   );
-  expect(third).toMatch(/^ +with a model of 10 B parameters: 20 islands/);
+  expect(third).toMatch(/^ +with a model of 10 B parameters on the same devices: 20 islands/);
 });
 
 it('says of a faster coordinator that it brings a lower loss, where it could be done as soon without', () => {

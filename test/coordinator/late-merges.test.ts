@@ -107,3 +107,13 @@ it('a late update in a smaller codec outlasts a merge that islands added up', ()
   aggregation.mergeReduced(0, [], ['late']);
   expect([...aggregation.mergeReduced(0, [{ island: 'late', scale: 1 }]).delta]).toEqual(update);
 });
+
+it('a stop is not put off by merges that overlap: no other begins', () => {
+  const { tell, allDue, handIn } = run({ fragments: 2 });
+  allDue(0);
+  tell({ kind: 'stop-requested' });
+  for (const island of NAMES) tell({ kind: 'due', island, fragment: 1, version: 0, slackMs: 0 }, 100);
+  handIn(NAMES, 0);
+  const effects = NAMES.flatMap((island) => tell({ kind: 'saved', island, checkpoint: '000001' }));
+  expect(effects.at(-1)).toMatchObject({ kind: 'end', status: 'interrupted' });
+});

@@ -62,7 +62,18 @@ it('a simulated world is shown like a run, on its own clock: who trained where i
   expect(() => shownIn(out, world, 'two.yaml')).toThrow(/is not empty/);
 });
 
-it('a world with an island that has no place is not shown, and says which', () => {
-  const world = parseWorld(`${WORLD}  - { name: lab, tokensPerS: 1000 }\n`, 'lab.yaml') as WorldFile;
-  expect(() => shownIn(folder(), world, 'lab.yaml')).toThrow(/lab has no home/);
+it('islands without a home are shown where the world says, with the power that it says', async () => {
+  const lab = { name: 'lab', tokensPerS: 1, powerW: 500, location: { latitudeDeg: 60, longitudeDeg: 11 } };
+  const described = {
+    run: { parameters: 1e6, steps: 20, tokensPerStep: 180 },
+    islands: [lab, { name: 'nowhere', tokensPerS: 1 }],
+  };
+  const world = parseWorld(JSON.stringify(described), 'lab.yaml') as WorldFile;
+  const out = folder();
+  const shown = shownIn(out, world, 'lab.yaml');
+  shown.conclude(simulateWorld(describeWorld(world, 'lab.yaml'), { witness: shown }));
+  const run = withHomes(await openEndedRun(out));
+  onTestFinished(() => run.close());
+  expect(placesOf(run)).toMatchObject({ island: ['lab'], latitudeDeg: [60], elsewhere: 1 });
+  expect(run.now().energy!.totalWh).toBeCloseTo(500);
 });

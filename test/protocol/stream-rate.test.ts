@@ -38,3 +38,12 @@ it('where it has become so fast that updates arrive at once, it is slow no more'
   for (const atMs of [10_000, 20_000]) transfer(rate, atMs, 50_000, 1);
   expect(rate.bitsPerS).toBeNull();
 });
+
+it('does not take the pauses between small transfers for slowness', () => {
+  const rate = new StreamRate();
+  for (let transfer = 0; transfer < 20; transfer++) {
+    for (let ms = 0; ms < 10; ms++) rate.came(1_250, 300 * transfer + ms);
+    rate.ended();
+  }
+  expect(rate.bitsPerS).toBe(10e6);
+});

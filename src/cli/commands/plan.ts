@@ -16,7 +16,7 @@ import {
   type Question,
 } from '../../plan/index.ts';
 import { AMOUNT, amount } from '../arguments.ts';
-import { type CommandContext, print, printJson } from '../context.ts';
+import { type CommandContext, print, printJson, tell } from '../context.ts';
 import { answerLines } from '../plan-answer.ts';
 
 export interface PlanOptions {
@@ -100,7 +100,11 @@ function groupsOf({ islands, ...options }: PlanOptions): Question['groups'] {
     what: 'islands file',
     where: 'Give a number of islands, or a file such as examples/islands.yaml.',
   });
-  return parseIslands(source, islands).map((described, i) => groupOf(described, otherwise, i));
+  const groups = parseIslands(source, islands);
+  for (const [key, value] of Object.entries(otherwise))
+    if (value !== undefined && groups.every((group) => Object.hasOwn(group, key)))
+      tell(`${islands} gives ${key} for all of its islands, so the option for it changes nothing`);
+  return groups.map((described, i) => groupOf(described, otherwise, i));
 }
 
 /** `107B`, or the `config.json` of a model, or its folder. */

@@ -10,15 +10,19 @@ import { bytes, duration, integer, percent, roughly } from '../../host/words/for
 import { wantedOf } from '../../outer/sampling.ts';
 import { effectiveTokens } from '../../plan/index.ts';
 import type { Job } from '../../protocol/run-file.ts';
+import { parseSpeed } from '../../simulate/site-clock.ts';
 import type { WorldDescription, WorldOutcome } from '../../simulate/world/description.ts';
 import { type Attending, simulateWorld, type Way } from '../../simulate/world/world.ts';
 import { type LearningWorld, membersOf, parseWorld, type WorldFile, worldOf } from '../../simulate/world-file.ts';
 import { type CommandContext, print, printJson, tell } from '../context.ts';
+import { paced } from '../world-pace.ts';
 import { worldLines } from '../world-report.ts';
 import { surroundingsOf } from '../world-surroundings.ts';
 
 export interface SimulateOptions {
   readonly out?: string;
+  readonly seed?: number;
+  readonly speed?: string;
 }
 
 /** Lets a described run happen with the real coordinator's and islands' decisions, and says what became of it. */
@@ -28,13 +32,24 @@ export async function simulate(file: string, options: SimulateOptions, context: 
     what: 'world file',
     where: 'Give one such as examples/worlds/street.yaml, or a run file.',
   });
-  const world = isRunFile(source) ? worldOf(path.basename(file), islandsIn(source, file)) : parseWorld(source, file);
+  const written = isRunFile(source) ? worldOf(path.basename(file), islandsIn(source, file)) : parseWorld(source, file);
+  const world = { ...written, seed: options.seed ?? written.seed };
+  const speed = options.speed === undefined ? undefined : parseSpeed(options.speed);
+  if (speed !== undefined && 'train' in world)
+    throw new HelioError(
+      'HELIO-1006',
+      `--speed: ${file} trains a model, as fast as this machine can.`,
+      'Leave --speed out.',
+    );
   const startedMs = performance.now();
   const shown = options.out === undefined || 'train' in world ? undefined : shownIn(options.out, world, file);
   const outcome =
     'train' in world
       ? await learn(world, file, options, context)
-      : judged(describe(world, file), { onWay: onWay(startedMs), witness: shown });
+      : judged(
+          describe(world, file),
+          speed === undefined ? { onWay: onWay(startedMs), witness: shown } : { witness: paced(speed, shown) },
+        );
   const seconds = (performance.now() - startedMs) / 1_000;
   if (shown !== undefined) {
     shown.conclude(outcome);
@@ -58,18 +73,18 @@ const MOST_SHOWN = 1_000;
 /** @throws HelioError HELIO-1006 for a world that cannot be shown, HELIO-1005 for a folder that is not empty */
 export function shownIn(folder: string, world: WorldFile, file: string): WorldFolder {
   const { run, islands, from } = world;
-  const refuse = (what: string, remedy: string): never => {
-    throw new HelioError('HELIO-1006', `--out ${folder}: ${what}`, remedy);
-  };
   const count = countOf(islands);
   if (count > MOST_SHOWN)
-    refuse(`${file} has ${integer(count)} islands; ${integer(MOST_SHOWN)} can be shown.`, 'Leave --out out.');
-  const homeless = islands.find(({ home }) => home === undefined);
-  if (homeless !== undefined)
-    refuse(
-      `${homeless.name} has no home, so it has no place on a map.`,
-      'Give it one (docs/guides/simulate.md), or leave --out out.',
+    throw new HelioError(
+      'HELIO-1006',
+      `--out ${folder}: ${file} has ${integer(count)} islands; ${integer(MOST_SHOWN)} can be shown.`,
+      'Leave --out out.',
     );
+  const others = new Map(
+    islands.flatMap((group) =>
+      group.home === undefined ? membersOf(group).map(({ name }) => [name, group] as const) : [],
+    ),
+  );
   const homes = islands.flatMap((group) => membersOf(group).flatMap(({ home }) => home ?? []));
   const { parameters, tokensPerStep } = run;
   return new WorldFolder(folder, {
@@ -78,6 +93,7 @@ export function shownIn(folder: string, world: WorldFile, file: string): WorldFo
     tokensPerStep,
     startMs: Date.parse(from),
     homes,
+    others,
   });
 }
 
@@ -128,8 +144,8 @@ export function describe(world: WorldFile, file: string): WorldDescription {
   const { steps, days, parameters, tokensPerStep, leaseS } = world.run;
   // Masks change nothing of a sum.
   const { secureAggregation: _, ...outer } = jobOf(world.run, countOf(world.islands), file).outer;
-  const more = days === undefined ? {} : { more: { stop: { minutes: days * 24 * 60 } } };
-  const run = { outer, steps, parameters, tokensPerStep, leaseMs: 1_000 * leaseS, ...more };
+  const more = { seed: world.seed, stop: days === undefined ? {} : { minutes: days * 24 * 60 } };
+  const run = { outer, steps, parameters, tokensPerStep, leaseMs: 1_000 * leaseS, more };
   const { islands, ...around } = surroundingsOf(world);
   return { ...around, run, islands: islands(tokensPerStep) };
 }

@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { HelioError } from '../../errors.ts';
+import { LinkMeter } from '../../link-meter.ts';
 import { manifestOf } from '../../outer/fragments.ts';
 import type { Packed } from '../../protocol/frame.ts';
 import { contentHash } from '../../protocol/hash.ts';
@@ -8,7 +9,6 @@ import { readInvitation } from '../../protocol/invitation.ts';
 import type { IslandMessage } from '../../protocol/messages.ts';
 import { RefusedForNow } from '../../protocol/refusal.ts';
 import { RELAY_IS_BACK } from '../../protocol/relay.ts';
-import { StreamRate } from '../../protocol/stream-rate.ts';
 import { agreedVersion } from '../../protocol/versions.ts';
 import type { Event, Word } from '../events.ts';
 import { entryOf } from '../persistent-map.ts';
@@ -52,8 +52,6 @@ interface Link {
   readonly islands: Set<Peer>;
   /** By its ID. */
   readonly invitation: string;
-  /** Of what it sends. */
-  readonly rate: StreamRate;
   heardMs: number;
   heardBytes: number;
   /** Whether it has the model: what is merged from then on is sent to it. */
@@ -177,13 +175,11 @@ export class Relays {
     peer.name = name;
     peer.limit = messageLimit(nowMs());
     const token = randomBytes(32).toString('base64url');
-    const rate = new StreamRate();
-    peer.wire.on('data', ({ length }: Buffer) => rate.came(length, nowMs()));
+    peer.link = new LinkMeter(peer.socket, peer.wire, nowMs);
     this.#links.set(name, {
       name,
       peer,
       token,
-      rate,
       islands: new Set(),
       invitation: this.#context.state().relays?.find((each) => each.name === name)?.invitation ?? '',
       heardMs: nowMs(),
@@ -308,7 +304,7 @@ export class Relays {
         continue;
       }
       const known = relays?.find(({ name }) => name === link.name);
-      const upBitsPerS = link.rate.bitsPerS;
+      const upBitsPerS = link.peer.link!.inBitsPerS;
       if (known !== undefined && isNews(this.#options.settings, known, upBitsPerS))
         this.#context.take({ kind: 'relay-link', relay: link.name, upBitsPerS });
       const { bytesRead } = link.peer.wire;

@@ -521,6 +521,7 @@ export class RunServer {
     // Every piece is a sign of life: over a thin link heartbeats wait behind what is being sent.
     if (!this.#relays.isLink(peer)) this.#peers.heard(peer, peer.name);
     const transfer = peer.channel.frame(data);
+    if (transfer !== undefined) peer.link?.arrived();
     const island = peer.name;
     transfer?.then((whole) => this.#receiver.take(peer, island, whole)).catch((error) => this.#refuse(peer, error));
   }

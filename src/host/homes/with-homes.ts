@@ -94,7 +94,8 @@ function readBooks(source: RunSource, homes: KeptHomes['homes']): Books {
   };
 }
 
-const energyOf = (homes: readonly EnergyTotals[], { job }: RunSource): RunEnergy =>
+/** Of simulated islands alone: their coordinator and their network take nothing. */
+export const energyOf = (homes: readonly EnergyTotals[], { job }: Pick<RunSource, 'job'>): RunEnergy =>
   withHost(
     {
       books: homes.reduce(sumOfTotals, NO_TOTALS),

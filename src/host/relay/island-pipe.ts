@@ -228,10 +228,10 @@ export class IslandPipe implements Neighbour {
   }
 
   #frame(data: Buffer): void {
-    this.#channel
-      .frame(data)
-      ?.then((transfer) => this.#handIn(transfer))
-      .catch((error: unknown) => this.#refuse(error));
+    const transfer = this.#channel.frame(data);
+    if (transfer === undefined) return;
+    this.#meter.arrived();
+    transfer.then((whole) => this.#handIn(whole)).catch((error: unknown) => this.#refuse(error));
   }
 
   /** Keeps a contribution, and tells the coordinator so. What cannot be read goes to the coordinator as it came: he counts offences. */

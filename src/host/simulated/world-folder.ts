@@ -1,7 +1,9 @@
 import { appendFileSync, existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
 import type { RunRecord } from '../../coordinator/events.ts';
-import { type EnergyInterval, intervalLine, totalOf } from '../../energy/accounting/index.ts';
+import { assumedFromGrid } from '../../coordinator/run-energy.ts';
+import type { Machine } from '../../coordinator/server/peer.ts';
+import { type EnergyInterval, intervalLine } from '../../energy/accounting/index.ts';
 import { HelioError } from '../../errors.ts';
 import { makeFolder, writeWhole } from '../../files.ts';
 import type { Job } from '../../protocol/run-file.ts';
@@ -9,8 +11,10 @@ import type { HomeRecord } from '../../simulate/home-records.ts';
 import type { SimulatedSite } from '../../simulate/homes-file.ts';
 import type { WorldOutcome } from '../../simulate/world/description.ts';
 import type { Witness } from '../../simulate/world/witness.ts';
+import type { WorldGroup } from '../../simulate/world-file.ts';
 import { writeRunFile } from '../folder/run-file.ts';
 import { keepHomes } from '../homes/kept-homes.ts';
+import { energyOf } from '../homes/with-homes.ts';
 import type { LiveRecord, Summary } from '../run/records.ts';
 
 /** Of lines that are not written yet. */
@@ -25,6 +29,8 @@ interface Described {
   /** Its clock begins. */
   readonly startMs: number;
   readonly homes: readonly SimulatedSite[];
+  /** Islands without a home, by name. */
+  readonly others: ReadonlyMap<string, Pick<WorldGroup, 'location' | 'powerW' | 'gCO2ePerKWh'>>;
 }
 
 /** A simulated run as the folder of a run: the dashboard shows it like any other, on the clock of its world. */
@@ -43,11 +49,19 @@ export class WorldFolder implements Witness {
       throw new HelioError('HELIO-1005', `The folder ${folder} is not empty.`, 'Name another, or delete it.');
     this.#folder = folder;
     this.#world = world;
-    const { job, startMs, homes } = world;
+    const { job, startMs, homes, others } = world;
+    const machines = [...others].map(([name, { location }]): readonly [string, Machine] => [
+      name,
+      { host: 'process', device: 'simulated', threads: 1, place: location && { ...location, withinKm: 1 } },
+    ]);
     makeFolder(folder);
     writeWhole(path.join(folder, 'run.yaml'), writeRunFile(job));
-    writeWhole(path.join(folder, 'costs.json'), `${JSON.stringify({ startedAt: new Date(startMs).toISOString() })}\n`);
-    keepHomes(folder, { realStartMs: startMs, siteStartMs: startMs, speed: 1 }, { fromMs: startMs, homes });
+    writeWhole(
+      path.join(folder, 'costs.json'),
+      `${JSON.stringify({ startedAt: new Date(startMs).toISOString(), machines })}\n`,
+    );
+    if (homes.length > 0)
+      keepHomes(folder, { realStartMs: startMs, siteStartMs: startMs, speed: 1 }, { fromMs: startMs, homes });
   }
 
   recorded(record: RunRecord, atMs: number, bytes: Parameters<Witness['recorded']>[2]): void {
@@ -99,7 +113,7 @@ export class WorldFolder implements Witness {
 
 function summaryOf(
   name: string,
-  { parameters, tokensPerStep, startMs }: Described,
+  { job, parameters, tokensPerStep, startMs, others }: Described,
   { status, reason, islands, merges, endedMs }: WorldOutcome,
   steps: number,
 ): Summary {
@@ -121,7 +135,13 @@ function summaryOf(
   const sum = (of: (island: (typeof islandDetails)[number]) => number): number =>
     islandDetails.reduce((total, island) => total + of(island), 0);
   const [computeS, waitS] = [sum((island) => island.computeS), sum((island) => island.waitS)];
-  const energies = islands.flatMap(({ energy }) => energy ?? []);
+  const energies = islands.map(({ name: island, energy, computedMs }) => {
+    if (energy !== null) return energy;
+    const { powerW = 0, gCO2ePerKWh = 0 } = others.get(island) ?? {};
+    const energyWh = (powerW * computedMs) / 3_600_000;
+    return assumedFromGrid(energyWh, (energyWh * gCO2ePerKWh) / 1_000);
+  });
+  const used = energyOf(energies, { job });
   const unknown = { before: null, after: null };
   return {
     name,
@@ -150,11 +170,12 @@ function summaryOf(
     exchangeS: 0,
     evaluateS: 0,
     computeShare: computeS / Math.max(1e-9, computeS + waitS),
-    energyWh: energies.reduce((total, { computeWh }) => total + totalOf(computeWh), 0),
-    energyMethod: 'simulated homes',
-    energyQuality: 'modelled',
-    gCO2e: energies.reduce((total, { attributionalG }) => total + attributionalG, 0),
-    carbonMethod: 'each watt-hour by its source, in simulated homes',
+    ...(used.totalWh === 0 ? {} : { energy: used }),
+    energyWh: used.totalWh,
+    energyMethod: others.size === 0 ? 'simulated homes' : 'simulated: time in steps × powerW, or the books of a home',
+    energyQuality: others.size === 0 ? 'modelled' : 'assumed',
+    gCO2e: used.attributionalG,
+    carbonMethod: 'each watt-hour by its source, as the world describes it',
     samples: null,
     islandDetails,
   };

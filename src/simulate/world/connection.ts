@@ -1,4 +1,6 @@
 import { BusyTime } from './busy-time.ts';
+import type { Path } from './description.ts';
+import { lossyBitsPerS } from './lossy.ts';
 import type { Pipe } from './pipe.ts';
 import { Reception } from './reception.ts';
 import { type Passage, Stream } from './stream.ts';
@@ -20,6 +22,7 @@ export class Connection {
   readonly #timeline: Timeline;
   readonly #own: Link;
   readonly #roundTripMs: number;
+  readonly #packetLoss: number;
   /** How often it broke. */
   #breaks = 0;
   /** With the coordinator. */
@@ -33,12 +36,14 @@ export class Connection {
   readonly #directEnds = new Set<() => void>();
 
   /** @param own link of who dialled @param host link of the coordinator, which sends up what others get down */
-  constructor(timeline: Timeline, own: Link, host: Link, roundTripMs: number) {
+  constructor(timeline: Timeline, own: Link, host: Link, { roundTripMs, packetLoss = 0 }: Path) {
+    const mostBitsPerS = lossyBitsPerS(roundTripMs, packetLoss);
     this.#timeline = timeline;
     this.#own = own;
-    this.#up = new Stream(timeline, [own.up, host.down]);
-    this.#down = new Stream(timeline, [host.up, own.down]);
+    this.#up = new Stream(timeline, [own.up, host.down], mostBitsPerS);
+    this.#down = new Stream(timeline, [host.up, own.down], mostBitsPerS);
     this.#roundTripMs = roundTripMs;
+    this.#packetLoss = packetLoss;
   }
 
   /** Of what the coordinator sends. */
@@ -73,9 +78,14 @@ export class Connection {
    */
   sendTo(other: Connection, bytes: number, arrive: () => void, asked: 'asked' | 'with question' = 'asked'): () => void {
     const timeline = this.#timeline;
-    const wayMs = (this.#roundTripMs + other.#roundTripMs) / (asked === 'asked' ? 2 : 1);
+    const roundTripMs = this.#roundTripMs + other.#roundTripMs;
+    const mostBitsPerS = lossyBitsPerS(roundTripMs, this.#packetLoss + other.#packetLoss);
+    const wayMs = roundTripMs / (asked === 'asked' ? 2 : 1);
     // Islands behind one link are in one network.
-    const stream = new Stream(timeline, this.#own === other.#own ? [] : [this.#own.up, other.#own.down]);
+    const stream =
+      this.#own === other.#own
+        ? new Stream(timeline, [])
+        : new Stream(timeline, [this.#own.up, other.#own.down], mostBitsPerS);
     const end = (): boolean => {
       if (!this.#directEnds.has(end)) return false;
       stream.clear();

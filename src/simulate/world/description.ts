@@ -15,6 +15,8 @@ export interface WorldDescription {
   };
   readonly islands: readonly SimulatedIsland[];
   readonly relays?: readonly SimulatedRelay[] | undefined;
+  /** Of failures. */
+  readonly seed?: number;
   /** When it begins, in milliseconds since 1970: what homes' sun goes by. */
   readonly startMs?: number;
   /** Very many homes, of which some train at a time: all are looked at once an hour, and only those that are asked are simulated one by one. */
@@ -33,15 +35,21 @@ export interface SimulatedRun {
   readonly more?: Partial<Pick<RunSettings, 'stop' | 'evaluation' | 'seed'>> | undefined;
 }
 
+/** The way to the other end of a connection. */
+export interface Path {
+  readonly roundTripMs: number;
+  /** Share of packets; left out, none. */
+  readonly packetLoss?: number;
+}
+
 /** It is always there. */
-export interface SimulatedRelay {
+export interface SimulatedRelay extends Path {
   readonly name: string;
   readonly upBitsPerS: number;
   readonly downBitsPerS: number;
-  readonly roundTripMs: number;
 }
 
-export interface SimulatedIsland {
+export interface SimulatedIsland extends Path {
   readonly name: string;
   /** Of one step, or of each as it was measured, again from the first when there are more. */
   readonly stepMs: number | readonly number[];
@@ -49,7 +57,6 @@ export interface SimulatedIsland {
   readonly exchange?: ExchangeCosts | undefined;
   readonly upBitsPerS: number;
   readonly downBitsPerS: number;
-  readonly roundTripMs: number;
   /** The relay that it is behind: its own link leads there. */
   readonly relay?: string | undefined;
   /** Islands that name the same one have this link together. */
@@ -100,6 +107,13 @@ export interface WorldOutcome {
   readonly effectiveTokens?: { readonly least: number; readonly likely: number; readonly most: number };
   /** All that the coordinator was sent, and has sent. */
   readonly hostBytes: { readonly received: number; readonly sent: number };
+  /** What crossed the link of each relay, and for how long something was on its way there. */
+  readonly relays: readonly {
+    readonly name: string;
+    readonly upBytes: number;
+    readonly downBytes: number;
+    readonly busyMs: number;
+  }[];
   /** Of a run that learns. */
   readonly curve?: readonly CurvePoint[];
   /** What its tokens are, where they are examples. */

@@ -41,10 +41,11 @@ export class Stream {
   #bytes = 0;
   #bitsPerS: number | null = null;
 
-  constructor(timeline: Timeline, pipes: readonly Pipe[]) {
+  /** @param mostBitsPerS however wide its links are */
+  constructor(timeline: Timeline, pipes: readonly Pipe[], mostBitsPerS = Number.POSITIVE_INFINITY) {
     this.#timeline = timeline;
     this.#pipes = pipes.filter(({ bitsPerS }) => Number.isFinite(bitsPerS));
-    this.#mostBitsPerS = Math.min(...pipes.map(({ bitsPerS }) => bitsPerS));
+    this.#mostBitsPerS = Math.min(mostBitsPerS, ...pipes.map(({ bitsPerS }) => bitsPerS));
   }
 
   /** What has gone through by now: not what waits. */

@@ -5,6 +5,7 @@ import { pickedOf } from '../../outer/sampling.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
 import { Crowd, type HomeIsland } from '../crowd/crowd.ts';
 import type { Learning } from '../learning/learning.ts';
+import { seedIn } from '../seeded.ts';
 import { Connection, type Link } from './connection.ts';
 import { CoordinatorShell } from './coordinator-shell.ts';
 import type {
@@ -83,6 +84,7 @@ class World {
   readonly #timeline: Timeline;
   readonly #coordinator: CoordinatorShell;
   readonly #islands: readonly IslandShell[];
+  readonly #relays: readonly RelayShell[];
   readonly #crowd: Crowd | undefined;
   readonly #learns: boolean;
   /** Connections that lead to the coordinator itself. */
@@ -100,7 +102,7 @@ class World {
       readonly witness?: Witness | undefined;
     },
   ) {
-    const { run, host, islands, startMs = 0, byTheHour = false } = description;
+    const { run, host, islands, seed = 0, startMs = 0, byTheHour = false } = description;
     const timeline = new Timeline(startMs);
     const fragments = learning?.lessons.fragments ?? equalFragments(run);
     const connections = new Map<string, Connection>();
@@ -123,8 +125,8 @@ class World {
     const hostLink = newLink(timeline, host);
     const linkOf = linksOf(timeline);
     const relays = new Map(
-      (description.relays ?? []).map(({ name, roundTripMs, ...link }) => {
-        const connection = new Connection(timeline, newLink(timeline, link), hostLink, roundTripMs);
+      (description.relays ?? []).map(({ name, ...link }) => {
+        const connection = new Connection(timeline, newLink(timeline, link), hostLink, link);
         return [name, new RelayShell(name, connection, coordinator)] as const;
       }),
     );
@@ -135,7 +137,7 @@ class World {
       const relay = described.relay === undefined ? undefined : relays.get(described.relay)!;
       // Between a relay and its islands the coordinator's link has no part.
       const far = relay === undefined ? hostLink : newLink(timeline, UNBOUNDED);
-      const connection = new Connection(timeline, linkOf(described), far, described.roundTripMs);
+      const connection = new Connection(timeline, linkOf(described), far, described);
       if (relay === undefined) hostEnds.push(connection);
       connections.set(described.name, connection);
       const own = { described, connection, home, upstream: relay ?? coordinator };
@@ -148,11 +150,12 @@ class World {
     this.#timeline = timeline;
     this.#coordinator = coordinator;
     this.#learns = learning !== undefined;
+    this.#relays = [...relays.values()];
     this.#hostEnds = hostEnds;
     this.#islands = islands
       .filter((island) => !isInCrowd(island))
       .map((described) => open(described, described.home && new LivingHome(described.home, startMs, witness)));
-    for (const [seed, island] of this.#islands.entries()) island.start(seed);
+    for (const [i, island] of this.#islands.entries()) island.start(seedIn(seed, i));
     for (const island of this.#islands) island.liveAtHome();
     if (crowded.length > 0) {
       const wanted = Math.ceil(READY_SHARE * pickedOf(run.outer.sampling!, crowded.length));
@@ -200,6 +203,12 @@ class World {
         received: Math.round(this.#hostEnds.reduce((sum, { hostTraffic }) => sum + hostTraffic.sentBytes, 0)),
         sent: Math.round(this.#hostEnds.reduce((sum, { hostTraffic }) => sum + hostTraffic.receivedBytes, 0)),
       },
+      relays: this.#relays.map(({ name, connection: { traffic, busyMs } }) => ({
+        name,
+        upBytes: traffic.sentBytes,
+        downBytes: traffic.receivedBytes,
+        busyMs,
+      })),
       ...(this.#learns ? { curve } : {}),
       islands,
     };

@@ -98,7 +98,7 @@
     ['Trained on', (run) => `${compact(run.tokens)} ${run.unit}`],
     ['Islands', (run) => integer(Object.values(run.islands).reduce((sum, number) => sum + number, 0))],
     ['Time', (run) => duration(run.wallS)],
-    ['Sent by each island', (run) => bytes(run.bytes.sentPerIsland)],
+    ['Exchanged by each island', (run) => bytes(run.bytes.sentPerIsland)],
     ['Energy', (run) => (run.energyWh === null ? 'not known' : watthours(run.energyWh))],
     ['Emissions', (run) => (run.gCO2e === null ? 'not known' : gramsCO2e(run.gCO2e))],
   ];

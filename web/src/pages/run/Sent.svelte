@@ -9,7 +9,7 @@
 </script>
 
 <section>
-  <h2>Sent by each island</h2>
+  <h2>Exchanged by each island</h2>
   {#if sent === 0 || usual === 0}
     <p class="muted">{run.merges > 0 ? 'Not known here: its host keeps count.' : run.nextMergeStep === null ? 'Nothing was merged.' : `Nothing yet: the first merge is at step ${run.nextMergeStep}.`}</p>
   {:else}

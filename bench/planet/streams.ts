@@ -1,14 +1,15 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { connect, createServer, type Socket } from 'node:net';
 import { fileURLToPath } from 'node:url';
+import { Listener } from '../../src/coordinator/server/listener.ts';
+import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
 import type { Figure } from '../figures.ts';
 import { type Line, openLines, type Place } from './lines.ts';
 
-/** How much of a long fat line one connection uses, and what changes that. This file is also the program at both of its ends. */
+/** How much of a long fat line one connection uses, and what changes that. This file is also the program at both of its ends: a host's port, and an island's WebSocket. */
 
 const MIB = 2 ** 20;
-const AMOUNT_MIB = 64;
+const AMOUNT_MIB = 256;
 const SELF = fileURLToPath(import.meta.url);
 /** A line's rate times its round trip, several times over; usual systems stop at 4 MiB. */
 const LARGE = '4096 131072 67108864';
@@ -53,33 +54,47 @@ export async function streamFigures(line: Line, what: string): Promise<readonly 
 }
 
 /** Takes whatever comes, and says at which port. */
-function take(): void {
-  const server = createServer((socket) =>
-    socket
-      .on('error', () => {})
-      .on('end', () => socket.end())
-      .resume(),
-  );
-  server.listen(0, '0.0.0.0', () => console.log((server.address() as { readonly port: number }).port));
+async function take(): Promise<void> {
+  const listener = await Listener.start({
+    host: '0.0.0.0',
+    port: 0,
+    tls: undefined,
+    known: { hosts: [], origins: [] },
+    nowMs: () => performance.now(),
+  });
+  listener.attach(['line'], {
+    knows: () => false,
+    request: async () => {},
+    turnedAway() {},
+    socket(socket, wire) {
+      listener.guard.letIn(wire);
+      socket.on('error', () => {}).on('message', (_, isBinary) => isBinary || socket.close());
+    },
+  });
+  console.log(listener.port);
 }
 
-/** Sends by several connections at once, and says how many Mbit/s that were. */
-async function give(host: string, port: number, streams: number): Promise<void> {
-  const piece = new Uint8Array(MIB);
+/** Sends as `--streams` does, and says how many Mbit/s that were. */
+function give(host: string, port: number, streams: number): void {
+  const frame = { head: new Uint8Array(0), piece: new Uint8Array(MIB) };
   const beganMs = performance.now();
-  const one = async (): Promise<void> => {
-    const socket: Socket = connect(port, host);
-    await once(socket, 'connect');
-    for (let sent = 0; sent < AMOUNT_MIB / streams; sent++) if (!socket.write(piece)) await once(socket, 'drain');
-    socket.end();
-    await once(socket.resume(), 'close');
-  };
-  await Promise.all(Array.from({ length: streams }, one));
-  console.log((8 * AMOUNT_MIB * MIB) / 1000 / (performance.now() - beganMs));
+  const wire = openWebSocket(
+    { url: `ws://${host}:${port}/v1/run`, streams, fingerprint: undefined, localAddress: undefined },
+    {
+      async opened() {
+        for (let sent = 0; sent < AMOUNT_MIB; sent++) await new Promise<void>((left) => wire.sendFrame(frame, left));
+        wire.send('that is all');
+      },
+      closed: () => console.log((8 * wire.bytesWritten) / 1000 / (performance.now() - beganMs)),
+      failed: ({ why }) => console.error(why),
+      message() {},
+      notBefore() {},
+    },
+  );
 }
 
 if (process.argv[1] === SELF) {
   const [role, host = '', port, streams] = process.argv.slice(2);
-  if (role === 'take') take();
-  else await give(host, Number(port), Number(streams));
+  if (role === 'take') await take();
+  else give(host, Number(port), Number(streams));
 }

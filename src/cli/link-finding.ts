@@ -20,6 +20,7 @@ export function linkFinding(file = '/proc/sys/net/ipv4/tcp_wmem'): readonly Find
   const bitsPerS = (8 * UNDER_WAY * bytes) / FAR_S;
   const found = `a connection sends about ${bitRate(bitsPerS)} at most over ${1000 * FAR_S} ms there and back`;
   if (bitsPerS >= ENOUGH_BITS_PER_S) return [{ name: 'Long lines', ok: true, found }];
-  const fix = "Where its link is faster: sysctl -w net.ipv4.tcp_wmem='4096 16384 67108864'";
+  const fix =
+    "Where its link is faster: join or relay with --streams 4; or sysctl -w net.ipv4.tcp_wmem='4096 16384 67108864'";
   return [{ name: 'Long lines', ok: true, found, fix }];
 }

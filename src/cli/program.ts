@@ -6,6 +6,7 @@ import { PROVIDERS } from '../ml/engine/session.ts';
 import { GGUF_TYPES } from '../ml/models/gguf.ts';
 import { VERSION } from '../package.ts';
 import { DEVICE_NAMES } from '../plan/index.ts';
+import { MOST_STREAMS } from '../protocol/streams.ts';
 import {
   amount,
   collect,
@@ -73,6 +74,12 @@ const { approve, audit, revoke } = late(() => import('./commands/site.ts'));
 const { admit, status } = late(() => import('./commands/status.ts'));
 const { listTokens, makeToken, revokeToken } = late(() => import('./commands/token.ts'));
 const { train } = late(() => import('./commands/train.ts'));
+
+const STREAMS_OPTION = [
+  '--streams <n>',
+  'TCP connections to the host, for a fast link over a long way; default: 1',
+  whole(1, MOST_STREAMS),
+] as const;
 
 /** `48.0,7.85`: degrees north and east. */
 const coordinates = (text: string): { readonly latitudeDeg: number; readonly longitudeDeg: number } => {
@@ -280,6 +287,7 @@ export function buildProgram(finish: (status: number) => void): Command {
     .option('--no-listen', 'open no port: all that it exchanges goes by the coordinator')
     .option('--max-up <rate>', 'the most that it sends: 5Mbit/s; hours of the day are set in site.yaml', linkCap)
     .option('--max-down <rate>', 'the most that it receives: 20Mbit/s', linkCap)
+    .option(...STREAMS_OPTION)
     .action(async (link: string | undefined, options: JoinOptions) => finish(await join(link, options, context())));
   const site = command(
     'site',
@@ -418,6 +426,7 @@ export function buildProgram(finish: (status: number) => void): Command {
     )
     .option('--data-cache <GB>', "how much of the run's data it keeps on disk for its islands", number(0, 1e6), 20)
     .option('--patience <seconds>', 'how long to retry when no coordinator answers', number(0, 1e7), 3_600)
+    .option(...STREAMS_OPTION)
     .action(async (link: string | undefined, options: RelayOptions) => finish(await relay(link, options, context())));
   for (const [kind, what] of [
     ['pause', 'stop training on this machine'],

@@ -6,6 +6,7 @@ import { islandPath } from '../protocol/messages.ts';
 export function routesOf(
   { run, beyond, ...first }: Pick<InvitationLink, 'addresses' | 'run' | 'secure' | 'fingerprint' | 'beyond'>,
   uplinks: readonly string[],
+  streams?: number,
 ): readonly Route[] {
   const from = uplinks.length === 0 ? [undefined] : uplinks;
   const ways = beyond === undefined ? [first] : [first, beyond];
@@ -15,6 +16,7 @@ export function routesOf(
         url: `${secure ? 'wss' : 'ws'}://${address}${islandPath(run)}`,
         fingerprint,
         localAddress,
+        streams,
       })),
     ),
   );

@@ -34,6 +34,7 @@ export interface Wire extends Socket {
   readonly bytesRead: number;
   readonly bytesWritten: number;
   /** What it carries, where the host can measure that. */
+  readonly packetLoss?: number | undefined;
   readonly meter?:
     | Pick<LinkMeter, 'arrived' | 'begins' | 'left' | 'look' | 'inBitsPerS' | 'outBitsPerS' | 'roundTripMs'>
     | undefined;
@@ -213,9 +214,14 @@ export class CoordinatorSocket {
 
   /** Undefined where nobody measures it. */
   get link(): LinkQuality | undefined {
-    const { meter } = this.#wire;
+    const { meter, packetLoss } = this.#wire;
     if (meter === undefined) return undefined;
-    return { upBitsPerS: meter.outBitsPerS, downBitsPerS: meter.inBitsPerS, roundTripMs: meter.roundTripMs };
+    return {
+      upBitsPerS: meter.outBitsPerS,
+      downBitsPerS: meter.inBitsPerS,
+      roundTripMs: meter.roundTripMs,
+      packetLoss,
+    };
   }
 
   /** Sent and received so far, without what TLS and the network add. */

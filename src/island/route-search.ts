@@ -7,6 +7,8 @@ export interface Route {
   readonly fingerprint: string | undefined;
   /** The uplink: an address of this machine to go out from. */
   readonly localAddress: string | undefined;
+  /** TCP connections that carry it; left out, one. */
+  readonly streams?: number | undefined;
 }
 
 export const describeRoute = ({ url, localAddress }: Route): string =>

@@ -10,6 +10,8 @@ export const linkQualitySchema = z.object({
   downBitsPerS: rate,
   /** The shortest of the last few. */
   roundTripMs: rate,
+  /** Share of the island's packets that it had to send again. The island alone knows. */
+  packetLoss: z.number().min(0).optional(),
   /** How it hands in over it, where that is not as the others do. */
   thin: thinLinkSchema.optional(),
 });

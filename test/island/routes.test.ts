@@ -168,6 +168,17 @@ describe('an island comes by another route', () => {
     await attic.hears('welcome');
     expect([messages, attic.sentences[0]]).toEqual([0, expect.stringContaining('not the one that the invitation')]);
   });
+
+  it('is looked at over several streams, too', async () => {
+    const { cert, private: key } = await generate([{ name: 'commonName', value: 'x' }]);
+    const own = createHash('sha256').update(new X509Certificate(cert).raw).digest('hex');
+    const { server, invite } = await coordinator({ tls: { cert, key } });
+    const url = `wss://127.0.0.1:${server.port}/v1/run`;
+    const routes = ['0'.repeat(64), own].map((fingerprint) => at(server.port, { url, fingerprint, streams: 3 }));
+    const attic = await island(routes, await invite());
+    await attic.hears('welcome');
+    expect(attic.sentences[0]).toContain('not the one that the invitation');
+  });
 });
 
 describe('an island comes again', () => {

@@ -48,6 +48,7 @@ export interface JoinOptions extends LinkOptions {
   readonly parent?: boolean;
   readonly quiet?: boolean;
   readonly trace?: string;
+  readonly streams?: number;
   readonly uplink?: readonly string[];
   /** A port; false: none. */
   readonly listen?: number | false;
@@ -121,7 +122,7 @@ export async function join(
     books: home?.books,
     onBytes: home?.onBytes,
     place: home?.place,
-    routes: routesOf(link, options.uplink ?? []),
+    routes: routesOf(link, options.uplink ?? [], options.streams),
     name,
     identity,
     invitation,

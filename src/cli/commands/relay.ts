@@ -18,6 +18,7 @@ import { routesOf } from '../routes.ts';
 import { placeOf, tlsChoice } from './serve.ts';
 
 export interface RelayOptions extends TlsOptions {
+  readonly streams?: number;
   readonly name?: string;
   readonly host?: string;
   readonly port?: number;
@@ -73,7 +74,7 @@ export async function relay(
     software: `heliotrope ${VERSION}`,
     invitation,
     run,
-    routes: routesOf(link, []),
+    routes: routesOf(link, [], options.streams),
     patienceS: options.patience,
     merges: options.merges,
     folder,

@@ -1,4 +1,5 @@
 import type { Socket } from 'node:net';
+import { streamsOf } from '../../stream-bundle.ts';
 import { countedAs } from './address.ts';
 import { type ConnectionLimits, RateByAddress, TokenBucket } from './limits.ts';
 
@@ -138,15 +139,14 @@ export class ConnectionGuard {
 
   /** It is handed on to another host, which limits it. */
   pass(socket: Socket): void {
-    const stranger = this.#byEnd.get(endOf(socket));
-    if (stranger !== undefined) this.#forget(stranger);
+    for (const stranger of this.#strangersOf(socket)) this.#forget(stranger);
   }
 
   /** It may stay as long as it likes, and send what it has to. */
   letIn(socket: Socket): void {
-    const stranger = this.#byEnd.get(endOf(socket));
+    const [stranger] = this.#strangersOf(socket);
     if (stranger === undefined) return;
-    this.#forget(stranger);
+    this.pass(socket);
     const { address } = stranger;
     this.#newest = address;
     this.#members.delete(address);
@@ -175,10 +175,14 @@ export class ConnectionGuard {
 
   /** It waits for the host's answer: it may stay for so long. */
   waits(socket: Socket, forMs: number): void {
-    const stranger = this.#byEnd.get(endOf(socket));
-    if (stranger === undefined) return;
-    clearTimeout(stranger.timer);
-    stranger.timer = this.#closeAfter(stranger.socket, forMs);
+    for (const stranger of this.#strangersOf(socket)) {
+      clearTimeout(stranger.timer);
+      stranger.timer = this.#closeAfter(stranger.socket, forMs);
+    }
+  }
+
+  #strangersOf(socket: Socket): readonly Stranger[] {
+    return streamsOf(socket).flatMap((stream) => this.#byEnd.get(endOf(stream)) ?? []);
   }
 
   /** Somebody of this address was refused. */

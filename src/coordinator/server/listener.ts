@@ -6,6 +6,8 @@ import { type WebSocket, WebSocketServer } from 'ws';
 import { explainSystemError, HelioError } from '../../errors.ts';
 import { MAX_FRAME_BYTES } from '../../protocol/frame.ts';
 import { refusal } from '../../protocol/refusal.ts';
+import { STREAMS } from '../../protocol/streams.ts';
+import { Bundling } from './bundling.ts';
 import { ConnectionGuard, type TurnedAway } from './connection-guard.ts';
 import { EventLoopLoad } from './event-loop-load.ts';
 import { type ConnectionLimits, connectionLimits } from './limits.ts';
@@ -76,6 +78,7 @@ export class Listener {
   readonly #http: HttpServer;
   readonly #sockets: WebSocketServer;
   readonly #options: ListenerOptions;
+  readonly #bundling: Bundling;
   readonly #busy = new EventLoopLoad();
   /** Connections whose request may take as long as it takes. */
   readonly #patient = new WeakSet<Duplex>();
@@ -91,6 +94,7 @@ export class Listener {
     this.#http = http;
     const limits = options.limits ?? connectionLimits();
     this.guard = new ConnectionGuard(limits, options.nowMs, (why) => this.#count(why), options.members);
+    this.#bundling = new Bundling(this.guard, (request, socket, head) => http.emit('upgrade', request, socket, head));
     this.#sockets = new WebSocketServer({
       noServer: true,
       perMessageDeflate: false,
@@ -187,6 +191,7 @@ export class Listener {
 
   async close(): Promise<void> {
     clearInterval(this.#ticker);
+    this.#bundling.close();
     for (const socket of this.#sockets.clients) socket.close(1000);
     for (const socket of this.#handedOn) socket.destroy();
     const closed = new Promise<void>((resolve) => this.#http.close(() => resolve()));
@@ -255,6 +260,10 @@ export class Listener {
     const why = this.#refusal(request);
     if (why !== undefined)
       return this.#turnAway(socket, why === 'host' ? '421 Misdirected Request' : '403 Forbidden', why);
+    if (request.headers.upgrade === STREAMS) {
+      if (head.length > 0 || !this.#bundling.take(request)) this.#turnAway(socket, '400 Bad Request', 'malformed');
+      return;
+    }
     const address = addressOfRequest(request);
     const run = this.#run(place.run);
     if (run === undefined && !this.guard.mayAsk(address)) return void socket.destroy();

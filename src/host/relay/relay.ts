@@ -275,7 +275,8 @@ export class Relay {
       merges: this.#options.merges,
       socket,
       wire,
-      route: this.#connection.route,
+      // Words alone go over it.
+      route: { ...this.#connection.route, streams: 1 },
       admitted: () => this.#port.listener.guard.letIn(wire),
       offered: (token) => forgets.push(this.#data.offered(token)),
     });

@@ -19,8 +19,8 @@ import type { LiveRecord, Summary } from '../run/records.ts';
 
 /** Of lines that are not written yet. */
 const MOST_WAITING = 2 ** 22;
-/** An island's progress is written down this many times in all, roughly, however long the run is. */
-const LOOKS = 200;
+/** An island's progress is written down this many times in all, roughly, however long the run is. Of few islands more often: between two looks the pages show them waiting. */
+const looksOf = (islands: number): number => Math.max(200, 20_000 / islands);
 
 interface Described {
   readonly job: Job;
@@ -69,7 +69,7 @@ export class WorldFolder implements Witness {
     if (record.kind === 'evaluation' || record.kind === 'checkpoint') return;
     if (record.kind === 'progress') {
       const lastMs = this.#progressMs.get(record.island) ?? Number.NEGATIVE_INFINITY;
-      if (atMs - lastMs < atMs / LOOKS) return;
+      if (atMs - lastMs < atMs / looksOf(this.#world.job.islands)) return;
       this.#progressMs.set(record.island, atMs);
     }
     if (record.kind === 'merge') this.#runStep = Math.max(this.#runStep, record.runStep);

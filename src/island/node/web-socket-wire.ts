@@ -5,10 +5,13 @@ import { WebSocket } from 'ws';
 import { LinkMeter } from '../../link-meter.ts';
 import { overWebSocket } from '../../protocol/channel.ts';
 import { MAX_WELCOME_BYTES } from '../../protocol/messages.ts';
+import { type StreamBundle, streamsOf } from '../../stream-bundle.ts';
 import type { LinkTurns } from '../../turns.ts';
 import type { Wire, WireHandlers } from '../coordinator-socket.ts';
 import type { Route } from '../route-search.ts';
 import { certificateOf } from './certificate.ts';
+import { openStreams } from './open-streams.ts';
+import { PacketLoss } from './packet-loss.ts';
 import { OTHER_CERTIFICATE, routeErrorOf } from './route-errors.ts';
 
 /**
@@ -17,25 +20,33 @@ import { OTHER_CERTIFICATE, routeErrorOf } from './route-errors.ts';
  * @param down what may come, where that has a cap: what is not read fills a buffer of the system, and then the sender waits
  */
 export const openWebSocket = (route: Route, handlers: WireHandlers, down?: LinkTurns): Wire => {
-  const { url, fingerprint, localAddress } = route;
+  const { url, fingerprint, localAddress, streams = 1 } = route;
   /** Of a proxy that does not answer. */
   const giveUp = new AbortController();
+  const way = {
+    ...(localAddress === undefined ? {} : { localAddress }),
+    ...proxyFor(url, localAddress, giveUp.signal),
+    // The invitation has this certificate's fingerprint, so no authority is needed.
+    ...(fingerprint === undefined ? {} : { rejectUnauthorized: false }),
+  };
+  const createConnection = (_: unknown, made: (error: unknown, bundle?: StreamBundle) => void): void =>
+    void openStreams(url, streams, way, giveUp.signal).then((bundle) => made(null, bundle), made);
   const socket = new WebSocket(url, {
     perMessageDeflate: false,
     maxPayload: MAX_WELCOME_BYTES,
     // Masks guard caches against scripts in a browser (RFC 6455, section 10.3). Of our own tensors a mask of zeros saves two passes over them.
     generateMask: (mask) => void mask.fill(0),
-    ...(localAddress === undefined ? {} : { localAddress }),
-    ...proxyFor(url, localAddress, giveUp.signal),
-    // The invitation has this certificate's fingerprint, so no authority is needed.
-    ...(fingerprint === undefined ? {} : { rejectUnauthorized: false }),
+    ...(streams === 1 ? way : ({ createConnection } as object)),
   });
   let opened: Socket | undefined;
   let meter: LinkMeter | undefined;
+  let loss: PacketLoss | undefined;
   let isAnswered = false;
   socket.once('upgrade', (answer) => {
     opened = answer.socket;
-    if (fingerprint !== undefined && certificateOf(opened) !== fingerprint) handlers.failed(OTHER_CERTIFICATE);
+    loss = new PacketLoss(streamsOf(opened)[0]!);
+    if (fingerprint !== undefined && streamsOf(opened).some((each) => certificateOf(each) !== fingerprint))
+      handlers.failed(OTHER_CERTIFICATE);
   });
   socket.once('unexpected-response', (_, { statusCode, headers }) => {
     const afterS = Number(headers['retry-after']);
@@ -86,6 +97,9 @@ export const openWebSocket = (route: Route, handlers: WireHandlers, down?: LinkT
     },
     get meter() {
       return meter;
+    },
+    get packetLoss() {
+      return loss?.share;
     },
     get bytesRead() {
       return opened?.bytesRead ?? 0;

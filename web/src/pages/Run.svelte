@@ -89,7 +89,7 @@
     </div>
   {/if}
   {#if rental.data}<RentedIslands rental={rental.data} />{/if}
-  {#if checkpoints.data !== undefined}<Checkpoints run={run.run} checkpoints={checkpoints.data} />{/if}
+  {#if checkpoints.data !== undefined && (checkpoints.data.length > 0 || !isSimulated)}<Checkpoints run={run.run} checkpoints={checkpoints.data} />{/if}
   <RunFile run={run.run} model={run.parameters === 0 ? run.model : `${run.model}, ${compact(run.parameters)} parameters`} strategy={run.strategy} />
 {/if}
 

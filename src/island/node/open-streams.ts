@@ -1,0 +1,42 @@
+import { randomBytes } from 'node:crypto';
+import { request as plainRequest } from 'node:http';
+import { type RequestOptions, request as secureRequest } from 'node:https';
+import type { Socket } from 'node:net';
+import { STREAMS, writeStreamPlace } from '../../protocol/streams.ts';
+import { StreamBundle } from '../../stream-bundle.ts';
+
+/**
+ * Opens several connections to the address of a WebSocket, over which it then runs as over one.
+ *
+ * @param signal ends them all, also those that are open while another has failed
+ */
+export async function openStreams(
+  url: string,
+  count: number,
+  options: RequestOptions,
+  signal: AbortSignal,
+): Promise<StreamBundle> {
+  const request = url.startsWith('wss:') ? secureRequest : plainRequest;
+  const bundle = randomBytes(16).toString('hex');
+  const ends: (() => void)[] = [];
+  const open = (index: number): Promise<Socket> =>
+    new Promise((opened, failed) => {
+      const headers = {
+        connection: 'Upgrade',
+        upgrade: STREAMS,
+        [STREAMS]: writeStreamPlace({ bundle, index, count }),
+      };
+      // No common agent: it would resume TLS sessions, which show no certificate.
+      const asking = request(url.replace(/^ws/, 'http'), { agent: false, ...options, headers });
+      asking.on('upgrade', (_, socket) => opened(socket.on('error', failed)));
+      asking.on('response', ({ statusCode }) =>
+        failed(new Error(`HTTP ${statusCode} when asked for ${count} streams: try without --streams`)),
+      );
+      asking.on('error', failed).end();
+      ends.push(() => asking.destroy().socket?.destroy());
+    });
+  signal.addEventListener('abort', () => {
+    for (const end of ends) end();
+  });
+  return new StreamBundle(await Promise.all(Array.from({ length: count }, (_, index) => open(index))));
+}

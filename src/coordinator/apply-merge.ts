@@ -5,12 +5,13 @@ import { settleLate } from './late-merges.ts';
 import { lateOf } from './late-updates.ts';
 import { type LengthVote, withVotes } from './length-bound.ts';
 import { isConnected } from './membership.ts';
+import { countEmpty } from './patience.ts';
 import { emptyMap, has, keysOf } from './persistent-map.ts';
 import { addedUp } from './region-sums.ts';
 import { allIslands } from './roster.ts';
 import { isPicked, pickRound, waitForTurn } from './sampling.ts';
 import { spentEpsilon } from './secure-sum.ts';
-import { askSlow } from './slow-downlinks.ts';
+import { askSlow, mayBeSlow } from './slow-downlinks.ts';
 import type { Island, Merged } from './state.ts';
 import type { Step } from './step.ts';
 
@@ -81,7 +82,8 @@ export function applyMerge(step: Step, decision: MergeDecision, asked: readonly 
     });
   }
   // Also of those who are gone: they may come back with it.
-  for (const { island, round } of contributions) {
+  for (const { island, round, steps } of contributions) {
+    if (mayBeSlow(outer)) countEmpty(step, island, steps);
     const { merged, fellBehind } = step.islandOf(island);
     step.island(island, { merged: merged.with(index, round), ...(fellBehind ? { fellBehind: 0 } : {}) });
   }

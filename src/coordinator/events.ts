@@ -40,7 +40,7 @@ export type Event =
   | { readonly kind: 'ready'; readonly island: string; readonly restored: string | null }
   | { readonly kind: 'progress'; readonly island: string; readonly progress: Progress }
   /** What its uplink carries, as it was measured: of those who can hand in as their link allows. Null: it is thin no more. */
-  | { readonly kind: 'link'; readonly island: string; readonly upBitsPerS: number | null }
+  | { readonly kind: 'link'; readonly island: string; readonly upBitsPerS: number | null; readonly isCap?: boolean }
   | { readonly kind: 'relay-link'; readonly relay: string; readonly upBitsPerS: number | null }
   /** How an island receives what it is sent, beside the others. */
   | { readonly kind: 'downlink'; readonly island: string; readonly is: Downlink }

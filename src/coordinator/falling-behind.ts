@@ -47,7 +47,9 @@ export function hasReceived(step: Step, { name, sent, downlink, fellBehind = 0 }
     return;
   }
   step.island(name, { fellBehind: fellBehind + 1 });
-  if (fellBehind === 0) return connectAnew(step, name);
+  const { quorum } = step.settings.outer;
+  const isNeeded = step.state.islands.training.size <= (quorum === 'all' ? 1 : quorum);
+  if (fellBehind === 0 || isNeeded) return connectAnew(step, name);
   const { nowMs } = step;
   const triedMs = nowMs - downlink!.sinceMs;
   const restMs = Math.min(MOST_REST_MS, 2 ** (fellBehind - 1) * Math.max(LEAST_REST_MS, 4 * triedMs));

@@ -74,6 +74,16 @@ export function settleLate(step: Step, index: number, merged: ReadonlySet<string
   if (before.length > 0) step.fragment(index, { late: mapFrom(before.filter(([name, one]) => !isOver(name, one))) });
 }
 
+/** Late updates that came to nothing. Their islands are due: they may have said so while they were late, and do not say it twice. */
+export function reopenLate(step: Step, index: number, names: readonly string[]): void {
+  for (const name of names) {
+    const late = lateOf(step.state.fragments[index]!);
+    if (entryOf(late, name) === undefined) continue;
+    step.fragment(index, { late: withoutEntry(late, name) });
+    step.island(name, { due: step.islandOf(name).due.with(index, step.nowMs) });
+  }
+}
+
 /** Its connection is gone, and with it what was on its way. What lay at its relay may be, and a sum fails that lacks one part. */
 export function forgetLate(step: Step, name: string): void {
   for (const [index, fragment] of step.state.fragments.entries()) {

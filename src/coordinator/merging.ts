@@ -14,8 +14,8 @@ import {
   wholeRound,
 } from './due.ts';
 import type { Event } from './events.ts';
-import { askLate, lateArrives, turnOutLate } from './late-merges.ts';
-import { hasArrivedLate, lateOf, mayComeLate, withLate } from './late-updates.ts';
+import { askLate, lateArrives, reopenLate, turnOutLate } from './late-merges.ts';
+import { hasArrivedLate, lateOf, mayBeLate, mayComeLate, withLate } from './late-updates.ts';
 import { withVotes } from './length-bound.ts';
 import { isConnected, leave } from './membership.ts';
 import { isHopeful, patienceMs } from './patience.ts';
@@ -47,9 +47,11 @@ export function islandDue(step: Step, { island, fragment, version, slackMs }: Ev
   const { settings, state, nowMs } = step;
   const known = state.fragments[fragment];
   if (known === undefined || !isAdmitted(settings, known, version) || !isPicked(step, fragment, island)) return;
-  const { paces, due, status } = step.islandOf(island);
+  const { paces, due, status, sent } = step.islandOf(island);
   if (has(lateOf(known), island)) return;
   if (status === 'away') return partlyDue(step, island, fragment);
+  // A merge has crossed it on its way: all would be asked for a round that has only begun.
+  if (version < sent[fragment]! && mayBeLate(settings.outer)) return;
   const key = `${island} ${fragment}`;
   // Once a version is enough: what is said again would fill the log.
   if (due[fragment] !== null || entryOf(state.early, key)?.version === known.version) return;
@@ -97,10 +99,11 @@ const nextLookMs = (fromMs: number): number => Math.min(NEVER_MS, Math.ceil(from
 const EARLY_LOOK_MS = 250;
 
 function countDue(step: Step, island: string, fragment: number, holdsMs: number): void {
-  // By the time that the others are due its update should be here.
-  if (step.islandOf(island).earlyShare !== undefined) return askLate(step, fragment, [island]);
-  step.island(island, { due: step.islandOf(island).due.with(fragment, holdsMs), overdue: false });
   const { stage } = step.state.fragments[fragment]!;
+  const isAsked = 'asked' in stage && has(stage.asked, island);
+  // By the time that the others are due its update should be here.
+  if (step.islandOf(island).earlyShare !== undefined && !isAsked) return askLate(step, fragment, [island]);
+  step.island(island, { due: step.islandOf(island).due.with(fragment, holdsMs), overdue: false });
   if (stage.kind === 'grace')
     step.fragment(fragment, { stage: { ...stage, holdsMs: Math.min(stage.holdsMs, holdsMs) } });
 }
@@ -130,6 +133,8 @@ export function contributed(step: Step, event: Event & { readonly kind: 'contrib
   const fragment = step.state.fragments[event.fragment];
   if (fragment === undefined || !isAwaited(step.settings, step.state, event)) return;
   const late = entryOf(lateOf(fragment), event.island);
+  // It answers an earlier request: the update itself follows.
+  if (late !== undefined && event.isOffered) return;
   const { sinceMs } = late ?? (fragment.stage as Pulling);
   const { island, round, steps: claimedSteps, tokens: claimedTokens, length, isOffered, relay } = event;
   const { paces } = step.islandOf(island);
@@ -468,7 +473,10 @@ function summedUp(step: Step, index: number, stage: Pick<Pulling, 'asked' | 'arr
 function merge(step: Step, index: number, stage: Pick<Pulling, 'asked' | 'arrived'>): void {
   const progress = (step.settings.outer.pull === 'due' ? partOfRound : wholeRound)(step, index, stage);
   const contributions = weighed(step, stage.arrived);
-  if (!contributions.some(({ weight }) => weight > 0)) return step.fragment(index, { stage: { kind: 'open' } });
+  if (!contributions.some(({ weight }) => weight > 0)) {
+    reopenLate(step, index, keysOf(stage.arrived));
+    return step.fragment(index, { stage: { kind: 'open' } });
+  }
   // A sum of thirds is a whole number again.
   const runStep = Math.floor(progress + 1e-6);
   const nextStep = nextDue(step.settings, index, runStep);

@@ -82,6 +82,21 @@ function mostWaitMs(
 const lowerMedian = (values: readonly number[]): number =>
   values.toSorted((a, b) => a - b)[Math.floor((values.length - 1) / 2)]!;
 
+/** A newcomer has nothing yet, once or twice. */
+const MOST_EMPTY = 2;
+
+/**
+ * One that is asked as soon as it has the last merge answers with no step, merge after merge, and all go at the pace of its downlink. That counts as no answer.
+ *
+ * @param steps of its part in a merge
+ */
+export function countEmpty(step: Step, name: string, steps: number): void {
+  const { empty: before = 0 } = step.islandOf(name);
+  const empty = steps === 0 ? before + 1 : 0;
+  const rounds = Math.floor(empty / step.settings.outer.fragments);
+  if (empty !== before) step.island(name, { empty, ...(rounds > MOST_EMPTY ? { missed: rounds - MOST_EMPTY } : {}) });
+}
+
 const MOST_DOUBLINGS = 6;
 
 /** One that did not finish is given another chance, and after each that it misses half as often. */

@@ -1,7 +1,8 @@
 import type { Event, Region } from './events.ts';
+import { reopenLate } from './late-merges.ts';
 import { entriesOf, entryOf, mapFrom, type PersistentMap, withoutEntry } from './persistent-map.ts';
 import { canHandIn } from './roster.ts';
-import type { FragmentState, Merged } from './state.ts';
+import type { Arrived, FragmentState, Merged } from './state.ts';
 import type { Step } from './step.ts';
 import { followRelays } from './thin-links.ts';
 
@@ -49,15 +50,12 @@ export function askForSums(
 export function summed(step: Step, { fragment, session, lost }: Event & { readonly kind: 'summed' }): void {
   const stage = step.state.fragments[fragment]?.stage;
   if (stage?.kind !== 'summing' || stage.session !== session) return;
-  const { late } = step.state.fragments[fragment]!;
-  step.fragment(fragment, {
-    stage: { ...stage, arrived: without(stage.arrived, lost), isDone: true },
-    ...(late && { late: without(late, lost) }),
-  });
+  reopenLate(step, fragment, lost);
+  step.fragment(fragment, { stage: { ...stage, arrived: without(stage.arrived, lost), isDone: true } });
 }
 
 /** What arrived, but for what was lost of it since: its islands go on from the merge's result. */
-export function without<Update>(arrived: PersistentMap<Update>, lost: readonly string[]): PersistentMap<Update> {
+export function without(arrived: PersistentMap<Arrived>, lost: readonly string[]): PersistentMap<Arrived> {
   const gone = new Set(lost);
   return mapFrom(entriesOf(arrived).filter(([island]) => !gone.has(island)));
 }

@@ -33,9 +33,24 @@ export interface Delivery {
   readonly receivingMs: number;
   /** How long a merge takes to it, by what its link has carried; 0 while that is not known. */
   readonly mergeMs: number;
-  /** Both are of the way from its relay alone. */
-  readonly isRelayed?: boolean;
 }
+
+/** A link on the way to an island, as its sender has measured it. */
+export interface Hop {
+  readonly receivingMs: number;
+  /** Null while that is not known. */
+  readonly outBitsPerS: number | null;
+}
+
+/** A relay hands on what it has whole: the times of its link and of the island's add up. */
+export const deliveryOver = (island: string, hops: readonly Hop[], mergeBytes: number): Delivery => ({
+  island,
+  receivingMs: hops.reduce((sum, { receivingMs }) => sum + receivingMs, 0),
+  mergeMs: hops.reduce(
+    (sum, { outBitsPerS }) => sum + (outBitsPerS === null ? 0 : (8_000 * mergeBytes) / outBitsPerS),
+    0,
+  ),
+});
 
 /** Where islands are merged one by one, or some of them train a round, nobody waits for one that is slow; and masks need all who agreed on them. */
 export const mayBeSlow = ({ pull, sampling, secureAggregation }: OuterSettings): boolean =>
@@ -51,17 +66,11 @@ export function downlinksOf(
   wasSlow: (island: string) => boolean = () => false,
   areDue = false,
 ): ReadonlyMap<string, Downlink> {
-  const slowBeside = (others: readonly Delivery[]): number => {
-    const needMs = others.map(({ receivingMs, mergeMs }) => Math.max(receivingMs, mergeMs)).sort((a, b) => a - b);
-    const usualMs = needMs[Math.floor((needMs.length - 1) / 2)] ?? 0;
-    return LEAST_MS + (areDue ? SLOWER_THAN_A_ROUND : SLOWER) * usualMs;
-  };
-  // Beside the short ways from a relay every whole way would look slow.
-  const directMs = slowBeside(deliveries.filter(({ isRelayed }) => !isRelayed));
-  const relayedMs = deliveries.some(({ isRelayed }) => isRelayed) ? slowBeside(deliveries) : directMs;
+  const needMs = deliveries.map(({ receivingMs, mergeMs }) => Math.max(receivingMs, mergeMs)).sort((a, b) => a - b);
+  const usualMs = needMs[Math.floor((needMs.length - 1) / 2)] ?? 0;
+  const slowMs = LEAST_MS + (areDue ? SLOWER_THAN_A_ROUND : SLOWER) * usualMs;
   return new Map(
-    deliveries.map(({ island, receivingMs, mergeMs, isRelayed }) => {
-      const slowMs = isRelayed ? relayedMs : directMs;
+    deliveries.map(({ island, receivingMs, mergeMs }) => {
       const isSlow = Math.max(receivingMs, mergeMs) > (wasSlow(island) ? STAYS : 1) * slowMs;
       return [island, !isSlow ? 'usual' : receivingMs > 0 ? 'receiving' : 'slow'];
     }),

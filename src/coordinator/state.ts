@@ -213,7 +213,7 @@ export interface Island {
   /** What its uplink carries, where that is little; and how it hands in over it, where that is not as the others do. */
   readonly upBitsPerS?: number | undefined;
   readonly thin?: ThinLink | undefined;
-  /** Of one that exchanges directly: whether its link looked thin at the last merge, for the first time. */
+  /** Of one that exchanges directly: whether its link looked thin at the last merge, for the first time, or it has named a cap. */
   readonly seemsThin?: boolean;
   /** Where that takes longer than a merge waits: the share of a round's steps after which it is asked, so that its update is there in time. */
   readonly earlyShare?: number | undefined;
@@ -226,7 +226,9 @@ export interface Island {
         readonly holds?: true;
       }
     | undefined;
-  /** How often it has missed merges for that, since it was last merged (`falling-behind.ts`). */
+  /** Merges in a row to which it handed in no step. */
+  readonly empty?: number;
+  /** How often it has missed merges as it still received, since it was last merged (`falling-behind.ts`). */
   readonly fellBehind?: number;
   /** Who reaches it, where islands exchange directly: those in the coordinator's own network, or all; nothing where it hands in to the coordinator. */
   readonly reach?: 'near' | 'open';

@@ -29,15 +29,17 @@ const RESERVE = 1.2;
 const LEAST_ROUND = 0.25;
 /** Another number of rounds has to be one by so much. */
 const APART = 0.1;
+/** Merges in a row: fewer may be bad luck. */
+const MOST_MISSED = 3;
 
 /** What islands may be asked for beside the run's own codec. */
 export const thriftyCodecs = ({ upCodecs = [] }: RunSettings): Pick<Manifest, 'thriftyCodecs'> =>
   upCodecs.length < 2 ? {} : { thriftyCodecs: upCodecs.slice(1).map(({ codec }) => codec as NumberCodecName) };
 
 /** What an uplink carries, as the coordinator has measured it. It is known of thin ones alone: so a run on good links does as if nobody measured. */
-export function linkMeasured(step: Step, { island: name, upBitsPerS }: Event & { readonly kind: 'link' }): void {
+export function linkMeasured(step: Step, { island: name, upBitsPerS, isCap }: Event & { readonly kind: 'link' }): void {
   if (isNews(step.settings, step.islandOf(name), upBitsPerS))
-    step.island(name, { upBitsPerS: upBitsPerS ?? undefined });
+    step.island(name, { upBitsPerS: upBitsPerS ?? undefined, ...(isCap ? { seemsThin: true } : {}) });
 }
 
 export function isNews(
@@ -58,7 +60,11 @@ export function followLinks(step: Step, index: number, islands: readonly Island[
   const { upCodecs = [] } = step.settings;
   if (upCodecs.length === 0 || islands.every(({ upBitsPerS, thin }) => upBitsPerS === undefined && thin === undefined))
     return islands;
-  const usualMs = lowerMedian(islands.map(({ upBitsPerS }) => sendMs(upCodecs[0]!, upBitsPerS)));
+  // Where merges go on without most islands, usual is what the others do.
+  const inTime = islands.filter(({ missed }) => missed < MOST_MISSED);
+  const usualMs = lowerMedian(
+    (inTime.length > 0 ? inTime : islands).map(({ upBitsPerS }) => sendMs(upCodecs[0]!, upBitsPerS)),
+  );
   // Islands that exchange directly begin once all that goes to the coordinator is there.
   const areDirect = 2 * islands.filter(({ reach }) => reach !== undefined).length > islands.length;
   const times = { usualMs, waitedMs: areDirect ? 0 : usualMs, roundMs: roundMsOf(step, index, islands) };

@@ -117,3 +117,35 @@ it('a stop is not put off by merges that overlap: no other begins', () => {
   const effects = NAMES.flatMap((island) => tell({ kind: 'saved', island, checkpoint: '000001' }));
   expect(effects.at(-1)).toMatchObject({ kind: 'end', status: 'interrupted' });
 });
+
+it('an offer is no late update: nobody could ask for it later', () => {
+  const { allDue, handIn, wait, merged } = run({ topology: 'butterfly' });
+  allDue(0);
+  handIn(['a', 'b'], 0);
+  wait();
+  handIn(['late'], 0, { isOffered: true });
+  wait();
+  allDue(1);
+  handIn(['a', 'b'], 1);
+  expect(merged()).toEqual(['a,b', 'a,b']);
+});
+
+it('an island that hands in no step, merge after merge, is waited for no more', () => {
+  const { allDue, handIn, wait, merged } = run();
+  for (const version of [0, 1, 2, 3]) {
+    wait();
+    allDue(version);
+    handIn(['a', 'b'], version);
+    handIn(['late'], version, { steps: 0, tokens: 0 });
+  }
+  expect(merged()).toEqual(['a,b,late', 'a,b,late', 'a,b,late', 'a,b']);
+});
+
+it('who was due for the last merge is not for the next one, also where old work counts', () => {
+  const { allDue, handIn, wait } = run({ maxStaleness: 2 });
+  allDue(0);
+  handIn(NAMES, 0);
+  wait();
+  expect(allDue(0)).toEqual([]);
+  expect(allDue(1)).toEqual(NAMES);
+});

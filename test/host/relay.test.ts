@@ -12,7 +12,7 @@ import { encodeNumbers } from '../../src/outer/codecs/numbers.ts';
 import { packUpdate } from '../../src/outer/encoded-fragment.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 import { decodeFloats, FrameAssembler, type Transfer } from '../../src/protocol/frame.ts';
-import { helloText, newIdentity } from '../../src/protocol/identity.ts';
+import { helloText, newIdentity, type PortableIdentity } from '../../src/protocol/identity.ts';
 import { RELAY_IS_BACK } from '../../src/protocol/relay.ts';
 import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/protocol/versions.ts';
 import { ADMIN, FRAGMENT, type Hosted, hosted, Puppet, RUN } from '../coordinator/hosted.ts';
@@ -70,8 +70,12 @@ const island = (port: number, name: string, identity = newIdentity()): Puppet =>
 };
 
 /** A relay that says what the test wants. */
-async function scripted(run: Hosted, name: string): Promise<{ readonly puppet: Puppet; readonly token: string }> {
-  const identity = await newIdentity();
+async function scripted(
+  run: Hosted,
+  name: string,
+  known?: PortableIdentity,
+): Promise<{ readonly puppet: Puppet; readonly token: string }> {
+  const identity = known ?? (await newIdentity());
   const puppet = island(run.server.port, name, Promise.resolve(identity));
   puppet.resume = null;
   const { nonce } = await puppet.hears('challenge');
@@ -153,6 +157,25 @@ describe('a relay', () => {
       true,
     );
     await expect.poll(async () => (await received(porto)).map((parameters) => parameters.at(-1))).toEqual([0, 1, 2.5]);
+  });
+
+  it('that reads nothing is not kept every merge for ever, and hears why', async () => {
+    const elements = 2 ** 20;
+    const rest = { steps: 1_000, evaluation: { everyMerges: 999, parts: 0 }, checkpointEveryMerges: 999 };
+    const run = await hosted({}, { elements, leaseMs: 600_000, rest });
+    ends.push(() => run.close());
+    const identity = await newIdentity();
+    (await scripted(run, 'lisbon', identity)).puppet.socket.pause();
+    const oslo = island(run.server.port, 'oslo');
+    await oslo.untilPulled(run.invite());
+    for (let version = 1; version < 32; version++) {
+      await oslo.contribute(new Uint8Array(4 * elements), { version: version - 1, round: version }, true);
+      await oslo.until(() => oslo.told.some((each) => each.kind === 'place' && each.version === version));
+      oslo.say({ kind: 'due', fragment: 0, version, slackMs: 0 });
+      await oslo.until(() => oslo.told.some((each) => each.kind === 'pull' && each.version === version));
+    }
+    const { said } = await relayTo(run.server.port, await run.invite(), { identity });
+    await expect.poll(() => said.join()).toContain('Merges come faster than the link to the relay lisbon');
   });
 
   it('gives who comes later the model as such, where it has it as what was merged', async () => {

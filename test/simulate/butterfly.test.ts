@@ -3,6 +3,7 @@ import { encodedBytes } from '../../src/outer/codecs/numbers.ts';
 import { STRATEGIES } from '../../src/outer/settings.ts';
 import type { SimulatedIsland, WorldDescription, WorldOutcome } from '../../src/simulate/world/description.ts';
 import { simulateWorld } from '../../src/simulate/world/world.ts';
+import { simulated } from './simulated.ts';
 
 const PARAMETERS = 3_400_000;
 const UPDATE = encodedBytes('int4', PARAMETERS);
@@ -67,6 +68,26 @@ describe('a simulated butterfly', () => {
     expect(star).toBe(bytesOf(simulateWorld(worldOf('star', 6, 130))));
     expect(half! - all!).toBeGreaterThan(10 * 3 * UPDATE);
     expect(star! - half!).toBeGreaterThan(10 * 3 * UPDATE);
+  });
+
+  it('comes to its end where all are late with updates of no step', () => {
+    const outer = {
+      strategy: 'decoupled',
+      innerSteps: 40,
+      fragments: 2,
+      quorum: 2,
+      topology: 'butterfly',
+      maxStaleness: 2,
+    };
+    const { merges } = simulated({
+      run: { parameters: 3e6, steps: 200, days: 0.1, tokensPerStep: 1_000, outer },
+      islands: [
+        { name: 'g', tokensPerS: 2_000, uplinkMbitPerS: 100 },
+        { name: 'x', tokensPerS: 2_000, uplinkMbitPerS: 0.5, downlinkMbitPerS: 100 },
+        { name: 'y', count: 2, tokensPerS: 1_000, uplinkMbitPerS: 1, downlinkMbitPerS: 8 },
+      ],
+    });
+    expect(merges).toBeGreaterThanOrEqual(10);
   });
 
   it('goes on where islands die while updates are added up, and is the same each time', () => {

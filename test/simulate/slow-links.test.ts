@@ -29,6 +29,7 @@ it.each([
 it.each([
   ['in rounds', {}, {}],
   ['decoupled', {}, { strategy: 'decoupled', ...INT4 }],
+  ['for the link of its relay', { downlinkMbitPerS: 100, relay: { uplinkMbitPerS: 100, downlinkMbitPerS: 8 } }, {}],
   ['behind a relay', { relay: { uplinkMbitPerS: 1_000 } }, {}],
 ])('an island that cannot keep up with the merges holds up nobody, and trains little: %s', (_, more, outer) => {
   const { times, trained } = besideGood({ downlinkMbitPerS: 8, ...more }, { outer });

@@ -69,7 +69,8 @@ export class EffectRunner {
   readonly #metrics: RunMetrics;
   readonly #receipts: Receipts;
   readonly #decisions = new Queue<Work>();
-  readonly #mostBehind: number;
+  /** Bytes that may wait for one connection. */
+  readonly mostBehind: number;
   /** What every joiner is sent: made and hashed once, and shared. */
   #preparation: Promise<readonly Packed[]> | undefined;
   readonly #wholes = new Map<number, Promise<Packed>>();
@@ -83,7 +84,7 @@ export class EffectRunner {
     this.#context = context;
     this.#metrics = metrics;
     const elements = options.aggregation.fragments.reduce((sum, fragment) => sum + fragment.elements, 0);
-    this.#mostBehind = BYTES_BEHIND + MODELS_BEHIND * 4 * elements + (options.base?.length ?? 0);
+    this.mostBehind = BYTES_BEHIND + MODELS_BEHIND * 4 * elements + (options.base?.length ?? 0);
   }
 
   get busy(): boolean {
@@ -328,7 +329,7 @@ export class EffectRunner {
     if (peer === undefined) return;
     if (peer.relay !== undefined)
       return peer.channel.send({ kind: 'payload', content: packed.content, hash: packed.hash });
-    if (peer.channel.waitingBytes > this.#mostBehind) return this.#context.overrun(peer);
+    if (peer.channel.waitingBytes > this.mostBehind) return this.#context.overrun(peer);
     const there = peer.beginnings.find(({ hash, bytes }) => hash === packed.hash && bytes <= packed.payload.length);
     peer.beginnings = peer.beginnings.filter((beginning) => beginning !== there);
     const from = there?.bytes ?? 0;

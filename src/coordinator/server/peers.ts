@@ -3,7 +3,8 @@ import type { LinkQuality } from '../../protocol/link-quality.ts';
 import type { Reason } from '../../protocol/standing.ts';
 import type { Word } from '../events.ts';
 import { Leases, silence } from '../leases.ts';
-import { type Delivery, mergeBytesOf } from '../slow-downlinks.ts';
+import { regionName } from '../region-sums.ts';
+import { type Delivery, deliveryOver, mergeBytesOf } from '../slow-downlinks.ts';
 import { InterruptedTransfers } from './interrupted-transfers.ts';
 import { Machines } from './machines.ts';
 import type { ServerOptions } from './options.ts';
@@ -116,12 +117,12 @@ export class Peers {
 
   /** How islands receive what is merged; those behind a relay have it from there. */
   get deliveries(): readonly Delivery[] {
+    const relays = this.#context.relays();
     return [...this.#peers].flatMap(([island, { link, relay, relayed, stage }]) => {
       if (link === undefined || stage !== 'joined') return [];
-      const isRelayed = relay !== undefined;
-      const bitsPerS = (isRelayed ? relayed?.downBitsPerS : link.outBitsPerS) ?? Number.POSITIVE_INFINITY;
-      const receivingMs = (isRelayed ? relayed : link)?.receivingMs ?? 0;
-      return [{ island, receivingMs, mergeMs: (8_000 * this.#mergeBytes) / bitsPerS, isRelayed }];
+      if (relay === undefined) return [deliveryOver(island, [link], this.#mergeBytes)];
+      const last = { receivingMs: relayed?.receivingMs ?? 0, outBitsPerS: relayed?.downBitsPerS ?? null };
+      return [deliveryOver(island, [relays.get(regionName(relay))?.link ?? link, last], this.#mergeBytes)];
     });
   }
 

@@ -50,7 +50,8 @@ export class RelaySums {
   readonly #context: RelaySumsContext;
   /** By {@link keyOf}. */
   readonly #sessions = new Map<string, Session>();
-  readonly #failures = new Map<string, { count: number; untilMs: number }>();
+  readonly #failures = new Map<string, number>();
+  readonly #rests = new Map<string, { readonly untilMs: number; readonly why: string }>();
 
   constructor(options: ServerOptions, receipts: Receipts, context: RelaySumsContext) {
     this.#options = options;
@@ -58,15 +59,17 @@ export class RelaySums {
     this.#context = context;
   }
 
-  /** @throws RefusedForNow for a relay whose last sums were worth nothing */
+  /** A relay is not let in for a while. */
+  rest(name: string, why: string): void {
+    this.#rests.set(name, { untilMs: this.#options.nowMs() + 1000 * REST_S, why });
+  }
+
+  /** @throws RefusedForNow for a relay that rests */
   requireRested(name: string): void {
-    const restMs = (this.#failures.get(name)?.untilMs ?? 0) - this.#options.nowMs();
+    const { untilMs = 0, why = '' } = this.#rests.get(name) ?? {};
+    const restMs = untilMs - this.#options.nowMs();
     if (restMs > 0)
-      throw new RefusedForNow(
-        `The relay ${name} did not hand in what it was asked for, several times.`,
-        'Look at its log and its links. It asks again by itself.',
-        Math.ceil(restMs / 1000),
-      );
+      throw new RefusedForNow(why, 'Look at its log and its links. It asks again by itself.', Math.ceil(restMs / 1000));
   }
 
   /** Asks for the averages that a merge is made of. */
@@ -147,9 +150,10 @@ export class RelaySums {
   }
 
   #fail(name: string): void {
-    const count = (this.#failures.get(name)?.count ?? 0) + 1;
+    const count = (this.#failures.get(name) ?? 0) + 1;
     const rests = count >= MOST_FAILURES;
-    this.#failures.set(name, { count: rests ? 0 : count, untilMs: rests ? this.#options.nowMs() + 1000 * REST_S : 0 });
+    this.#failures.set(name, rests ? 0 : count);
+    if (rests) this.rest(name, `The relay ${name} did not hand in what it was asked for, several times.`);
     const peer = this.#context.relay(name);
     if (!rests || peer === undefined) return;
     const what = `The relay ${name} did not hand in what it was asked for, ${count} times in a row.`;

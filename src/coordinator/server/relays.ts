@@ -176,6 +176,7 @@ export class Relays {
     peer.limit = messageLimit(nowMs());
     const token = randomBytes(32).toString('base64url');
     peer.link = new LinkMeter(peer.socket, peer.wire, nowMs);
+    peer.link.look(true);
     this.#links.set(name, {
       name,
       peer,
@@ -283,7 +284,20 @@ export class Relays {
   }
 
   #transfer(peer: Peer, packed: Packed): void {
-    void peer.channel.transfer(packed).catch((error: unknown) => this.#context.refuse(peer, error));
+    if (peer.channel.waitingBytes > this.#effectRunner.mostBehind) return this.#overrun(peer);
+    peer.link!.begins(packed.payload.length);
+    peer.channel.transfer(packed).then(
+      () => peer.channel.waitingBytes === 0 && peer.link!.left(),
+      (error: unknown) => this.#context.refuse(peer, error),
+    );
+  }
+
+  /** It needs every merge, and would never catch up. Words would wait behind all that: it hears why when it asks again. */
+  #overrun(peer: Peer): void {
+    const name = peer.name!;
+    this.sums.rest(name, `Merges come faster than the link to the relay ${name} carries them.`);
+    peer.socket.terminate();
+    this.forget(peer);
   }
 
   /** The run is over, or is paused: relays hear it as islands do. */

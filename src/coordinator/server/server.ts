@@ -491,7 +491,7 @@ export class RunServer {
       return;
     const { settings, checks } = this.#options;
     if (checks?.isChecked(island.invitation) !== true && isNews(settings, island, upBitsPerS))
-      this.#machine.take({ kind: 'link', island: name, upBitsPerS });
+      this.#machine.take({ kind: 'link', island: name, upBitsPerS, isCap: upBitsPerS === cap });
   }
 
   #tellDownlinks(): void {

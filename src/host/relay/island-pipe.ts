@@ -58,6 +58,7 @@ export class IslandPipe implements Neighbour {
   );
   /** Fragments that the island was asked for. */
   readonly #asked = new Set<number>();
+  readonly #reports: LinkReports;
   readonly #meter: LinkMeter;
   readonly #mostBehind: number;
   #name = '';
@@ -100,10 +101,10 @@ export class IslandPipe implements Neighbour {
     });
     socket.on('error', () => socket.terminate());
     this.#meter = new LinkMeter(socket, wire, () => performance.now());
-    const reports = new LinkReports(this.#meter);
+    this.#reports = new LinkReports(this.#meter);
     const timers = [
       setInterval(() => this.#sayAlive(wire.bytesRead), ALIVE_MS).unref(),
-      setInterval(() => this.#tellLink(reports), TELLING_MS).unref(),
+      setInterval(() => this.#tellLink(), TELLING_MS).unref(),
     ];
     socket.once('close', () => {
       for (const timer of timers) clearInterval(timer);
@@ -125,10 +126,10 @@ export class IslandPipe implements Neighbour {
     this.#heardBytes = bytesRead;
   }
 
-  #tellLink(reports: LinkReports): void {
+  #tellLink(): void {
     if (!this.#isAdmitted || !this.#coordinator.isOpen) return;
     this.#meter.look(this.#channel.waitingBytes === 0);
-    const report = reports.next(this.#channel.underway);
+    const report = this.#reports.next(this.#channel.underway);
     if (report !== undefined)
       this.#coordinator.send(JSON.stringify({ kind: 'relayed-link', ...report } satisfies IslandMessage));
   }
@@ -149,6 +150,7 @@ export class IslandPipe implements Neighbour {
       case 'welcome':
         if (message.data.kind === 'delivered') this.#options.offered(message.data.token);
         this.#toIsland.put(send);
+        this.#tellLink();
         return this.#joinRegion();
       case 'start':
       case 'wait':

@@ -2,10 +2,11 @@ import type { LinkMeter } from '../../link-meter.ts';
 import type { FrameAssembler } from '../../protocol/frame.ts';
 import { type RelayedLink, TELLING_MS } from '../../protocol/relay.ts';
 
-/** What a relay tells the coordinator of an island's own link. Of a fast one nothing: reports cross the link that the relay is there to spare. */
+/** What a relay tells the coordinator of an island's own link. Of a fast one only once, which shows that this relay can: reports cross the link that the relay is there to spare. */
 export class LinkReports {
   readonly #meter: LinkMeter;
   #wasSending = false;
+  #wasSlow = false;
   /** The last report, as it was sent. */
   #told: string | undefined;
 
@@ -25,9 +26,9 @@ export class LinkReports {
       arriving: isSending && this.#wasSending ? { fragment: content.fragment, share } : null,
     };
     this.#wasSending = isSending;
-    const isFast = this.#told === undefined && report.receivingMs === 0 && report.arriving === null;
+    this.#wasSlow ||= report.receivingMs > 0 || report.arriving !== null;
     const text = JSON.stringify(report);
-    if (isFast || text === this.#told) return undefined;
+    if (this.#told !== undefined && (!this.#wasSlow || text === this.#told)) return undefined;
     this.#told = text;
     return report;
   }

@@ -1,3 +1,4 @@
+import type { Hop } from '../../coordinator/slow-downlinks.ts';
 import { BusyTime } from './busy-time.ts';
 import type { Path } from './description.ts';
 import { lossyBitsPerS } from './lossy.ts';
@@ -47,8 +48,8 @@ export class Connection {
   }
 
   /** Of what the coordinator sends. */
-  get reception(): Reception {
-    return this.#reception;
+  hops(): readonly Hop[] {
+    return [this.#reception.at(this.#timeline.nowMs)];
   }
 
   /** As it is measured at the other end; null while no transfer has told. */

@@ -5,7 +5,7 @@ import { deadlineMs } from '../../coordinator/merging.ts';
 import { waitsThatEnd } from '../../coordinator/patience.ts';
 import { canHandIn, islandOf } from '../../coordinator/roster.ts';
 import { initialState, isOver, react, runStepOf } from '../../coordinator/run.ts';
-import { downlinkNews, mayBeSlow, mergeBytesOf } from '../../coordinator/slow-downlinks.ts';
+import { deliveryOver, downlinkNews, mayBeSlow, mergeBytesOf } from '../../coordinator/slow-downlinks.ts';
 import type { RunSettings, RunState } from '../../coordinator/state.ts';
 import { isNews, thriftyCodecs } from '../../coordinator/thin-links.ts';
 import type { Merged, Place, Told } from '../../island/state.ts';
@@ -160,14 +160,10 @@ export class CoordinatorShell implements Upstream {
   }
 
   #measureDownlinks(): void {
-    const { settings, timeline } = this.#parts;
-    if (!mayBeSlow(settings.outer)) return;
-    const deliveries = [...this.#members.values()].map(({ name, direct, connection: { reception } }) => ({
-      island: name,
-      receivingMs: reception.receivingMs(timeline.nowMs),
-      mergeMs: (8_000 * this.#mergeBytes) / reception.bitsPerS,
-      isRelayed: direct === undefined,
-    }));
+    if (!mayBeSlow(this.#parts.settings.outer)) return;
+    const deliveries = [...this.#members.values()].map(({ name, connection }) =>
+      deliveryOver(name, connection.hops(), this.#mergeBytes),
+    );
     for (const event of downlinkNews(this.#state.islands, deliveries)) this.dispatch(event);
   }
 
@@ -187,7 +183,7 @@ export class CoordinatorShell implements Upstream {
   contribute(contributed: Contributed, encoded: EncodedFragment | undefined): void {
     const { settings, learning } = this.#parts;
     if (!isAwaited(settings, this.#state, contributed)) return;
-    if (contributed.isOffered) this.#butterfly!.keep(contributed.island, contributed.fragment);
+    if (contributed.isOffered && !this.#butterfly!.keep(contributed.island, contributed.fragment)) return;
     if (encoded === undefined) return this.dispatch({ kind: 'contributed', ...contributed, length: 1 });
     const { fragment, island } = contributed;
     const { length, kept } = learning!.keep(fragment, island, encoded, this.#mostLength(contributed));

@@ -348,10 +348,10 @@ export class IslandShell implements Member {
   #contribute(effect: IslandEffect & { readonly kind: 'contribute' }): void {
     const { upstream, fragments, handsIn } = this.#parts;
     const { fragment, version, round, steps, tokens } = effect.content;
-    if (this.#sendings.some((sending) => sending.fragment === fragment && sending.round === round)) return;
     const { elements } = fragments[fragment]!;
     const islands = this.#exchanging.get(fragment) ?? 0;
     const isOffered = islands > 0;
+    if (this.#sendings.some((each) => each.fragment === fragment && each.round === round && !each.isOffered)) return;
     const bytes = isOffered
       ? OFFER_BYTES + CHUNK_BYTES * chunkCount(elements, islands)
       : codecFor(effect.thrifty ?? this.#state.work!.outer.upCodec, fragments[fragment]!).mostBytes +
@@ -364,7 +364,7 @@ export class IslandShell implements Member {
     };
     handsIn?.();
     const passage = this.connection.sendUp(bytes, arrive, update?.ready);
-    this.#sendings = [...this.#sendings, { fragment, round, passage }];
+    this.#sendings = [...this.#sendings, { fragment, round, isOffered, passage }];
   }
 
   #evaluate({ evaluation, of }: Evaluate, part: number): void {

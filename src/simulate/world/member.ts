@@ -1,8 +1,8 @@
 import type { Event } from '../../coordinator/events.ts';
+import type { Hop } from '../../coordinator/slow-downlinks.ts';
 import type { Global, Merged, Place, Told } from '../../island/state.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Connection } from './connection.ts';
-import type { Reception } from './reception.ts';
 import type { Passage } from './stream.ts';
 
 /**
@@ -32,14 +32,15 @@ export interface DirectWay {
 export interface Downward {
   /** @param payload what it is called where many are sent the same: behind a relay it comes once for all of them */
   sendDown(bytes: number, arrive: () => void, payload?: string): void;
-  /** Behind a relay both are of the member's own link, as the relay tells them. */
-  readonly reception: Reception;
+  hops(): readonly Hop[];
+  /** Of the member's own link, also behind a relay. */
   readonly upBitsPerS: number | null;
 }
 
 export interface Sending {
   readonly fragment: number;
   readonly round: number;
+  readonly isOffered: boolean;
   readonly passage: Passage;
 }
 

@@ -1,3 +1,4 @@
+import type { Hop } from '../../coordinator/slow-downlinks.ts';
 import { LEAST_BYTES, smoothedRate } from '../../protocol/stream-rate.ts';
 
 /** What somebody is sent, as whoever sends it learns of it (`link-meter.ts`): for how long it has been coming, and how fast. */
@@ -21,13 +22,7 @@ export class Reception {
     this.#bytes = 0;
   }
 
-  /** 0 when all is there. */
-  receivingMs(nowMs: number): number {
-    return this.#open === 0 ? 0 : nowMs - this.#beganMs;
-  }
-
-  /** By the last transfers that have told. */
-  get bitsPerS(): number {
-    return this.#bitsPerS ?? Number.POSITIVE_INFINITY;
+  at(nowMs: number): Hop {
+    return { receivingMs: this.#open === 0 ? 0 : nowMs - this.#beganMs, outBitsPerS: this.#bitsPerS };
   }
 }

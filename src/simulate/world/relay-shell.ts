@@ -57,9 +57,7 @@ export class RelayShell implements Upstream {
   to(name: string, own: Connection): Downward {
     this.#owns.set(name, own);
     return {
-      get reception() {
-        return own.reception;
-      },
+      hops: () => [...this.connection.hops(), ...own.hops()],
       get upBitsPerS() {
         return own.upBitsPerS;
       },

@@ -56,10 +56,13 @@ export class ButterflyShell {
     this.#parts = parts;
   }
 
-  /** An island keeps its contribution until others ask for it. */
-  keep(island: string, fragment: number): void {
+  /** An island keeps its contribution until others ask for it. @returns false where it is to hand it in after all */
+  keep(island: string, fragment: number): boolean {
+    const { stage } = this.#parts.state().fragments[fragment]!;
+    if (stage.kind !== 'pulling' || stage.direct?.includes(island) !== true) return false;
     const offers = this.#offers.get(fragment) ?? new Map<string, () => boolean>();
     this.#offers.set(fragment, offers.set(island, this.#linkOf(island).untilBroken()));
+    return true;
   }
 
   /** Has islands add up what they offer; answers with `reduced`. */

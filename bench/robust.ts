@@ -13,7 +13,7 @@ export async function robust({ json }: { readonly json: string | undefined }): P
   const figures = ATTACKS.flatMap((attack) => [
     ...AVERAGINGS.map((averaging): Figure => {
       const value = federate({ averaging, normBound: UNBOUNDED }, attack, ATTACKERS, ISLANDS) / undisturbed;
-      const fails = ['mean', 'radial-directional', 'onwards'].includes(averaging);
+      const fails = ['mean', 'radial-directional', 'onwards', 'heloco'].includes(averaging);
       const target = fails ? null : '≤ 1.15 ×';
       return {
         id: `robust.${attack}.${averaging}`,

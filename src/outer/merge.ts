@@ -19,7 +19,7 @@ export interface Contribution extends PseudoGradient {
   readonly weight: number;
 }
 
-export interface MergeRule extends AveragingRule, OuterStep {
+export interface MergeRule extends Required<AveragingRule>, OuterStep {
   /** How many times the median length a contribution may have; longer ones are scaled down. */
   readonly normBound: number;
 }

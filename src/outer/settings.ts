@@ -110,8 +110,8 @@ export interface SecureAggregation {
 export type Weighting = 'tokens' | 'tokens-times-rate';
 
 /**
- * mean: weighted mean · radial-directional: mean direction, mean length, except for embeddings · onwards: mean without what points against the outer momentum · the
- * others hold when some islands lie (`averaging/`).
+ * mean: weighted mean · radial-directional: mean direction, mean length, except for embeddings · onwards: mean without what points against the outer momentum ·
+ * heloco: mean of updates that were turned towards it · the others hold when some islands lie (`averaging/`).
  */
 export type Averaging = (typeof AVERAGINGS)[number];
 

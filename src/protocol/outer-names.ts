@@ -3,6 +3,7 @@ export const AVERAGINGS = [
   'mean',
   'radial-directional',
   'onwards',
+  'heloco',
   'median',
   'trimmed-mean',
   'krum',

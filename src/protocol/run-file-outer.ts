@@ -146,7 +146,7 @@ export const outerFields = {
   averaging: z
     .enum(AVERAGINGS)
     .describe(
-      'mean, radial-directional, onwards (without what points against the momentum), or a rule that holds when some islands lie: median, trimmed-mean, krum, multi-krum, geometric-median.',
+      'mean, radial-directional, onwards (without what points against the momentum), heloco (turned towards the momentum), or a rule that holds when some islands lie: median, trimmed-mean, krum, multi-krum, geometric-median.',
     ),
   faultyShare: z
     .number()

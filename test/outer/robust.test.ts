@@ -194,3 +194,27 @@ describe('outer optimizers', () => {
     expect(second[0]).toBeCloseTo(1.01e-4 - 1e-8, 9);
   });
 });
+
+describe('heloco', () => {
+  // With μ ⅔ the paper's momentum is a third of this one: an update of length 5 has the confidence 5 / (5 + 3 · 5/3) = ½.
+  const corrected = (delta: readonly number[], momentum = [5, 0]): readonly number[] => [
+    ...average(
+      fragment(2),
+      { deltas: [Float32Array.from(delta)], shares: [1], momentum: Float32Array.from(momentum) },
+      { averaging: 'heloco', faultyShare: 0, momentum: 2 / 3 },
+    ),
+  ];
+
+  it.each([
+    ['leaves an update that agrees with the momentum', [3, 4], [3, 4]],
+    ['takes ½ · 0.6 · ½ of the part that is against it', [-3, 4], [-2.55, 4]],
+    ['turns one at a right angle half the way, at its own length', [0, 5], [5 / Math.SQRT2, 5 / Math.SQRT2]],
+    ['makes nothing of nothing', [0, 0], [0, 0]],
+  ])('%s', (_, delta, expected) => {
+    expect(corrected(delta)).toEqual(expected.map((x) => expect.closeTo(x, 5)));
+  });
+
+  it('is the mean while there is no momentum', () => {
+    expect(corrected([-3, 4], [0, 0])).toEqual([-3, 4]);
+  });
+});

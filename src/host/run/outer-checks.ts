@@ -92,6 +92,11 @@ export function checkOuter(job: Job): void {
       remedy: 'Set outer.optimizer to delayed-nesterov, or leave outer.momentumPeriod out.',
     },
     {
+      broken: outer.averaging === 'heloco' && (outer.optimizer === 'adam' || outer.optimizer === 'yogi'),
+      what: `outer.averaging heloco compares updates with a momentum that adds them up, and outer.optimizer ${outer.optimizer} keeps none.`,
+      remedy: 'Set outer.optimizer to nesterov, or leave outer.averaging out.',
+    },
+    {
       broken: outer.strategy === 'muloco' && inner.optimizer !== 'muon',
       what: `outer.strategy muloco has Muon inside, and inner.optimizer is ${inner.optimizer}.`,
       remedy: 'Leave inner.optimizer out, or choose outer.strategy diloco.',

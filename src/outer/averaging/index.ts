@@ -2,6 +2,7 @@ import type { Fragment } from '../fragments.ts';
 import type { Averaging } from '../settings.ts';
 import { coordinateMedian, trimmedMean } from './coordinate.ts';
 import { geometricMedian } from './geometric-median.ts';
+import { helocoMean } from './heloco.ts';
 import { krum } from './krum.ts';
 import { radialDirectional, weightedMean } from './mean.ts';
 import { onwardsMean } from './onwards.ts';
@@ -14,6 +15,7 @@ const RULES: Readonly<Record<Averaging, Rule>> = {
     role === 'embedding' ? weightedMean(into, deltas, shares) : radialDirectional(into, deltas, shares),
   ),
   onwards: onwardsMean,
+  heloco: helocoMean,
   median: (into, { deltas }) => coordinateMedian(into, deltas),
   'trimmed-mean': (into, { deltas, faulty }) => trimmedMean(into, deltas, faulty),
   krum: (into, { deltas, faulty }) => krum(into, deltas, faulty, 1),
@@ -25,17 +27,19 @@ const RULES: Readonly<Record<Averaging, Rule>> = {
 export interface AveragingRule {
   readonly averaging: Averaging;
   readonly faultyShare: number;
+  /** μ of the outer optimizer; 0 when left out. */
+  readonly momentum?: number;
 }
 
 /** The average of the islands' pseudo-gradients, packed, by a rule. */
 export function average(
   fragment: Fragment,
-  handedIn: Omit<HandedIn, 'fragment' | 'faulty'>,
-  { averaging, faultyShare }: AveragingRule,
+  handedIn: Omit<HandedIn, 'fragment' | 'faulty' | 'momentumDecay'>,
+  { averaging, faultyShare, momentum: momentumDecay = 0 }: AveragingRule,
 ): Float32Array {
   const into = new Float32Array(fragment.elements);
   const count = handedIn.deltas.length;
   const faulty = Math.min(Math.ceil(faultyShare * count), Math.floor((count - 1) / 2));
-  RULES[averaging](into, { ...handedIn, fragment, faulty });
+  RULES[averaging](into, { ...handedIn, fragment, faulty, momentumDecay });
   return into;
 }

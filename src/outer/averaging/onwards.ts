@@ -4,7 +4,7 @@ import { dot } from './vectors.ts';
 
 /**
  * The mean of Δₘ without what points against the outer momentum: whoever is late, or learns from other data, turns the run round less. After HeLoCo (arXiv 2606.00271),
- * of which this is the simplest part; the paper also turns updates that only half agree.
+ * of which this is the simplest part; `heloco.ts` has all of its correction.
  */
 export const onwardsMean = eachTensor((into, { deltas, shares, momentum }) => {
   weightedMean(into, deltas, shares);

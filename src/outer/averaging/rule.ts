@@ -12,6 +12,8 @@ export interface HandedIn {
   readonly faulty: number;
   /** v of the outer optimizer: which way the merges before went. */
   readonly momentum: Float32Array;
+  /** μ: how much of it stays from one merge to the next. */
+  readonly momentumDecay: number;
 }
 
 /** Writes an average of Δₘ into `into`, which is zero. */

@@ -107,6 +107,7 @@ function innerOptimizerOf({ inner, outer }: Job): InnerOptimizer {
         momentum: inner.muonMomentum,
         adamRate: inner.adamRate,
         newtonSchulzSteps: inner.newtonSchulzSteps,
+        slowMomentum: inner.slowMomentum,
       };
     case 'sgd':
       return {

@@ -79,6 +79,15 @@ const innerSchema = z
       .lt(1)
       .default(0.8)
       .describe('Nesterov momentum of Muon. Small batches need less than the 0.95 of large ones.'),
+    slowMomentum: z
+      .strictObject({
+        halfLifeSteps: count(100_000).default(35).describe('Steps after which a gradient counts half: several rounds.'),
+        share: positive.lt(1).default(0.3).describe('Its share of what is orthogonalized; the fast one has the rest.'),
+      })
+      .optional()
+      .describe(
+        "A second, slow momentum beside Muon's own (MT-DAO). It takes 4 bytes of memory for each number of a matrix.",
+      ),
     newtonSchulzSteps: count(20)
       .default(3)
       .describe('Newton–Schulz iterations with which Muon orthogonalizes an update.'),

@@ -90,6 +90,11 @@ const RUNS: readonly { readonly name: string; readonly steps: number; readonly r
   },
   { name: 'mlp, regression', steps: 6, run: { data: 'table', model: { architecture: 'mlp', task: 'regression' } } },
   { name: 'cnn', steps: 6, run: { data: 'images', model: { architecture: 'cnn', stages: [8, 16] } } },
+  {
+    name: 'llama, slow momentum',
+    steps: 6,
+    run: { model: TINY, inner: { slowMomentum: { halfLifeSteps: 4, share: 0.8 } } },
+  },
 ];
 
 const DATA = {

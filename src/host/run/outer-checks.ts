@@ -10,6 +10,7 @@ import { MAX_COMPLETE_SITES, MAX_SUM_SITES } from '../../protocol/secure-sum.ts'
 import { butterflyRules } from './butterfly-checks.ts';
 import { examplePrivacyRules } from './example-privacy.ts';
 import { personalRules, scaffoldRules } from './federated-checks.ts';
+import { slowMomentumRules } from './momentum-checks.ts';
 import type { Rule } from './rule.ts';
 import { samplingRules } from './sampling-checks.ts';
 
@@ -108,6 +109,7 @@ export function checkOuter(job: Job): void {
     ...examplePrivacyRules(job),
     ...scaffoldRules(job),
     ...personalRules(job),
+    ...slowMomentumRules(job),
   ];
   const broken = rules.find((rule) => rule.broken);
   if (broken !== undefined) throw new HelioError('HELIO-1001', broken.what, broken.remedy);

@@ -12,6 +12,7 @@ export type InnerOptimizer =
       readonly adamRate: number;
       /** Steps of the iteration that orthogonalizes an update; 3 when left out. */
       readonly newtonSchulzSteps?: number;
+      readonly slowMomentum?: SlowMomentum | undefined;
     } & AdamSettings &
       Common)
   | ({
@@ -21,6 +22,13 @@ export type InnerOptimizer =
       /** Whether a correction is added to each gradient, after clipping (SCAFFOLD): zero until one is given. */
       readonly corrected?: boolean;
     } & Common);
+
+/** A mean of gradients that outlasts a round, beside Muon's fast one (quasi-hyperbolic, after MT-DAO, arXiv 2510.05361). */
+export interface SlowMomentum {
+  readonly halfLifeSteps: number;
+  /** Of what is orthogonalized; the fast one has the rest. */
+  readonly share: number;
+}
 
 interface Common {
   readonly rate: number;
@@ -58,11 +66,10 @@ export function asideOf(optimizer: InnerOptimizer): 'anchor' | 'correction' | un
 }
 
 /** Moments that a rule keeps, each of the parameter's shape. */
-export const MOMENTS: Readonly<Record<Rule, readonly string[]>> = {
-  adamw: ['mean', 'square'],
-  muon: ['momentum'],
-  sgd: ['momentum'],
-};
+export function momentsOf(optimizer: InnerOptimizer, rule: Rule): readonly string[] {
+  if (rule === 'adamw') return ['mean', 'square'];
+  return optimizer.kind === 'muon' && optimizer.slowMomentum !== undefined ? ['momentum', 'slow'] : ['momentum'];
+}
 
 /**
  * The scalars that a rule's graph is fed in one step.
@@ -131,11 +138,27 @@ export function updateGraph(optimizer: InnerOptimizer, rule: Rule, shape: Shape,
   const buffer = sum(product(input('momentum'), g.scalar(momentum)), scaled);
   const nesterov = optimizer.kind !== 'sgd' || optimizer.nesterov;
   const ahead = nesterov ? sum(scaled, product(buffer, g.scalar(momentum))) : buffer;
-  const { newtonSchulzSteps: steps = NEWTON_SCHULZ_STEPS } = optimizer.kind === 'muon' ? optimizer : {};
-  const direction = rule === 'muon' ? orthogonalUpdate(g, ahead, spec, steps) : ahead;
+  const { newtonSchulzSteps: steps = NEWTON_SCHULZ_STEPS, slowMomentum } = optimizer.kind === 'muon' ? optimizer : {};
+  const mixed = slowMomentum === undefined ? ahead : withSlow(g, slowMomentum, scaled, ahead, momentum);
+  const direction = rule === 'muon' ? orthogonalUpdate(g, mixed, spec, steps) : ahead;
   g.output('next:parameter', g.one('Sub', [product(parameter, scalar('keep')), product(direction, scalar('rate'))]));
   g.output('next:momentum', buffer);
   return g;
+}
+
+/** Moves the slow momentum on, and mixes it with the fast one. @param fast a sum of gradients: 1 − `momentum` times it is a mean, as the slow one is */
+function withSlow(
+  g: Graph,
+  { halfLifeSteps, share }: SlowMomentum,
+  gradient: Value,
+  fast: Value,
+  momentum: number,
+): Value {
+  const times = (x: Value, factor: number): Value => g.one('Mul', [x, g.scalar(factor)]);
+  const stays = 0.5 ** (1 / halfLifeSteps);
+  const slow = g.one('Add', [times(g.input('slow', 'float32', gradient.shape), stays), times(gradient, 1 - stays)]);
+  g.output('next:slow', slow);
+  return g.one('Add', [times(fast, (1 - share) * (1 - momentum)), times(slow, share)]);
 }
 
 /** The clipped gradient, and with it the pull towards the anchor or the correction. */

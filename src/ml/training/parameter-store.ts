@@ -14,7 +14,7 @@ import {
   asideOf,
   decayOf,
   type InnerOptimizer,
-  MOMENTS,
+  momentsOf,
   type Rule,
   ruleOf,
   updateGraph,
@@ -90,7 +90,7 @@ export class ParameterStore {
         const key = sessionKey(rule, members[0]!, shape);
         if (compiled.has(key)) continue;
         const graph = updateGraph(optimizer, rule, shape, members[0]!);
-        const resident = ['next:parameter', ...MOMENTS[rule].map((moment) => `next:${moment}`)];
+        const resident = ['next:parameter', ...momentsOf(optimizer, rule).map((moment) => `next:${moment}`)];
         compiled.set(key, await runtime.compile(graph, `${rule} update`, { threads, resident }));
       }
     }
@@ -166,7 +166,7 @@ export class ParameterStore {
       if (sgd !== undefined && this.#optimizer.kind === 'sgd') updateSgd(sgd, this.#optimizer, values);
       const scalars = Object.fromEntries(Object.entries(values).map(([name, x]) => [name, scalarTensor(x)]));
       for (const { session, tensors } of runs) {
-        const kinds = ['parameter', ...MOMENTS[rule]];
+        const kinds = ['parameter', ...momentsOf(this.#optimizer, rule)];
         const into = Object.fromEntries(kinds.map((kind) => [`next:${kind}`, tensors[kind]!]));
         const results = await session.run({ ...tensors, ...scalars }, into);
         if (this.#shared) continue;
@@ -242,7 +242,7 @@ export class ParameterStore {
   loadMoments(arrays: ParameterArrays): void {
     for (const { specs, rule, runs } of this.#groups) {
       for (const { name } of specs) {
-        for (const moment of MOMENTS[rule]) {
+        for (const moment of momentsOf(this.#optimizer, rule)) {
           const key = momentName(name, moment);
           const data = arrays.get(key);
           const tensor = this.#moments.get(key)!;
@@ -277,7 +277,12 @@ export class ParameterStore {
     const sizes = shapes.map((shape) => elementsOf({ shape }));
     const total = sizes.reduce((sum, size) => sum + size, 0);
     const aside = asideOf(this.#optimizer);
-    const kinds = ['parameter', 'gradient', ...MOMENTS[rule], ...(aside === undefined ? [] : [aside])];
+    const kinds = [
+      'parameter',
+      'gradient',
+      ...momentsOf(this.#optimizer, rule),
+      ...(aside === undefined ? [] : [aside]),
+    ];
     const arrays = new Map(kinds.map((kind) => [kind, new Float32Array(total)]));
     let offset = 0;
     for (const spec of specs) {

@@ -40,13 +40,22 @@ def optimizers_of(
         group.setdefault("params", []).append(parameter)
     found: list[Optimizer] = []
     if by_muon:
-        found.append(Muon(list(by_muon.values()), inner["muonMomentum"], inner["newtonSchulzSteps"]))
+        slow = inner.get("slowMomentum")
+        found.append(Muon(list(by_muon.values()), inner["muonMomentum"], inner["newtonSchulzSteps"], slow))
     if others and inner["optimizer"] == "sgd":
         found.append(Sgd(list(others.values()), inner["sgdMomentum"]))
     elif others:
         betas = (inner["betas"][0], inner["betas"][1])
         found.append(AdamW(list(others.values()), betas=betas, eps=inner["epsilon"], fused=True))
     return found
+
+
+def moments_of(optimizer: Optimizer) -> tuple[str, ...]:
+    """Keys of what it keeps of each parameter, in that one's shape."""
+    if isinstance(optimizer, AdamW):
+        return ("exp_avg", "exp_avg_sq")
+    has_slow = isinstance(optimizer, Muon) and optimizer.slow is not None
+    return ("momentum", "slow") if has_slow else ("momentum",)
 
 
 def _decay_of(decay: float | Mapping[str, float], kind: Kind) -> float:
@@ -88,11 +97,29 @@ class Muon(Sgd):
     PyTorch's own computes in bfloat16, takes five steps and knows no matrices that lie side by side.
     """
 
-    def __init__(self, groups: list[dict[str, Any]], momentum: float, newton_schulz_steps: int) -> None:
+    def __init__(
+        self,
+        groups: list[dict[str, Any]],
+        momentum: float,
+        newton_schulz_steps: int,
+        slow: Mapping[str, float] | None = None,
+    ) -> None:
         super().__init__(groups, momentum)
         self._steps = newton_schulz_steps
+        self.slow = slow
+
+    def _mix_slow(self, updates: list[Tensor], group: Mapping[str, Any], slow: Mapping[str, float]) -> None:
+        """Moves the slow momentum on, and mixes it into the updates (after MT-DAO, arXiv 2510.05361)."""
+        for parameter, update in zip(group["params"], updates, strict=True):
+            state = self.state[parameter]
+            if "slow" not in state:
+                state["slow"] = torch.zeros_like(parameter)
+            state["slow"].lerp_(parameter.grad, 1 - 0.5 ** (1 / slow["halfLifeSteps"]))
+            update.mul_(1 - group["momentum"]).lerp_(state["slow"], slow["share"])
 
     def _directions(self, updates: list[Tensor], group: Mapping[str, Any]) -> list[Tensor]:
+        if self.slow is not None:
+            self._mix_slow(updates, group, self.slow)
         kind: Kind = group["kind"]
         rows, columns = updates[0].shape
         width = columns // kind.blocks

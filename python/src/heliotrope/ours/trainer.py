@@ -30,7 +30,7 @@ from heliotrope.ours.data.tokenizer import tokenizer_json, vocabulary_size
 from heliotrope.ours.dropout import DropoutMasks
 from heliotrope.ours.models.families import Model, build_model
 from heliotrope.ours.models.layers import Dropout, kinds_of
-from heliotrope.ours.optimizers import optimizers_of
+from heliotrope.ours.optimizers import moments_of, optimizers_of
 from heliotrope.ours.ranks import Ranks
 from heliotrope.ours.schedule import schedule_factor
 
@@ -42,7 +42,7 @@ _FIRST_LOSS_SCALE, _MOST_LOSS_SCALE = 2.0**15, 2.0**24
 _GROWTH_STEPS = 200
 _HALF = {"float16": torch.float16, "bfloat16": torch.bfloat16}
 # What optimizers call the moments that a checkpoint names like a Node island's.
-_MOMENTS = {"exp_avg": "mean", "exp_avg_sq": "square", "momentum": "momentum"}
+_MOMENTS = {"exp_avg": "mean", "exp_avg_sq": "square", "momentum": "momentum", "slow": "slow"}
 
 
 @dataclass(frozen=True)
@@ -222,7 +222,7 @@ class OurTrainer:
             is_adam = isinstance(optimizer, AdamW)
             for parameter in (p for group in optimizer.param_groups for p in group["params"]):
                 own = optimizer.state[parameter]
-                for key in ("exp_avg", "exp_avg_sq") if is_adam else ("momentum",):
+                for key in moments_of(optimizer):
                     moment = state.get(f"{names[parameter]}:{_MOMENTS[key]}", torch.zeros_like(parameter))
                     own[key] = torch.as_tensor(moment).to(parameter, copy=True).view_as(parameter)
                 if is_adam:

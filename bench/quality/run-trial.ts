@@ -1,4 +1,4 @@
-import { fragmentsOf } from '../../src/island/layout.ts';
+import { fragmentsOf, momentumFragmentsOf } from '../../src/island/layout.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { countParameters, initializeParameters } from '../../src/ml/tensor/parameters.ts';
@@ -6,6 +6,7 @@ import { seededRandom } from '../../src/ml/tensor/random.ts';
 import type { InnerOptimizer } from '../../src/ml/training/optimizer.ts';
 import type { Schedule } from '../../src/ml/training/schedule.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
+import { unpack } from '../../src/outer/fragments.ts';
 import { STRATEGIES } from '../../src/outer/settings.ts';
 import { heldOut, materialOf, sourcesOf } from './material.ts';
 import { batchOf, SIZES, type Trial, type TrialResult } from './trial.ts';
@@ -91,11 +92,13 @@ async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
     };
   }
   const outer = { ...STRATEGIES.fedavg({ islands, steps, inner: trial.inner.kind }), ...trial.outer };
+  const momentum = momentumFragmentsOf(model, outer, trial.inner.kind === 'muon' ? trial.inner : {});
+  const atRest = momentum.flatMap((fragment) => [...unpack(fragment, new Float32Array(fragment.elements))]);
   const outcome = await runVirtually({
     outer,
     steps,
-    fragments: fragmentsOf(model, outer),
-    initial,
+    fragments: [...fragmentsOf(model, outer), ...momentum],
+    initial: new Map([...initial, ...atRest]),
     trainers,
     sources,
     speeds: trial.speeds,

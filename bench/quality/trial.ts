@@ -1,3 +1,4 @@
+import type { SlowMomentum } from '../../src/ml/training/optimizer.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 
 /** One training run of the quality benchmark, as plain data: what a worker is told, and the key under which its result is kept. */
@@ -62,7 +63,13 @@ export interface TrialResult {
 /** Rates are those at the top of the schedule; beside Muon, AdamW has `adamRate` for what is no matrix. */
 export type Inner =
   | { readonly kind: 'adamw'; readonly rate: number }
-  | { readonly kind: 'muon'; readonly rate: number; readonly adamRate: number; readonly momentum: number };
+  | {
+      readonly kind: 'muon';
+      readonly rate: number;
+      readonly adamRate: number;
+      readonly momentum: number;
+      readonly slowMomentum?: SlowMomentum;
+    };
 
 /** sign-flip: four times backwards · scaling: a hundred times too far · noise: with noise of its own length added a hundred times. */
 export type Attack = 'sign-flip' | 'scaling' | 'noise';

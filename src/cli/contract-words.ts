@@ -50,6 +50,14 @@ export function contractLines({ run, hostKey, parameters, columns, job }: Terms)
       'sends',
       `${isEndless(stop.steps) ? 'until it ends, updates' : count(merges, 'update')} of ${bytes((4 * (parameters + 1)) / outer.fragments)} at most, and no data`,
     ],
+    ...(outer.shareMomentumEvery === undefined
+      ? []
+      : ([
+          [
+            'sends too',
+            `a mean of its gradients, once in ${count(outer.shareMomentumEvery, 'round')}: ${bytes(4 * parameters)} at most`,
+          ],
+        ] as const)),
     ...(model.personal === undefined
       ? []
       : ([['keeps', 'its own last layer, which is trained here and never sent']] as const)),

@@ -11,6 +11,7 @@ import { KEPT_CHECKPOINTS } from '../island/island-checkpoint.ts';
 import { isLanguage } from '../ml/models/model.ts';
 import { codecFor } from '../outer/codecs/index.ts';
 import { mergedCodec, roundsIn } from '../outer/settings.ts';
+import { bytesPerRound, momentumMergesIn } from '../outer/shared-momentum.ts';
 import { isEndless } from '../protocol/endless.ts';
 import type { Job } from '../protocol/run-file.ts';
 import { type RehearsalOptions, rehearse } from './rehearsal.ts';
@@ -71,14 +72,15 @@ export async function planRun(
   const steps = plannedSteps(job, targets.perStep * job.islands, measured.tokensPerS * atOnce);
   const tokens = Math.round(steps * targets.perStep * job.islands);
   const rounds = roundsIn(steps, job.outer);
-  const merges = rounds * job.outer.fragments;
+  const merges = rounds * job.outer.fragments + momentumMergesIn(rounds, job.outer);
   const { upCodec } = job.outer;
   const downCodec = mergedCodec(job.outer);
-  const bothWays = prepared.fragments.reduce(
-    (sum, fragment) => sum + codecFor(upCodec, fragment).mostBytes + codecFor(downCodec, fragment).mostBytes,
-    0,
+  const bothWays = bytesPerRound(
+    job.outer,
+    prepared.fragments,
+    (fragment) => codecFor(upCodec, fragment).mostBytes + codecFor(downCodec, fragment).mostBytes,
   );
-  const bytesPerMerge = Math.round(bothWays / job.outer.fragments);
+  const bytesPerMerge = Math.round((bothWays * rounds) / merges);
   const share = Math.min(1, targets.perEpoch / prepared.trainingTokens);
   const validated = share * Math.min(prepared.heldOutTokens, job.evaluation.tokens);
   const timeS =

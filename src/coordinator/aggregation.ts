@@ -18,6 +18,7 @@ import {
   type Target,
 } from '../outer/outer-optimizer.ts';
 import { type OuterSettings, sendsWhole } from '../outer/settings.ts';
+import { mergeRuleOf } from '../outer/shared-momentum.ts';
 import { type Exchanging, upCodecsOf } from '../outer/up-codecs.ts';
 import { maskedBytes, openSum, openWithinClip } from '../privacy/secure-sum/masked.ts';
 import type { Mask } from '../privacy/secure-sum/masks.ts';
@@ -29,7 +30,8 @@ import type { AggregationState, StatePart } from './state-pieces.ts';
 
 export type AggregationSettings = MergeRule &
   Exchanging &
-  Pick<OuterSettings, 'downCodec' | 'pull' | 'differentialPrivacy' | 'tailAverage'>;
+  Pick<OuterSettings, 'downCodec' | 'pull' | 'differentialPrivacy' | 'tailAverage'> &
+  Partial<Pick<OuterSettings, 'fragments'>>;
 
 /** A fragment of the run: its parameters, outer optimizer state, and the state of its downward codec. */
 interface GlobalState {
@@ -282,8 +284,9 @@ export class Aggregation {
   #merge(fragment: number, contributions: readonly Contribution[], samples: readonly Sampled[] = []): Merged {
     const state = this.#states[fragment]!;
     const into = this.#target(state);
+    const rule = mergeRuleOf(this.#settings, fragment);
     return this.#averaging(fragment, () => {
-      const { merged, delta } = mergeFragment(state.layout, state.global, contributions, this.#settings, into);
+      const { merged, delta } = mergeFragment(state.layout, state.global, contributions, rule, into);
       const agreement = this.#agreement(fragment, delta, samples);
       return { encoded: this.#adopt(fragment, state, merged), delta, agreement };
     });
@@ -377,9 +380,10 @@ export class Aggregation {
   /** Replays the outer step of an earlier merge from its averaged pseudo-gradient. */
   follow(fragment: number, delta: Float32Array): void {
     const state = this.#states[fragment]!;
+    const rule = mergeRuleOf(this.#settings, fragment);
     this.#direct(fragment, delta);
     this.#averaging(fragment, () =>
-      this.#adopt(fragment, state, outerStep(state.global, delta, this.#settings, this.#target(state))),
+      this.#adopt(fragment, state, outerStep(state.global, delta, rule, this.#target(state))),
     );
   }
 

@@ -1,3 +1,4 @@
+import { isMomentum } from '../outer/shared-momentum.ts';
 import { fastestSpeed, usualPace } from './claims.ts';
 import { claimedSpeedOf } from './due.ts';
 import { settleLate } from './late-merges.ts';
@@ -85,7 +86,7 @@ export function applyMerge(step: Step, decision: MergeDecision, asked: readonly 
   const tokens = contributions.reduce((sum, contribution) => sum + contribution.tokens, 0);
   step.update({
     merges: step.state.merges + 1,
-    mergedTokens: step.state.mergedTokens + tokens / outer.fragments,
+    mergedTokens: step.state.mergedTokens + (isMomentum(outer, index) ? 0 : tokens / outer.fragments),
     mergedAtMs: step.trainedMs,
   });
   step.effect({

@@ -60,14 +60,14 @@ export interface Claim {
 /** The steps and tokens of a claim, as far as there was time for them. */
 export function boundedClaim(
   { outer, tokensPerStep }: Pick<RunSettings, 'outer' | 'tokensPerStep'>,
-  { pace: usual }: Pick<FragmentState, 'pace'>,
+  { pace: usual, isMomentum }: Pick<FragmentState, 'pace' | 'isMomentum'>,
   { workSinceMs }: Pace,
   { claimedSteps, claimedTokens }: Claim,
   nowMs: number,
 ): { readonly steps: number; readonly tokens: number } {
   const timeFor =
     usual === null || workSinceMs === null
-      ? ROUNDS * (mostInnerSteps(outer) + outer.overlapSteps)
+      ? ROUNDS * (mostInnerSteps(outer) * (isMomentum ? outer.shareMomentumEvery! : 1) + outer.overlapSteps)
       : Math.ceil(FASTEST * usual * Math.max(0, nowMs - workSinceMs));
   const steps = Math.min(claimedSteps, Math.max(1, timeFor));
   // Logs of earlier versions do not say how many tokens a step has.

@@ -1,4 +1,5 @@
 import { innerStepsAt, type OuterSettings } from '../outer/settings.ts';
+import { isMomentum } from '../outer/shared-momentum.ts';
 import { mostProgress } from './claims.ts';
 import type { Event } from './events.ts';
 import { isLateAwaited, lateOf } from './late-updates.ts';
@@ -24,16 +25,27 @@ export const dueStepOf = (
 ): number => Math.max(1, Math.round(((fragment + 1) * innerSteps) / fragments));
 
 /** When a fragment is first due after the run's step `from`: spread evenly over H steps. */
-export function firstDue({ outer, steps }: RunSettings, fragment: number, from: number): number {
+export function firstDue(settings: RunSettings, fragment: number, from: number): number {
+  const { outer, steps } = settings;
+  if (isMomentum(outer, fragment)) return momentumDue(settings, from);
   return Math.min(steps, from + dueStepOf(outer, fragment));
 }
 
 /** When a fragment is due next, after a merge at the run's step `runStep`. */
 export function nextDue(settings: RunSettings, fragment: number, runStep: number): number {
+  if (isMomentum(settings.outer, fragment)) return momentumDue(settings, runStep);
   const { startSteps } = settings.outer;
   if (runStep < startSteps) return Math.min(settings.steps, runStep + 1);
   if (startSteps > 0 && runStep === startSteps) return firstDue(settings, fragment, runStep);
   return Math.min(settings.steps, runStep + innerStepsAt(settings.outer, runStep));
+}
+
+/** The momentum is due together with the model's last fragment, so many of its rounds later. */
+function momentumDue(settings: RunSettings, from: number): number {
+  const { fragments, shareMomentumEvery } = settings.outer;
+  let due = from;
+  for (let round = 0; round < shareMomentumEvery!; round++) due = nextDue(settings, fragments - 1, due);
+  return due;
 }
 
 /** Whether a message about this version of a fragment still counts. */

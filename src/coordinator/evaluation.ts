@@ -19,7 +19,7 @@ export function beginEvaluation(step: Step, label: Evaluation['label']): void {
   // Of a question there is nothing to measure.
   if (settings.evaluation.parts === 0) return;
   const id = state.evaluations + 1;
-  const runStep = Math.min(...state.fragments.map((f) => f.runStep));
+  const runStep = Math.min(...state.fragments.flatMap((f) => (f.isMomentum ? [] : f.runStep)));
   const able = evaluators(step).length;
   const { own = false } = settings.evaluation;
   const count = own ? Math.max(1, able) : settings.evaluation.parts;

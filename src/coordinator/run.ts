@@ -1,3 +1,4 @@
+import { countFragments, isMomentum } from '../outer/shared-momentum.ts';
 import { asleepAfterRestart, isAnyoneExpectedBack, islandStands } from './absence.ts';
 import { beginCheckpoint, islandSaved, waitsForIslands } from './checkpoint.ts';
 import { startingAt, UNKNOWN_PACE } from './claims.ts';
@@ -55,13 +56,15 @@ export const isOver = (phase: Phase): boolean => phase === 'finished' || phase =
 
 /** A run that has not begun. Fragments are due one after the other, spread over the first H steps. */
 export function initialState(settings: RunSettings): RunState {
-  const { fragments, startSteps } = settings.outer;
+  const { startSteps } = settings.outer;
+  const fragments = countFragments(settings.outer);
   return {
     phase: 'gathering',
     aloneSinceMs: null,
     islands: emptyRoster(fragments),
     returning: [],
     fragments: Array.from({ length: fragments }, (_, p) => ({
+      ...(isMomentum(settings.outer, p) ? { isMomentum: true } : {}),
       version: 0,
       runStep: 0,
       progress: 0,
@@ -145,7 +148,8 @@ export const trainedMsOf = ({ trainedMs, trainingSinceMs }: RunState, nowMs: num
   trainedMs + (trainingSinceMs === null ? 0 : nowMs - trainingSinceMs);
 
 /** The step that the run as a whole has reached: that of its least advanced fragment. */
-export const runStepOf = (state: RunState): number => Math.min(...state.fragments.map((f) => f.runStep));
+export const runStepOf = (state: RunState): number =>
+  Math.min(...state.fragments.flatMap((f) => (f.isMomentum ? [] : f.runStep)));
 
 function accept(step: Step, event: Exclude<Event, { readonly kind: 'recovered' | 'keys-forgotten' }>): void {
   if ('island' in event && event.kind !== 'joined') {
@@ -317,11 +321,14 @@ function begin(step: Step): void {
 
 /** What is due after so many merges of the whole model: validation and a checkpoint. */
 export function afterMerge(step: Step): void {
-  const { merges } = step.state;
+  const { outer } = step.settings;
+  // A merge of the momentum leaves the model as it is, and is not counted.
+  if (step.effects.some((effect) => effect.kind === 'merge' && isMomentum(outer, effect.fragment))) return;
+  const merges = step.state.merges - (step.state.fragments[outer.fragments]?.version ?? 0);
   passEvaluation(step);
-  if (whyComplete(step) !== null) return;
+  if (whyComplete(step) !== null || runStepOf(step.state) >= step.settings.steps) return;
   const least = leastRounds(step);
-  const every = (rounds: number): boolean => merges % (Math.max(rounds, least) * step.settings.outer.fragments) === 0;
+  const every = (rounds: number): boolean => merges % (Math.max(rounds, least) * outer.fragments) === 0;
   if (every(step.settings.evaluation.everyMerges) && step.state.evaluation === null) beginEvaluation(step, 'during');
   if (every(step.settings.checkpointEveryMerges) && !step.state.stopRequested) beginCheckpoint(step, false);
 }

@@ -227,6 +227,8 @@ export interface Rest {
 }
 
 export interface FragmentState {
+  /** Of the islands' inner momentum, and no part of the model: it is rounds behind the run. */
+  readonly isMomentum?: true;
   readonly version: number;
   /**
    * The run's step at its last merge, and at its next. Where islands come one by one, a merge moves the run by its share of

@@ -1,6 +1,7 @@
 import { codecFor } from '../outer/codecs/index.ts';
 import { fragmentsIn } from '../outer/fragments.ts';
 import { mergedCodec } from '../outer/settings.ts';
+import { bytesPerRound } from '../outer/shared-momentum.ts';
 import type { Welcome } from './state.ts';
 
 /** What an island sends and is sent while each part of the model is merged once. */
@@ -13,6 +14,6 @@ export interface ExchangeBytes {
 export function exchangeBytesOf({ manifest, job: { outer } }: Pick<Welcome, 'manifest' | 'job'>): ExchangeBytes {
   const fragments = fragmentsIn(manifest);
   const bytesIn = (codec: typeof outer.upCodec): number =>
-    fragments.reduce((sum, fragment) => sum + codecFor(codec, fragment).mostBytes, 0);
+    bytesPerRound(outer, fragments, (fragment) => codecFor(codec, fragment).mostBytes);
   return { upBytes: bytesIn(outer.upCodec), downBytes: bytesIn(mergedCodec(outer)) };
 }

@@ -13,8 +13,8 @@ import {
   readModelConfig,
   withContext,
 } from '../ml/models/model.ts';
-import { elementsOf, type ParameterSpec, trainable } from '../ml/tensor/parameters.ts';
-import type { InnerOptimizer } from '../ml/training/optimizer.ts';
+import { countParameters, elementsOf, type ParameterSpec, trainable } from '../ml/tensor/parameters.ts';
+import { type InnerOptimizer, momentName } from '../ml/training/optimizer.ts';
 import { type Schedule, summedFactors } from '../ml/training/schedule.ts';
 import type { TrainerOptions } from '../ml/training/trainer.ts';
 import { cutIntoFragments, type Fragment, type TensorLayout } from '../outer/fragments.ts';
@@ -162,6 +162,30 @@ export function fragmentsOf(
   const stays = new Set(personal.map(({ name }) => name));
   const exchanged = trainable(parametersOf(model)).filter(({ name }) => !stays.has(name));
   return cutIntoFragments(exchanged.map(layoutOf), fragments, fragmentation);
+}
+
+/**
+ * The fragment that follows the model's where islands average their momentum; none where they do not. Of two momenta it is the slow one: the fast one has
+ * forgotten an average long before the next.
+ *
+ * @throws HelioError HELIO-1001 when Muon trains nothing of the model
+ */
+export function momentumFragmentsOf(
+  model: ModelConfig,
+  { fragments: index, shareMomentumEvery }: Pick<OuterSettings, 'fragments' | 'shareMomentumEvery'>,
+  { slowMomentum }: Pick<Job['inner'], 'slowMomentum'>,
+): readonly Fragment[] {
+  if (shareMomentumEvery === undefined) return [];
+  const moment = slowMomentum === undefined ? 'momentum' : 'slow';
+  const matrices = trainable(parametersOf(model)).filter(({ role }) => role === 'matrix');
+  if (matrices.length === 0)
+    throw new HelioError(
+      'HELIO-1001',
+      `outer.shareMomentumEvery is about Muon's momentum, and this ${model.architecture} has no matrix that Muon trains.`,
+      'Leave outer.shareMomentumEvery out.',
+    );
+  const tensors = matrices.map((spec) => ({ ...layoutOf(spec), name: momentName(spec.name, moment) }));
+  return [{ index, tensors, elements: countParameters(matrices) }];
 }
 
 function layoutOf(spec: ParameterSpec): TensorLayout {

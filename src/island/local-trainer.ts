@@ -17,7 +17,7 @@ import type { LoadedData } from './delivered-data.ts';
 import type { FragmentClock } from './fragment-clock.ts';
 import type { ExchangeState } from './fragment-exchange.ts';
 import { type CheckpointPlace, openIslandCheckpoint, saveIslandCheckpoint } from './island-checkpoint.ts';
-import { type DataSizes, modelOf, pathOf, personalOf, trainingOf } from './layout.ts';
+import { type DataSizes, modelOf, momentumFragmentsOf, pathOf, personalOf, trainingOf } from './layout.ts';
 import { unpackMoments } from './moments.ts';
 import { PrivateExamples } from './private-examples.ts';
 import type { Assignment, IslandTrainer, Kept } from './trainer-interface.ts';
@@ -243,7 +243,11 @@ export class LocalTrainer implements IslandTrainer {
         saved.clocks.length === versions.length &&
         saved.clocks.every((c, i) => c.version === versions[i]);
       const own = new Map(personal.map((name) => [name, saved.trainer.parameters.get(name)!]));
-      await trainer.load(unmoved ? saved.trainer : { ...saved.trainer, parameters: own });
+      // Where the run has gone on, the momentum that it was just sent is newer than its own.
+      const shared = assignment.fragments[assignment.job.outer.fragments];
+      const sent = shared === undefined ? new Map() : unpack(shared, await this.snapshot(shared.index));
+      const moments = joinArrays(saved.trainer.moments, sent);
+      await trainer.load(unmoved ? saved.trainer : { ...saved.trainer, parameters: own, moments });
       this.#variates?.begin(saved.trainer.step - (unmoved ? saved.clocks[0]!.steps : 0), saved.variates);
       return { clocks: unmoved ? saved.clocks : null, exchange: saved.exchange };
     } finally {
@@ -291,7 +295,7 @@ async function prepareWork(assignment: Assignment, packed: readonly Float32Array
   const { sizes, data } = await machine.openData(assignment, seed);
   const model = modelOf(job, sizes);
   const personal = personalOf(job, model).map(({ name }) => name);
-  requireSame(fragments, model, personal);
+  requireSame(fragments, job, model, personal);
   const trained = fragments.flatMap((fragment, i) => [...unpack(fragment, packed[i]!)]);
   const base = assignment.base === null ? undefined : machine.openBase(assignment.base);
   // The base's weights are read one by one, as the trainer takes them.
@@ -375,9 +379,11 @@ const initialOf = (names: readonly string[], { seed }: Job, model: ModelConfig):
   );
 
 /** What is exchanged has to be what is trained here: names and shapes; in which order is the run's affair. */
-function requireSame(fragments: readonly Fragment[], model: ModelConfig, personal: readonly string[]): void {
+function requireSame(fragments: readonly Fragment[], job: Job, model: ModelConfig, personal: readonly string[]): void {
   const exchanged = trainable(parametersOf(model)).filter(({ name }) => !personal.includes(name));
   const own = new Map(exchanged.map((spec) => [spec.name, spec.shape.join(' × ')]));
+  for (const { tensors } of momentumFragmentsOf(model, job.outer, job.inner))
+    for (const tensor of tensors) own.set(tensor.name, shapeOf(tensor).join(' × '));
   const given = new Map(fragments.flatMap(({ tensors }) => tensors.map((t) => [t.name, shapeOf(t).join(' × ')])));
   const differing = [...new Set([...own.keys(), ...given.keys()])].find((name) => own.get(name) !== given.get(name));
   if (differing === undefined) return;

@@ -1,5 +1,6 @@
 import { HelioError } from '../errors.ts';
 import type { OuterSettings } from '../outer/settings.ts';
+import { countFragments } from '../outer/shared-momentum.ts';
 import { MODEL_AWAITED, onlyPyTorch } from '../protocol/external.ts';
 import type { Content } from '../protocol/frame.ts';
 import type { CoordinatorMessage } from '../protocol/messages.ts';
@@ -188,8 +189,8 @@ function welcomed(turn: Turn, welcome: Welcome): void {
   const { outer, model } = welcome.job;
   const withBase = model.lora !== undefined;
   requireAsSecure(turn.state, outer);
-  if (welcome.fragments.some((fragment) => fragment >= outer.fragments))
-    throw malformedMessage(`announced fragment ${Math.max(...welcome.fragments)} of ${outer.fragments}`);
+  if (welcome.fragments.some((fragment) => fragment >= countFragments(outer)))
+    throw malformedMessage(`announced fragment ${Math.max(...welcome.fragments)} of ${countFragments(outer)}`);
   const { thriftyCodecs } = welcome.manifest;
   turn.update({
     work: { run: welcome.run, outer, ...(thriftyCodecs === undefined ? {} : { thriftyCodecs }) },

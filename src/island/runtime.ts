@@ -1,5 +1,6 @@
 import { fragmentsIn } from '../outer/fragments.ts';
 import { innerStepsAt } from '../outer/settings.ts';
+import { countFragments } from '../outer/shared-momentum.ts';
 import { decodeFloats, type EncodedFragment } from '../protocol/frame.ts';
 import { contentHash } from '../protocol/hash.ts';
 import { holdsOutOwn, unitOf } from '../protocol/job.ts';
@@ -371,7 +372,7 @@ export class IslandSession {
     this.#books?.begin(run, this.#host.name);
     this.#runPlans = job.energy.plan !== undefined;
     this.#holdsOutOwn = holdsOutOwn(job);
-    const fragments = Array.from({ length: job.outer.fragments }, (_, i) => this.#newest[i]!);
+    const fragments = Array.from({ length: countFragments(job.outer) }, (_, i) => this.#newest[i]!);
     const layout = fragmentsIn(manifest);
     const preparing = this.#trainer.prepare(
       {

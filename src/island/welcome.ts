@@ -1,4 +1,5 @@
 import { HelioError } from '../errors.ts';
+import { countFragments } from '../outer/shared-momentum.ts';
 import { readJob } from '../protocol/job.ts';
 import { faultOf } from '../protocol/manifest.ts';
 import type { CoordinatorMessage } from '../protocol/messages.ts';
@@ -15,7 +16,7 @@ export function readWelcome(message: CoordinatorMessage & { readonly kind: 'welc
   readonly unknown: readonly string[];
 } {
   const { job, unknown } = readJob(message.job);
-  const fault = faultOf(message.manifest, job.outer.fragments);
+  const fault = faultOf(message.manifest, countFragments(job.outer));
   if (fault !== undefined)
     throw new HelioError('HELIO-4004', `The run's manifest is wrong: ${fault}.`, 'Report it to the host of the run.');
   return { welcome: { ...message, job }, unknown };

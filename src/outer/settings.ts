@@ -38,6 +38,8 @@ export interface OuterSettings {
    * 1212.1824, section 4): about the last (γ + 1)-th of them. 0: it ends with the last.
    */
   readonly tailAverage: number;
+  /** Rounds from one average of the islands' inner momentum to the next (`shared-momentum.ts`); undefined: each keeps its own. */
+  readonly shareMomentumEvery?: number | undefined;
   /** How many islands have to be due before the grace window opens. */
   readonly quorum: number | 'all';
   /** Who takes part in a merge and gets its result: all who are there, or those who are due. */

@@ -95,6 +95,11 @@ export const outerFields = {
     .describe(
       'γ: the result is a mean of all merged models, the n-th with weight n^γ: about the last 1 / (γ + 1) of them. 0: the last one alone.',
     ),
+  shareMomentumEvery: count(100)
+    .optional()
+    .describe(
+      "Islands average Muon's momentum (with inner.slowMomentum the slow one) every so many rounds, and whoever joins begins with that average. Left out, each keeps its own.",
+    ),
   quorum: z
     .union([z.literal('all'), count(100_000)])
     .describe('Quorum: islands that must be due before the grace begins.'),

@@ -4,7 +4,7 @@ import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
 import { received } from '../../src/island/fragment-clock.ts';
-import { fragmentsOf, modelOf, personalOf } from '../../src/island/layout.ts';
+import { fragmentsOf, modelOf, momentumFragmentsOf, personalOf } from '../../src/island/layout.ts';
 import { LocalTrainer } from '../../src/island/local-trainer.ts';
 import { prepareData } from '../../src/island/node/job-data.ts';
 import { NodeTrainerMachine } from '../../src/island/node/trainer-machine.ts';
@@ -35,18 +35,21 @@ async function site(name: string, more: object, rows = ROWS) {
   const { preparation } = await prepareData(job, home);
   if (preparation.kind === 'text') throw new TypeError('a table');
   const model = modelOf(job, { kind: 'examples', shape: preparation.shape, outputs: preparation.outputs });
-  const fragments = fragmentsOf(model, job.outer, personalOf(job, model));
-  const start = async (global: Float32Array): Promise<LocalTrainer> => {
+  const fragments = [
+    ...fragmentsOf(model, job.outer, personalOf(job, model)),
+    ...momentumFragmentsOf(model, job.outer, job.inner),
+  ];
+  const start = async (...global: readonly Float32Array[]): Promise<LocalTrainer> => {
     const trainer = new LocalTrainer(new NodeTrainerMachine());
     const access = { kind: 'own', paths: [rows] } as const;
     const shard = { index: 0, count: 1 };
     const data = { access, offer: { kind: 'private' }, shard, evaluates: true } as const;
     const place = { run: 'rows', island: name, stateFolder: path.join(home, name), base: null } as const;
     const machine = { threads: 1, device: 'cpu', preparation: JSON.stringify(preparation) } as const;
-    await trainer.prepare({ ...place, ...machine, job, fragments, data }, [global]);
+    await trainer.prepare({ ...place, ...machine, job, fragments, data }, global);
     return trainer;
   };
-  return { start, initial: pack(fragments[0]!, initializeParameters(parametersOf(model), 1)) };
+  return { start, fragments, initial: pack(fragments[0]!, initializeParameters(parametersOf(model), 1)) };
 }
 
 const NOTHING = { kind: 'share', share: 0 } as const;
@@ -165,4 +168,29 @@ it('two sites that call the same by opposite names learn together where each has
   // Of what one is right about, the other is wrong.
   expect(await accuracy({})).toBeCloseTo(0.5, 1);
   expect(await accuracy({ personal: 'head' })).toBeGreaterThan(0.9);
+});
+
+it('an island that is new, or returns to a run that went on, begins with the momentum of the others', async () => {
+  const { start, fragments, initial } = await site('warm', {
+    model: { architecture: 'mlp', hidden: [8, 8] },
+    outer: { shareMomentumEvery: 3 },
+  });
+  const theirs = pulled(new Float32Array(fragments[1]!.elements));
+  const first = await start(initial, theirs);
+  expect(await first.snapshot(1)).toEqual(theirs);
+  await steps(first, 2);
+  const own = await first.snapshot(1);
+  expect(own).not.toEqual(theirs);
+  await first.save('000001', [received(0, 1, 10), received(0, 1, 30)], EXCHANGE);
+  await first.release();
+
+  for (const [versions, expected] of [
+    [[0, 0], own],
+    [[3, 1], theirs],
+  ] as const) {
+    const again = await start(initial, theirs);
+    await again.restore(null, versions);
+    expect(await again.snapshot(1)).toEqual(expected);
+    await again.release();
+  }
 });

@@ -17,6 +17,7 @@ it('the rule that docs/research.md shows works as it says', async () => {
     deltas: [new Float32Array([3, 0]), new Float32Array([0, 1])],
     shares: [0.5, 0.5],
     faulty: 0,
+    momentumDecay: 0,
     momentum: new Float32Array(2),
   });
   // Both count for the mean length, 2.

@@ -47,6 +47,10 @@ describe('heliotrope simulate, of a run file', () => {
       { ...digits, inner: { rate: 0.1 }, outer: { strategy: 'scaffold', innerSteps: 5, sampling: { sites: 2 } } },
     ],
     ['the default rule, with Muon and four bits', { islands: 2 }],
+    [
+      'a slow momentum that is averaged',
+      { islands: 2, inner: { slowMomentum: {} }, outer: { innerSteps: 4, shareMomentumEvery: 2 } },
+    ],
   ])(
     'ends with the same model as real islands do, to the bit: %s',
     async (name, more) => {

@@ -1,5 +1,6 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { manifestOf } from '../../outer/fragments.ts';
+import { isMomentum } from '../../outer/shared-momentum.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';
 import { type Content, type Packed, type Payload, shared } from '../../protocol/frame.ts';
 import { contentHash } from '../../protocol/hash.ts';
@@ -195,7 +196,8 @@ export class EffectRunner {
     const what = recordOf(effect, decision.state, (island) => this.#receipts.hashOf(fragment, island));
     await store.commitMerge({ seq: decision.seq, fragment, version, blob: hash, what });
     committed();
-    this.#context.record({ kind: 'agreement', fragment, version, ...agreement });
+    if (!isMomentum(this.#options.settings.outer, fragment))
+      this.#context.record({ kind: 'agreement', fragment, version, ...agreement });
     const { form, codec, payload } = encoded;
     const { settings } = this.#options;
     const { runStep } = decision.state.fragments[fragment]!;

@@ -1,5 +1,6 @@
 import { type Expected, gridPlanOf, planRun, type RunGoal, type RunPlan } from '../../energy/schedule/index.ts';
 import { HOUR_MS } from '../../energy/series.ts';
+import { isMomentum } from '../../outer/shared-momentum.ts';
 import type { GridPlan, IslandForecast } from '../../protocol/forecast.ts';
 import type { CoordinatorMessage } from '../../protocol/messages.ts';
 import type { Job } from '../../protocol/run-file.ts';
@@ -148,7 +149,7 @@ export class EnergyPlanner {
   /** What was merged of an island, and how long it trained for that, is what its forecasts are worth. */
   saw(record: RunRecord, fragments: number): void {
     const nowMs = this.#options.nowMs();
-    if (record.kind === 'merge')
+    if (record.kind === 'merge' && !isMomentum({ fragments }, record.fragment))
       for (const { island, tokens } of record.contributions) {
         const known = this.#islands.get(island);
         if (known !== undefined) known.mergedTokens += tokens / fragments;

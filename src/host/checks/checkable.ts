@@ -19,6 +19,7 @@ export function whyUnchecked({ outer, model, data, inner }: Job, parameters: num
   if (inner.precision !== 'float32') return `inner.precision is ${inner.precision}`;
   if (inner.differentialPrivacy !== undefined) return 'its islands train with noise of their own';
   if (outer.fragments > 1) return `outer.fragments is ${outer.fragments}`;
+  if (outer.shareMomentumEvery !== undefined) return 'its islands average their momentum';
   if (outer.pull === 'due') return 'outer.pull is due';
   if (outer.maxStaleness > 0) return `outer.maxStaleness is ${outer.maxStaleness}`;
   if (outer.overlapSteps > 0) return `outer.overlapSteps is ${outer.overlapSteps}`;

@@ -1,6 +1,7 @@
 import { codecFor } from '../../outer/codecs/index.ts';
 import type { Fragment } from '../../outer/fragments.ts';
 import { mergedCodec } from '../../outer/settings.ts';
+import { bytesPerRound } from '../../outer/shared-momentum.ts';
 import { bitRate } from '../../protocol/link-quality.ts';
 import { ON_WIRE } from '../../protocol/link-share.ts';
 import type { Job } from '../../protocol/run-file.ts';
@@ -14,7 +15,7 @@ export function linkNotices(
 ): readonly string[] {
   if (bitsPerS === null) return [];
   const codec = mergedCodec(outer);
-  const bytes = fragments.reduce((sum, fragment) => sum + codecFor(codec, fragment).mostBytes, 0);
+  const bytes = bytesPerRound(outer, fragments, (fragment) => codecFor(codec, fragment).mostBytes);
   const seconds = (8 * ON_WIRE * bytes * islands) / bitsPerS;
   return [
     `It sends ${bitRate(bitsPerS)} at most: a merged model takes ${duration(seconds)} to reach ${count(islands, 'island')}.`,

@@ -10,7 +10,7 @@ import { MAX_COMPLETE_SITES, MAX_SUM_SITES } from '../../protocol/secure-sum.ts'
 import { butterflyRules } from './butterfly-checks.ts';
 import { examplePrivacyRules } from './example-privacy.ts';
 import { personalRules, scaffoldRules } from './federated-checks.ts';
-import { slowMomentumRules } from './momentum-checks.ts';
+import { sharedMomentumRules, slowMomentumRules } from './momentum-checks.ts';
 import type { Rule } from './rule.ts';
 import { samplingRules } from './sampling-checks.ts';
 
@@ -110,6 +110,7 @@ export function checkOuter(job: Job): void {
     ...scaffoldRules(job),
     ...personalRules(job),
     ...slowMomentumRules(job),
+    ...sharedMomentumRules(job),
   ];
   const broken = rules.find((rule) => rule.broken);
   if (broken !== undefined) throw new HelioError('HELIO-1001', broken.what, broken.remedy);
@@ -204,8 +205,9 @@ function privacyRules({ outer }: Job): readonly Rule[] {
  */
 export function checkContinued(before: Partial<OuterSettings>, now: OuterSettings): void {
   const second = (name: OuterOptimizer): string | false => keepsSecond(name) && name.replace(/^yogi$/, 'adam');
-  const changed = (['fragments', 'fragmentation', 'optimizer'] as const).find((key) => {
+  const changed = (['fragments', 'fragmentation', 'optimizer', 'shareMomentumEvery'] as const).find((key) => {
     const was = before[key];
+    if (key === 'shareMomentumEvery') return (was === undefined) !== (now[key] === undefined);
     if (was === undefined || was === now[key]) return false;
     if (key === 'fragmentation') return now.fragments > 1;
     // A sum of differences is no second moment: of one optimizer it is taken for the other's.
@@ -215,8 +217,8 @@ export function checkContinued(before: Partial<OuterSettings>, now: OuterSetting
   if (changed === undefined) return requireSamePrivacy(before, now);
   throw new HelioError(
     'HELIO-1001',
-    `outer.${changed} is ${now[changed]}, and this run was begun with ${before[changed]}.`,
-    `Set it back to ${before[changed]} in its run.yaml, or start another run. Nothing was changed.`,
+    `outer.${changed} is ${now[changed] ?? 'left out'}, and this run was begun with ${before[changed] ?? 'none'}.`,
+    `${before[changed] === undefined ? 'Leave it out' : `Set it back to ${before[changed]}`} in its run.yaml, or start another run. Nothing was changed.`,
   );
 }
 

@@ -1,5 +1,5 @@
 import { HelioError } from '../../errors.ts';
-import { fragmentsOf, modelOf, personalOf } from '../../island/layout.ts';
+import { fragmentsOf, modelOf, momentumFragmentsOf, personalOf } from '../../island/layout.ts';
 import {
   DEFAULT_VOCABULARY,
   type Preparation,
@@ -87,7 +87,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
     preparation: data.preparation,
     tokenizer: data.preparation.kind === 'text' ? tokenizerOf(data.preparation) : undefined,
     base: base?.parameters,
-    fragments: fragmentsOf(model, job.outer, personal),
+    fragments: [...fragmentsOf(model, job.outer, personal), ...momentumFragmentsOf(model, job.outer, job.inner)],
     parameterCount: countParameters(specs),
     trainedCount: countParameters(trainable(specs)) - countParameters(personal),
     trainingTokens: data.training,
@@ -174,12 +174,15 @@ function checkInner({ inner, batch }: Job): void {
 }
 
 /** What training begins with: fresh parameters, over them the base's; of a model that only PyTorch knows those that were given. Each is made, or read, when it is asked for. */
-export function initialParameters({ model, job, base }: PreparedRun): ParameterArrays {
+export function initialParameters({ model, job, base, fragments }: PreparedRun): ParameterArrays {
   const lazy = lazySources();
   const fresh = (model === null ? [] : parametersOf(model)).map(
     (spec, index) => [spec.name, lazy(spec.shape, () => initializeParameter(spec, index, job.seed))] as const,
   );
-  return new LazyArrays(new Map([...fresh, ...(base?.sources ?? [])]));
+  const momentum = (fragments[job.outer.fragments]?.tensors ?? []).map(
+    ({ name, elements }) => [name, lazy([elements], () => new Float32Array(elements))] as const,
+  );
+  return new LazyArrays(new Map([...fresh, ...momentum, ...(base?.sources ?? [])]));
 }
 
 /** The whole model with what was trained: the rest is the base's, or, where each island has its own last layer, as it was at first. */

@@ -71,6 +71,9 @@ export function momentsOf(optimizer: InnerOptimizer, rule: Rule): readonly strin
   return optimizer.kind === 'muon' && optimizer.slowMomentum !== undefined ? ['momentum', 'slow'] : ['momentum'];
 }
 
+/** Name of a parameter's moment. */
+export const momentName = (parameter: string, moment: string): string => `${parameter}:${moment}`;
+
 /**
  * The scalars that a rule's graph is fed in one step.
  *

@@ -14,6 +14,7 @@ import {
   asideOf,
   decayOf,
   type InnerOptimizer,
+  momentName,
   momentsOf,
   type Rule,
   ruleOf,
@@ -175,12 +176,12 @@ export class ParameterStore {
     }
   }
 
-  /** A copy of parameters as they are now, laid end to end in `packed` in the order of `names`. */
+  /** A copy of parameters or moments as they are now, laid end to end in `packed` in the order of `names`. */
   async read(names: readonly string[], packed: Float32Array): Promise<ParameterArrays> {
     const arrays = new Map<string, Float32Array>();
     let offset = 0;
     for (const name of names) {
-      const data = await fetchFloats(this.#parameters.get(name)!);
+      const data = await fetchFloats(this.#parameters.get(name) ?? this.#moments.get(name)!);
       packed.set(data, offset);
       arrays.set(name, packed.subarray(offset, offset + data.length));
       offset += data.length;
@@ -237,6 +238,17 @@ export class ParameterStore {
     const arrays = new Map<string, Float32Array>();
     for (const [name, tensor] of this.#parameters) arrays.set(name, await fetchFloats(tensor));
     return arrays;
+  }
+
+  /** Overwrites the moments among `arrays`, as {@link mix} does a parameter. */
+  async mixMoments(arrays: ParameterArrays, keep: (name: string) => number | Float32Array): Promise<void> {
+    for (const [name, tensor] of this.#moments) {
+      const data = arrays.get(name);
+      if (data === undefined) continue;
+      const own = await fetchFloats(tensor);
+      mix(own, data, keep(name));
+      if (!this.#shared) this.loadMoments(new Map([[name, own]]));
+    }
   }
 
   loadMoments(arrays: ParameterArrays): void {
@@ -314,9 +326,6 @@ export class ParameterStore {
 /** In ordinary memory AdamW and SGD have loops of their own; with FedProx's pull AdamW is a graph. */
 const updatesWithoutGraph = (optimizer: InnerOptimizer, rule: Rule, sharedMemory: boolean): boolean =>
   sharedMemory && (rule === 'sgd' || (rule === 'adamw' && (optimizer.proximal ?? 0) === 0));
-
-/** Name of a parameter's moment. */
-const momentName = (parameter: string, moment: string): string => `${parameter}:${moment}`;
 
 function mix(own: Float32Array, data: Float32Array, keep: number | Float32Array): void {
   if (keep === 0) own.set(data);

@@ -224,7 +224,7 @@ export class Trainer {
    * A copy of parameters at a step boundary.
    *
    * @param names in the order in which they are laid end to end
-   * @param packed where to put them; of their elements' number
+   * @param packed where to put them; of their elements' number. With it, names may be those of moments too
    */
   read(names: readonly string[], packed?: Float32Array): Promise<ParameterArrays> {
     const sizes = new Map(this.specs.map((spec) => [spec.name, spec.shape.reduce((a, b) => a * b, 1)]));
@@ -233,20 +233,21 @@ export class Trainer {
   }
 
   /**
-   * Takes parameters from outside as the newest global ones. The arrays are kept, and are not to be changed.
+   * Takes parameters from outside as the newest global ones. The arrays are kept, and are not to be changed. Moments among them are taken alike.
    *
    * @param kept a share α of the trainer's own (Streaming DiLoCo, section 2.2), 0 replaces; or how far it moved from there
    */
   write(parameters: ParameterArrays, kept: KeptParameters = { kind: 'share', share: 0 }): Promise<void> {
+    const keptOf = (name: string) => (kept.kind === 'share' ? kept.share : kept.from.get(name)!);
     return this.#inTurn(async () => {
       for (const { name, shape } of this.specs) {
         const data = parameters.get(name);
         if (data === undefined) continue;
         this.#global.set(name, floatTensor(data, shape));
         this.#store.anchor(name, data);
-        const own = kept.kind === 'share' ? kept.share : kept.from.get(name)!;
-        await this.#store.mix(name, data, own);
+        await this.#store.mix(name, data, keptOf(name));
       }
+      await this.#store.mixMoments(parameters, keptOf);
     });
   }
 

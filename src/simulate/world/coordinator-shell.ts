@@ -12,6 +12,7 @@ import type { Merged, Place, Told } from '../../island/state.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import { type Fragment, manifestOf } from '../../outer/fragments.ts';
 import { mergedCodec, sendsWhole } from '../../outer/settings.ts';
+import { isMomentum } from '../../outer/shared-momentum.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
@@ -256,7 +257,7 @@ export class CoordinatorShell implements Upstream {
       this.curve.push(point);
       onMeasured?.(point);
     }
-    if (record.kind !== 'merge') return;
+    if (record.kind !== 'merge' || isMomentum(settings.outer, record.fragment)) return;
     this.mergedMs = timeline.nowMs;
     for (const { island, tokens } of record.contributions)
       this.#mergedTokens.set(island, this.mergedTokensOf(island) + tokens / settings.outer.fragments);

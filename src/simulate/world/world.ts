@@ -237,8 +237,10 @@ function settingsOf({ run, islands, host }: WorldDescription, fragments: readonl
 }
 
 function equalFragments({ parameters, outer }: SimulatedRun): readonly Fragment[] {
-  const elements = Math.ceil(parameters / outer.fragments);
-  return Array.from({ length: outer.fragments }, (_, index) => ({
+  const ofModel = Array.from({ length: outer.fragments }, () => Math.ceil(parameters / outer.fragments));
+  // Nearly all of a large model is matrices, which have a momentum.
+  const sizes = outer.shareMomentumEvery === undefined ? ofModel : [...ofModel, parameters];
+  return sizes.map((elements, index) => ({
     index,
     elements,
     tensors: [{ name: `part-${index}`, elements, role: 'other' }],

@@ -222,8 +222,14 @@ def _handle_queued(turn: Turn) -> None:
 
 
 def outer_of(job: Message) -> Outer:
-    """What an island has to know of a run's outer settings."""
+    """What an island has to know of a run's outer settings. Raises HELIO-4006 of what it cannot do."""
     outer = job["outer"]
+    if outer.get("shareMomentumEvery") is not None:
+        raise HelioError(
+            "HELIO-4006",
+            "The run has outer.shareMomentumEvery, which PyTorch islands cannot do.",
+            "Join it with an island of Node: heliotrope join LINK.",
+        )
     return Outer(
         inner_steps=outer["innerSteps"],
         inner_steps_growth=outer.get("innerStepsGrowth", 0.0),

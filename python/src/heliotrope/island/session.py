@@ -22,7 +22,7 @@ from heliotrope.island.first_model import give_model
 from heliotrope.island.globals import GlobalArrays
 from heliotrope.island.handing_in import HandingIn
 from heliotrope.island.hello import hello_of
-from heliotrope.island.machine import activity, is_wanted, quiet_steps, react
+from heliotrope.island.machine import activity, is_wanted, outer_of, quiet_steps, react
 from heliotrope.island.outbox import Outgoing
 from heliotrope.island.progress import Progress
 from heliotrope.island.receipts import ReceiptFile
@@ -255,7 +255,7 @@ class Session:
 
     async def _welcomed(self, welcome: Message) -> None:
         manifest = welcome["manifest"]
-        fault = fault_of(manifest, welcome["job"]["outer"]["fragments"])
+        fault = fault_of(manifest, outer_of(welcome["job"]).fragments)
         if fault is not None:
             raise HelioError(
                 "HELIO-4004", f"The run's manifest is wrong: {fault}.", "Report it to the host of the run."

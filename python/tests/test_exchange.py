@@ -42,7 +42,7 @@ def sha256(data: Any) -> str:
 @pytest.mark.parametrize("run", VECTORS["runs"], ids=lambda run: f"{run['upCodec']}, {run['maxStaleness']}")
 def test_every_call_gives_what_the_typescript_exchange_gives(run: dict[str, Any]) -> None:
     first = [numbers_of(1, fragment) for fragment in FRAGMENTS]
-    exchange = FragmentExchange(FRAGMENTS, run["upCodec"], run["maxStaleness"], first)
+    exchange = FragmentExchange(FRAGMENTS, run["upCodec"], run["maxStaleness"], first, run["errorFeedback"])
     for call in run["calls"]:
         fragment, round = call.get("fragment", 0), call.get("round", 0)
         numbers = numbers_of(call.get("numbers", 0), FRAGMENTS[fragment])

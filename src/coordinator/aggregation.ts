@@ -30,7 +30,7 @@ import type { AggregationState, StatePart } from './state-pieces.ts';
 
 export type AggregationSettings = MergeRule &
   Exchanging &
-  Pick<OuterSettings, 'downCodec' | 'pull' | 'differentialPrivacy' | 'tailAverage'> &
+  Pick<OuterSettings, 'downCodec' | 'errorFeedback' | 'pull' | 'differentialPrivacy' | 'tailAverage'> &
   Partial<Pick<OuterSettings, 'fragments'>>;
 
 /** A fragment of the run: its parameters, outer optimizer state, and the state of its downward codec. */
@@ -405,14 +405,15 @@ export class Aggregation {
       this.#states[fragment] = { ...state, global: merged };
       return packWhole(merged.parameters);
     }
-    const { encoded, arrives, residual, memory } = packUpdate(state.down, {
+    const update = {
       parameters: merged.parameters,
       base: state.global.parameters,
       residual: state.residual,
       sign: 1,
       memory: state.memory,
       inPlace: true,
-    });
+    } as const;
+    const { encoded, arrives, residual, memory } = packUpdate(state.down, update, this.#settings.errorFeedback);
     this.#states[fragment] = { ...state, global: { ...merged, parameters: arrives }, residual, memory };
     return encoded;
   }

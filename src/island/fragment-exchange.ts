@@ -8,7 +8,7 @@ import type { EncodedFragment } from '../protocol/frame.ts';
 import { REGIONAL_CODEC } from '../protocol/relay.ts';
 
 export type ExchangeSettings = Pick<OuterSettings, 'upCodec' | 'maxStaleness'> &
-  Partial<Pick<OuterSettings, 'topology'>>;
+  Partial<Pick<OuterSettings, 'topology' | 'errorFeedback'>>;
 
 /** What an island's checkpoint keeps of the exchange; one array a fragment. */
 export interface ExchangeState {
@@ -88,13 +88,14 @@ export class FragmentExchange {
       return packWhole(left.length === 0 ? own : own.map((value, i) => value - left[i]!));
     }
     const codec = thrifty === undefined ? state.codec : codecFor(thrifty, layout);
-    const { encoded, residual, memory } = packUpdate(codec, {
+    const update = {
       parameters: own,
       base,
       sign: -1,
       residual: left.length === 0 ? new Float32Array(layout.elements) : left,
       memory: settled.memory,
-    });
+    } as const;
+    const { encoded, residual, memory } = packUpdate(codec, update, this.#settings.errorFeedback);
     this.#fragments[fragment] = { ...state, pending: { round, residual, memory } };
     return encoded;
   }

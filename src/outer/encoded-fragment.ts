@@ -20,9 +20,10 @@ export const packWhole = (parameters: Float32Array): EncodedFragment => ({
   payload: encodeNumbers('f32', parameters),
 });
 
-/** Encodes a fragment as its difference to `base`, with error feedback. */
-export function packUpdate(codec: Codec, update: Update): Packed {
+/** Encodes a fragment as its difference to `base`. Without error feedback, what the codec left out is forgotten. */
+export function packUpdate(codec: Codec, update: Update, errorFeedback = true): Packed {
   const { payload, ...rest } = codec.send(update);
+  if (!errorFeedback) rest.residual.fill(0);
   return { encoded: { form: 'update', codec: codec.name, payload }, ...rest };
 }
 

@@ -83,6 +83,8 @@ export interface OuterSettings {
   /** Codec from island to coordinator, and back; all but f32 carry differences with error feedback. What the latter is good for: {@link sendsWhole}. */
   readonly upCodec: CodecName;
   readonly downCodec: CodecName;
+  /** Whether what a codec left out of one difference is added to the next, both ways; undefined: it is (docs/decisions/0024-levers.md). */
+  readonly errorFeedback?: boolean | undefined;
   /** Updates are added up under masks, of so many islands at least, each number within the range; undefined: in the clear. */
   readonly secureAggregation?: SecureAggregation | undefined;
   /** In secure sums alone; undefined: without noise. */
@@ -141,6 +143,13 @@ export const sendsWhole = ({
 /** What merged fragments are sent in. */
 export const mergedCodec = (outer: Pick<OuterSettings, 'pull' | 'downCodec' | 'sampling'>): CodecName =>
   sendsWhole(outer) ? 'f32' : outer.downCodec;
+
+/** One of a run's codecs that sends only some numbers, or factors, where it has such. */
+export const sparseCodecOf = ({
+  upCodec,
+  downCodec,
+}: Pick<OuterSettings, 'upCodec' | 'downCodec'>): CodecName | undefined =>
+  [upCodec, downCodec].find((codec) => codecParts(codec).kind !== 'numbers');
 
 /** Of runs that an earlier version began nothing is written that grows. */
 type Growing = Pick<OuterSettings, 'innerSteps'> & Partial<Pick<OuterSettings, 'innerStepsGrowth'>>;

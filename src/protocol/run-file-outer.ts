@@ -173,6 +173,12 @@ export const outerFields = {
   upCodec: codec.describe(
     'How islands send: f32 is exact; the others carry differences with error feedback. int4, e3m0, int2, sign …; top-1/64+int4: the largest number in 64; low-rank-8+int4: matrices as products of rank 8 at most.',
   ),
+  errorFeedback: z
+    .boolean()
+    .optional()
+    .describe(
+      'Whether what a codec left out of one difference is added to the next, both ways; default true. With Muon inside, int2 is better without.',
+    ),
   secureAggregation: z
     .strictObject({
       minSites: z

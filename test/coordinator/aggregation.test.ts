@@ -40,6 +40,13 @@ describe('aggregation', () => {
     expect(aggregation.merge(0, [{ island: 'late', weight: 1 }]).delta).toEqual(arrived[2]);
   });
 
+  it.each([true, false])('keeps what its codec left out only with error feedback: %s', (errorFeedback) => {
+    const aggregation = new Aggregation([fragment], { ...settings, downCodec: 'int2', errorFeedback }, {});
+    handIn(aggregation, 1);
+    aggregation.merge(0, weights);
+    expect(aggregation.array('residual', 0).some((x) => x !== 0)).toBe(errorFeedback);
+  });
+
   it('takes no codec that the run does not have, and where updates are compared only its own', () => {
     const plain = new Aggregation([fragment], settings, {});
     expect(() => plain.contribute(0, 'a', pack('int8', new Float32Array(4)))).toThrow(

@@ -12,6 +12,7 @@ const innerFor = (strategy: string): string =>
 
 describe('outer settings that do not fit', () => {
   it.each([
+    ['upCodec: top-1/64+int4, errorFeedback: false', /that is never sent/],
     ['quorum: 5', /quorum 5 is more than the 4 islands/],
     ['innerSteps: 10, overlapSteps: 10', /overlapSteps 10 is no less than outer\.innerSteps 10/],
     ['innerSteps: 3, fragments: 4', /fragments 4 is more than outer\.innerSteps 3/],

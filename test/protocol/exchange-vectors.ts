@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { FragmentExchange } from '../../src/island/fragment-exchange.ts';
+import { type ExchangeSettings, FragmentExchange } from '../../src/island/fragment-exchange.ts';
 import { codecFor, decodeAll } from '../../src/outer/codecs/index.ts';
 import { packUpdate, packWhole } from '../../src/outer/encoded-fragment.ts';
 import { fragmentsIn } from '../../src/outer/fragments.ts';
@@ -68,11 +68,17 @@ export const exchange = () => ({
       ['int8', 0],
       ['int4', 2],
       ['top-1/8+int4', 0],
+      ['int2', 0, false],
     ] as const
-  ).map(([upCodec, maxStaleness], run) => ({ upCodec, maxStaleness, calls: callsOf(upCodec, maxStaleness, run + 1) })),
+  ).map(([upCodec, maxStaleness, errorFeedback = true], run) => ({
+    upCodec,
+    maxStaleness,
+    errorFeedback,
+    calls: callsOf({ upCodec, maxStaleness, errorFeedback }, run + 1),
+  })),
 });
 
-function callsOf(upCodec: CodecName, maxStaleness: number, seed: number) {
+function callsOf(settings: ExchangeSettings, seed: number) {
   // Lehmer's generator, as `minstd_rand` of C++ has it.
   let state = seed;
   const draw = (below: number): number => {
@@ -81,7 +87,7 @@ function callsOf(upCodec: CodecName, maxStaleness: number, seed: number) {
   };
   const island = new FragmentExchange(
     FRAGMENTS,
-    { upCodec, maxStaleness },
+    settings,
     FRAGMENTS.map(({ elements }) => numbersOf(1, elements)),
   );
   const rounds = FRAGMENTS.map(() => 0);

@@ -63,13 +63,19 @@ class _FragmentState:
 
 class FragmentExchange:
     def __init__(
-        self, fragments: Sequence[Fragment], up_codec: str, max_staleness: int, parameters: Sequence[Numbers]
+        self,
+        fragments: Sequence[Fragment],
+        up_codec: str,
+        max_staleness: int,
+        parameters: Sequence[Numbers],
+        error_feedback: bool = True,
     ) -> None:
-        """`up_codec` and `max_staleness` are the job's; `parameters` the newest global ones, by fragment."""
+        """`parameters` are the newest global ones, by fragment; the settings are the job's."""
         # In full precision the parameters themselves are sent, which needs no common base; unless bases may
         # differ.
         self._sends_whole = up_codec == "f32" and max_staleness == 0
         self._up_codec = up_codec
+        self._error_feedback = error_feedback
         self._fragments = [
             self._begin(layout, codec_for(up_codec, layout), own)
             for layout, own in zip(fragments, parameters, strict=True)
@@ -92,6 +98,8 @@ class FragmentExchange:
             return EncodedFragment("parameters", "f32", encode_numbers("f32", own).data)
         settled = state.settled
         sent = state.codec.send(Update(own, state.base, settled.residual, settled.memory))
+        if not self._error_feedback:
+            sent.residual.fill(0)
         state.pending = (round, _Side(sent.residual, sent.memory))
         return EncodedFragment("update", self._up_codec, sent.payload)
 

@@ -1,4 +1,4 @@
-import { codecParts } from '../../protocol/codec-names.ts';
+import { sparseCodecOf } from '../../outer/settings.ts';
 import { isExternal } from '../../protocol/external.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import type { Rule } from './rule.ts';
@@ -12,7 +12,7 @@ export function sharedMomentumRules(job: Job): readonly Rule[] {
   const { outer, model } = job;
   if (outer.shareMomentumEvery === undefined) return [];
   const setting = 'outer.shareMomentumEvery';
-  const sparse = [outer.upCodec, outer.downCodec].find((codec) => codecParts(codec).kind !== 'numbers');
+  const sparse = sparseCodecOf(outer);
   const against = (broken: boolean, why: string): Rule => ({
     broken,
     what: `${setting} ${why}.`,

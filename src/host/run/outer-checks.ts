@@ -1,9 +1,8 @@
 import { dueStepOf } from '../../coordinator/due.ts';
 import { HelioError } from '../../errors.ts';
 import { keepsSecond } from '../../outer/outer-optimizer.ts';
-import { type OuterOptimizer, type OuterSettings, sendsWhole } from '../../outer/settings.ts';
+import { type OuterOptimizer, type OuterSettings, sendsWhole, sparseCodecOf } from '../../outer/settings.ts';
 import { epsilonOf } from '../../privacy/differential/accountant.ts';
-import { codecParts } from '../../protocol/codec-names.ts';
 import { isEndless } from '../../protocol/endless.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import { MAX_COMPLETE_SITES, MAX_SUM_SITES } from '../../protocol/secure-sum.ts';
@@ -31,6 +30,7 @@ export function checkOuter(job: Job): void {
     maxStaleness,
     exactOverlap,
   } = outer;
+  const sparse = sparseCodecOf(outer);
   const rules: readonly Rule[] = [
     {
       broken: quorum !== 'all' && quorum > islands,
@@ -101,6 +101,11 @@ export function checkOuter(job: Job): void {
       broken: outer.strategy === 'muloco' && inner.optimizer !== 'muon',
       what: `outer.strategy muloco has Muon inside, and inner.optimizer is ${inner.optimizer}.`,
       remedy: 'Leave inner.optimizer out, or choose outer.strategy diloco.',
+    },
+    {
+      broken: outer.errorFeedback === false && sparse !== undefined,
+      what: `The codec ${sparse} holds most of an update back for later, and with outer.errorFeedback false that is never sent.`,
+      remedy: 'Leave outer.errorFeedback out, or choose a codec that keeps every number, such as int2.',
     },
     ...butterflyRules(job),
     ...samplingRules(job),
@@ -247,7 +252,7 @@ export function outerNotices({ outer, inner, model, islands, stop }: Job): reado
   const { strategy, innerSteps, fragments, averaging, faultyShare, momentum } = outer;
   const { steps } = stop;
   const hasMomentum = outer.optimizer !== 'adam' && outer.optimizer !== 'yogi';
-  const sparse = [outer.upCodec, outer.downCodec].find((codec) => codecParts(codec).kind !== 'numbers');
+  const sparse = sparseCodecOf(outer);
   const when = (condition: boolean, sentence: string): readonly string[] => (condition ? [sentence] : []);
   const dueSteps = Array.from({ length: fragments }, (_, p) => dueStepOf(outer, p));
   const faulty = Math.ceil(faultyShare * islands);

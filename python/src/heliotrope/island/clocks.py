@@ -61,6 +61,7 @@ class Outer:
     one_step_delay: bool
     pull: str
     up_codec: str
+    error_feedback: bool
     # Whether only some of the islands train each round.
     sampled: bool = False
     # Whether updates are added up under masks.

@@ -245,6 +245,7 @@ def outer_of(job: Message) -> Outer:
         sampled=outer.get("sampling") is not None,
         masked=outer.get("secureAggregation") is not None,
         up_codec=outer["upCodec"],
+        error_feedback=outer.get("errorFeedback", True),
     )
 
 

@@ -389,7 +389,9 @@ class Session:
         self._globals = arrays
         outer = self._state.outer
         assert outer is not None
-        self._exchange = FragmentExchange(self._layout, outer.up_codec, outer.max_staleness, arrays.newest)
+        self._exchange = FragmentExchange(
+            self._layout, outer.up_codec, outer.max_staleness, arrays.newest, outer.error_feedback
+        )
         self._handing_in.begin(welcome["run"], self._layout, self._exchange, outer.carry_over)
         clocks = await self._restore(welcome["restore"])
         if clocks is None:

@@ -54,12 +54,10 @@ describe.each(Object.entries(TROUBLE))('when %s', (_, chances) => {
       const settled = settings.outer.tailAverage === 0 ? 0 : 1;
       expect([seed, world.state.merges]).toEqual([seed, world.merges.length + settled]);
       expect([seed, world.mergedSteps <= world.islands.reduce((sum, i) => sum + i.steps, 0)]).toEqual([seed, true]);
-      // Without overlap an island may hold for one fragment, and then for the other.
-      const graces = settings.outer.shareMomentumEvery === undefined ? 1 : 2;
       for (const island of world.islands)
         expect([seed, island.longestHoldMs]).toEqual([
           seed,
-          expect.toSatisfy(within(graces * settings.outer.graceS * 1000 + 300)),
+          expect.toSatisfy(within(settings.outer.graceS * 1000 + 300)),
         ]);
     }
     if (ONE === undefined && chances.kill !== undefined) expect(kills).toBeGreaterThan(50);

@@ -825,6 +825,9 @@ export class World {
     this.#mayRest(island);
     this.#lie(island);
     const { state, activity: next } = activity(island.state, this.nowMs);
+    // Each fragment has its own grace: who holds for one may be asked for another meanwhile.
+    const held = ({ clocks }: typeof state): number => clocks.filter(({ heldSinceMs }) => heldSinceMs !== null).length;
+    if (held(island.state) > 0 && held(state) > held(island.state)) island.heldSinceMs = null;
     island.state = state;
     this.asked(island.name, this.nowMs, next.kind === 'step' ? null : next.untilMs);
     island.stepping = next.kind === 'step';

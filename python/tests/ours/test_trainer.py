@@ -18,6 +18,7 @@ from heliotrope.errors import HelioError  # noqa: E402
 from tests.ours.reference_runs import RUNS, trainer_of  # noqa: E402
 
 MUON, ADAMW = RUNS["llama, 200 steps"], RUNS["llama, adamw, wsd"]
+SLOW = RUNS["llama, slow momentum"]
 DROPPED = RUNS["gpt2, muon, dropout, micro-batches, smoothed labels, pulled"]
 
 
@@ -28,7 +29,9 @@ def changed(run: dict[str, Any], **inner: Any) -> dict[str, Any]:
     return job
 
 
-@pytest.mark.parametrize(("run", "optimizer"), [(MUON, "muon"), (ADAMW, "adamw"), (ADAMW, "sgd")])
+@pytest.mark.parametrize(
+    ("run", "optimizer"), [(MUON, "muon"), (SLOW, "muon"), (ADAMW, "adamw"), (ADAMW, "sgd")]
+)
 def test_goes_on_from_a_saved_state(run: dict[str, Any], optimizer: str, tmp_path: Path) -> None:
     job = changed(run, optimizer=optimizer)
     with trainer_of(run, tmp_path, job) as straight:

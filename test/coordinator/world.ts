@@ -96,6 +96,8 @@ interface SimIsland {
   begun: number[];
   longestHoldMs: number;
   heldSinceMs: number | null;
+  /** The fragment that it last began to hold for. */
+  heldFor?: number;
   readonly lie: Lie | undefined;
   /** Of one that lies: the newest evaluation that it knows, and when it last connected. */
   evaluation: number;
@@ -826,8 +828,8 @@ export class World {
     this.#lie(island);
     const { state, activity: next } = activity(island.state, this.nowMs);
     // Each fragment has its own grace: who holds for one may be asked for another meanwhile.
-    const held = ({ clocks }: typeof state): number => clocks.filter(({ heldSinceMs }) => heldSinceMs !== null).length;
-    if (held(island.state) > 0 && held(state) > held(island.state)) island.heldSinceMs = null;
+    const begun = state.clocks.findIndex(({ heldSinceMs }, i) => heldSinceMs !== island.state.clocks[i]!.heldSinceMs);
+    if (begun >= 0 && begun !== island.heldFor) [island.heldFor, island.heldSinceMs] = [begun, null];
     island.state = state;
     this.asked(island.name, this.nowMs, next.kind === 'step' ? null : next.untilMs);
     island.stepping = next.kind === 'step';

@@ -171,11 +171,12 @@ export function roundsIn(steps: number, outer: Growing & Pick<OuterSettings, 'st
 
 export type Strategy = (typeof STRATEGY_NAMES)[number];
 
-/** What a strategy may depend on: how many islands are expected, how many inner steps each is to take, by which optimizer, and how updates travel where that is said. */
+/** What a strategy may depend on: how many islands are expected, how many inner steps each is to take, by which optimizer, and how often and in what updates travel where that is said. */
 export interface RunShape {
   readonly islands: number;
   readonly steps: number;
   readonly inner: 'muon' | 'adamw' | 'sgd';
+  readonly innerSteps?: number | undefined;
   readonly upCodec?: CodecName | undefined;
   readonly downCodec?: CodecName | undefined;
 }
@@ -312,11 +313,17 @@ export function chooseSettings({
   islands,
   steps,
   inner,
+  innerSteps,
   upCodec = 'int4',
   downCodec = 'int4',
 }: RunShape): OuterSettings {
   const [least, share] = inner === 'muon' ? [10, 1 / 2] : [5, 1 / 4];
-  const settings = { ...ROUNDS, ...outerStepFor({ islands, inner }, [upCodec, downCodec]), upCodec, downCodec };
+  const settings = {
+    ...ROUNDS,
+    ...outerStepFor({ islands, steps, inner, innerSteps }, [upCodec, downCodec]),
+    upCodec,
+    downCodec,
+  };
   if (isEndless(steps)) return { ...settings, innerSteps: least, innerStepsGrowth: share };
   return { ...settings, innerSteps: divisorNear(steps, grownSteps(steps, least, share)) };
 }
@@ -343,20 +350,19 @@ function divisorNear(whole: number, wanted: number): number {
 }
 
 /** The fewer islands, the longer their average: less of a step then goes as far (Muon, docs/decisions/0010-default-outer-settings.md). */
-function outerStepOf(islands: number): Pick<OuterSettings, 'rate' | 'momentum'> {
+function outerStepOf({ islands, steps, innerSteps = 0 }: RunShape): Pick<OuterSettings, 'rate' | 'momentum'> {
   if (islands === 1) return { rate: 0.6, momentum: 0.5 };
   if (islands === 2) return { rate: 0.7, momentum: 0.6 };
+  // In a few long rounds a momentum has no time to build up, and each goes another way than the last.
+  if (innerSteps >= 50 && steps >= 4 * innerSteps && steps <= 10 * innerSteps) return { rate: 1, momentum: 0.5 };
   return { rate: islands < 16 ? 0.8 : 0.9, momentum: 0.7 };
 }
 
 /** The less of a difference travels at once, the less momentum: what error feedback holds back comes late, and momentum has run on without it by then. */
-function outerStepFor(
-  { islands, inner }: Pick<RunShape, 'islands' | 'inner'>,
-  codecs: readonly CodecName[],
-): Pick<OuterSettings, 'rate' | 'momentum'> {
+function outerStepFor(run: RunShape, codecs: readonly CodecName[]): Pick<OuterSettings, 'rate' | 'momentum'> {
   const parts = codecs.map(codecParts);
   if (parts.some(({ kind }) => kind !== 'numbers')) return { rate: 1, momentum: 0 };
   const oneBit = parts.some(({ numbers }) => numbers === 'sign');
-  if (inner !== 'muon' || oneBit) return { rate: 0.9, momentum: 0.3 };
-  return outerStepOf(islands);
+  if (run.inner !== 'muon' || oneBit) return { rate: 0.9, momentum: 0.3 };
+  return outerStepOf(run);
 }

@@ -125,6 +125,12 @@ describe('the default', () => {
     expect(job(`upCodec: ${codec}, momentum: 0.1`).outer.momentum).toBe(0.1);
   });
 
+  it('takes a longer outer step with less momentum where a run is a few long rounds', () => {
+    expect(job('innerSteps: 200').outer).toMatchObject({ innerSteps: 200, rate: 1, momentum: 0.5 });
+    expect(job('innerSteps: 1000').outer).toMatchObject({ rate: 0.8, momentum: 0.7 });
+    expect(job('innerSteps: 100').outer).toMatchObject({ rate: 0.8, momentum: 0.7 });
+  });
+
   it('with another inner optimizer than Muon merges twice as often, and with less momentum', () => {
     expect(outer(400, '{ optimizer: adamw }')).toMatchObject({ innerSteps: 5, rate: 0.9, momentum: 0.3 });
     expect(outer(1600, '{ optimizer: sgd }').innerSteps).toBe(10);

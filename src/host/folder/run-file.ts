@@ -82,7 +82,13 @@ export function resolveJob(file: RunFile, name: string, baseWidth = NARROW): Job
   const { schedule = withoutEnd ? 'inverse-time' : 'cosine' } = file.inner;
   // A rate that rises to the end of a short run would never be the one that was chosen.
   const { warmUpSteps = Math.min(WARM_UP_STEPS, Math.floor(steps / 2)) } = file.inner;
-  const usual = STRATEGIES[strategy]({ islands: file.islands, steps, inner: optimizer, ...codecs });
+  const usual = STRATEGIES[strategy]({
+    islands: file.islands,
+    steps,
+    inner: optimizer,
+    innerSteps: given.innerSteps,
+    ...codecs,
+  });
   const { innerSteps = usual.innerSteps, startSteps = usual.startSteps } = given;
   const { innerStepsGrowth = usual.innerStepsGrowth } = given;
   const rounds = roundsIn(steps, { innerSteps, innerStepsGrowth, startSteps });

@@ -1,9 +1,22 @@
 import type { Averaging, OuterSettings } from '../../src/outer/settings.ts';
 import { STRATEGIES, type Strategy } from '../../src/outer/settings.ts';
+import { combined, leverSections } from './levers.ts';
 import { outerRateSections } from './outer-rates.ts';
 import { effect, type Row, type Section } from './section.ts';
 import type { Attack, SizeName, Trial } from './trial.ts';
-import { adamw, adamwIslands, auto, base, decoupled, endless, four, muon, streaming, together } from './trials.ts';
+import {
+  adamw,
+  adamwIslands,
+  auto,
+  base,
+  decoupled,
+  endless,
+  four,
+  muon,
+  oneWorker,
+  streaming,
+  together,
+} from './trials.ts';
 import { tuningSections } from './tuning.ts';
 
 /** The benchmark's sections. */
@@ -25,6 +38,28 @@ function main(model: SizeName, steps: number, counts: readonly number[], more: P
       beside(islands, row(`decoupled, ${counted(islands)}`, decoupled(model, steps, islands))),
     ]),
   ];
+}
+
+/** DiLoCo of several islands also beside one worker with the batches of all. */
+const withOneWorker = (rows: readonly Row[]): readonly Row[] =>
+  rows.flatMap((row): Row | readonly Row[] => {
+    const { model, steps, islands } = row.trial;
+    if (row.name !== `DiLoCo, ${islands} islands`) return row;
+    const name = `one-worker MuLoCo, ${islands}`;
+    return [
+      { name, beside: `data-parallel, ${islands}`, trial: oneWorker(model, steps, islands) },
+      { ...row, alsoBeside: name },
+    ];
+  });
+
+/** With the η and μ that the rule has for four to ten long rounds. */
+function longRounds(innerSteps: number): Row {
+  const [rate, momentum] = [1, 0.5];
+  return {
+    name: `H ${innerSteps}, η ${rate}, μ ${momentum}`,
+    beside: `H ${innerSteps}`,
+    trial: four({ innerSteps, rate, momentum }),
+  };
 }
 
 const counted = (islands: number): string => `${islands} island${islands === 1 ? '' : 's'}`;
@@ -144,19 +179,31 @@ const overlapped = (tau: number, outer: Partial<OuterSettings> = {}) => ({
 function fullSections(): readonly Section[] {
   return [
     ...tuningSections,
-    effect('main-small-400', 'Small model (0.14 M), 400 steps', main('small', 400, [1, 2, 4, 8, 16]), {
-      baseline: 'data-parallel, 4',
-    }),
+    effect(
+      'main-small-400',
+      'Small model (0.14 M), 400 steps',
+      [
+        ...withOneWorker(main('small', 400, [1, 2, 4, 8, 16])),
+        { name: 'levers combined, 8 islands', trial: combined(400, 8) },
+      ],
+      {
+        baseline: 'data-parallel, 4',
+      },
+    ),
     effect(
       'inner-steps',
       'H: inner steps between two merges (4 islands)',
-      [1, 2, 5, 10, 20, 50, 100, 200].map((innerSteps) => ({
-        name: `H ${innerSteps}`,
-        x: innerSteps,
-        trial: four({ innerSteps }),
-      })),
+      [
+        ...[1, 2, 5, 10, 20, 50, 100, 200].map((innerSteps) => ({
+          name: `H ${innerSteps}`,
+          x: innerSteps,
+          trial: four({ innerSteps }),
+        })),
+        ...[50, 100, 200].map(longRounds),
+      ],
       { axis: { label: 'H, inner steps between two merges', logarithmic: true }, baseline: 'H 10' },
     ),
+    ...leverSections,
     ...outerRateSections,
     effect(
       'start',
@@ -220,6 +267,9 @@ function fullSections(): readonly Section[] {
           beside: `data-parallel, ${steps} steps`,
           trial: auto('small', steps, 4),
         },
+        ...(steps === 1600
+          ? [{ name: 'levers combined, 1600 steps', beside: 'data-parallel, 1600 steps', trial: combined(steps, 4) }]
+          : []),
       ]),
       { seeds: [1] },
     ),

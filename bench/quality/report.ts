@@ -126,7 +126,8 @@ export function figuresOf(sections: readonly Section[], results: Results, page: 
 }
 
 /** What the issue asks of a row: within 0.5 % of data-parallel, at short lengths at most 2.8 %. */
-function targetOf({ id }: Section, { trial, name }: Row): number | null {
+function targetOf({ id }: Section, { trial, name, target }: Row): number | null {
+  if (target !== undefined) return target;
   if (!id.startsWith('main') || trial.inner.kind !== 'muon') return null;
   if (trial.islands !== 4 && trial.islands !== 8) return null;
   return name.startsWith('DiLoCo') || name.startsWith('decoupled') ? (trial.steps >= 1600 ? 2.8 : 0.5) : null;
@@ -157,7 +158,8 @@ comes. A run with too few merged tokens is invalid, and left out.
 **Models.** Llama layout, 8 sequences a step and island; small: 2 layers of 64, context 64, vocabulary 512, 0.14 M parameters; medium: 5 layers of 128,
 context 128, vocabulary 1,024, 1.14 M. Inner optimizer Muon (momentum 0.8, three Newton–Schulz steps, AdamW at 0.8 of the rate for the rest) unless
 a row says AdamW. *DiLoCo* is the default rule of the run file (\`strategy: auto\`): see docs/decisions/0010-default-outer-settings.md. *Bytes* are
-payload sent and received by an island, *fewer* is against float32 gradients up and down in every step.
+payload sent and received by an island, *fewer* is against float32 gradients up and down in every step. *One-worker MuLoCo, M* is
+data-parallel of M with an outer optimizer on top, a second baseline; its bytes are those of the outer step alone.
 `;
 
 function sectionText(
@@ -213,7 +215,18 @@ function sectionText(
   const plot = plotOf(folder, section, summaries);
   const kept = caveat !== undefined && summaries.some(({ written }) => written !== undefined);
   const line = `\`${section.id}\`${kept ? ` · ${caveat}` : ''}`;
-  return `## ${section.title}\n${line}\n\n${plot}| ${heads.join(' | ')} |\n|${heads.map(() => ' --- |').join('')}\n${lines.join('\n')}\n`;
+  return `## ${section.title}\n${line}\n\n${plot}| ${heads.join(' | ')} |\n|${heads.map(() => ' --- |').join('')}\n${lines.join('\n')}\n${secondGaps(summaries)}`;
+}
+
+/** Of rows that have a second baseline, a line each. */
+function secondGaps(summaries: readonly Summary[]): string {
+  const lines = summaries.flatMap((own) => {
+    const beside = summaries.find(({ row }) => row.name === own.row.alsoBeside);
+    return beside === undefined
+      ? []
+      : [`- *${own.row.name}* over *${beside.row.name}*: ${percent(gapOf(own, beside))}\n`];
+  });
+  return lines.length === 0 ? '' : `\n${lines.join('')}`;
 }
 
 const seedsNote = (seeds: number): string => (seeds >= 3 ? '' : seeds === 2 ? ', two seeds' : ', one seed');
@@ -249,7 +262,7 @@ function seriesOf(
     chosen.length < 2 ? [] : [{ name, color, points: chosen, dots: true }];
   if (axis !== undefined) {
     const scale = (x: number): number => (axis.logarithmic === true ? Math.log10(x) : x);
-    const points = summaries.map(({ row, test }) => [scale(row.x!), test] as const);
+    const points = summaries.flatMap(({ row: { x }, test }) => (x === undefined ? [] : [[scale(x), test] as const]));
     const xLabel = axis.logarithmic === true ? `log₁₀ of ${axis.label}` : axis.label;
     return { xLabel, lines: line('4 islands', '#c2410c', points) };
   }

@@ -22,7 +22,7 @@ const DISTURBED: Readonly<Record<string, (rule: Rule) => Omit<Trial, 'seed'>>> =
   'two of eight lie': (rule) => auto('small', STEPS, 8, { ...ROUND, normBound: 1e6, ...rule }, { attack: 'sign-flip' }),
 };
 
-function asynchronous(rule: Rule, shards: Trial['shards']): Omit<Trial, 'seed'> {
+export function asynchronous(rule: Rule, shards: Trial['shards']): Omit<Trial, 'seed'> {
   const outer = { ...STRATEGIES.async({ islands: 4, steps: STEPS, inner: 'muon' }), innerSteps: 20 };
   const step = { optimizer: 'nesterov', momentum: 0.3, rate: 0.9, momentumPeriod: 1 } as const;
   return base('small', STEPS, 4, { outer: { ...outer, ...step, ...rule }, speeds: [1, 2, 4, 8], shards });

@@ -8,6 +8,10 @@ export interface Row {
   readonly x?: number;
   /** The row of the section that it is compared with, where that is another than the section's. */
   readonly beside?: string;
+  /** A second one, which is told under the table. */
+  readonly alsoBeside?: string;
+  /** The largest gap that it is meant to have, in per cent. */
+  readonly target?: number;
   readonly trial: Omit<Trial, 'seed'>;
 }
 

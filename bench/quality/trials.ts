@@ -1,7 +1,7 @@
 import type { OuterSettings } from '../../src/outer/settings.ts';
 import { chooseSettings } from '../../src/outer/settings.ts';
 import { ENDLESS_STEPS } from '../../src/protocol/endless.ts';
-import type { Inner, SizeName, Trial } from './trial.ts';
+import { type Inner, SIZES, type SizeName, type Trial } from './trial.ts';
 
 /** Trials as rows are made of them: who trains, with the settings that are best for it. */
 
@@ -51,7 +51,7 @@ export const together = (
   inner: Inner = innerOf(model, steps, 'together'),
 ) => base(model, steps, islands, { who: 'together', inner });
 
-/** DiLoCo as the default rule has it. */
+/** DiLoCo as the default rule has it. With another H it keeps its η and μ, so that rows differ in one thing. */
 export const auto = (
   model: SizeName,
   steps: number,
@@ -63,6 +63,10 @@ export const auto = (
   const rule = chooseSettings({ islands, steps, inner: 'muon', upCodec, downCodec });
   return base(model, steps, islands, { outer: { ...rule, ...outer }, ...more });
 };
+
+/** One island with the batches of so many, and its outer step: the stronger baseline of MuLoCo (arXiv 2505.23725). */
+export const oneWorker = (model: SizeName, steps: number, islands: number, outer: Partial<OuterSettings> = {}) =>
+  auto(model, steps, 1, outer, { batch: islands * SIZES[model].batch, inner: innerOf(model, steps, 'together') });
 
 /** Most questions are asked of the small model, with four islands and 400 steps. */
 export const four = (outer: Partial<OuterSettings>, more = {}) => auto('small', 400, 4, outer, more);

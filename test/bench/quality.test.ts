@@ -7,6 +7,7 @@ import { HOUR_MS, seriesOf } from '../../src/energy/series.ts';
 /** The benchmarks of quality train with the machines of islands and coordinator: what those are told, they have to tell. */
 it.each([
   ['rounds', auto('small', 12, 2, { innerSteps: 4 })],
+  ['shared momentum', auto('small', 12, 2, { innerSteps: 3, shareMomentumEvery: 2 })],
   ['fragments in turn', streaming('small', 12, 2, { innerSteps: 8 })],
 ])('islands of a trial are merged until its end: %s', { timeout: 60_000 }, async (_, trial) => {
   const untrained = await runTrial({ ...base('small', 12, 2, { who: 'untrained' }), seed: 1 });

@@ -38,6 +38,8 @@ export interface OuterSettings {
    * 1212.1824, section 4): about the last (γ + 1)-th of them. 0: it ends with the last.
    */
   readonly tailAverage: number;
+  /** Rounds from one average of the islands' inner momentum to the next (`shared-momentum.ts`); undefined: each keeps its own. */
+  readonly shareMomentumEvery?: number | undefined;
   /** How many islands have to be due before the grace window opens. */
   readonly quorum: number | 'all';
   /** Who takes part in a merge and gets its result: all who are there, or those who are due. */
@@ -81,6 +83,8 @@ export interface OuterSettings {
   /** Codec from island to coordinator, and back; all but f32 carry differences with error feedback. What the latter is good for: {@link sendsWhole}. */
   readonly upCodec: CodecName;
   readonly downCodec: CodecName;
+  /** Whether what a codec left out of one difference is added to the next, both ways; undefined: it is (docs/decisions/0024-levers.md). */
+  readonly errorFeedback?: boolean | undefined;
   /** Updates are added up under masks, of so many islands at least, each number within the range; undefined: in the clear. */
   readonly secureAggregation?: SecureAggregation | undefined;
   /** In secure sums alone; undefined: without noise. */
@@ -110,8 +114,8 @@ export interface SecureAggregation {
 export type Weighting = 'tokens' | 'tokens-times-rate';
 
 /**
- * mean: weighted mean · radial-directional: mean direction, mean length, except for embeddings · onwards: mean without what points against the outer momentum · the
- * others hold when some islands lie (`averaging/`).
+ * mean: weighted mean · radial-directional: mean direction, mean length, except for embeddings · onwards: mean without what points against the outer momentum ·
+ * heloco: mean of updates that were turned towards it · the others hold when some islands lie (`averaging/`).
  */
 export type Averaging = (typeof AVERAGINGS)[number];
 
@@ -140,6 +144,13 @@ export const sendsWhole = ({
 export const mergedCodec = (outer: Pick<OuterSettings, 'pull' | 'downCodec' | 'sampling'>): CodecName =>
   sendsWhole(outer) ? 'f32' : outer.downCodec;
 
+/** One of a run's codecs that sends only some numbers, or factors, where it has such. */
+export const sparseCodecOf = ({
+  upCodec,
+  downCodec,
+}: Pick<OuterSettings, 'upCodec' | 'downCodec'>): CodecName | undefined =>
+  [upCodec, downCodec].find((codec) => codecParts(codec).kind !== 'numbers');
+
 /** Of runs that an earlier version began nothing is written that grows. */
 type Growing = Pick<OuterSettings, 'innerSteps'> & Partial<Pick<OuterSettings, 'innerStepsGrowth'>>;
 
@@ -160,11 +171,12 @@ export function roundsIn(steps: number, outer: Growing & Pick<OuterSettings, 'st
 
 export type Strategy = (typeof STRATEGY_NAMES)[number];
 
-/** What a strategy may depend on: how many islands are expected, how many inner steps each is to take, by which optimizer, and how updates travel where that is said. */
+/** What a strategy may depend on: how many islands are expected, how many inner steps each is to take, by which optimizer, and how often and in what updates travel where that is said. */
 export interface RunShape {
   readonly islands: number;
   readonly steps: number;
   readonly inner: 'muon' | 'adamw' | 'sgd';
+  readonly innerSteps?: number | undefined;
   readonly upCodec?: CodecName | undefined;
   readonly downCodec?: CodecName | undefined;
 }
@@ -301,11 +313,17 @@ export function chooseSettings({
   islands,
   steps,
   inner,
+  innerSteps,
   upCodec = 'int4',
   downCodec = 'int4',
 }: RunShape): OuterSettings {
   const [least, share] = inner === 'muon' ? [10, 1 / 2] : [5, 1 / 4];
-  const settings = { ...ROUNDS, ...outerStepFor({ islands, inner }, [upCodec, downCodec]), upCodec, downCodec };
+  const settings = {
+    ...ROUNDS,
+    ...outerStepFor({ islands, steps, inner, innerSteps }, [upCodec, downCodec]),
+    upCodec,
+    downCodec,
+  };
   if (isEndless(steps)) return { ...settings, innerSteps: least, innerStepsGrowth: share };
   return { ...settings, innerSteps: divisorNear(steps, grownSteps(steps, least, share)) };
 }
@@ -332,20 +350,19 @@ function divisorNear(whole: number, wanted: number): number {
 }
 
 /** The fewer islands, the longer their average: less of a step then goes as far (Muon, docs/decisions/0010-default-outer-settings.md). */
-function outerStepOf(islands: number): Pick<OuterSettings, 'rate' | 'momentum'> {
+function outerStepOf({ islands, steps, innerSteps = 0 }: RunShape): Pick<OuterSettings, 'rate' | 'momentum'> {
   if (islands === 1) return { rate: 0.6, momentum: 0.5 };
   if (islands === 2) return { rate: 0.7, momentum: 0.6 };
+  // In a few long rounds a momentum has no time to build up, and each goes another way than the last.
+  if (innerSteps >= 50 && steps >= 4 * innerSteps && steps <= 10 * innerSteps) return { rate: 1, momentum: 0.5 };
   return { rate: islands < 16 ? 0.8 : 0.9, momentum: 0.7 };
 }
 
 /** The less of a difference travels at once, the less momentum: what error feedback holds back comes late, and momentum has run on without it by then. */
-function outerStepFor(
-  { islands, inner }: Pick<RunShape, 'islands' | 'inner'>,
-  codecs: readonly CodecName[],
-): Pick<OuterSettings, 'rate' | 'momentum'> {
+function outerStepFor(run: RunShape, codecs: readonly CodecName[]): Pick<OuterSettings, 'rate' | 'momentum'> {
   const parts = codecs.map(codecParts);
   if (parts.some(({ kind }) => kind !== 'numbers')) return { rate: 1, momentum: 0 };
   const oneBit = parts.some(({ numbers }) => numbers === 'sign');
-  if (inner !== 'muon' || oneBit) return { rate: 0.9, momentum: 0.3 };
-  return outerStepOf(islands);
+  if (run.inner !== 'muon' || oneBit) return { rate: 0.9, momentum: 0.3 };
+  return outerStepOf(run);
 }

@@ -95,6 +95,11 @@ export const outerFields = {
     .describe(
       'γ: the result is a mean of all merged models, the n-th with weight n^γ: about the last 1 / (γ + 1) of them. 0: the last one alone.',
     ),
+  shareMomentumEvery: count(100)
+    .optional()
+    .describe(
+      "Islands average Muon's momentum (with inner.slowMomentum the slow one) every so many rounds, and whoever joins begins with that average. Left out, each keeps its own.",
+    ),
   quorum: z
     .union([z.literal('all'), count(100_000)])
     .describe('Quorum: islands that must be due before the grace begins.'),
@@ -146,7 +151,7 @@ export const outerFields = {
   averaging: z
     .enum(AVERAGINGS)
     .describe(
-      'mean, radial-directional, onwards (without what points against the momentum), or a rule that holds when some islands lie: median, trimmed-mean, krum, multi-krum, geometric-median.',
+      'mean, radial-directional, onwards (without what points against the momentum), heloco (turned towards the momentum), or a rule that holds when some islands lie: median, trimmed-mean, krum, multi-krum, geometric-median.',
     ),
   faultyShare: z
     .number()
@@ -168,6 +173,12 @@ export const outerFields = {
   upCodec: codec.describe(
     'How islands send: f32 is exact; the others carry differences with error feedback. int4, e3m0, int2, sign …; top-1/64+int4: the largest number in 64; low-rank-8+int4: matrices as products of rank 8 at most.',
   ),
+  errorFeedback: z
+    .boolean()
+    .optional()
+    .describe(
+      'Whether what a codec left out of one difference is added to the next, both ways; default true. With Muon inside, int2 is better without.',
+    ),
   secureAggregation: z
     .strictObject({
       minSites: z

@@ -30,6 +30,7 @@ const SETTINGS = {
   }),
   'islands one by one': settingsFor({ pull: 'due', quorum: 1, maxStaleness: 20 }),
   'growing rounds, without an end date': settingsFor({ graceS: 3, innerStepsGrowth: 1, tailAverage: 8 }),
+  'shared momentum': settingsFor({ graceS: 3, shareMomentumEvery: 3 }),
   'one step of delay': settingsFor({ oneStepDelay: true, maxStaleness: 1, overlapSteps: 8 }),
 } as const;
 

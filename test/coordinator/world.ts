@@ -96,6 +96,8 @@ interface SimIsland {
   begun: number[];
   longestHoldMs: number;
   heldSinceMs: number | null;
+  /** The fragment that it last began to hold for. */
+  heldFor?: number;
   readonly lie: Lie | undefined;
   /** Of one that lies: the newest evaluation that it knows, and when it last connected. */
   evaluation: number;
@@ -825,6 +827,9 @@ export class World {
     this.#mayRest(island);
     this.#lie(island);
     const { state, activity: next } = activity(island.state, this.nowMs);
+    // Each fragment has its own grace: who holds for one may be asked for another meanwhile.
+    const begun = state.clocks.findIndex(({ heldSinceMs }, i) => heldSinceMs !== island.state.clocks[i]!.heldSinceMs);
+    if (begun >= 0 && begun !== island.heldFor) [island.heldFor, island.heldSinceMs] = [begun, null];
     island.state = state;
     this.asked(island.name, this.nowMs, next.kind === 'step' ? null : next.untilMs);
     island.stepping = next.kind === 'step';

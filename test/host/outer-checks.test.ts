@@ -12,6 +12,7 @@ const innerFor = (strategy: string): string =>
 
 describe('outer settings that do not fit', () => {
   it.each([
+    ['upCodec: top-1/64+int4, errorFeedback: false', /that is never sent/],
     ['quorum: 5', /quorum 5 is more than the 4 islands/],
     ['innerSteps: 10, overlapSteps: 10', /overlapSteps 10 is no less than outer\.innerSteps 10/],
     ['innerSteps: 3, fragments: 4', /fragments 4 is more than outer\.innerSteps 3/],
@@ -122,6 +123,12 @@ describe('the default', () => {
     for (const way of ['upCodec', 'downCodec'])
       expect(job(`${way}: ${codec}`).outer).toMatchObject({ rate, momentum, [way]: codec });
     expect(job(`upCodec: ${codec}, momentum: 0.1`).outer.momentum).toBe(0.1);
+  });
+
+  it('takes a longer outer step with less momentum where a run is a few long rounds', () => {
+    expect(job('innerSteps: 200').outer).toMatchObject({ innerSteps: 200, rate: 1, momentum: 0.5 });
+    expect(job('innerSteps: 1000').outer).toMatchObject({ rate: 0.8, momentum: 0.7 });
+    expect(job('innerSteps: 100').outer).toMatchObject({ rate: 0.8, momentum: 0.7 });
   });
 
   it('with another inner optimizer than Muon merges twice as often, and with less momentum', () => {

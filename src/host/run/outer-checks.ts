@@ -1,15 +1,15 @@
 import { dueStepOf } from '../../coordinator/due.ts';
 import { HelioError } from '../../errors.ts';
 import { keepsSecond } from '../../outer/outer-optimizer.ts';
-import { type OuterOptimizer, type OuterSettings, sendsWhole } from '../../outer/settings.ts';
+import { type OuterOptimizer, type OuterSettings, sendsWhole, sparseCodecOf } from '../../outer/settings.ts';
 import { epsilonOf } from '../../privacy/differential/accountant.ts';
-import { codecParts } from '../../protocol/codec-names.ts';
 import { isEndless } from '../../protocol/endless.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import { MAX_COMPLETE_SITES, MAX_SUM_SITES } from '../../protocol/secure-sum.ts';
 import { butterflyRules } from './butterfly-checks.ts';
 import { examplePrivacyRules } from './example-privacy.ts';
 import { personalRules, scaffoldRules } from './federated-checks.ts';
+import { sharedMomentumRules, slowMomentumRules } from './momentum-checks.ts';
 import type { Rule } from './rule.ts';
 import { samplingRules } from './sampling-checks.ts';
 
@@ -30,6 +30,7 @@ export function checkOuter(job: Job): void {
     maxStaleness,
     exactOverlap,
   } = outer;
+  const sparse = sparseCodecOf(outer);
   const rules: readonly Rule[] = [
     {
       broken: quorum !== 'all' && quorum > islands,
@@ -92,9 +93,19 @@ export function checkOuter(job: Job): void {
       remedy: 'Set outer.optimizer to delayed-nesterov, or leave outer.momentumPeriod out.',
     },
     {
+      broken: outer.averaging === 'heloco' && (outer.optimizer === 'adam' || outer.optimizer === 'yogi'),
+      what: `outer.averaging heloco compares updates with a momentum that adds them up, and outer.optimizer ${outer.optimizer} keeps none.`,
+      remedy: 'Set outer.optimizer to nesterov, or leave outer.averaging out.',
+    },
+    {
       broken: outer.strategy === 'muloco' && inner.optimizer !== 'muon',
       what: `outer.strategy muloco has Muon inside, and inner.optimizer is ${inner.optimizer}.`,
       remedy: 'Leave inner.optimizer out, or choose outer.strategy diloco.',
+    },
+    {
+      broken: outer.errorFeedback === false && sparse !== undefined,
+      what: `The codec ${sparse} holds most of an update back for later, and with outer.errorFeedback false that is never sent.`,
+      remedy: 'Leave outer.errorFeedback out, or choose a codec that keeps every number, such as int2.',
     },
     ...butterflyRules(job),
     ...samplingRules(job),
@@ -103,6 +114,8 @@ export function checkOuter(job: Job): void {
     ...examplePrivacyRules(job),
     ...scaffoldRules(job),
     ...personalRules(job),
+    ...slowMomentumRules(job),
+    ...sharedMomentumRules(job),
   ];
   const broken = rules.find((rule) => rule.broken);
   if (broken !== undefined) throw new HelioError('HELIO-1001', broken.what, broken.remedy);
@@ -197,8 +210,9 @@ function privacyRules({ outer }: Job): readonly Rule[] {
  */
 export function checkContinued(before: Partial<OuterSettings>, now: OuterSettings): void {
   const second = (name: OuterOptimizer): string | false => keepsSecond(name) && name.replace(/^yogi$/, 'adam');
-  const changed = (['fragments', 'fragmentation', 'optimizer'] as const).find((key) => {
+  const changed = (['fragments', 'fragmentation', 'optimizer', 'shareMomentumEvery'] as const).find((key) => {
     const was = before[key];
+    if (key === 'shareMomentumEvery') return (was === undefined) !== (now[key] === undefined);
     if (was === undefined || was === now[key]) return false;
     if (key === 'fragmentation') return now.fragments > 1;
     // A sum of differences is no second moment: of one optimizer it is taken for the other's.
@@ -208,8 +222,8 @@ export function checkContinued(before: Partial<OuterSettings>, now: OuterSetting
   if (changed === undefined) return requireSamePrivacy(before, now);
   throw new HelioError(
     'HELIO-1001',
-    `outer.${changed} is ${now[changed]}, and this run was begun with ${before[changed]}.`,
-    `Set it back to ${before[changed]} in its run.yaml, or start another run. Nothing was changed.`,
+    `outer.${changed} is ${now[changed] ?? 'left out'}, and this run was begun with ${before[changed] ?? 'none'}.`,
+    `${before[changed] === undefined ? 'Leave it out' : `Set it back to ${before[changed]}`} in its run.yaml, or start another run. Nothing was changed.`,
   );
 }
 
@@ -238,7 +252,7 @@ export function outerNotices({ outer, inner, model, islands, stop }: Job): reado
   const { strategy, innerSteps, fragments, averaging, faultyShare, momentum } = outer;
   const { steps } = stop;
   const hasMomentum = outer.optimizer !== 'adam' && outer.optimizer !== 'yogi';
-  const sparse = [outer.upCodec, outer.downCodec].find((codec) => codecParts(codec).kind !== 'numbers');
+  const sparse = sparseCodecOf(outer);
   const when = (condition: boolean, sentence: string): readonly string[] => (condition ? [sentence] : []);
   const dueSteps = Array.from({ length: fragments }, (_, p) => dueStepOf(outer, p));
   const faulty = Math.ceil(faultyShare * islands);

@@ -14,7 +14,8 @@ import {
   asideOf,
   decayOf,
   type InnerOptimizer,
-  MOMENTS,
+  momentName,
+  momentsOf,
   type Rule,
   ruleOf,
   updateGraph,
@@ -90,7 +91,7 @@ export class ParameterStore {
         const key = sessionKey(rule, members[0]!, shape);
         if (compiled.has(key)) continue;
         const graph = updateGraph(optimizer, rule, shape, members[0]!);
-        const resident = ['next:parameter', ...MOMENTS[rule].map((moment) => `next:${moment}`)];
+        const resident = ['next:parameter', ...momentsOf(optimizer, rule).map((moment) => `next:${moment}`)];
         compiled.set(key, await runtime.compile(graph, `${rule} update`, { threads, resident }));
       }
     }
@@ -166,7 +167,7 @@ export class ParameterStore {
       if (sgd !== undefined && this.#optimizer.kind === 'sgd') updateSgd(sgd, this.#optimizer, values);
       const scalars = Object.fromEntries(Object.entries(values).map(([name, x]) => [name, scalarTensor(x)]));
       for (const { session, tensors } of runs) {
-        const kinds = ['parameter', ...MOMENTS[rule]];
+        const kinds = ['parameter', ...momentsOf(this.#optimizer, rule)];
         const into = Object.fromEntries(kinds.map((kind) => [`next:${kind}`, tensors[kind]!]));
         const results = await session.run({ ...tensors, ...scalars }, into);
         if (this.#shared) continue;
@@ -175,12 +176,12 @@ export class ParameterStore {
     }
   }
 
-  /** A copy of parameters as they are now, laid end to end in `packed` in the order of `names`. */
+  /** A copy of parameters or moments as they are now, laid end to end in `packed` in the order of `names`. */
   async read(names: readonly string[], packed: Float32Array): Promise<ParameterArrays> {
     const arrays = new Map<string, Float32Array>();
     let offset = 0;
     for (const name of names) {
-      const data = await fetchFloats(this.#parameters.get(name)!);
+      const data = await fetchFloats(this.#parameters.get(name) ?? this.#moments.get(name)!);
       packed.set(data, offset);
       arrays.set(name, packed.subarray(offset, offset + data.length));
       offset += data.length;
@@ -239,10 +240,21 @@ export class ParameterStore {
     return arrays;
   }
 
+  /** Overwrites the moments among `arrays`, as {@link mix} does a parameter. */
+  async mixMoments(arrays: ParameterArrays, keep: (name: string) => number | Float32Array): Promise<void> {
+    for (const [name, tensor] of this.#moments) {
+      const data = arrays.get(name);
+      if (data === undefined) continue;
+      const own = await fetchFloats(tensor);
+      mix(own, data, keep(name));
+      if (!this.#shared) this.loadMoments(new Map([[name, own]]));
+    }
+  }
+
   loadMoments(arrays: ParameterArrays): void {
     for (const { specs, rule, runs } of this.#groups) {
       for (const { name } of specs) {
-        for (const moment of MOMENTS[rule]) {
+        for (const moment of momentsOf(this.#optimizer, rule)) {
           const key = momentName(name, moment);
           const data = arrays.get(key);
           const tensor = this.#moments.get(key)!;
@@ -277,7 +289,12 @@ export class ParameterStore {
     const sizes = shapes.map((shape) => elementsOf({ shape }));
     const total = sizes.reduce((sum, size) => sum + size, 0);
     const aside = asideOf(this.#optimizer);
-    const kinds = ['parameter', 'gradient', ...MOMENTS[rule], ...(aside === undefined ? [] : [aside])];
+    const kinds = [
+      'parameter',
+      'gradient',
+      ...momentsOf(this.#optimizer, rule),
+      ...(aside === undefined ? [] : [aside]),
+    ];
     const arrays = new Map(kinds.map((kind) => [kind, new Float32Array(total)]));
     let offset = 0;
     for (const spec of specs) {
@@ -309,9 +326,6 @@ export class ParameterStore {
 /** In ordinary memory AdamW and SGD have loops of their own; with FedProx's pull AdamW is a graph. */
 const updatesWithoutGraph = (optimizer: InnerOptimizer, rule: Rule, sharedMemory: boolean): boolean =>
   sharedMemory && (rule === 'sgd' || (rule === 'adamw' && (optimizer.proximal ?? 0) === 0));
-
-/** Name of a parameter's moment. */
-const momentName = (parameter: string, moment: string): string => `${parameter}:${moment}`;
 
 function mix(own: Float32Array, data: Float32Array, keep: number | Float32Array): void {
   if (keep === 0) own.set(data);

@@ -22,7 +22,7 @@ from heliotrope.island.first_model import give_model
 from heliotrope.island.globals import GlobalArrays
 from heliotrope.island.handing_in import HandingIn
 from heliotrope.island.hello import hello_of
-from heliotrope.island.machine import activity, is_wanted, quiet_steps, react
+from heliotrope.island.machine import activity, is_wanted, outer_of, quiet_steps, react
 from heliotrope.island.outbox import Outgoing
 from heliotrope.island.progress import Progress
 from heliotrope.island.receipts import ReceiptFile
@@ -255,7 +255,7 @@ class Session:
 
     async def _welcomed(self, welcome: Message) -> None:
         manifest = welcome["manifest"]
-        fault = fault_of(manifest, welcome["job"]["outer"]["fragments"])
+        fault = fault_of(manifest, outer_of(welcome["job"]).fragments)
         if fault is not None:
             raise HelioError(
                 "HELIO-4004", f"The run's manifest is wrong: {fault}.", "Report it to the host of the run."
@@ -389,7 +389,9 @@ class Session:
         self._globals = arrays
         outer = self._state.outer
         assert outer is not None
-        self._exchange = FragmentExchange(self._layout, outer.up_codec, outer.max_staleness, arrays.newest)
+        self._exchange = FragmentExchange(
+            self._layout, outer.up_codec, outer.max_staleness, arrays.newest, outer.error_feedback
+        )
         self._handing_in.begin(welcome["run"], self._layout, self._exchange, outer.carry_over)
         clocks = await self._restore(welcome["restore"])
         if clocks is None:

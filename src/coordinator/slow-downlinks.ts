@@ -95,8 +95,9 @@ export function downlinkIs(step: Step, { island: name, is }: Event & { readonly 
   step.island(name, {
     downlink: is === 'usual' ? undefined : { is, sinceMerges: step.state.merges, sinceMs: step.nowMs },
   });
-  if (was === 'usual' || is === 'usual') step.record({ kind: 'downlink', island: name, isSlow: is !== 'usual' });
   if (was === 'receiving') hasReceived(step, island);
+  const isNews = (was === 'usual' || is === 'usual') && step.islandOf(name).status === 'training';
+  if (isNews) step.record({ kind: 'downlink', island: name, isSlow: is !== 'usual' });
 }
 
 /**

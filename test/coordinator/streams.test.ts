@@ -4,7 +4,10 @@ import { connect, type Socket } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it, onTestFinished } from 'vitest';
 import type { WebSocket } from 'ws';
-import { Listener } from '../../src/coordinator/server/listener.ts';
+import { Listener, type ListenerOptions } from '../../src/coordinator/server/listener.ts';
+import { handOnSocket } from '../../src/host/cluster/hand-on.ts';
+import { HANDED_ON } from '../../src/host/cluster/handed-on.ts';
+import type { Peer } from '../../src/host/cluster/tables.ts';
 import { openStreams } from '../../src/island/node/open-streams.ts';
 import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
 import { STREAMS } from '../../src/protocol/streams.ts';
@@ -12,7 +15,7 @@ import { streamsOf } from '../../src/stream-bundle.ts';
 import { patientLimits } from './hosted.ts';
 
 /** A real port that sends back what it is sent. */
-async function echoing({ letsIn = true, patienceMs = 60_000 } = {}) {
+async function echoing({ letsIn = true, patienceMs = 60_000 } = {}, more: Partial<ListenerOptions> = {}) {
   const listener = await Listener.start({
     host: '127.0.0.1',
     port: 0,
@@ -20,20 +23,21 @@ async function echoing({ letsIn = true, patienceMs = 60_000 } = {}) {
     known: { hosts: [], origins: [] },
     limits: { ...patientLimits(), patienceMs },
     nowMs: () => performance.now(),
+    ...more,
   });
   onTestFinished(() => listener.close());
-  const came = Promise.withResolvers<{ readonly socket: WebSocket; readonly wire: Socket }>();
-  listener.attach(['run'], {
+  const came = Promise.withResolvers<{ readonly socket: WebSocket; readonly wire: Socket; readonly address: string }>();
+  const detach = listener.attach(['run'], {
     knows: () => false,
     request: async () => {},
     turnedAway() {},
-    socket(socket, wire) {
+    socket(socket, wire, address) {
       if (letsIn) listener.guard.letIn(wire);
       socket.on('error', () => {}).on('message', (data) => socket.send(data));
-      came.resolve({ socket, wire });
+      came.resolve({ socket, wire, address });
     },
   });
-  return { listener, came: came.promise, url: `ws://127.0.0.1:${listener.port}/v1/run` };
+  return { listener, detach, came: came.promise, url: `ws://127.0.0.1:${listener.port}/v1/run` };
 }
 
 async function dial(url: string, streams: number) {
@@ -44,7 +48,7 @@ async function dial(url: string, streams: number) {
     {
       opened: opened.resolve,
       closed: closed.resolve,
-      failed: ({ why }) => opened.reject(new Error(why)),
+      failed: ({ why, remedy }) => opened.reject(new Error(`${why} ${remedy}`)),
       message: (data) => void heard.push(data as Uint8Array),
       notBefore() {},
     },
@@ -121,6 +125,38 @@ it.each([
   );
   await once(socket, 'close');
   expect(said).toMatch(answer);
+});
+
+/** A port that hands on to another. @param meanwhile happens to a connection before it is */
+async function handingOn(meanwhile: (socket: Socket) => Promise<unknown> = async () => {}) {
+  const there = await echoing({ letsIn: false }, { handedOn: ({ headers }) => headers[HANDED_ON]?.toString() });
+  const peer = { name: 'there', addresses: [`127.0.0.1:${there.listener.port}`], fingerprint: null } as unknown as Peer;
+  const handed = Promise.withResolvers<void>();
+  const { listener, detach } = await echoing(
+    {},
+    {
+      elsewhere: async () => async (request, socket, head) => {
+        await meanwhile(request.socket);
+        handed.resolve(await handOnSocket(request, socket, head, peer, '127.0.0.9'));
+      },
+    },
+  );
+  detach();
+  return { there, handed: handed.promise, url: `ws://127.0.0.1:${listener.port}/v1/runs/run/island` };
+}
+
+it('the host that streams are handed on to counts each, and knows from where they came', async () => {
+  const { there, url } = await handingOn();
+  await dial(url, 4);
+  expect([(await there.came).address, there.listener.guard.strangers]).toEqual(['127.0.0.9', 4]);
+});
+
+it('a connection that ends while it is handed on leaves none behind', async () => {
+  const { there, url, handed } = await handingOn((socket) => once(socket.destroy(), 'close'));
+  await expect(dial(url, 1)).rejects.toThrow();
+  await handed;
+  await sleep(100);
+  await expect.poll(() => there.listener.guard.sockets).toBe(0);
 });
 
 it('who is refused several streams is told what to try', async () => {

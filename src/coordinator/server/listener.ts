@@ -7,6 +7,7 @@ import { explainSystemError, HelioError } from '../../errors.ts';
 import { MAX_FRAME_BYTES } from '../../protocol/frame.ts';
 import { refusal } from '../../protocol/refusal.ts';
 import { STREAMS } from '../../protocol/streams.ts';
+import { StreamBundle } from '../../stream-bundle.ts';
 import { Bundling } from './bundling.ts';
 import { ConnectionGuard, type TurnedAway } from './connection-guard.ts';
 import { EventLoopLoad } from './event-loop-load.ts';
@@ -260,19 +261,18 @@ export class Listener {
     const why = this.#refusal(request);
     if (why !== undefined)
       return this.#turnAway(socket, why === 'host' ? '421 Misdirected Request' : '403 Forbidden', why);
-    if (request.headers.upgrade === STREAMS) {
-      if (head.length > 0 || !this.#bundling.take(request)) this.#turnAway(socket, '400 Bad Request', 'malformed');
-      return;
-    }
     const address = addressOfRequest(request);
     const run = this.#run(place.run);
     if (run === undefined && !this.guard.mayAsk(address)) return void socket.destroy();
     const { elsewhere } = this.#options;
-    if (run !== undefined || place.run === undefined || elsewhere === undefined || isHandedOn(request))
+    // Streams are handed on one by one, so that the other host counts each.
+    const stays = isHandedOn(request) || socket instanceof StreamBundle;
+    if (run !== undefined || place.run === undefined || elsewhere === undefined || stays)
       return this.#accept(request, socket, head, run, place.run);
     const refuse = (): void => this.#accept(request, socket, head, undefined, place.run);
     elsewhere(place.run)
       .then((handOn) => {
+        if (socket.destroyed) return;
         if (handOn === undefined) return refuse();
         // The other host decides whether it is let in. One that does not answer may be gone: then it asks again.
         this.guard.pass(wire);
@@ -293,6 +293,10 @@ export class Listener {
     run: RunAtPort | undefined,
     name: string | undefined,
   ): void {
+    if (request.headers.upgrade === STREAMS) {
+      if (head.length > 0 || !this.#bundling.take(request)) this.#turnAway(socket, '400 Bad Request', 'malformed');
+      return;
+    }
     const [wire, address] = [request.socket, addressOfRequest(request)];
     this.#sockets.handleUpgrade(request, socket, head, (webSocket) => {
       this.guard.watch(wire);

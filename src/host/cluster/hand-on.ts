@@ -78,6 +78,8 @@ export async function handOnSocket(
   word: string,
 ): Promise<void> {
   const there = await connectTo(peer);
+  // It may have ended meanwhile, and says so only once.
+  if (socket.destroyed) return void there.destroy();
   const lines = [`${request.method} ${request.url} HTTP/1.1`];
   for (let i = 0; i < request.rawHeaders.length; i += 2)
     if (request.rawHeaders[i]!.toLowerCase() !== HANDED_ON)

@@ -48,8 +48,10 @@ export class DataRequests {
     const url = new URL(path, route.url.replace(/^ws/, 'http'));
     const { fingerprint } = route;
     const send = url.protocol === 'https:' ? secureRequest : plainRequest;
+    // Of the request: what a proxy's agent is given holds for the way to the proxy alone.
+    const trust = fingerprint === undefined ? {} : { rejectUnauthorized: false };
     return new Promise((resolve, reject) => {
-      const request = send(url, { headers, agent: this.#agentOf(route, url), timeout: SILENCE_MS });
+      const request = send(url, { ...trust, headers, agent: this.#agentOf(route, url), timeout: SILENCE_MS });
       request.on('response', (answer) => resolve(responseOf(answer, this.#down)));
       request.on('timeout', () => request.destroy(new Error(`no answer within ${SILENCE_MS / 1000} s`)));
       request.on('error', reject);
@@ -61,14 +63,13 @@ export class DataRequests {
   #agentOf(route: Route, url: URL): HttpAgent {
     const before = this.#agents.get(route);
     if (before !== undefined) return before;
-    const { fingerprint, localAddress } = route;
+    const { localAddress } = route;
     const settings = {
       keepAlive: true,
       maxSockets: CONNECTIONS,
       // With a session of before no certificate is shown.
       maxCachedSessions: 0,
       ...(localAddress === undefined ? {} : { localAddress }),
-      ...(fingerprint === undefined ? {} : { rejectUnauthorized: false }),
     };
     const proxy = getProxyForUrl(url.href);
     const made =

@@ -1,9 +1,19 @@
 import { randomBytes } from 'node:crypto';
-import { request as plainRequest } from 'node:http';
+import { type IncomingMessage, request as plainRequest } from 'node:http';
 import { type RequestOptions, request as secureRequest } from 'node:https';
 import type { Socket } from 'node:net';
 import { STREAMS, writeStreamPlace } from '../../protocol/streams.ts';
 import { StreamBundle } from '../../stream-bundle.ts';
+
+/** Somebody answered, and not with the upgrade. */
+export class StreamsRefused extends Error {
+  readonly answer: IncomingMessage;
+
+  constructor(answer: IncomingMessage) {
+    super(`HTTP ${answer.statusCode}`);
+    this.answer = answer;
+  }
+}
 
 /**
  * Opens several connections to the address of a WebSocket, over which it then runs as over one.
@@ -29,9 +39,7 @@ export async function openStreams(
       // No common agent: it would resume TLS sessions, which show no certificate.
       const asking = request(url.replace(/^ws/, 'http'), { agent: false, ...options, headers });
       asking.on('upgrade', (_, socket) => opened(socket.on('error', failed)));
-      asking.on('response', ({ statusCode }) =>
-        failed(new Error(`HTTP ${statusCode} when asked for ${count} streams: try without --streams`)),
-      );
+      asking.on('response', (answer) => failed(new StreamsRefused(answer)));
       asking.on('error', failed).end();
       ends.push(() => asking.destroy().socket?.destroy());
     });

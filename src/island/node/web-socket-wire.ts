@@ -1,3 +1,4 @@
+import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import { HttpsProxyAgent } from 'https-proxy-agent';
 import { getProxyForUrl } from 'proxy-from-env';
@@ -10,7 +11,7 @@ import type { LinkTurns } from '../../turns.ts';
 import type { Wire, WireHandlers } from '../coordinator-socket.ts';
 import type { Route } from '../route-search.ts';
 import { certificateOf } from './certificate.ts';
-import { openStreams } from './open-streams.ts';
+import { openStreams, StreamsRefused } from './open-streams.ts';
 import { PacketLoss } from './packet-loss.ts';
 import { OTHER_CERTIFICATE, routeErrorOf } from './route-errors.ts';
 
@@ -48,14 +49,18 @@ export const openWebSocket = (route: Route, handlers: WireHandlers, down?: LinkT
     if (fingerprint !== undefined && streamsOf(opened).some((each) => certificateOf(each) !== fingerprint))
       handlers.failed(OTHER_CERTIFICATE);
   });
-  socket.once('unexpected-response', (_, { statusCode, headers }) => {
+  const refused = ({ statusCode = 0, headers }: IncomingMessage): void => {
     const afterS = Number(headers['retry-after']);
     if (afterS > 0) handlers.notBefore(afterS);
-    handlers.failed({ why: `HTTP ${statusCode}`, remedy: undefined });
+    // So answer older hosts, and what stands in front of one and knows WebSockets alone.
+    const knowsNoStreams = streams > 1 && [400, 404, 426].includes(statusCode);
+    handlers.failed({ why: `HTTP ${statusCode}`, remedy: knowsNoStreams ? 'Try without --streams.' : undefined });
+  };
+  socket.once('unexpected-response', (_, answer) => refused(answer));
+  socket.on('error', (error) => {
+    if (error instanceof StreamsRefused) return refused(error.answer);
+    handlers.failed(isAnswered ? { why: error.message, remedy: undefined } : routeErrorOf(error, route));
   });
-  socket.on('error', (error) =>
-    handlers.failed(isAnswered ? { why: error.message, remedy: undefined } : routeErrorOf(error, route)),
-  );
   /** Who wants nothing to be read now. */
   const holds = new Set<'reader' | 'cap'>();
   const hold = (who: 'reader' | 'cap'): void => {

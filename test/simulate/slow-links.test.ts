@@ -60,3 +60,13 @@ it('behind a host with a thin link nobody trains what the next merge would take 
   });
   for (const { steps, mergedTokens } of islands) expect(mergedTokens / 8_192 / steps).toBeGreaterThan(0.95);
 });
+
+it.each([
+  ['the host’s link', { uplinkMbitPerS: 4 }, {}],
+  ['a link that they share', {}, { sharedLink: true, downlinkMbitPerS: 4 }],
+  ['a link that loses packets', {}, { packetLoss: 0.04 }],
+])('a run waits for islands that all need more than an hour for the model, over %s', (_, host, link) => {
+  const run = { parameters: 135e6, steps: 10, tokensPerStep: 1_000 };
+  const { status } = simulated({ run, host, islands: [{ name: 'lab', count: 4, tokensPerS: 1_000, ...link }] });
+  expect(status).toBe('finished');
+});

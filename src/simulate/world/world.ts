@@ -18,6 +18,7 @@ import type {
 } from './description.ts';
 import { IslandShell } from './island-shell.ts';
 import { type IslandHome, LivingHome } from './living-home.ts';
+import { lossyBitsPerS } from './lossy.ts';
 import type { Member } from './member.ts';
 import { Pipe } from './pipe.ts';
 import { RelayShell } from './relay-shell.ts';
@@ -228,9 +229,22 @@ const behind = (island: IslandShell, relay: RelayShell): Member => ({
 
 const GATHER_MS = 3_600_000;
 
-function settingsOf({ run, islands, host }: WorldDescription, fragments: readonly Fragment[]): RunSettings {
-  const slowestBitsPerS = islands.reduce((least, { downBitsPerS }) => Math.min(least, downBitsPerS), host.upBitsPerS);
-  const modelMs = (32_000 * run.parameters) / slowestBitsPerS;
+/** What the slowest gets while all fetch the model at once. Of very many homes only some do. */
+function slowestBitsPerS({ islands, relays = [], host, byTheHour }: WorldDescription): number {
+  const direct = byTheHour ? 1 : relays.length + islands.filter(({ relay }) => relay === undefined).length;
+  const shares = [...Map.groupBy(islands, ({ sharedLink }) => sharedLink)].flatMap(([link, all]) =>
+    link === undefined || byTheHour ? [] : all[0]!.downBitsPerS / all.length,
+  );
+  return [...islands, ...relays].reduce(
+    (least, { downBitsPerS, roundTripMs, packetLoss = 0 }) =>
+      Math.min(least, downBitsPerS, lossyBitsPerS(roundTripMs, packetLoss)),
+    Math.min(host.upBitsPerS / direct, ...shares),
+  );
+}
+
+function settingsOf(description: WorldDescription, fragments: readonly Fragment[]): RunSettings {
+  const { run, islands } = description;
+  const modelMs = (32_000 * run.parameters) / slowestBitsPerS(description);
   return {
     outer: run.outer,
     steps: run.steps,

@@ -26,8 +26,8 @@ export const oneThin: Section = {
   id: 'one-thin',
   figures: async () =>
     Object.entries(CASES).map(([id, given]) => {
-      const { times, trained, merged } = besideGood(...given);
-      const note = `longer for all; of the run's steps it trains ${Math.round(100 * trained)} %, and ${Math.round(100 * merged)} % are merged`;
+      const { times, timesWithStart, trained, merged } = besideGood(...given);
+      const note = `longer for all, ${Math.round(100 * (timesWithStart - 1))} % with the wait for its model; of the run's steps it trains ${Math.round(100 * trained)} %, and ${Math.round(100 * merged)} % are merged`;
       return { id: `planet.one-thin.${id}`, value: 100 * (times - 1), unit: '%', target: null, met: null, note };
     }),
 };
@@ -47,11 +47,14 @@ export function besideGood(eighth: object, change: object = {}) {
     const { endedMs, islands } = simulateWorld(
       worldOf(parseWorld(JSON.stringify(world), 'world') as WorldFile, 'world'),
     );
-    return { tookMs: endedMs - islands[0]!.beganMs, ...islands.at(-1)! };
+    return { endedMs, tookMs: endedMs - islands[0]!.beganMs, ...islands.at(-1)! };
   };
-  const { tookMs, steps, mergedTokens } = live(eighth);
+  const { endedMs, tookMs, steps, mergedTokens } = live(eighth);
+  const usual = live({});
   return {
-    times: tookMs / live({}).tookMs,
+    times: tookMs / usual.tookMs,
+    /** A run begins once all have the model. */
+    timesWithStart: endedMs / usual.endedMs,
     trained: steps / run.steps,
     merged: mergedTokens / run.tokensPerStep / run.steps,
   };

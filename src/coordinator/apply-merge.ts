@@ -86,7 +86,7 @@ export function applyMerge(step: Step, decision: MergeDecision, asked: readonly 
   for (const { island, round, steps } of contributions) {
     if (mayBeSlow(outer)) countEmpty(step, island, steps);
     const { merged, fellBehind } = step.islandOf(island);
-    step.island(island, { merged: merged.with(index, round), ...(fellBehind ? { fellBehind: 0 } : {}) });
+    step.island(island, { merged: merged.with(index, round), ...(fellBehind && steps > 0 ? { fellBehind: 0 } : {}) });
   }
   const tokens = contributions.reduce((sum, contribution) => sum + contribution.tokens, 0);
   step.update({

@@ -3,6 +3,7 @@ import type { IslandMessage } from '../protocol/messages.ts';
 import { type Standing, standing } from '../protocol/standing.ts';
 import { CATCHES_UP } from './falling-behind.ts';
 import { entryOf } from './persistent-map.ts';
+import { hasUsualLink } from './reducing.ts';
 import { isOver, nextMergeStepOf, runStepOf } from './run.ts';
 import { isPicked } from './sampling.ts';
 import type { Island, RunSettings, RunState } from './state.ts';
@@ -68,10 +69,10 @@ function atWork(settings: RunSettings, state: RunState, island: Island): Standin
 }
 
 /** Where islands exchange directly: whether this one does. */
-function wayOf({ outer }: RunSettings, { reach, thin, downlink }: Island): string {
+function wayOf({ outer }: RunSettings, island: Island): string {
   if (outer.topology !== 'butterfly') return '';
-  if (thin !== undefined || downlink !== undefined)
-    return ' It exchanges by the coordinator: its link is thinner than the others’.';
+  if (!hasUsualLink(island)) return ' It exchanges by the coordinator: its link is thinner than the others’.';
+  const { reach } = island;
   return reach === undefined
     ? ' It exchanges by the coordinator: no other island reaches it.'
     : ` It exchanges directly with islands ${reach === 'near' ? 'in its network' : 'that reach it'}.`;

@@ -228,7 +228,7 @@ export interface Island {
     | undefined;
   /** Merges in a row to which it handed in no step. */
   readonly empty?: number;
-  /** How often it has missed merges as it still received, since it was last merged (`falling-behind.ts`). */
+  /** How often it has missed merges as it still received, since work of it was last merged (`falling-behind.ts`). */
   readonly fellBehind?: number;
   /** Who reaches it, where islands exchange directly: those in the coordinator's own network, or all; nothing where it hands in to the coordinator. */
   readonly reach?: 'near' | 'open';

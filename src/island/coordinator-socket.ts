@@ -10,6 +10,7 @@ import {
   type IslandMessage,
   MAX_WELCOME_BYTES,
 } from '../protocol/messages.ts';
+import { transferMetered } from '../protocol/metered.ts';
 import { isFinalToIsland } from '../protocol/refusal.ts';
 import { RELAY_IS_BACK } from '../protocol/relay.ts';
 import type { DirectExchange } from './direct-exchange.ts';
@@ -33,8 +34,9 @@ export interface Wire extends Socket {
   /** Without what TLS and the network add; of messages that came whole, where nothing else can be seen. */
   readonly bytesRead: number;
   readonly bytesWritten: number;
-  /** What it carries, where the host can measure that. */
+  /** Share of its packets that were sent again, where the system tells. */
   readonly packetLoss?: number | undefined;
+  /** What it carries, where the host can measure that. */
   readonly meter?:
     | Pick<LinkMeter, 'arrived' | 'begins' | 'left' | 'look' | 'inBitsPerS' | 'outBitsPerS' | 'roundTripMs'>
     | undefined;
@@ -207,9 +209,7 @@ export class CoordinatorSocket {
     // What has come in part is gone on with.
     if (from === 0 && (await this.#link?.offers(packed))) return;
     if (!this.#wire.isOpen) return;
-    this.#wire.meter?.begins(packed.payload.length - from);
-    await this.#channel.transfer(packed, from);
-    if (this.#channel.waitingBytes === 0) this.#wire.meter?.left();
+    await transferMetered(this.#channel, this.#wire.meter, packed, from);
   }
 
   /** Undefined where nobody measures it. */

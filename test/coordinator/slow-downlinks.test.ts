@@ -71,12 +71,12 @@ describe('one that receives slowly', () => {
     { expectedIslands: 3, steps: 1_000, leaseMs: 1e9 },
   );
 
-  function run() {
-    let [state, nowMs] = [initialState(settings), 0];
+  function run(given = settings) {
+    let [state, nowMs] = [initialState(given), 0];
     const said: string[] = [];
     const tell = (event: Event, afterMs = 0): void => {
       nowMs += afterMs;
-      const outcome = react(settings, state, event, nowMs);
+      const outcome = react(given, state, event, nowMs);
       state = outcome.state;
       for (const effect of outcome.effects)
         if (effect.kind === 'send') said.push(`${effect.island} ${effect.message.kind}`);
@@ -138,6 +138,12 @@ describe('one that receives slowly', () => {
     expect(said.at(-1)).toBe('thin start');
   });
 
+  it('is sent no more once it holds, where each merge is a whole model', () => {
+    const { tell, round } = run({ ...settings, outer: { ...settings.outer, downCodec: 'f32' } });
+    tell({ kind: 'downlink', island: 'thin', is: 'receiving' });
+    expect([1, 2, 3].map(() => round(['a', 'b']).includes('merged for a b thin'))).toEqual([true, true, false]);
+  });
+
   function resting() {
     const made = run();
     const fallBehind = (): void => {
@@ -148,6 +154,10 @@ describe('one that receives slowly', () => {
     fallBehind();
     made.tell({ kind: 'joined', island: 'thin', key: 'thin', invitation: null, holds: [] });
     made.tell({ kind: 'ready', island: 'thin', restored: null });
+    // It is asked at once, and has nothing yet: that is no sign that it keeps up.
+    made.round(['a', 'b']);
+    made.tell({ kind: 'contributed', island: 'thin', fragment: 0, version: 10, round: 1, steps: 0, tokens: 0 });
+    expect(made.state().merges).toBe(11);
     fallBehind();
     return made;
   }

@@ -827,9 +827,10 @@ export class World {
     this.#mayRest(island);
     this.#lie(island);
     const { state, activity: next } = activity(island.state, this.nowMs);
-    // Each fragment has its own grace: who holds for one may be asked for another meanwhile.
+    // The momentum has a grace of its own: who holds for the model may be asked for it meanwhile.
     const begun = state.clocks.findIndex(({ heldSinceMs }, i) => heldSinceMs !== island.state.clocks[i]!.heldSinceMs);
-    if (begun >= 0 && begun !== island.heldFor) [island.heldFor, island.heldSinceMs] = [begun, null];
+    const isShared = state.work?.outer.shareMomentumEvery !== undefined;
+    if (isShared && begun >= 0 && begun !== island.heldFor) [island.heldFor, island.heldSinceMs] = [begun, null];
     island.state = state;
     this.asked(island.name, this.nowMs, next.kind === 'step' ? null : next.untilMs);
     island.stepping = next.kind === 'step';

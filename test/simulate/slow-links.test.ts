@@ -8,8 +8,8 @@ it.each([
   ['sends slowly', { uplinkMbitPerS: 10 }, 1.2, 0.9],
   ['sends slowly, behind a relay', { uplinkMbitPerS: 4, relay: { uplinkMbitPerS: 1_000 } }, 1.2, 0.1],
 ])('an island that %s holds up nobody much, and what it trains is merged', (_, eighth, most, least) => {
-  const { times, merged } = besideGood(eighth);
-  expect(times).toBeLessThan(most);
+  const { timesWithStart, merged } = besideGood(eighth);
+  expect(timesWithStart).toBeLessThan(most);
   expect(merged).toBeGreaterThan(least);
 });
 

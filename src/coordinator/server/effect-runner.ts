@@ -4,6 +4,7 @@ import { isMomentum } from '../../outer/shared-momentum.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';
 import { type Content, type Packed, type Payload, shared } from '../../protocol/frame.ts';
 import { contentHash } from '../../protocol/hash.ts';
+import { transferMetered } from '../../protocol/metered.ts';
 import { placeOf } from '../due.ts';
 import type { Effect, RunRecord, Word } from '../events.ts';
 import { recordOf } from '../merge-records.ts';
@@ -335,12 +336,6 @@ export class EffectRunner {
     const there = peer.beginnings.find(({ hash, bytes }) => hash === packed.hash && bytes <= packed.payload.length);
     peer.beginnings = peer.beginnings.filter((beginning) => beginning !== there);
     const from = there?.bytes ?? 0;
-    peer.link?.begins(packed.payload.length - from);
-    peer.channel.transfer(packed, from).then(
-      () => {
-        if (peer.channel.waitingBytes === 0) peer.link?.left();
-      },
-      (error: unknown) => this.#context.unsent(peer, error),
-    );
+    transferMetered(peer.channel, peer.link, packed, from).catch((error: unknown) => this.#context.unsent(peer, error));
   }
 }

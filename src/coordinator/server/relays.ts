@@ -7,6 +7,7 @@ import { contentHash } from '../../protocol/hash.ts';
 import { helloText, isSignedBy } from '../../protocol/identity.ts';
 import { readInvitation } from '../../protocol/invitation.ts';
 import type { IslandMessage } from '../../protocol/messages.ts';
+import { transferMetered } from '../../protocol/metered.ts';
 import { RefusedForNow } from '../../protocol/refusal.ts';
 import { RELAY_IS_BACK } from '../../protocol/relay.ts';
 import { agreedVersion } from '../../protocol/versions.ts';
@@ -285,11 +286,7 @@ export class Relays {
 
   #transfer(peer: Peer, packed: Packed): void {
     if (peer.channel.waitingBytes > this.#effectRunner.mostBehind) return this.#overrun(peer);
-    peer.link!.begins(packed.payload.length);
-    peer.channel.transfer(packed).then(
-      () => peer.channel.waitingBytes === 0 && peer.link!.left(),
-      (error: unknown) => this.#context.refuse(peer, error),
-    );
+    transferMetered(peer.channel, peer.link, packed).catch((error: unknown) => this.#context.refuse(peer, error));
   }
 
   /** It needs every merge, and would never catch up. Words would wait behind all that: it hears why when it asks again. */

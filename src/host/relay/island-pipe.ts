@@ -14,6 +14,7 @@ import {
   islandMessageSchema,
   MAX_MESSAGE_BYTES,
 } from '../../protocol/messages.ts';
+import { transferMetered } from '../../protocol/metered.ts';
 import { refusal } from '../../protocol/refusal.ts';
 import { TELLING_MS } from '../../protocol/relay.ts';
 import type { Averages, Neighbour } from './averages.ts';
@@ -188,11 +189,9 @@ export class IslandPipe implements Neighbour {
         const there = this.#beginnings.find((beginning) => beginning.hash === hash);
         this.#beginnings = this.#beginnings.filter((beginning) => beginning !== there);
         const from = there !== undefined && there.bytes <= ready.payload.length ? there.bytes : 0;
-        this.#meter.begins(ready.payload.length - from);
-        this.#channel
-          .transfer(sharedAs(ready, content), from)
-          .then(() => this.#channel.waitingBytes === 0 && this.#meter.left())
-          .catch((error: unknown) => this.close(1011, String(error)));
+        transferMetered(this.#channel, this.#meter, sharedAs(ready, content), from).catch((error: unknown) =>
+          this.close(1011, String(error)),
+        );
       }),
     );
   }

@@ -53,13 +53,13 @@ interface FragmentState {
 
 /** The tensors of a region: the model as the coordinator has it, and what its islands have handed in. */
 export class Region {
-  readonly #normBound: number;
+  readonly #outer: Pick<OuterSettings, 'normBound' | 'errorFeedback'>;
   readonly #fragments: readonly FragmentState[];
   /** Bytes that a contribution to each fragment may have. */
   readonly mostBytes: readonly number[];
 
   constructor(fragments: readonly Fragment[], outer: OuterSettings) {
-    this.#normBound = outer.normBound;
+    this.#outer = outer;
     this.mostBytes = fragments.map((layout) => Aggregation.mostBytes(layout, outer));
     const thrifty = upCodecsOf(outer, fragments).slice(1);
     this.#fragments = fragments.map((layout) => {
@@ -144,7 +144,7 @@ export class Region {
     for (const { known } of asked) known.isSummed = true;
     const scales = scalesOf(
       asked.map(({ known, weight }) => ({ weight, length: known.length })),
-      this.#normBound,
+      this.#outer.normBound,
     );
     const mean = new Float32Array(layout.elements);
     for (const [i, { known }] of asked.entries()) {
@@ -152,12 +152,8 @@ export class Region {
       // Heartbeats go on.
       await nextTurn();
     }
-    const { encoded, residual, memory } = packUpdate(codecOf(state, codec), {
-      parameters: new Float32Array(layout.elements),
-      base: mean,
-      sign: -1,
-      ...settled,
-    });
+    const update = { parameters: new Float32Array(layout.elements), base: mean, sign: -1, ...settled } as const;
+    const { encoded, residual, memory } = packUpdate(codecOf(state, codec), update, this.#outer.errorFeedback);
     state.pending = { residual, memory };
     return encoded;
   }

@@ -108,7 +108,7 @@ export const worldSchema = z.strictObject({
     .default(0)
     .describe('Of all chance: clouds, grids, failures, who is picked. `--seed` takes its place.'),
   from: z.iso
-    .datetime({ precision: -1, error: 'is a day and a time in UTC, like 2026-06-15T00:00Z' })
+    .datetime({ precision: -1, error: 'expected a day and a time in UTC, like 2026-06-15T00:00Z' })
     .default('2026-06-20T00:00Z')
     .describe('When the world’s clock begins.'),
   run: z

@@ -100,8 +100,10 @@ esac
 
   it('has the limit of before back after a process that was killed', async () => {
     program();
-    (await open())!.aim(380);
-    await expect.poll(limit).toBe(280);
+    const killed = (await open())!;
+    killed.aim(380);
+    // It reads its limit back; one that was killed does nothing more once the next is there.
+    await expect.poll(() => [limit(), killed.drawsW]).toEqual([280, 380]);
     const next = (await open())!;
     expect([limit(), next.drawsW]).toEqual([350, 450]);
   });

@@ -1,3 +1,4 @@
+import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { openWeights } from '../../src/ml/models/hugging-face.ts';
@@ -46,7 +47,7 @@ describe('heliotrope simulate, of a run file', () => {
       'SCAFFOLD, whose islands remember what they corrected',
       { ...digits, inner: { rate: 0.1 }, outer: { strategy: 'scaffold', innerSteps: 5, sampling: { sites: 2 } } },
     ],
-    ['the default rule, with Muon and four bits', { islands: 2 }],
+    ['the default rule, with Muon and two bits', { islands: 2 }],
     [
       'a slow momentum that is averaged',
       { islands: 2, inner: { slowMomentum: {} }, outer: { innerSteps: 4, shareMomentumEvery: 2 } },
@@ -72,6 +73,20 @@ describe('heliotrope simulate, of a run file', () => {
     },
     60_000,
   );
+
+  it('measures the model of the last merge behind a relay, too', async () => {
+    const train = tinyRun(folder, 'relayed', { islands: 2, stop: { steps: 20 } });
+    const lastLoss = async (name: string, way: object): Promise<number> => {
+      writeFileSync(
+        path.join(folder, name),
+        JSON.stringify({ train, islands: [{ name: 'island', count: 2, ...way }] }),
+      );
+      const { status, stdout, stderr } = await run(['simulate', name, '--json'], folder);
+      expect(status, stderr).toBe(0);
+      return (JSON.parse(stdout) as WorldOutcome).curve!.at(-1)!.loss;
+    };
+    expect(await lastLoss('behind.yaml', { relay: { uplinkMbitPerS: 100 } })).toBe(await lastLoss('direct.yaml', {}));
+  }, 60_000);
 
   it('trains a hundred clients that know two digits each, ten of them a round', async () => {
     const world = path.join(PACKAGE_FOLDER, 'examples/worlds/clients.yaml');

@@ -56,6 +56,7 @@ export class RelayShell implements Upstream {
   /** From the coordinator to an island that is here. @param own of the island */
   to(name: string, own: Connection): Downward {
     this.#owns.set(name, own);
+    const nextTurn = inOrder();
     return {
       hops: () => [...this.connection.hops(), ...own.hops()],
       get upBitsPerS() {
@@ -67,8 +68,8 @@ export class RelayShell implements Upstream {
         const passOn = (): void => {
           if (isSame()) own.sendDown(bytes, arrive);
         };
-        if (payload === undefined) this.connection.sendDown(bytes, passOn);
-        else this.connection.sendDown(MESSAGE_BYTES, () => this.#once(payload, bytes, passOn));
+        if (payload === undefined) this.connection.sendDown(bytes, () => nextTurn(passOn)());
+        else this.connection.sendDown(MESSAGE_BYTES, () => this.#once(payload, bytes, nextTurn(passOn)));
       },
     };
   }
@@ -88,4 +89,17 @@ export class RelayShell implements Upstream {
       for (const each of all) each();
     });
   }
+}
+
+/** Nothing overtakes a payload that the relay still fetches, or an island would measure the model before it. @returns what takes a turn, and gives what says that it is ready */
+function inOrder(): (send: () => void) => () => void {
+  const waiting: { readonly send: () => void; isReady: boolean }[] = [];
+  return (send) => {
+    const turn = { send, isReady: false };
+    waiting.push(turn);
+    return () => {
+      turn.isReady = true;
+      while (waiting[0]?.isReady) waiting.shift()!.send();
+    };
+  };
 }

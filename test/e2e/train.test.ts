@@ -67,6 +67,8 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
       expect([name, trace.some((span) => span.ph === 'X' && span.name === name)]).toEqual([name, true]);
     const drawn = reportIn(made)['/v1/runs/four/curve'] as Curve;
     expect(drawn.validationLoss.findLast((loss) => loss !== null)).toBeCloseTo(summary.validationLoss.after!, 4);
+    expect(reportIn(made)['/v1/runs/four']).toMatchObject({ state: 'finished' });
+    expect(JSON.stringify(reportIn(made))).not.toContain('hosted-elsewhere');
     expect(summary.bytesPerIsland).toBeLessThan(summary.bytesPerIslandDataParallel / 5);
     expect(summary).toMatchObject({ energyQuality: 'assumed', hardware: expect.stringMatching(/^4 × cpu with \d/) });
     expect(readFileSync(path.join(made, 'README.md'), 'utf8')).toMatch(

@@ -33,12 +33,18 @@ interface Costs {
   readonly traffic?: readonly (readonly [string, { readonly sentBytes: number; readonly receivedBytes: number }])[];
 }
 
-/** A run that nobody hosts here, read from its folder. Nothing in it is changed. */
-export async function openEndedRun(folder: string): Promise<RunSource & { close(): Promise<void> }> {
+/**
+ * A run that nobody hosts here, read from its folder. Nothing in it is changed.
+ *
+ * @param hosted whether it goes on in another process
+ */
+export async function openEndedRun(
+  folder: string,
+  hosted = isHosted(folder),
+): Promise<RunSource & { close(): Promise<void> }> {
   const run = path.basename(folder);
   const { job } = readRunFile(path.join(folder, 'run.yaml'));
   // One that goes on elsewhere has the summary of when it was stopped.
-  const hosted = isHosted(folder);
   const summary = hosted ? undefined : readSummary(folder);
   const costs = readJson<Costs>(path.join(folder, 'costs.json')) ?? {};
   const startedAt = summary?.startedAt ?? costs.startedAt;

@@ -39,7 +39,8 @@ export async function writeReport(folder: string, beside: readonly string[] = []
   const answers: Record<string, unknown> = {};
   const lines = [];
   for (const each of [folder, ...beside]) {
-    const run = await openEndedRun(each);
+    // Whoever has ended a run still holds its lock while the report is written.
+    const run = await openEndedRun(each, false);
     try {
       const whole = withHomes(run);
       await answer(whole, answers);

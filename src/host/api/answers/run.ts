@@ -1,3 +1,4 @@
+import { stepText } from '../../../protocol/endless.ts';
 import { isExternal } from '../../../protocol/external.ts';
 import { unitOf } from '../../../protocol/job.ts';
 import { isQuestion } from '../../../protocol/question.ts';
@@ -82,7 +83,7 @@ export function isFalling(losses: readonly number[]): boolean {
 function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null): string {
   const { job } = source;
   const { state, runStep, steps, islands, losses, validationLoss, trainingLoss, standing } = line;
-  const at = `step ${integer(runStep)} of ${integer(steps)}`;
+  const at = stepText(runStep, steps);
   const measured = validationLoss ?? trainingLoss;
   const kind = validationLoss === null ? 'training' : 'validation';
   const loss = measured === null ? '' : `, ${kind} loss ${measured.toFixed(3)}`;

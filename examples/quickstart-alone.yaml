@@ -7,7 +7,7 @@ model: { architecture: llama, layers: 5, width: 128, heads: 4 }
 context: 128
 batch: 8
 islands: 1
-inner: { optimizer: muon, rate: 0.03, warmUpSteps: 20 }
+inner: { rate: 0.03, adamRate: 0.025, weightDecay: { matrix: 0.05 } }
 outer: { strategy: fedavg, innerSteps: 40 }
 stop: { steps: 400 }
 evaluation: { everyMerges: 1, tokens: 32768 }

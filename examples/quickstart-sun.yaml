@@ -7,6 +7,5 @@ model: { architecture: llama, layers: 5, width: 128, heads: 4 }
 context: 128
 batch: 8
 islands: 5
-inner: { optimizer: muon, rate: 0.03, warmUpSteps: 20 }
 outer: { innerSteps: 20 }
 stop: { steps: 500 }

@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=../schema/run.schema.json
 # What `npm run quickstart` trains. How the islands learn together is left to the default rule:
-# docs/decisions/0010-default-outer-settings.md; why this model: docs/decisions/0006-quickstart-calibration.md
+# docs/decisions/0025-default-rule.md; why this model: docs/decisions/0006-quickstart-calibration.md
 name: quickstart
 data: ../data/austen/*.txt
 tokenizer: { vocabularySize: 1024 }
@@ -8,7 +8,6 @@ model: { architecture: llama, layers: 5, width: 128, heads: 4 }
 context: 128
 batch: 8
 islands: 4
-inner: { optimizer: muon, rate: 0.03, warmUpSteps: 20 }
 stop: { steps: 400 }
-evaluation: { everyMerges: 4, tokens: 32768 }
-checkpoints: { everyMerges: 10 }
+evaluation: { everyMerges: 8, tokens: 32768 }
+checkpoints: { everyMerges: 20 }

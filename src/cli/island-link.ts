@@ -43,7 +43,9 @@ export function openIslandLink(
     if (upS + downS < NOTICED_S) return;
     say(`with these caps each exchange of the whole model takes ${duration(upS + downS)} at least`);
     if (upS + downS > LONG_S)
-      say('that is long: the others may be merged without it. Raise the cap, or ask the host for outer.upCodec int4');
+      say(
+        'that is long: the others may be merged without it. Raise the cap, or ask the host for a smaller outer.upCodec or more outer.innerSteps',
+      );
   };
   const follow = (): void => {
     const now = lowerCaps(given, ofSite());

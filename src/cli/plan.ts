@@ -61,8 +61,8 @@ export async function planRun(
   islands: number | undefined,
   options: Omit<RehearsalOptions, 'threads'>,
 ): Promise<Plan | undefined> {
-  const { job: read, folder } = await readRunFileAndBase(file);
-  const prepared = await prepareRun({ ...read, islands: islands ?? read.islands }, folder);
+  const { job: read, folder } = await readRunFileAndBase(file, islands);
+  const prepared = await prepareRun(read, folder);
   const { job, model, trainedCount, parameterCount, targets } = prepared;
   const cores = availableParallelism();
   const threadsPerIsland = Math.max(1, Math.floor(cores / job.islands));

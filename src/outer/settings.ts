@@ -7,6 +7,7 @@ import type {
   STRATEGY_NAMES,
   TOPOLOGIES,
 } from '../protocol/outer-names.ts';
+import { type OuterRates, outerRatesOf } from './outer-rates.ts';
 import type { Sampling } from './sampling.ts';
 
 /** What an outer strategy is made of. DiLoCo, FedAvg and Decoupled DiLoCo differ in nothing else. */
@@ -179,6 +180,8 @@ export interface RunShape {
   readonly innerSteps?: number | undefined;
   readonly upCodec?: CodecName | undefined;
   readonly downCodec?: CodecName | undefined;
+  /** Whether it is one of the runs that two bits a number were measured to suit; they have Muon, and name no codec. */
+  readonly twoBits?: boolean;
 }
 
 /** One fragment, everybody, weighted by tokens, all in float32. */
@@ -304,29 +307,25 @@ export const STRATEGIES: Readonly<Record<Strategy, (run: RunShape) => OuterSetti
 };
 
 /**
- * The default, by the measurements in docs/decisions/0010-default-outer-settings.md: H grows with the square root of the run's
- * length (a fifth more or less, so that rounds end with the run), four bits a number both ways, no synchronous start. Islands with Muon, whose own momentum is short, leave more of it
- * to the outer optimizer (Nesterov, η 0.8, μ 0.7) and need half as many merges: H from 10 at 400 steps to 100 at 40,000; with
- * the others η 0.9, μ 0.3, and H from 5 at 400 steps. Without an end H grows with the run (docs/decisions/0023-no-end-date.md).
+ * The default, by the measurements in docs/decisions/0025-default-rule.md and 0010-default-outer-settings.md: H grows with the square root of the run's
+ * length (a fifth more or less, so that rounds end with the run), from 5 at 400 steps to 100; no synchronous start. In two bits nothing is fed back. In four
+ * bits islands with Muon have rounds twice as long, for the same bytes. Without an end H grows with the run (docs/decisions/0023-no-end-date.md).
  */
-export function chooseSettings({
-  islands,
-  steps,
-  inner,
-  innerSteps,
-  upCodec = 'int4',
-  downCodec = 'int4',
-}: RunShape): OuterSettings {
-  const [least, share] = inner === 'muon' ? [10, 1 / 2] : [5, 1 / 4];
-  const settings = {
-    ...ROUNDS,
-    ...outerStepFor({ islands, steps, inner, innerSteps }, [upCodec, downCodec]),
-    upCodec,
-    downCodec,
-  };
-  if (isEndless(steps)) return { ...settings, innerSteps: least, innerStepsGrowth: share };
-  return { ...settings, innerSteps: divisorNear(steps, grownSteps(steps, least, share)) };
+export function chooseSettings(run: RunShape): OuterSettings {
+  const { islands, steps, inner, twoBits = false, upCodec = 'int4', downCodec = 'int4' } = run;
+  const [least, share] = inner === 'muon' && !twoBits ? [10, 1 / 2] : [5, 1 / 4];
+  const length = isEndless(steps)
+    ? { innerSteps: least, innerStepsGrowth: share }
+    : { innerSteps: divisorNear(steps, grownSteps(steps, least, share)) };
+  const rates = outerRatesOf(islands, steps / (run.innerSteps ?? length.innerSteps));
+  if (!twoBits)
+    return { ...ROUNDS, ...length, ...(otherRates(inner, [upCodec, downCodec]) ?? rates), upCodec, downCodec };
+  const rate = Number((rates.rate / LEFT_BY_TWO_BITS).toFixed(2));
+  return { ...ROUNDS, ...length, ...rates, rate, upCodec: 'int2', downCodec: 'int2', errorFeedback: false };
 }
+
+/** About so much of an update arrives that went up and came down in int2 without error feedback. */
+const LEFT_BY_TWO_BITS = 0.75;
 
 /** No round grows longer. */
 const MOST_GROWN = 100;
@@ -349,20 +348,13 @@ function divisorNear(whole: number, wanted: number): number {
   return wanted;
 }
 
-/** The fewer islands, the longer their average: less of a step then goes as far (Muon, docs/decisions/0010-default-outer-settings.md). */
-function outerStepOf({ islands, steps, innerSteps = 0 }: RunShape): Pick<OuterSettings, 'rate' | 'momentum'> {
-  if (islands === 1) return { rate: 0.6, momentum: 0.5 };
-  if (islands === 2) return { rate: 0.7, momentum: 0.6 };
-  // In a few long rounds a momentum has no time to build up, and each goes another way than the last.
-  if (innerSteps >= 50 && steps >= 4 * innerSteps && steps <= 10 * innerSteps) return { rate: 1, momentum: 0.5 };
-  return { rate: islands < 16 ? 0.8 : 0.9, momentum: 0.7 };
-}
-
-/** The less of a difference travels at once, the less momentum: what error feedback holds back comes late, and momentum has run on without it by then. */
-function outerStepFor(run: RunShape, codecs: readonly CodecName[]): Pick<OuterSettings, 'rate' | 'momentum'> {
+/**
+ * η and μ where Muon's do not hold. The less of a difference travels at once, the less momentum: what error feedback holds back comes late, and momentum has run on
+ * without it by then. AdamW and SGD have a long momentum of their own.
+ */
+function otherRates(inner: RunShape['inner'], codecs: readonly CodecName[]): OuterRates | undefined {
   const parts = codecs.map(codecParts);
   if (parts.some(({ kind }) => kind !== 'numbers')) return { rate: 1, momentum: 0 };
   const oneBit = parts.some(({ numbers }) => numbers === 'sign');
-  if (run.inner !== 'muon' || oneBit) return { rate: 0.9, momentum: 0.3 };
-  return outerStepOf(run);
+  return inner !== 'muon' || oneBit ? { rate: 0.9, momentum: 0.3 } : undefined;
 }

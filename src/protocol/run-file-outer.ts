@@ -177,7 +177,7 @@ export const outerFields = {
     .boolean()
     .optional()
     .describe(
-      'Whether what a codec left out of one difference is added to the next, both ways; default true. With Muon inside, int2 is better without.',
+      'Whether what a codec left out of one difference is added to the next, both ways; default true, but where the default rule itself chooses int2. Without it int2 shortens an update by a quarter: raise outer.rate by a third.',
     ),
   secureAggregation: z
     .strictObject({

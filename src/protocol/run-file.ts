@@ -54,7 +54,7 @@ const weightDecay = z.union([
     vector: z.number().min(0).max(10).default(0),
   }),
 ]);
-const sgdMomentum = z.number().min(0).lt(1);
+const momentum = z.number().min(0).lt(1);
 
 const innerSchema = z
   .strictObject({
@@ -67,18 +67,19 @@ const innerSchema = z
       .max(10)
       .optional()
       .describe(
-        'Top learning rate; default 0.004 for AdamW, 0.05 for SGD, and for Muon 0.6 / √steps, from 0.03 for short runs to 0.004 for long ones, and twice that with the strategy data-parallel. With model.base lower ones: docs/decisions/0015-fine-tuning-rates.md.',
+        'Top learning rate; default 0.004 for AdamW, 0.05 for SGD, and for Muon 0.6 / √steps, from 0.03 for short runs to 0.004 for long ones, twice that with the strategy data-parallel, and up to 1.4 times that in two bits at widths below 128. With model.base lower ones: docs/decisions/0015-fine-tuning-rates.md.',
       ),
     adamRate: positive
       .max(10)
       .optional()
-      .describe("With Muon: AdamW's peak rate for embeddings, biases and norms; default 0.8 times Muon's."),
-    muonMomentum: z
-      .number()
-      .min(0)
-      .lt(1)
-      .default(0.8)
-      .describe('Nesterov momentum of Muon. Small batches need less than the 0.95 of large ones.'),
+      .describe(
+        "With Muon: AdamW's peak rate for embeddings, biases and norms; default 0.8 times Muon's. In two bits (docs/guides/strategies.md) 3.2 / width where that is more, up to 0.05.",
+      ),
+    muonMomentum: momentum
+      .optional()
+      .describe(
+        'Nesterov momentum of Muon; default 0.8, and 0.7 in two bits with rounds of fewer than 10 steps. Small batches need less than the 0.95 of large ones.',
+      ),
     slowMomentum: z
       .strictObject({
         halfLifeSteps: count(100_000).default(35).describe('Steps after which a gradient counts half: several rounds.'),
@@ -93,13 +94,13 @@ const innerSchema = z
       .describe('Newton–Schulz iterations with which Muon orthogonalizes an update.'),
     betas: z.tuple([z.number().min(0).lt(1), z.number().min(0).lt(1)]).default([0.9, 0.95]),
     epsilon: positive.default(1e-8),
-    sgdMomentum: sgdMomentum
+    sgdMomentum: momentum
       .optional()
       .describe('Nesterov momentum of SGD; default 0.9, and 0 with outer.strategy scaffold.'),
     weightDecay: weightDecay
       .optional()
       .describe(
-        'Decoupled weight decay: of all but biases and norms, or one for each group of parameters; default 0.1, and 0 with sgd, whose rates are higher.',
+        'Decoupled weight decay: of all but biases and norms, or one for each group of parameters; default 0.1, and 0 with sgd, whose rates are higher. In two bits (docs/guides/strategies.md) 0.05 of matrices alone.',
       ),
     schedule: schedule
       .optional()
@@ -110,7 +111,7 @@ const innerSchema = z
     decayShare: share.default(0.2).describe('wsd: share of the steps over which the rate decays.'),
     warmUpSteps: warmUpSteps
       .optional()
-      .describe('Steps over which the rate rises to its top; default 20, or half of a run of fewer than 40.'),
+      .describe('Steps over which the rate rises to its top; default 20, in two bits 10, and half of the run at most.'),
     finalShare: share.default(0.05).describe('Floor of the schedule as a share of the peak rate.'),
     clipNorm: positive
       .optional()
@@ -166,6 +167,26 @@ const stopSchema = z
 const ONE_BY_ONE =
   ', and no more often than a quarter of the islands were merged where they are merged one by one (`pull: due`).';
 
+/** Merges from one validation, and from one checkpoint, to the next. */
+export const USUAL_MERGES = { evaluation: 2, checkpoints: 5 } as const;
+
+const everyMerges = (what: string, usual: number) =>
+  count(1_000_000)
+    .optional()
+    .describe(
+      `${what} after so many merges of the whole model${ONE_BY_ONE} Default ${usual}, and ${2 * usual} in the short rounds that the default rule has in two bits.`,
+    );
+
+const evaluationSchema = z.strictObject({
+  everyMerges: everyMerges('Validate', USUAL_MERGES.evaluation),
+  tokens: count(100_000_000).default(32_768).describe('Held-out tokens or examples to validate on.'),
+});
+
+const checkpointsSchema = z.strictObject({
+  everyMerges: everyMerges('Save', USUAL_MERGES.checkpoints),
+  keep: count(1_000).default(2),
+});
+
 const common = {
   name: z
     .string()
@@ -183,20 +204,8 @@ const common = {
     .describe('Tokens that a language model sees at once; default 128, with model.base 256 or all that the base has.'),
   islands: count(10_000).default(4).describe('Number of islands; the data are cut into as many shards.'),
   stop: stopSchema,
-  evaluation: z
-    .strictObject({
-      everyMerges: count(1_000_000)
-        .default(2)
-        .describe(`Validate after so many merges of the whole model${ONE_BY_ONE}`),
-      tokens: count(100_000_000).default(32_768).describe('Held-out tokens or examples to validate on.'),
-    })
-    .prefault({}),
-  checkpoints: z
-    .strictObject({
-      everyMerges: count(1_000_000).default(5).describe(`Save after so many merges of the whole model${ONE_BY_ONE}`),
-      keep: count(1_000).default(2),
-    })
-    .prefault({}),
+  evaluation: evaluationSchema.prefault({}),
+  checkpoints: checkpointsSchema.prefault({}),
   sample: z
     .strictObject({
       prompt: z
@@ -362,10 +371,17 @@ export const jobSchema = z
       adamRate: positive.max(10),
       schedule: schedule.default('cosine'),
       warmUpSteps,
-      sgdMomentum: sgdMomentum.default(0.9),
+      muonMomentum: momentum.default(0.8),
+      sgdMomentum: momentum.default(0.9),
       weightDecay: weightDecay.default(0.1),
       clipNorm: positive.default(1),
     }),
+    evaluation: evaluationSchema
+      .extend({ everyMerges: count(1_000_000).default(USUAL_MERGES.evaluation) })
+      .prefault({}),
+    checkpoints: checkpointsSchema
+      .extend({ everyMerges: count(1_000_000).default(USUAL_MERGES.checkpoints) })
+      .prefault({}),
     // Coordinators of earlier versions do not say.
     outer: z.strictObject({
       strategy,

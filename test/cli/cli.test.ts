@@ -16,7 +16,7 @@ describe('run file', () => {
     expect(job).toMatchObject({
       name: 'my',
       islands: 4,
-      inner: { optimizer: 'muon', rate: 0.03, adamRate: 0.024, muonMomentum: 0.8 },
+      inner: { optimizer: 'muon', rate: 0.03, adamRate: 0.025, muonMomentum: 0.7 },
       outer: { strategy: 'auto', quorum: 'all' },
     });
     expect(job.data).toEqual({ paths: ['texts/*.txt'], heldOut: 0.1, packing: true, private: false });
@@ -29,7 +29,6 @@ describe('run file', () => {
   ])('takes a lower rate for a longer run: %s steps at %s', (steps, rate) => {
     const { inner } = resolveJob(parseRunFile(`data: a\nstop: { steps: ${steps} }`, 'f'), 'f');
     expect(inner.rate).toBe(rate);
-    expect(inner.adamRate).toBeCloseTo(0.8 * rate, 12);
   });
 
   it('takes a higher rate where islands are averaged after every step', () => {
@@ -42,7 +41,10 @@ describe('run file', () => {
     [40, 20],
     [400, 20],
   ])('warms up for half of a short run at most: of %s steps %s', (steps, warmUpSteps) => {
-    const { inner } = resolveJob(parseRunFile(`data: a\nstop: { steps: ${steps} }`, 'f'), 'f');
+    const { inner } = resolveJob(
+      parseRunFile(`data: a\nouter: { strategy: muloco }\nstop: { steps: ${steps} }`, 'f'),
+      'f',
+    );
     expect(inner.warmUpSteps).toBe(warmUpSteps);
   });
 

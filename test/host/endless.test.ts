@@ -10,8 +10,8 @@ it('a run that ends by another rule, or never, has no last step that anything is
   for (const text of ['stop: { minutes: 30 }', 'stop: { tokens: 1000000 }', 'stop: { steps: endless }']) {
     const { stop, inner, outer } = jobOf(text);
     expect(stop.steps).toBe(ENDLESS_STEPS);
-    expect(inner).toMatchObject({ schedule: 'inverse-time', rate: 0.03, warmUpSteps: 20 });
-    expect(outer).toMatchObject({ innerSteps: 10, innerStepsGrowth: 0.5, tailAverage: 16 });
+    expect(inner).toMatchObject({ schedule: 'inverse-time', rate: 0.03, warmUpSteps: 10 });
+    expect(outer).toMatchObject({ innerSteps: 5, innerStepsGrowth: 0.25, tailAverage: 16 });
   }
 });
 

@@ -108,9 +108,12 @@ describe('what is rounded, and what is known to end badly', () => {
 describe('the default', () => {
   const outer = (steps: number, inner = '{}') => job('', `stop: { steps: ${steps} }\ninner: ${inner}`).outer;
 
-  it('merges more seldom the longer the run, in four bits', () => {
-    expect([100, 400, 1600, 40_000, 1_000_000].map((steps) => outer(steps).innerSteps)).toEqual([10, 10, 20, 100, 100]);
-    expect(outer(400)).toMatchObject({ rate: 0.8, momentum: 0.7, upCodec: 'int4', downCodec: 'int4', startSteps: 0 });
+  it('merges more seldom the longer the run, and half as often in four bits as in two', () => {
+    const lengths = [100, 400, 1600, 40_000, 1_000_000];
+    const inFourBits = (steps: number) => job('upCodec: int4', `stop: { steps: ${steps} }`).outer;
+    expect(lengths.map((steps) => outer(steps).innerSteps)).toEqual([5, 5, 10, 50, 100]);
+    expect(lengths.map((steps) => inFourBits(steps).innerSteps)).toEqual([10, 10, 20, 100, 100]);
+    expect(inFourBits(400)).toMatchObject({ rate: 0.8, momentum: 0.7, downCodec: 'int4', startSteps: 0 });
     expect(outer(3).innerSteps).toBe(3);
   });
 
@@ -126,9 +129,11 @@ describe('the default', () => {
   });
 
   it('takes a longer outer step with less momentum where a run is a few long rounds', () => {
-    expect(job('innerSteps: 200').outer).toMatchObject({ innerSteps: 200, rate: 1, momentum: 0.5 });
-    expect(job('innerSteps: 1000').outer).toMatchObject({ rate: 0.8, momentum: 0.7 });
-    expect(job('innerSteps: 100').outer).toMatchObject({ rate: 0.8, momentum: 0.7 });
+    const inRoundsOf = (innerSteps: number) => job(`innerSteps: ${innerSteps}, upCodec: int4`).outer;
+    expect(inRoundsOf(50)).toMatchObject({ rate: 0.8, momentum: 0.7 });
+    expect(inRoundsOf(100)).toMatchObject({ rate: 0.95, momentum: 0.6 });
+    expect(inRoundsOf(200)).toMatchObject({ innerSteps: 200, rate: 1, momentum: 0.5 });
+    expect(inRoundsOf(1000)).toMatchObject({ rate: 0.85, momentum: 0.3 });
   });
 
   it('with another inner optimizer than Muon merges twice as often, and with less momentum', () => {

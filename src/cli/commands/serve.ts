@@ -17,7 +17,6 @@ import { describeCode, describeRecord } from '../../host/words/describe.ts';
 import { count, integer, severalOf } from '../../host/words/format.ts';
 import { json } from '../../host/words/terminal-text.ts';
 import { siteFolder } from '../../island/node/state-folder.ts';
-import type { Job } from '../../protocol/run-file.ts';
 import { LinkTurns } from '../../turns.ts';
 import {
   type CommandContext,
@@ -290,7 +289,7 @@ function sourceOf(file: string | undefined, options: ServeOptions, { runs }: Com
   const goesOn = options.continue === true || options.standby === true;
   if (!goesOn || !existsSync(path.join(folder, 'run.yaml'))) return { kind: 'file', file, runs };
   if (readJson<Summary>(path.join(folder, 'summary.json'))?.status !== 'finished') {
-    tellOfChanges(file, job, folder, options.islands !== undefined);
+    tellOfChanges(file, folder, options.islands !== undefined);
     return { kind: 'resume', folder };
   }
   tell(`${folder} is finished; nothing to do`);
@@ -298,14 +297,16 @@ function sourceOf(file: string | undefined, options: ServeOptions, { runs }: Com
 }
 
 /** What a run goes on with is in its folder, whatever has become of the file that it began with. */
-function tellOfChanges(file: string, job: Job, folder: string, isToldIslands: boolean): void {
+function tellOfChanges(file: string, folder: string, isToldIslands: boolean): void {
   const kept = path.join(folder, 'run.yaml');
   const { job: before } = readRunFile(kept);
+  // Defaults follow the number of islands: another number alone is not to look like another `outer`.
+  const job = { ...readRunFile(file, before.islands).job, islands: readRunFile(file).job.islands };
   const changed = (['islands', 'outer', 'inner', 'batch', 'context', 'stop', 'seed'] as const).filter(
     (key) => !isDeepStrictEqual(job[key], before[key]) && !(key === 'islands' && isToldIslands),
   );
   if (changed.length === 0) return;
-  const what = `${file} has other ${severalOf(changed)} than the run that goes on, which keeps its own`;
+  const what = `${file}, with today's defaults, has other ${severalOf(changed)} than the run that goes on, which keeps its own`;
   const islands = changed.includes('islands') ? '; --islands N says for how many it waits' : '';
   tell(`${what}: see ${kept}${islands}`);
 }

@@ -23,8 +23,8 @@ const withHub = ({ code, what, remedy }: HelioError): HelioError =>
   new HelioError(code, what, `${remedy} A model of the Hugging Face Hub is named OWNER/NAME.`);
 
 /** A run file with its base, from which defaults follow. @throws HelioError as {@link readRunFile} */
-export async function readRunFileAndBase(file: string): Promise<ReturnType<typeof readRunFile>> {
+export async function readRunFileAndBase(file: string, islands?: number): Promise<ReturnType<typeof readRunFile>> {
   const { base } = readRunFile(file).job.model;
   if (base !== undefined) await fetchHubModel(base);
-  return readRunFile(file);
+  return readRunFile(file, islands);
 }

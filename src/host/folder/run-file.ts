@@ -4,30 +4,37 @@ import { stringify } from 'yaml';
 import { configReader } from '../../ml/models/config-reader.ts';
 import { isLanguage, type LanguageConfig, readModelConfig } from '../../ml/models/model.ts';
 import { roundsOfOne } from '../../outer/sampling.ts';
-import { type DifferentialPrivacy, roundsIn, STRATEGIES } from '../../outer/settings.ts';
+import { chooseSettings, type DifferentialPrivacy, type RunShape, roundsIn, STRATEGIES } from '../../outer/settings.ts';
 import { noiseFor } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/endless.ts';
-import { isExternal } from '../../protocol/external.ts';
 import { isQuestion } from '../../protocol/question.ts';
-import { type Job, jobSchema, type RunFile, runFileSchema } from '../../protocol/run-file.ts';
+import { type Job, jobSchema, type RunFile, runFileSchema, USUAL_MERGES } from '../../protocol/run-file.ts';
 import { parseYaml } from '../../yaml-document.ts';
 import { asNamed, placeOfModel } from '../hub-model.ts';
+import { optimizerOf, resolveInner } from './inner-defaults.ts';
 import { questionFile, questionJob } from './question-file.ts';
 import { readSource } from './source-file.ts';
 
 /**
  * Reads and validates a run file, and makes every choice that it leaves open.
  *
+ * @param islands instead of the file's number: defaults follow it
  * @throws HelioError HELIO-1001 with file, line and column, or why it cannot be read
  */
-export function readRunFile(file: string): { readonly job: Job; readonly folder: string } {
+export function readRunFile(file: string, islands?: number): { readonly job: Job; readonly folder: string } {
   const source = readSource(file, {
     code: 'HELIO-1001',
     what: 'run file',
     where: 'Check its name; `heliotrope train --help` shows a file to start from.',
   });
   const folder = path.dirname(path.resolve(file));
-  return { job: resolveRunFile(source, file, folder), folder };
+  return { job: resolveRunFile(source, file, folder, { islands }), folder };
+}
+
+interface Instead {
+  /** What a model's name means: a folder, or a model of the Hub. */
+  readonly place?: (named: string) => string;
+  readonly islands?: number | undefined;
 }
 
 /**
@@ -35,13 +42,12 @@ export function readRunFile(file: string): { readonly job: Job; readonly folder:
  *
  * @param file what it is called
  * @param folder where relative paths start
- * @param place what a model's name means: a folder, or a model of the Hub
  */
 export function resolveRunFile(
   source: string,
   file: string,
   folder: string,
-  place = (named: string): string => asNamed(named, folder),
+  { place = (named) => asNamed(named, folder), islands }: Instead = {},
 ): Job {
   const name = path
     .basename(file)
@@ -50,7 +56,7 @@ export function resolveRunFile(
   const read = withNamedModels(parseRunFile(source, file), place);
   const base = read.model.base === undefined ? undefined : lookAtBase(read.model.base, folder);
   const context = read.context ?? (base === undefined ? FRESH_CONTEXT : Math.min(base.contextLength, BASE_CONTEXT));
-  return resolveJob({ ...read, context }, name, base?.width);
+  return resolveJob({ ...read, context, islands: islands ?? read.islands }, name, base?.width);
 }
 
 /** Models of the Hub are known as such from here on. */
@@ -69,7 +75,7 @@ export const parseRunFile = (source: string, file: string): RunFile =>
  *
  * @param baseWidth of the base, where there is one and it can be read
  */
-export function resolveJob(file: RunFile, name: string, baseWidth = NARROW): Job {
+export function resolveJob(file: RunFile, name: string, baseWidth?: number): Job {
   if (file.question !== undefined) return questionJob(file, file.question, name);
   const { strategy, ...given } = file.outer;
   const { steps } = file.stop;
@@ -77,40 +83,23 @@ export function resolveJob(file: RunFile, name: string, baseWidth = NARROW): Job
   // Under masks numbers are added up as they are: other codecs have a scale for each block.
   const exact = given.secureAggregation === undefined ? {} : ({ upCodec: 'f32' } as const);
   const codecs = { upCodec: given.upCodec, downCodec: given.downCodec, ...exact };
-  const { optimizer = usualOptimizer(file) } = file.inner;
-  const { rate = defaultRate(optimizer, file, baseWidth), adamRate = ADAM_SHARE * rate } = file.inner;
-  const { schedule = withoutEnd ? 'inverse-time' : 'cosine' } = file.inner;
-  // A rate that rises to the end of a short run would never be the one that was chosen.
-  const { warmUpSteps = Math.min(WARM_UP_STEPS, Math.floor(steps / 2)) } = file.inner;
-  const usual = STRATEGIES[strategy]({
-    islands: file.islands,
-    steps,
-    inner: optimizer,
-    innerSteps: given.innerSteps,
-    ...codecs,
-  });
+  const shape = { islands: file.islands, steps, inner: optimizerOf(file), innerSteps: given.innerSteps, ...codecs };
+  const twoBits = suitsTwoBits(file, shape);
+  const usual = STRATEGIES[strategy]({ ...shape, twoBits });
   const { innerSteps = usual.innerSteps, startSteps = usual.startSteps } = given;
   const { innerStepsGrowth = usual.innerStepsGrowth } = given;
   const rounds = roundsIn(steps, { innerSteps, innerStepsGrowth, startSteps });
+  const isShorter = given.innerSteps === undefined && innerSteps < chooseSettings(shape).innerSteps;
   // A small model has fewer layers than a strategy has fragments, and short rounds fewer steps.
   const { layers = usual.fragments } = file.model;
   const fragments = Math.min(usual.fragments, layers, innerSteps);
   return jobSchema.parse({
     ...file,
+    ...(twoBits && isShorter ? asOftenInShortRounds(file) : {}),
     data: file.data ?? { private: true },
     name: file.name ?? name,
     context: file.context ?? FRESH_CONTEXT,
-    inner: {
-      // Its rates are so much higher that the decay of the others would eat the model.
-      ...(optimizer === 'sgd' ? { weightDecay: 0 } : {}),
-      ...(strategy === 'scaffold' ? SCAFFOLD_INNER : {}),
-      ...file.inner,
-      optimizer,
-      rate,
-      adamRate,
-      schedule,
-      warmUpSteps,
-    },
+    inner: resolveInner(file, twoBits ? { innerSteps } : undefined, baseWidth),
     outer: {
       strategy,
       ...usual,
@@ -123,6 +112,45 @@ export function resolveJob(file: RunFile, name: string, baseWidth = NARROW): Job
   });
 }
 
+/**
+ * Whether the default rule sends in two bits. That was measured for a new language model with Muon, in plain rounds. Two bits without error feedback shorten an update and
+ * coarsen it: so whoever says how updates travel, are averaged or are stepped along keeps four, which do to them what is said.
+ */
+function suitsTwoBits(file: RunFile, shape: RunShape): boolean {
+  const { model, inner } = file;
+  const { strategy, ...given } = file.outer;
+  const isNew = (model.architecture === 'llama' || model.architecture === 'gpt2') && model.base === undefined;
+  // int2 has no code for zero: rows of an untied embedding that no token has touched would drift.
+  const isTied = model.tied !== false;
+  const ruled: Readonly<Record<string, unknown>> = { ...chooseSettings({ ...shape, twoBits: true }) };
+  // To write out what the rule chooses changes nothing. But codecs and rules of averaging are named to be compared, and so all are in four bits.
+  const isPlain = Object.entries(given).every(
+    ([key, value]) => BESIDE_TWO_BITS.has(key) || (value === ruled[key] && !/Codec$|^averaging$/.test(key)),
+  );
+  const isMuon = shape.inner === 'muon' && inner.differentialPrivacy === undefined;
+  return strategy === 'auto' && isNew && isTied && isPlain && isMuon;
+}
+
+/** Of `outer`: when islands are merged and who counts, and what is kept beside the model. */
+const BESIDE_TWO_BITS: ReadonlySet<string> = new Set<keyof RunFile['outer']>([
+  'innerSteps',
+  'innerStepsGrowth',
+  'startSteps',
+  'stepsBySpeed',
+  'quorum',
+  'graceS',
+  'weighting',
+  'siteWeights',
+  'normBound',
+  'tailAverage',
+]);
+
+/** Rounds are half as long in two bits: to validate and to save is not to take twice the time for that. */
+const asOftenInShortRounds = ({ evaluation, checkpoints }: RunFile) => ({
+  evaluation: { everyMerges: 2 * USUAL_MERGES.evaluation, ...evaluation },
+  checkpoints: { everyMerges: 2 * USUAL_MERGES.checkpoints, ...checkpoints },
+});
+
 /** How many sums any one island is in. */
 const sumsOfOne = ({ outer: { sampling }, islands }: RunFile, rounds: number): number =>
   sampling === undefined ? rounds : roundsOfOne(sampling, islands, rounds);
@@ -133,38 +161,6 @@ function withNoise(privacy: RunFile['outer']['differentialPrivacy'], rounds: num
   return { ...privacy, noise: privacy.noise ?? noiseFor(privacy.epsilon, privacy.delta, rounds) };
 }
 
-/** Muon costs as much for each step of a large model as thousands of tokens: a base, which has learned with AdamW, goes on with that. */
-function usualOptimizer(file: RunFile): Job['inner']['optimizer'] {
-  if (file.outer.strategy === 'scaffold') return 'sgd';
-  return isExternal(file) || (file.model.base !== undefined && file.model.lora === undefined) ? 'adamw' : 'muon';
-}
-
-/** Control variates are means of plain gradients. Those of a single island need not be short where the mean of all is nothing. */
-const SCAFFOLD_INNER = { sgdMomentum: 0, clipNorm: 10 } as const;
-
-/**
- * Muon's falls with the root of the run's length, and AdamW beside it has a share of it: docs/decisions/0012-inner-optimizer.md. A base has
- * learned already, and is not to unlearn that: the wider it is, the lower its rate (docs/decisions/0015-fine-tuning-rates.md).
- */
-function defaultRate(optimizer: Job['inner']['optimizer'], { model, stop, outer }: RunFile, baseWidth: number): number {
-  if (model.base !== undefined && model.lora !== undefined) return ADAPTERS[optimizer];
-  if (model.base !== undefined) return Number((WHOLE[optimizer] * Math.min(1, NARROW / baseWidth)).toPrecision(2));
-  const { steps } = stop;
-  if (optimizer === 'muon' && isEndless(steps)) return MOST_MUON;
-  if (optimizer === 'muon') {
-    const rate = Math.min(MOST_MUON, Math.max(0.004, Number((0.6 / Math.sqrt(steps)).toPrecision(2))));
-    // The mean of single steps is shorter than each of them, and nothing has drifted apart yet.
-    return outer.strategy === 'data-parallel' ? 2 * rate : rate;
-  }
-  return optimizer === 'adamw' ? 0.004 : 0.05;
-}
-const MOST_MUON = 0.03;
-const ADAPTERS = { muon: 0.005, adamw: 0.002, sgd: 0.05 } as const;
-/** At a width of {@link NARROW}. */
-const WHOLE = { muon: 0.002, adamw: 0.0005, sgd: 0.005 } as const;
-const NARROW = 128;
-const ADAM_SHARE = 0.8;
-const WARM_UP_STEPS = 20;
 /** γ of runs without an end: docs/decisions/0023-no-end-date.md. */
 const TAIL_AVERAGE = 16;
 

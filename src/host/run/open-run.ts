@@ -56,7 +56,9 @@ export interface OpenedRun extends NewRunFolder {
 export async function openRun(origin: RunOrigin, islands?: number): Promise<OpenedRun | AwaitedRun> {
   if (origin.kind === 'resume') return reopen(origin.folder, islands);
   const { job, folder: dataFolder } =
-    origin.kind === 'file' ? await readRunFileAndBase(origin.file) : { job: origin.job, folder: origin.dataFolder };
+    origin.kind === 'file'
+      ? await readRunFileAndBase(origin.file, islands)
+      : { job: origin.job, folder: origin.dataFolder };
   const chosen = { ...job, islands: islands ?? job.islands };
   const prepared = await prepare(chosen, dataFolder, origin.kind === 'job');
   const made = createRunFolder(origin.runs, chosen.name, origin.kind === 'job' ? origin.keepAs : undefined);

@@ -40,7 +40,7 @@ export async function submittedJob({ file, name, from }: Submission, roots: read
   const called = `${name}.yaml`;
   const { base } = parseRunFile(file, called).model;
   if (base !== undefined) await fetchHubModel(place(base));
-  const job = resolveRunFile(file, called, from ?? roots[0] ?? '/', place);
+  const job = resolveRunFile(file, called, from ?? roots[0] ?? '/', { place });
   const texts = new Set('paths' in job.data ? job.data.paths : []);
   const moved = movePaths(job, (named) => find(named, texts.has(named)));
   return 'path' in job.tokenizer ? { ...moved, tokenizer: { path: find(job.tokenizer.path, false) } } : moved;

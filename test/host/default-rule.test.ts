@@ -1,0 +1,114 @@
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import fc from 'fast-check';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { parseRunFile, readRunFile, resolveJob, writeRunFile } from '../../src/host/folder/run-file.ts';
+import { openRun } from '../../src/host/run/open-run.ts';
+import { checkOuter } from '../../src/host/run/outer-checks.ts';
+import { outerRatesOf } from '../../src/outer/outer-rates.ts';
+
+const read = (source: string) => resolveJob(parseRunFile(source, 'f'), 'f');
+const jobOf = (file: object) => read(JSON.stringify({ data: 'a', ...file }));
+
+describe('a run file that says nothing of how islands exchange', () => {
+  it('gets two bits, short rounds and the inner optimizer that was tuned with them', () => {
+    expect(jobOf({})).toMatchObject({
+      outer: { upCodec: 'int2', downCodec: 'int2', errorFeedback: false, innerSteps: 5, rate: 1.07, momentum: 0.7 },
+      inner: { rate: 0.03, adamRate: 0.025, muonMomentum: 0.7, weightDecay: { matrix: 0.05, embedding: 0 } },
+    });
+  });
+
+  it('validates and saves after as many steps as in four bits', () => {
+    const stepsOf = ({ outer, evaluation, checkpoints }: ReturnType<typeof jobOf>) =>
+      [evaluation, checkpoints].map(({ everyMerges }) => everyMerges * outer.innerSteps);
+    expect(stepsOf(jobOf({}))).toEqual(stepsOf(jobOf({ outer: { upCodec: 'int4' } })));
+    expect(jobOf({ stop: { steps: 1e6 } }).evaluation.everyMerges).toBe(2);
+    expect(jobOf({ evaluation: { everyMerges: 3 } }).evaluation.everyMerges).toBe(3);
+  });
+
+  it("keeps the embedding's rate in a long run, and lowers it with inner.rate", () => {
+    expect(jobOf({ stop: { steps: 6400 } }).inner).toMatchObject({ rate: 0.0075, adamRate: 0.025, muonMomentum: 0.8 });
+    expect(jobOf({ inner: { rate: 0.003 } }).inner.adamRate).toBe(0.0025);
+    expect(jobOf({ model: { width: 1024 } }).inner).toMatchObject({ rate: 0.03, adamRate: 0.024 });
+  });
+
+  it.each<[string, object]>([
+    ['a codec', { outer: { upCodec: 'int4' } }],
+    ['η', { outer: { rate: 1 } }],
+    ['error feedback', { outer: { errorFeedback: true } }],
+    ['a rule against lies', { outer: { averaging: 'median' } }],
+    ['the plain mean, to compare that with', { outer: { averaging: 'mean' } }],
+    ['fragments', { outer: { fragments: 8 } }],
+    ['an overlap', { outer: { overlapSteps: 7 } }],
+    ['sampling', { outer: { sampling: { sites: 2 } } }],
+    ['masks', { outer: { secureAggregation: {} } }],
+    ['an embedding whose rows may stay untouched', { model: { tied: false } }],
+    ['adapters', { model: { base: 'b', lora: {} } }],
+    ['a model for tables', { model: { architecture: 'mlp' } }],
+    ['noise', { inner: { differentialPrivacy: { epsilon: 3 } } }],
+  ])('keeps four bits and their rounds with %s', (_, file) => {
+    const { outer, inner } = jobOf(file);
+    expect(outer).toMatchObject({ downCodec: 'int4', innerSteps: 10 });
+    expect(outer.errorFeedback).not.toBe(false);
+    expect(inner).toMatchObject({ muonMomentum: 0.8, weightDecay: 0.1, warmUpSteps: 20 });
+  });
+
+  it.each([{ errorFeedback: false }, { topology: 'star' }, { rate: 1.07, momentum: 0.7 }])(
+    'is the same with a default written out: %o',
+    (outer) => expect(jobOf({ outer })).toEqual(jobOf({})),
+  );
+
+  it('is valid at any size, and the same when its run goes on', () => {
+    const files = fc.record(
+      {
+        islands: fc.integer({ min: 1, max: 10_000 }),
+        stop: fc.record({ steps: fc.oneof(fc.integer({ min: 1, max: 1e6 }), fc.constant('endless')) }),
+        model: fc.record({ width: fc.integer({ min: 1, max: 16_384 }) }),
+        outer: fc.record({ innerSteps: fc.integer({ min: 1, max: 500 }) }),
+        inner: fc.record({ rate: fc.double({ min: 1e-6, max: 1, noNaN: true }) }),
+      },
+      { requiredKeys: [] },
+    );
+    fc.assert(
+      fc.property(files, (file) => {
+        const job = jobOf(file);
+        checkOuter(job);
+        expect(read(writeRunFile(job))).toEqual(job);
+      }),
+      { numRuns: 50 },
+    );
+  });
+});
+
+describe('η and μ', () => {
+  const [ISLANDS, ROUNDS] = [
+    [1, 2, 3, 4, 8, 16, 10_000],
+    [1e9, 40, 20, 8],
+  ];
+  const rises = (values: readonly number[]) => expect(values).toEqual(values.toSorted((a, b) => a - b));
+
+  it('both rise with the number of islands', () => {
+    for (const rounds of [...ROUNDS, 2, 0.5])
+      for (const key of ['rate', 'momentum'] as const)
+        rises(ISLANDS.map((islands) => outerRatesOf(islands, rounds)[key]));
+  });
+
+  it('η rises with H, and μ falls', () => {
+    for (const islands of ISLANDS) {
+      rises(ROUNDS.map((rounds) => outerRatesOf(islands, rounds).rate));
+      rises(ROUNDS.map((rounds) => -outerRatesOf(islands, rounds).momentum));
+    }
+    expect(jobOf({ outer: { innerSteps: 50, upCodec: 'int4' } }).outer).toMatchObject({ rate: 1, momentum: 0.5 });
+  });
+
+  it("follow --islands, and not the file's number", async () => {
+    const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-rule-'));
+    onTestFinished(() => rmSync(folder, { recursive: true }));
+    const file = path.join(folder, 'run.yaml');
+    writeFileSync(file, 'model: { architecture: external }\ninner: { optimizer: muon }\nislands: 16');
+    const opened = await openRun({ kind: 'file', file, runs: path.join(folder, 'runs') }, 1);
+    opened.unlock();
+    expect(readRunFile(path.join(opened.folder, 'run.yaml')).job.outer).toMatchObject({ rate: 0.6, momentum: 0.5 });
+  });
+});

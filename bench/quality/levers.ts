@@ -16,7 +16,7 @@ const INNER = muon(0.05, 0.025);
 /** Four islands after 400 steps over data-parallel, in per cent. */
 const TARGET = 2.5;
 
-/** Twice the merges of the default rule at any length. The rate is as much above the rule's as at 400 steps. */
+/** Twice the merges of four bits at any length. The rate is as much above the rule's as at 400 steps. */
 export const combined = (steps: 400 | 1600, islands: number) =>
   steps === 400
     ? auto('small', steps, islands, COMBINED, { inner: INNER })
@@ -33,7 +33,7 @@ export const leverSections: readonly Section[] = [
         name: 'one worker, combined',
         trial: { ...oneWorker('small', 400, 4, { ...COMBINED, rate: 0.9, momentum: 0.5 }), inner: INNER },
       },
-      { name: 'default rule', target: TARGET, alsoBeside: 'one-worker MuLoCo, 4', trial: four({}) },
+      { name: 'four bits', alsoBeside: 'one-worker MuLoCo, 4', trial: four({}) },
       { name: 'slow momentum', trial: four({}, { inner: { ...muon(0.04), ...SLOW } }) },
       { name: 'momentum shared every third round', trial: four({ shareMomentumEvery: 3 }) },
       { name: 'H grows from 5 to 17', trial: four({ innerSteps: 5, innerStepsGrowth: 0.87 }) },

@@ -65,13 +65,29 @@ function prepare(corpus: CorpusName, size: SizeName): Material {
   };
 }
 
-/** The held-out batches of a half, joined to those that the trial's graph takes. */
+/** The held-out batches of a half, joined or cut to those that the trial's graph takes. */
 export function heldOut(trial: Trial, half: 'validation' | 'test'): readonly Batch[] {
   const batches = materialOf(trial)[half];
   const many = batchOf(trial) / SIZES[trial.model].batch;
+  if (Number.isInteger(1 / many) && many < 1) return batches.flatMap((batch) => cut(batch, 1 / many));
   if (!Number.isInteger(batches.length / many))
     throw new Error(`a batch of ${batchOf(trial)} divides no held-out text`);
   return Array.from({ length: batches.length / many }, (_, i) => joined(batches.slice(i * many, (i + 1) * many)));
+}
+
+function cut({ input, shape, targets, weights }: Batch, parts: number): readonly Batch[] {
+  const length = weights.length / parts;
+  return Array.from({ length: parts }, (_, i) => {
+    const [from, to] = [i * length, (i + 1) * length];
+    return {
+      input: input.slice(from, to),
+      shape: [shape[0]! / parts, ...shape.slice(1)],
+      targets: targets.slice(from, to),
+      targetShape: [length],
+      weights: weights.slice(from, to),
+      count: weights.subarray(from, to).filter((weight) => weight > 0).length,
+    };
+  });
 }
 
 function joined(batches: readonly Batch[]): Batch {

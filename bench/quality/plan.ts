@@ -1,22 +1,11 @@
 import type { Averaging, OuterSettings } from '../../src/outer/settings.ts';
 import { STRATEGIES, type Strategy } from '../../src/outer/settings.ts';
+import { defaultRuleSections } from './default-rule.ts';
 import { combined, leverSections } from './levers.ts';
 import { outerRateSections } from './outer-rates.ts';
 import { effect, type Row, type Section } from './section.ts';
 import type { Attack, SizeName, Trial } from './trial.ts';
-import {
-  adamw,
-  adamwIslands,
-  auto,
-  base,
-  decoupled,
-  endless,
-  four,
-  muon,
-  oneWorker,
-  streaming,
-  together,
-} from './trials.ts';
+import { adamw, adamwIslands, auto, base, decoupled, four, muon, oneWorker, streaming, together } from './trials.ts';
 import { tuningSections } from './tuning.ts';
 
 /** The benchmark's sections. */
@@ -178,6 +167,7 @@ const overlapped = (tau: number, outer: Partial<OuterSettings> = {}) => ({
 
 function fullSections(): readonly Section[] {
   return [
+    ...defaultRuleSections,
     ...tuningSections,
     effect(
       'main-small-400',
@@ -270,19 +260,6 @@ function fullSections(): readonly Section[] {
         ...(steps === 1600
           ? [{ name: 'levers combined, 1600 steps', beside: 'data-parallel, 1600 steps', trial: combined(steps, 4) }]
           : []),
-      ]),
-      { seeds: [1] },
-    ),
-    effect(
-      'endless',
-      'Without an end date: stopped at any time, beside runs that were planned to end there (4 islands, one seed)',
-      [100, 200, 400, 800, 1600].flatMap((steps): readonly Row[] => [
-        { name: `planned, ${steps} steps`, trial: auto('small', steps, 4) },
-        {
-          name: `no end date, stopped at ${steps}`,
-          beside: `planned, ${steps} steps`,
-          trial: endless('small', steps, 4),
-        },
       ]),
       { seeds: [1] },
     ),

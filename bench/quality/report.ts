@@ -7,14 +7,14 @@ import type { Results } from './pool.ts';
 import type { Row, Section } from './section.ts';
 import type { TrialResult } from './trial.ts';
 
-/** Tables, plots and figures of the quality benchmark. All losses are those on the half of the text that nothing was chosen by. */
+/** Tables, plots and figures of the quality benchmark. Losses are those on the half of the text that nothing was chosen by, unless a section says otherwise. */
 
 interface Summary {
   readonly row: Row;
   /** None where the row stands as an earlier run of the benchmark wrote it. */
-  readonly results: readonly TrialResult[];
-  readonly test: number;
-  readonly validation: number;
+  readonly results: readonly (TrialResult & { readonly loss: number })[];
+  /** On the section's half of the held-out text. */
+  readonly loss: number;
   /** Half the distance between the best and the worst seed. */
   readonly spread: number;
   /** The row as it was written. */
@@ -49,25 +49,27 @@ const mean = (values: readonly number[]): number => values.reduce((sum, x) => su
  * What was measured takes the place of what was written once all seeds of a row are there; in a section with a caveat, once all
  * rows are, so that none stands beside one that was measured otherwise.
  */
-function summariesOf({ id, rows, seeds }: Section, results: Results, page: Page): readonly Summary[] {
-  const foundOf = (row: Row) => seeds.flatMap((seed) => results.of({ ...row.trial, seed }) ?? []);
+function summariesOf({ id, rows, seeds, half }: Section, results: Results, page: Page): readonly Summary[] {
+  const foundOf = (row: Row) =>
+    seeds
+      .flatMap((seed) => results.of({ ...row.trial, seed }) ?? [])
+      .map((result) => ({ ...result, loss: result[half ?? 'test'] }));
   const old = page.get(id)?.caveat !== undefined && rows.some((row) => foundOf(row).length < seeds.length);
   return rows.flatMap((row): readonly Summary[] => {
     const found = old ? [] : foundOf(row);
     const written = page.get(id)?.rows.get(row.name);
     if (written !== undefined && found.length < seeds.length) {
-      const test = Number.parseFloat(written.split(' | ')[1]!);
-      return [{ row, results: [], test, validation: test, spread: 0, written }];
+      const loss = Number.parseFloat(written.split(' | ')[1]!);
+      return [{ row, results: [], loss, spread: 0, written }];
     }
     if (found.length === 0) return [];
-    const tests = found.map(({ test }) => test);
+    const losses = found.map(({ loss }) => loss);
     return [
       {
         row,
         results: found,
-        test: mean(tests),
-        validation: mean(found.map(({ validation }) => validation)),
-        spread: (Math.max(...tests) - Math.min(...tests)) / 2,
+        loss: mean(losses),
+        spread: (Math.max(...losses) - Math.min(...losses)) / 2,
         written: undefined,
       },
     ];
@@ -82,10 +84,10 @@ function baselineOf(section: Section, summaries: readonly Summary[], row: Row): 
 }
 
 /** Of means over the same seeds: where one of the two has fewer, of as many. */
-function gapOf(own: Pick<Summary, 'test' | 'results'>, beside: Summary): number {
+function gapOf(own: Pick<Summary, 'loss' | 'results'>, beside: Summary): number {
   const seeds = Math.min(own.results.length, beside.results.length);
-  if (seeds === 0) return own.test / beside.test - 1;
-  const first = ({ results }: Pick<Summary, 'results'>) => mean(results.slice(0, seeds).map(({ test }) => test));
+  if (seeds === 0) return own.loss / beside.loss - 1;
+  const first = ({ results }: Pick<Summary, 'results'>) => mean(results.slice(0, seeds).map(({ loss }) => loss));
   return first(own) / first(beside) - 1;
 }
 
@@ -95,20 +97,20 @@ const slug = (name: string): string => name.toLowerCase().replaceAll(/[^a-zητ�
 export function figuresOf(sections: readonly Section[], results: Results, page: Page): readonly Figure[] {
   return sections.flatMap((section) => {
     const summaries = summariesOf(section, results, page);
-    return summaries.flatMap(({ row, test, spread, results: found }): readonly Figure[] => {
+    return summaries.flatMap(({ row, loss: value, spread, results: found }): readonly Figure[] => {
       if (found.length === 0) return [];
       const id = `quality.${section.id}.${slug(row.name)}`;
       const plain = { target: null, met: null };
       const loss: Figure = {
         id,
-        value: test,
+        value,
         unit: 'nats/token',
         ...plain,
         note: found.length === 1 ? 'one seed' : `± ${spread.toFixed(4)}, ${found.length} seeds`,
       };
       const beside = baselineOf(section, summaries, row);
       if (beside === undefined || beside.row === row || row.trial.who !== 'islands') return [loss];
-      const gap = 100 * gapOf({ test, results: found }, beside);
+      const gap = 100 * gapOf({ loss: value, results: found }, beside);
       const target = targetOf(section, row);
       const met = target === null ? null : gap <= target;
       const shown = target === null ? null : `≤ +${target} %`;
@@ -156,8 +158,13 @@ the coordinator's own state machine and merging, the islands' own machine and co
 comes. A run with too few merged tokens is invalid, and left out.
 
 **Models.** Llama layout, 8 sequences a step and island; small: 2 layers of 64, context 64, vocabulary 512, 0.14 M parameters; medium: 5 layers of 128,
-context 128, vocabulary 1,024, 1.14 M. Inner optimizer Muon (momentum 0.8, three Newton–Schulz steps, AdamW at 0.8 of the rate for the rest) unless
-a row says AdamW. *DiLoCo* is the default rule of the run file (\`strategy: auto\`): see docs/decisions/0010-default-outer-settings.md. *Bytes* are
+context 128, vocabulary 1,024, 1.14 M. Inner optimizer Muon with three Newton–Schulz steps, unless a row says AdamW.
+
+**Two kinds of section.** Those named \`default-…\` and \`endless\` have exactly what a run file gets that says nothing: two bits a number
+([decision 0025](../decisions/0025-default-rule.md)). All others have *DiLoCo in four bits* ([decision 0010](../decisions/0010-default-outer-settings.md)): H √steps / 2,
+int4 with error feedback, Muon's momentum 0.8, AdamW at 0.8 of the rate for the rest. That is where a run starts from whose file names a codec, η or a rule of averaging.
+
+*Bytes* are
 payload sent and received by an island, *fewer* is against float32 gradients up and down in every step. *One-worker MuLoCo, M* is
 data-parallel of M with an outer optimizer on top, a second baseline; its bytes are those of the outer step alone.
 `;
@@ -174,14 +181,14 @@ function sectionText(
   const peaks = section.id === 'fragments';
   const heads = [
     '',
-    tuning ? 'loss (validation half)' : 'loss',
+    section.half === undefined ? 'loss' : 'loss (validation half)',
     ...(tuning ? [] : ['gap']),
     ...(bytesMatter && !tuning ? ['MB an island', 'fewer'] : []),
     ...(flow ? ['goodput', 'virtual time'] : []),
     ...(peaks ? ['peak up, B/s', 'mean up, B/s'] : []),
   ];
   const lines = summaries.map((summary) => {
-    const { row, results, test, validation, spread, written } = summary;
+    const { row, results, loss, spread, written } = summary;
     if (written !== undefined) return written;
     const beside = baselineOf(section, summaries, row);
     const gap = beside === undefined || beside === summary ? '' : percent(gapOf(summary, beside));
@@ -191,8 +198,8 @@ function sectionText(
     const cells = [
       row.name,
       tuning
-        ? validation.toFixed(4)
-        : `${test.toFixed(4)}${results.length > 1 ? ` ± ${spread.toFixed(4)}` : ''}${seedsNote(results.length)}`,
+        ? loss.toFixed(4)
+        : `${loss.toFixed(4)}${results.length > 1 ? ` ± ${spread.toFixed(4)}` : ''}${seedsNote(results.length)}`,
       ...(tuning ? [] : [gap]),
       ...(bytesMatter && !tuning
         ? [bytes === 0 ? '' : (bytes / 1e6).toFixed(2), bytes === 0 ? '' : `${Math.round(parallel / bytes)} ×`]
@@ -254,6 +261,9 @@ function plotOf(folder: string, section: Section, summaries: readonly Summary[])
   return `![${section.title}](${file})\n\n`;
 }
 
+/** The last line of a section is what it is about. */
+const COLORS = ['#c2410c', '#0369a1', '#334155'] as const;
+
 function seriesOf(
   { axis, id }: Section,
   summaries: readonly Summary[],
@@ -262,17 +272,27 @@ function seriesOf(
     chosen.length < 2 ? [] : [{ name, color, points: chosen, dots: true }];
   if (axis !== undefined) {
     const scale = (x: number): number => (axis.logarithmic === true ? Math.log10(x) : x);
-    const points = summaries.flatMap(({ row: { x }, test }) => (x === undefined ? [] : [[scale(x), test] as const]));
+    const placed = Map.groupBy(
+      summaries.filter(({ row }) => row.x !== undefined),
+      ({ row }) => row.line ?? '4 islands',
+    );
+    const lines = [...placed].reverse().flatMap(([name, own], i) =>
+      line(
+        name,
+        COLORS[i]!,
+        own.map(({ row, loss }) => [scale(row.x!), loss]),
+      ),
+    );
     const xLabel = axis.logarithmic === true ? `log₁₀ of ${axis.label}` : axis.label;
-    return { xLabel, lines: line('4 islands', '#c2410c', points) };
+    return { xLabel, lines };
   }
   if (!id.startsWith('main')) return undefined;
   const along = (start: string): readonly (readonly [number, number])[] =>
     summaries
       .filter(({ row }) => row.name.startsWith(start) && /, \d+( islands?)?$/.test(row.name))
-      .map(({ row, test }) => [Math.log2(row.trial.islands), test] as const);
+      .map(({ row, loss }) => [Math.log2(row.trial.islands), loss] as const);
   const alone = summaries.find(({ row }) => row.name === 'one island alone');
-  const parallel = [...(alone === undefined ? [] : [[0, alone.test] as const]), ...along('data-parallel')];
+  const parallel = [...(alone === undefined ? [] : [[0, alone.loss] as const]), ...along('data-parallel')];
   return {
     xLabel: 'log₂ of the number of islands (0: one, 1: two, 2: four, 3: eight)',
     lines: [

@@ -8,10 +8,14 @@ import { auto, base } from './trials.ts';
 
 const STEPS = 400;
 const SEEDS = [1, 2] as const;
-/** Rounds as short as the default's, but that everybody can be late in. */
+/** Rounds that everybody can be late in. */
 const ROUND = { innerSteps: 20, graceS: 60 } as const;
 
 type Rule = Partial<Pick<OuterSettings, 'averaging' | 'optimizer'>>;
+
+/** What stands: the plain mean, and where islands lie also the rule that holds best (section `attacks`). */
+const USUAL: Readonly<Record<string, Rule>> = { mean: {} };
+const AGAINST_LIES: typeof USUAL = { ...USUAL, 'multi-krum': { averaging: 'multi-krum' } };
 
 /** How a run can be disturbed; the rule has to hold in all of them. */
 const DISTURBED: Readonly<Record<string, (rule: Rule) => Omit<Trial, 'seed'>>> = {
@@ -37,9 +41,14 @@ export async function compareRule(name: string, json: string | undefined): Promi
     return false;
   }
   const results = new Results(path.resolve(import.meta.dirname, '../../runs/quality/results.jsonl'));
-  const trials = Object.values(DISTURBED).flatMap((trial) =>
-    SEEDS.flatMap((seed) => [trial({}), trial(rule)].map((each) => ({ ...each, seed }))),
+  const compared = Object.entries(DISTURBED).flatMap(([what, trial]) => {
+    const standing = trial({}).attack === undefined ? USUAL : AGAINST_LIES;
+    return Object.entries(standing).map(([beside, other]) => ({ what, beside, own: trial(rule), usual: trial(other) }));
+  });
+  const seeded = compared.flatMap(({ own, usual }) =>
+    [own, usual].flatMap((each) => SEEDS.map((seed) => ({ ...each, seed }))),
   );
+  const trials = [...new Map(seeded.map((trial) => [JSON.stringify(trial), trial])).values()];
   const open = trials.filter((trial) => results.of(trial) === undefined);
   let done = 0;
   await runTrials(open, (trial, outcome) => {
@@ -52,15 +61,15 @@ export async function compareRule(name: string, json: string | undefined): Promi
   publish(
     'quality',
     startedAt,
-    Object.entries(DISTURBED).map(([what, trial]): Figure => {
-      const [own, usual] = [lossOf(trial(rule)), lossOf(trial({}))];
+    compared.map(({ what, beside, ...both }): Figure => {
+      const [own, usual] = [lossOf(both.own), lossOf(both.usual)];
       return {
-        id: `quality.${name}.${what.replaceAll(/[^a-z0-9]+/g, '-')}`,
+        id: `quality.${name}.${what.replaceAll(/[^a-z0-9]+/g, '-')}.over-${beside}`,
         value: 100 * (own / usual - 1),
         unit: '%',
         target: null,
         met: null,
-        note: `${own.toFixed(3)} beside ${usual.toFixed(3)} nats/token: ${what}`,
+        note: `${own.toFixed(3)} beside ${usual.toFixed(3)} nats/token of ${beside}: ${what}`,
       };
     }),
     json,

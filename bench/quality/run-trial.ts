@@ -39,7 +39,7 @@ export async function runTrial(trial: Trial): Promise<TrialResult> {
 function innerOf({ inner, outer }: Trial): InnerOptimizer {
   const { proximal = 0 } = outer;
   const adam = { betas: [0.9, 0.95] as const, epsilon: 1e-8, weightDecay: 0.1, proximal };
-  return { ...inner, ...adam };
+  return { ...adam, ...inner };
 }
 
 async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
@@ -50,7 +50,7 @@ async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
   const totalSteps = who === 'longer' ? steps * islands : steps;
   const schedule: Schedule = {
     shape: trial.endless ? 'inverse-time' : 'cosine',
-    warmUpSteps: 20,
+    warmUpSteps: trial.inner.warmUpSteps ?? 20,
     totalSteps,
     finalShare: 0.05,
   };

@@ -6,6 +6,8 @@ export interface Row {
   readonly name: string;
   /** For a plot: the row's place on the axis. */
   readonly x?: number;
+  /** Its line, where the plot has several. */
+  readonly line?: string;
   /** The row of the section that it is compared with, where that is another than the section's. */
   readonly beside?: string;
   /** A second one, which is told under the table. */
@@ -21,6 +23,8 @@ export interface Section {
   /** What its rows are compared with: the name of one of them. */
   readonly baseline?: string;
   readonly axis?: { readonly label: string; readonly logarithmic?: boolean };
+  /** Of the held-out text; the test half where it is left out. Whatever is chosen by a section is chosen by the other. */
+  readonly half?: 'validation';
   readonly seeds: readonly number[];
   readonly rows: readonly Row[];
 }

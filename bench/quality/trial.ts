@@ -1,4 +1,4 @@
-import type { SlowMomentum } from '../../src/ml/training/optimizer.ts';
+import type { InnerOptimizer, SlowMomentum } from '../../src/ml/training/optimizer.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 
 /** One training run of the quality benchmark, as plain data: what a worker is told, and the key under which its result is kept. */
@@ -61,7 +61,11 @@ export interface TrialResult {
 }
 
 /** Rates are those at the top of the schedule; beside Muon, AdamW has `adamRate` for what is no matrix. */
-export type Inner =
+export type Inner = {
+  /** 0.1 of all but norms, and 20 steps, where they are left out. */
+  readonly weightDecay?: InnerOptimizer['weightDecay'];
+  readonly warmUpSteps?: number;
+} & (
   | { readonly kind: 'adamw'; readonly rate: number }
   | {
       readonly kind: 'muon';
@@ -69,7 +73,8 @@ export type Inner =
       readonly adamRate: number;
       readonly momentum: number;
       readonly slowMomentum?: SlowMomentum;
-    };
+    }
+);
 
 /** sign-flip: four times backwards · scaling: a hundred times too far · noise: with noise of its own length added a hundred times. */
 export type Attack = 'sign-flip' | 'scaling' | 'noise';

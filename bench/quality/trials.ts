@@ -1,6 +1,5 @@
-import type { OuterSettings } from '../../src/outer/settings.ts';
-import { chooseSettings } from '../../src/outer/settings.ts';
-import { ENDLESS_STEPS } from '../../src/protocol/endless.ts';
+import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
+import { chooseSettings, type OuterSettings, type RunShape } from '../../src/outer/settings.ts';
 import { type Inner, SIZES, type SizeName, type Trial } from './trial.ts';
 
 /** Trials as rows are made of them: who trains, with the settings that are best for it. */
@@ -51,7 +50,14 @@ export const together = (
   inner: Inner = innerOf(model, steps, 'together'),
 ) => base(model, steps, islands, { who: 'together', inner });
 
-/** DiLoCo as the default rule has it. With another H it keeps its η and μ, so that rows differ in one thing. */
+/** The default rule in four bits, with the η and μ of a run of many rounds. From eight islands on η is a tenth lower than the rule's, as it was when these rows were measured. */
+function inFourBits(run: Omit<RunShape, 'inner'>): OuterSettings {
+  const manyRounds = { ...run, inner: 'muon', innerSteps: 1 } as const;
+  const rule = chooseSettings(manyRounds);
+  return run.islands < 8 || rule.momentum < 0.7 ? rule : { ...rule, rate: run.islands < 16 ? 0.8 : 0.9 };
+}
+
+/** DiLoCo in four bits. With another H it keeps its η and μ, so that rows differ in one thing. */
 export const auto = (
   model: SizeName,
   steps: number,
@@ -60,7 +66,7 @@ export const auto = (
   more = {},
 ) => {
   const { upCodec, downCodec } = outer;
-  const rule = chooseSettings({ islands, steps, inner: 'muon', upCodec, downCodec });
+  const rule = inFourBits({ islands, steps, upCodec, downCodec });
   return base(model, steps, islands, { outer: { ...rule, ...outer }, ...more });
 };
 
@@ -71,13 +77,30 @@ export const oneWorker = (model: SizeName, steps: number, islands: number, outer
 /** Most questions are asked of the small model, with four islands and 400 steps. */
 export const four = (outer: Partial<OuterSettings>, more = {}) => auto('small', 400, 4, outer, more);
 
-/** As a run file without `stop.steps` has it, stopped after so many. */
-export const endless = (model: SizeName, steps: number, islands: number) =>
-  base(model, steps, islands, {
-    inner: muon(0.03),
-    outer: { ...chooseSettings({ islands, steps: ENDLESS_STEPS, inner: 'muon' }), tailAverage: 16 },
-    endless: true,
+/** Exactly what a run file gets that says no more than `said`: no rate is chosen here. */
+export function byDefault(
+  model: SizeName,
+  steps: number,
+  islands: number,
+  said: { readonly outer?: object; readonly inner?: object; readonly stop?: object } = {},
+): Omit<Trial, 'seed'> {
+  const { layers, width } = SIZES[model];
+  const file = { data: 'none', model: { layers, width }, islands, stop: { steps }, ...said };
+  const job = resolveJob(parseRunFile(JSON.stringify(file), 'trial'), 'trial');
+  const { rate, adamRate, muonMomentum, weightDecay, warmUpSteps, schedule } = job.inner;
+  const { strategy: _, ...outer } = job.outer;
+  return base(model, steps, islands, {
+    inner: { ...muon(rate, adamRate, muonMomentum), weightDecay, warmUpSteps },
+    outer,
+    ...(schedule === 'inverse-time' ? { endless: true } : {}),
   });
+}
+
+/** The same with settings that a run file could not name without leaving two bits. */
+export const changed = (trial: Omit<Trial, 'seed'>, outer: Partial<OuterSettings>): Omit<Trial, 'seed'> => ({
+  ...trial,
+  outer: { ...trial.outer, ...outer },
+});
 
 /** DiLoCo with AdamW inside, as the default rule has it. */
 export const adamwIslands = (model: SizeName, steps: number, islands: number, rate: number) =>
@@ -88,7 +111,7 @@ export const adamwIslands = (model: SizeName, steps: number, islands: number, ra
 
 /** Four fragments in turn, merged a step after they were handed in; the rest as the default rule has it. */
 const inTurn = (steps: number, islands: number): Partial<OuterSettings> => ({
-  ...chooseSettings({ islands, steps, inner: 'muon' }),
+  ...inFourBits({ islands, steps }),
   fragments: 4,
   overlapSteps: 2,
 });

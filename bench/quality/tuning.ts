@@ -28,6 +28,7 @@ export const tuningSections: readonly Section[] = [
     id: 'tuning',
     title: 'Inner optimizers, by the validation half of the text (400 steps, one seed)',
     seeds: [1],
+    half: 'validation',
     rows: [
       ...tuningRows(['small', 400, 4], [0.02, 0.03, 0.04, 0.06, 0.09]),
       ...tuningRows(['small', 400, 8], [0.03, 0.04, 0.06, 0.09]),
@@ -44,6 +45,7 @@ export const tuningSections: readonly Section[] = [
     id: 'tuning-adamw',
     title: 'Rates of AdamW, by the validation half of the text (400 steps, one seed)',
     seeds: [1],
+    half: 'validation',
     rows: [0.001, 0.002, 0.004, 0.008].flatMap((rate) => [
       { name: `data-parallel, 4, AdamW ${rate}`, trial: together('small', 400, 4, adamw(rate)) },
       { name: `DiLoCo, 4 islands, AdamW ${rate}`, trial: adamwIslands('small', 400, 4, rate) },
@@ -53,12 +55,14 @@ export const tuningSections: readonly Section[] = [
     id: 'tuning-1600',
     title: 'Inner rates of longer runs, by the validation half of the text (small model, 1,600 steps, one seed)',
     seeds: [1],
+    half: 'validation',
     rows: tuningRows(['small', 1600, 4], [0.015, 0.02, 0.03, 0.04]),
   },
   {
     id: 'tuning-6400',
     title: 'The same with 6,400 steps',
     seeds: [1],
+    half: 'validation',
     rows: tuningRows(['small', 6400, 4], [0.0075, 0.011, 0.015]),
   },
 ];

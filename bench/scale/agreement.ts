@@ -4,8 +4,8 @@ import path from 'node:path';
 import { makeFolder } from '../../src/files.ts';
 import type { Figure } from '../figures.ts';
 import { runTrial } from '../quality/run-trial.ts';
-import { base, muon } from '../quality/trials.ts';
-import { jobsOf, keyOf, type Row } from './plan.ts';
+import { base } from '../quality/trials.ts';
+import { innerOf, jobsOf, keyOf, type Row, ruled } from './plan.ts';
 import { prepare } from './prepare.ts';
 import { readResults } from './report.ts';
 
@@ -23,15 +23,17 @@ const SHORT: Row = {
 };
 const ROWS = {
   'data-parallel': SHORT,
-  'rounds, f32': { ...SHORT, outer: { innerSteps: 7, rate: 0.8, momentum: 0.7, codec: 'f32' } },
-  'rounds, int4': { ...SHORT, outer: { innerSteps: 7, rate: 0.8, momentum: 0.7, codec: 'int4' } },
+  'rounds, f32': { ...SHORT, outer: { innerSteps: 7, rate: 0.8, momentum: 0.7, codec: 'f32', errorFeedback: true } },
+  'rounds, int4': { ...SHORT, outer: { innerSteps: 7, rate: 0.8, momentum: 0.7, codec: 'int4', errorFeedback: true } },
+  'default rule': { ...ruled('small', [24, 16, 2], [1]), rates: [RATE], seeds: [SEED] },
 } as const satisfies Readonly<Record<string, Row>>;
 
-/** How far two losses may lie apart: rounding in float32, and with four bits where rounding tips a code. */
+/** How far two losses may lie apart: rounding in float32, and with few bits where rounding tips a code. */
 const BOUNDS: Readonly<Record<keyof typeof ROWS, number>> = {
   'data-parallel': 1e-4,
   'rounds, f32': 1e-4,
   'rounds, int4': 5e-3,
+  'default rule': 5e-3,
 };
 
 export async function agreement(
@@ -62,8 +64,11 @@ export async function agreement(
   return figures;
 }
 
-function trialOf({ model, steps, batch, islands, momentum, outer }: Row) {
-  const trial = { ...base(model, steps, islands), batch, seed: SEED, inner: muon(RATE, undefined, momentum) };
+function trialOf(row: Row) {
+  const { model, steps, batch, islands, outer } = row;
+  const { matrixDecay: matrix, embeddingDecay: embedding, ...rates } = innerOf(row, RATE);
+  const inner = { kind: 'muon', ...rates, weightDecay: { matrix, embedding } } as const;
+  const trial = { ...base(model, steps, islands), batch, seed: SEED, inner };
   if (outer === undefined) return { ...trial, who: 'together' as const };
   const { codec, ...rest } = outer;
   return { ...trial, outer: { ...rest, upCodec: codec, downCodec: codec } };

@@ -44,18 +44,22 @@ export async function scale({ short, json }: { readonly short: boolean; readonly
           : 'PyTorch finds no GPU here, and a processor would take days.';
       console.error(
         `${why}\nTake ${here(folder)} and ${here(script)} to a machine with PyTorch 2 and a GPU, run there\n` +
-          `  python3 islands.py scale\nbring scale/results.jsonl back to ${here(results)}, and run this again.`,
+          `  python3 islands.py scale ${BEGUN_FOR_S}\nbring scale/results.jsonl back to ${here(results)}, and run this again.`,
       );
       return false;
     }
-    if (spawnSync(python, [script, folder], { stdio: 'inherit' }).status !== 0) return false;
+    if (spawnSync(python, [script, folder, String(BEGUN_FOR_S)], { stdio: 'inherit' }).status !== 0) return false;
   }
   const found = readResults(results);
   const page = path.join(root, 'docs/results/scale.md');
   writeReport(page, found);
   publish('scale', startedAt, figuresOf(found), json);
-  console.error(`Tables: ${here(page)}`);
+  const left = jobsOf(ROWS).filter(({ runs }) => runs.some(({ key }) => !found.has(key))).length;
+  console.error(`Tables: ${here(page)}${left === 0 ? '' : `. ${left} jobs are left: run this again to go on.`}`);
   return true;
 }
+
+/** No job is begun after eight minutes: a GPU may be lent for no longer, and what matters most comes first. */
+const BEGUN_FOR_S = 480;
 
 const GPU_PROBE = 'import sys, torch; sys.exit(0 if torch.cuda.is_available() else 1)';

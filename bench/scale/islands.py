@@ -19,8 +19,7 @@ import torch.nn.functional as F
 
 DEVICE = "cuda" if torch.cuda.is_available() else "cpu"
 torch.backends.cuda.matmul.allow_tf32 = True
-WARM_UP, FINAL_SHARE, DECAY, BETAS = 20, 0.05, 0.1, (0.9, 0.95)
-NEWTON_SCHULZ_STEPS, ADAM_SHARE = 3, 0.8
+FINAL_SHARE, BETAS, NEWTON_SCHULZ_STEPS = 0.05, (0.9, 0.95), 3
 
 
 class Layout:
@@ -165,7 +164,7 @@ def coded(x, codec):
 
 
 class Islands:
-    """The coordinator's side of G runs of M islands: rounds, error feedback both ways, Nesterov outside."""
+    """The coordinator's side of G runs of M islands: rounds, error feedback both ways or neither, Nesterov outside."""
 
     def __init__(self, layout, theta, runs, M):
         self.layout = layout
@@ -176,6 +175,7 @@ class Islands:
         self.at = [0] * len(runs)
         column = lambda name: torch.tensor([run["outer"][name] for run in runs], device=DEVICE)[:, None]
         self.rate, self.momentum = column("rate"), column("momentum")
+        self.feeds_back = column("errorFeedback")
 
     def after(self, step, last):
         due = [g for g, run in enumerate(self.runs) if step - self.at[g] >= run["outer"]["innerSteps"] or last]
@@ -188,15 +188,15 @@ class Islands:
         g = torch.tensor(groups, device=DEVICE)
         difference = self.known[g, None] - self.theta[g] + self.residual[g]
         sent = self.sent(difference, codec)
-        self.residual[g] = difference - sent
+        self.residual[g] = (difference - sent) * self.feeds_back[g, None]
         delta = sent.mean(1)
         velocity = self.momentum[g] * self.velocity[g] + delta
         self.velocity[g] = velocity
         merged = self.merged[g] - self.rate[g] * (delta + self.momentum[g] * velocity)
-        self.merged[g] = merged
         # What was not sent down stays in the difference to what islands know, and goes with the next.
         known = self.known[g] + self.sent(merged - self.known[g], codec)
         self.known[g] = known
+        self.merged[g] = torch.where(self.feeds_back[g], merged, known)
         self.theta[g] = known[:, None].expand(-1, self.M, -1)
 
 
@@ -209,12 +209,13 @@ class Trainer:
 
     def __init__(self, layout, theta, windows_of, runs, steps):
         self.layout, self.theta, self.windows_of = layout, theta, windows_of
-        column = lambda name: torch.tensor([run[name] for run in runs], device=DEVICE)[:, None]
-        self.rate, self.momentum = column("rate"), column("momentum")
+        column = lambda name: torch.tensor([run["inner"][name] for run in runs], device=DEVICE)[:, None]
+        self.rate, self.adam_rate, self.momentum = column("rate"), column("adamRate"), column("momentum")
+        self.matrix_decay, self.embedding_decay, warm_up = column("matrixDecay"), column("embeddingDecay"), column("warmUpSteps")
         step = torch.arange(1, steps + 1, device=DEVICE)
-        progress = ((step - WARM_UP) / (steps - WARM_UP)).clamp(0, 1)
+        progress = ((step - warm_up) / (steps - warm_up)).clamp(0, 1)
         cosine = FINAL_SHARE + (1 - FINAL_SHARE) * 0.5 * (1 + torch.cos(math.pi * progress))
-        self.schedule = torch.where(step <= WARM_UP, step / WARM_UP, cosine)
+        self.schedule = torch.where(step <= warm_up, step / warm_up, cosine)
         self.mean = torch.zeros_like(theta)
         self.square = torch.zeros(theta.shape[0], layout.adam_elements, device=DEVICE)
         self.step = torch.zeros(1, dtype=torch.long, device=DEVICE)
@@ -232,14 +233,14 @@ class Trainer:
     def update(self, gradients):
         norm = sum(g.pow(2).sum(1, keepdim=True) for g in gradients.values()).sqrt()
         gradients = {name: g / norm.clamp_min(1) for name, g in gradients.items()}
-        factor = self.schedule.index_select(0, self.step)
+        factor = self.schedule.index_select(1, self.step)
         age, end = self.step + 1, self.layout.adam_elements
         fresh = torch.cat((gradients["embedding"], gradients["norm"]), 1)
         mean = self.mean[:, :end].mul_(BETAS[0]).add_(fresh, alpha=1 - BETAS[0])
         square = self.square.mul_(BETAS[1]).add_(fresh * fresh, alpha=1 - BETAS[1])
-        rate = factor * ADAM_SHARE * self.rate
+        rate = factor * self.adam_rate
         direction = mean / (1 - BETAS[0]**age) / ((square / (1 - BETAS[1]**age)).sqrt() + 1e-8)
-        self.theta[:, :self.layout.places["embedding"][1]].mul_(1 - rate * DECAY)
+        self.theta[:, :self.layout.places["embedding"][1]].mul_(1 - rate * self.embedding_decay)
         self.theta[:, :end].sub_(rate * direction)
         rate = factor * self.rate
         for name in ("attention", "gated", "down"):
@@ -247,7 +248,7 @@ class Trainer:
             buffer = self.mean[:, begin:end].mul_(self.momentum).add_(gradients[name])
             ahead = gradients[name] + self.momentum * buffer
             direction = orthogonal(ahead.view(-1, *shape)).flatten(1)
-            self.theta[:, begin:end].mul_(1 - rate * DECAY).sub_(rate * direction)
+            self.theta[:, begin:end].mul_(1 - rate * self.matrix_decay).sub_(rate * direction)
 
     def captured(self):
         kept = [x.clone() for x in (self.theta, self.mean, self.square, self.step)]
@@ -308,7 +309,7 @@ def train(folder, layout, job):
     each = [run for run in runs for _ in range(M)]
     theta = torch.stack([initial[run["seed"]] for run in each]).to(DEVICE)
     trainer = Trainer(layout, theta, windows_of_job(folder, job, layout), each, job["steps"])
-    islands = None if job["together"] else Islands(layout, theta, runs, M)
+    islands = None if runs[0]["outer"] is None else Islands(layout, theta, runs, M)
     for step in range(1, job["steps"] + 1):
         trainer.run()
         if islands is not None:
@@ -350,7 +351,7 @@ def main():
                  for run, v, t in train(folder, layout, job)]
         with open(path, "a") as file:
             file.write("".join(line + "\n" for line in lines))
-        what = "data-parallel" if job["together"] else f"{job['islands']} islands"
+        what = f"the batches of {job['islands']} on one machine" if job["together"] else f"{job['islands']} islands"
         print(f"{job['model']}, {job['steps']} steps of {job['batch']} sequences, {what}: "
               f"{len(lines)} {'run' if len(lines) == 1 else 'runs'} in {time.time() - start:.0f} s", file=sys.stderr, flush=True)
 

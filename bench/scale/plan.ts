@@ -1,5 +1,7 @@
+import type { OuterSettings } from '../../src/outer/settings.ts';
 import type { CodecName } from '../../src/protocol/codec-names.ts';
 import type { SizeName } from '../quality/trial.ts';
+import { byDefault } from '../quality/trials.ts';
 
 /** What `bench scale` trains. A row is one setting; its inner rate is the best of those tried, by the validation half of the text and the mean of all seeds. */
 export interface Row {
@@ -11,11 +13,30 @@ export interface Row {
   readonly islands: number;
   /** Data-parallel when left out. */
   readonly outer?: Outer;
+  /** One machine with the batches of all islands, and `outer` on top. */
+  readonly isOneWorker?: true;
   readonly rates: readonly number[];
+  /** Left out, AdamW has 0.8 of Muon's rate, all but norms decay by 0.1, and the warm-up takes 20 steps. */
+  readonly inner?: Omit<Inner, 'rate' | 'momentum'>;
   /** Muon's. */
   readonly momentum: number;
   readonly seeds: readonly number[];
 }
+
+interface Inner {
+  readonly rate: number;
+  readonly adamRate: number;
+  readonly momentum: number;
+  readonly matrixDecay: number;
+  readonly embeddingDecay: number;
+  readonly warmUpSteps: number;
+}
+
+export const innerOf = ({ inner, momentum }: Row, rate: number): Inner => ({
+  ...(inner ?? { adamRate: 0.8 * rate, matrixDecay: 0.1, embeddingDecay: 0.1, warmUpSteps: 20 }),
+  rate,
+  momentum,
+});
 
 /** Rounds of all islands, Nesterov outside. */
 export interface Outer {
@@ -24,6 +45,7 @@ export interface Outer {
   readonly momentum: number;
   /** Both ways. */
   readonly codec: CodecName;
+  readonly errorFeedback: boolean;
 }
 
 const SEEDS = [1, 2, 3];
@@ -47,14 +69,44 @@ const apart = (
 ): Row => ({
   ...together(model, shape, rates),
   ...more,
-  outer: { innerSteps, rate: 0.8, momentum: 0.7, codec: 'int4', ...outer },
+  outer: { innerSteps, rate: 0.8, momentum: 0.7, codec: 'int4', errorFeedback: true, ...outer },
 });
 
 type Shape = readonly [steps: number, batch: number, islands: number];
 
+/** Islands as the default rule has them, at its own inner rate and at others. */
+export function ruled(model: SizeName, [steps, batch, islands]: Shape, timesRate: readonly number[]): Row {
+  const { inner, outer } = byDefault(model, steps, islands);
+  if (inner.kind !== 'muon' || typeof inner.weightDecay !== 'object') throw new Error('the default rule has changed');
+  const { adamRate, momentum, warmUpSteps, weightDecay } = inner;
+  const { innerSteps, rate, upCodec: codec, errorFeedback, momentum: outerMomentum } = outer as OuterSettings;
+  return {
+    ...together(model, [steps, batch, islands], scaled(inner.rate, timesRate), momentum),
+    inner: {
+      adamRate,
+      matrixDecay: weightDecay.matrix!,
+      embeddingDecay: weightDecay.embedding!,
+      warmUpSteps: warmUpSteps!,
+    },
+    outer: { innerSteps, rate, momentum: outerMomentum, codec, errorFeedback: errorFeedback ?? true },
+  };
+}
+
+const scaled = (rate: number, times: readonly number[]): readonly number[] =>
+  times.map((factor) => Number((factor * rate).toPrecision(2)));
+
+/** The default rule beside both baselines. Data-parallel is tried with either inner optimizer, and the better one counts. */
+function compared(model: SizeName, steps: number, islands: number): readonly Row[] {
+  const shape = [steps, 32, islands] as const;
+  const own = ruled(model, shape, [1, 1.4]);
+  const parallel = together(model, shape, scaled(own.rates[0]!, [1.4, 2, 2.8]));
+  const { outer } = ruled(model, [steps, 32, 1], [1]);
+  return [parallel, { ...parallel, inner: own.inner! }, { ...parallel, outer: outer!, isOneWorker: true }, own];
+}
+
 /** Those that matter most come first: a machine may be lent for minutes only. */
 export const ROWS: readonly Row[] = [
-  together('small', [6400, 32, 4], [0.01, 0.015, 0.02]),
+  ...[4, 8].flatMap((islands) => [6400, 1600].flatMap((steps) => compared('small', steps, islands))),
   apart('small', [6400, 32, 4], 52, [0.007, 0.01, 0.015]),
   apart('small', [6400, 32, 4], 104, [0.007, 0.01, 0.015]),
   // Few bytes want little momentum outside: it would run on what error feedback still holds back.
@@ -63,25 +115,23 @@ export const ROWS: readonly Row[] = [
     outer: { codec: 'top-1/16+int4', rate: 1, momentum: 0 },
     seeds: [1],
   }),
-  together('small', [1600, 32, 4], [0.03, 0.04, 0.06]),
   apart('small', [1600, 32, 4], 20, [0.015, 0.02, 0.03]),
   apart('small', [1600, 32, 4], 52, [0.015, 0.02, 0.03]),
-  together('small', [6400, 32, 8], [0.01, 0.015, 0.02]),
   apart('small', [6400, 32, 8], 52, [0.007, 0.01, 0.015]),
-  together('small', [1600, 32, 8], [0.02, 0.03, 0.045]),
   apart('small', [1600, 32, 8], 20, [0.015, 0.02, 0.03]),
   together('medium', [400, 8, 4], [0.02, 0.03, 0.045], 0.8),
   apart('medium', [400, 8, 4], 10, [0.015, 0.02, 0.03], { momentum: 0.8 }),
   together('medium', [400, 32, 4], [0.03, 0.045, 0.06], 0.8),
   apart('medium', [400, 32, 4], 10, [0.03, 0.045, 0.06], { momentum: 0.8 }),
+  ...[2, 16].flatMap((islands) => [1600, 6400].flatMap((steps) => compared('small', steps, islands))),
+  ...[1600, 6400].flatMap((steps) => [4, 8, 2, 16].flatMap((islands) => compared('medium', steps, islands))),
 ];
 
 /** One run of a row, as bench/scale/islands.py is told of it. */
 export interface Run {
   readonly key: string;
   readonly seed: number;
-  readonly rate: number;
-  readonly momentum: number;
+  readonly inner: Inner;
   readonly outer: Outer | null;
 }
 
@@ -101,11 +151,11 @@ export const keyOf = ({ rates: _, seeds: __, ...row }: Row, rate: number, seed: 
 export function jobsOf(rows: readonly Row[]): readonly Job[] {
   const jobs = new Map<string, Job>();
   for (const row of rows) {
-    const { model, steps, batch, islands, momentum, outer, rates, seeds } = row;
-    const shape = { model, steps, batch, islands, together: outer === undefined };
-    const id = JSON.stringify(shape);
+    const { model, steps, batch, islands, outer, isOneWorker = false, rates, seeds } = row;
+    const shape = { model, steps, batch, islands, together: outer === undefined || isOneWorker };
+    const id = JSON.stringify([shape, isOneWorker]);
     const runs = rates.flatMap((rate) =>
-      seeds.map((seed) => ({ key: keyOf(row, rate, seed), seed, rate, momentum, outer: outer ?? null })),
+      seeds.map((seed) => ({ key: keyOf(row, rate, seed), seed, inner: innerOf(row, rate), outer: outer ?? null })),
     );
     jobs.set(id, { ...shape, runs: [...(jobs.get(id)?.runs ?? []), ...runs] });
   }

@@ -34,6 +34,7 @@ export function readResults(file: string): ReadonlyMap<string, Result> {
 interface Best {
   readonly row: Row;
   readonly rate: number;
+  readonly validation: number;
   /** By seed. */
   readonly tests: readonly number[];
 }
@@ -46,8 +47,8 @@ function bestOf(row: Row, results: ReadonlyMap<string, Result>): Best | undefine
   }));
   if (tried.some(({ found }) => found.length < row.seeds.length)) return undefined;
   const validation = ({ found }: (typeof tried)[number]) => mean(found.map((result) => result.validation));
-  const { rate, found } = tried.reduce((best, next) => (validation(next) < validation(best) ? next : best));
-  return { row, rate, tests: found.map(({ test }) => test) };
+  const chosen = tried.reduce((best, next) => (validation(next) < validation(best) ? next : best));
+  return { row, rate: chosen.rate, validation: validation(chosen), tests: chosen.found.map(({ test }) => test) };
 }
 
 const mean = (values: readonly number[]): number => values.reduce((sum, x) => sum + x, 0) / values.length;
@@ -56,10 +57,13 @@ const spreadOf = (values: readonly number[]): number => (Math.max(...values) - M
 const sameShape = (a: Row, b: Row): boolean =>
   a.model === b.model && a.steps === b.steps && a.batch === b.batch && a.islands === b.islands;
 
-/** Over data-parallel of the same shape, on the same seeds. */
-function gapOf({ row, tests }: Best, all: readonly Best[]): number | undefined {
-  const beside = all.find((other) => other.row.outer === undefined && sameShape(other.row, row));
-  if (row.outer === undefined || beside === undefined) return undefined;
+/** Over the best of a kind of baseline of the same shape, on the same seeds. */
+function gapOf({ row, tests }: Best, all: readonly Best[], over: 'data-parallel' | 'one worker'): number | undefined {
+  const kindOf = ({ outer, isOneWorker }: Row) => (isOneWorker ? 'one worker' : outer === undefined && 'data-parallel');
+  const [beside] = all
+    .filter((other) => kindOf(other.row) === over && sameShape(other.row, row))
+    .toSorted((a, b) => a.validation - b.validation);
+  if (row.outer === undefined || beside === undefined || beside.row === row) return undefined;
   return mean(tests) / mean(beside.tests.slice(0, tests.length)) - 1;
 }
 
@@ -72,10 +76,14 @@ function fewerOf({ model, steps, outer }: Row): number {
   return (4 * countParameters(parametersOf(config)) * steps) / (codecFor(outer.codec, fragment!).leastBytes * merges);
 }
 
-const nameOf = ({ outer, islands }: Row): string =>
-  outer === undefined
-    ? `data-parallel, ${islands}`
-    : `${islands} islands, H ${outer.innerSteps}, ${outer.codec}${outer.rate === 0.8 && outer.momentum === 0.7 ? '' : `, η ${outer.rate}, μ ${outer.momentum}`}`;
+function nameOf({ outer, islands, inner, isOneWorker }: Row): string {
+  if (outer === undefined)
+    return `data-parallel, ${islands}${inner === undefined ? '' : ', the rule’s inner optimizer'}`;
+  if (isOneWorker) return `one-worker MuLoCo, ${islands}`;
+  if (inner !== undefined) return `${islands} islands, default rule`;
+  const isUsual = outer.rate === 0.8 && outer.momentum === 0.7;
+  return `${islands} islands, H ${outer.innerSteps}, ${outer.codec}${isUsual ? '' : `, η ${outer.rate}, μ ${outer.momentum}`}`;
+}
 
 export function writeReport(file: string, results: ReadonlyMap<string, Result>): void {
   const all = ROWS.flatMap((row) => bestOf(row, results) ?? []);
@@ -94,12 +102,12 @@ const titleOf = ({ model, steps, batch }: Row): string =>
 
 function line(best: Best, all: readonly Best[]): string {
   const { row, rate, tests } = best;
-  const gap = gapOf(best, all);
+  const gaps = (['data-parallel', 'one worker'] as const).flatMap((over) => gapOf(best, all, over) ?? []);
   const fewer = fewerOf(row);
   const cells = [
     nameOf(row),
     `${mean(tests).toFixed(4)}${tests.length === 1 ? ', one seed' : ` ± ${spreadOf(tests).toFixed(4)}`}`,
-    gap === undefined ? '' : percent(gap),
+    gaps.map(percent).join(' · '),
     row.outer === undefined ? '' : `${Math.round(fewer).toLocaleString('en')} ×`,
     `${rate} (${row.rates.join(', ')})`,
   ];
@@ -114,12 +122,12 @@ export function figuresOf(results: ReadonlyMap<string, Result>): readonly Figure
     const { row, tests } = best;
     const id = `scale.${row.model}-${row.steps}x${row.batch}.${nameOf(row).replaceAll(/[^a-zημ0-9.]+/gi, '-')}`;
     const note = tests.length === 1 ? 'one seed' : `± ${spreadOf(tests).toFixed(4)}, ${tests.length} seeds`;
-    const gap = gapOf(best, all);
+    const gap = gapOf(best, all, 'data-parallel');
     const loss: Figure = { id, value: mean(tests), unit: 'nats/token', target: null, met: null, note };
     if (gap === undefined) return [loss];
     const fewer = fewerOf(row);
     // The target is of a loss at so many times fewer bytes.
-    const judged = row.batch === 32 && row.steps === 6400;
+    const judged = row.batch === 32 && row.steps === 6400 && !row.isOneWorker && [4, 8].includes(row.islands);
     const most = fewer >= 2000 ? 1 : 0.5;
     return [
       loss,
@@ -140,6 +148,7 @@ const HEAD = `# Larger batches, longer runs
 Written by \`npm run bench scale\` from runs on DEVICES with PyTorch (\`bench/scale/islands.py\`): the same models, text, initial weights, windows, schedule
 and merges as \`npm run bench quality\` ([its tables](quality.md), with the contract), written a second time for GPUs, where all runs of a shape are trained side by
 side. Test losses of merged models in nats a token, mean of three seeds ± half the distance from the best to the worst unless a row says
-otherwise; gaps over data-parallel with as many times the batch, on the same seeds, each at the best of its own rates by the other half of the held-out text. Muon
+otherwise; gaps over data-parallel with as many times the batch, on the same seeds, each at the best of its own rates by the other half of the held-out text; a second gap is over
+one-worker MuLoCo. But for rows of the default rule, Muon
 with momentum 0.9 (medium model: 0.8), η 0.8 and μ 0.7 unless a row says otherwise. *Fewer bytes* is against float32 gradients up and down in every step.
 `;

@@ -1,0 +1,202 @@
+import { effect, type Row, type Section } from './section.ts';
+import { SIZES, type SizeName, type Trial } from './trial.ts';
+import { auto, byDefault, changed, muon, together } from './trials.ts';
+
+/** What a run file gets that says nothing of `inner` and `outer`, and why (docs/decisions/0025-default-rule.md). */
+
+type Shape = readonly [model: SizeName, steps: number, islands: number];
+type Unseeded = Omit<Trial, 'seed'>;
+
+const withInner = (trial: Unseeded, inner: object): Unseeded => ({ ...trial, inner: { ...trial.inner, ...inner } });
+const decay = (matrix: number) => ({ weightDecay: { matrix, embedding: 0 } });
+
+/** Data-parallel gets all that islands have gained of the inner optimizer, with the rate and momentum that are best for itself. */
+function parallel([model, steps, islands]: Shape) {
+  const trial = together(model, steps, islands);
+  const { inner } = byDefault(model, steps, islands);
+  const adamRate = Math.max(0.8 * trial.inner.rate, inner.kind === 'muon' ? inner.adamRate : 0);
+  const [rate, matrix] = islands < 16 ? [trial.inner.rate, 0.05] : [0.08, 0.1];
+  return { ...trial, inner: { ...muon(rate, adamRate), ...decay(matrix) } };
+}
+
+/** One island with the batches of all, the rates of data-parallel, and the outer step that the rule has for one. */
+function oneWorker(shape: Shape): Unseeded {
+  const [model, steps, islands] = shape;
+  const { rate, adamRate, weightDecay } = parallel(shape).inner;
+  return {
+    ...withInner(byDefault(model, steps, 1), { rate, adamRate, weightDecay }),
+    batch: islands * SIZES[model].batch,
+  };
+}
+
+/** @param targets largest gaps in per cent, by the number of islands */
+function gapRows(
+  [model, steps]: readonly [SizeName, number],
+  counts: readonly number[],
+  targets: Readonly<Record<number, number>> = {},
+): readonly Row[] {
+  return counts.flatMap((islands): readonly Row[] => {
+    const shape = [model, steps, islands] as const;
+    const [beside, alsoBeside] = [`data-parallel, ${islands}`, `one-worker MuLoCo, ${islands}`];
+    const target = targets[islands];
+    return [
+      { name: beside, x: islands, line: 'data-parallel', trial: parallel(shape) },
+      { name: alsoBeside, x: islands, line: 'one worker', beside, trial: oneWorker(shape) },
+      {
+        name: `${islands} islands`,
+        x: islands,
+        line: 'islands',
+        alsoBeside,
+        ...(target === undefined ? {} : { target }),
+        trial: byDefault(...shape),
+      },
+    ];
+  });
+}
+
+const FOUR = byDefault('small', 400, 4);
+
+/** The rule's η and μ for so many islands and such an H, beside the pair that it has for four islands and many rounds. */
+function rateRows(model: SizeName, islands: number, innerSteps: number, more: Partial<Trial> = {}): readonly Row[] {
+  const trial = { ...byDefault(model, 400, islands, { outer: { innerSteps } }), ...more };
+  const { rate, momentum } = FOUR.outer;
+  const rowOf = (own: Unseeded): Row => ({
+    name: `M ${islands}, H ${innerSteps}, η ${own.outer.rate}, μ ${own.outer.momentum}`,
+    trial: own,
+  });
+  const [forAll, ruled] = [rowOf(changed(trial, { rate: rate!, momentum: momentum! })), rowOf(trial)];
+  return forAll.name === ruled.name ? [ruled] : [forAll, { ...ruled, beside: forAll.name }];
+}
+
+const decayRows = (islands: number): readonly Row[] => {
+  const trial = byDefault('small', 400, islands);
+  const beside = `M ${islands}, decay 0.05, warm-up 10`;
+  return [
+    { name: beside, trial },
+    ...[0.1, 0.0125].map((matrix) => ({
+      name: `M ${islands}, decay ${matrix}`,
+      beside,
+      trial: withInner(trial, decay(matrix)),
+    })),
+    ...[3, 30].map((warmUpSteps) => ({
+      name: `M ${islands}, warm-up ${warmUpSteps}`,
+      beside,
+      trial: withInner(trial, { warmUpSteps }),
+    })),
+  ];
+};
+
+const endlessRows = (steps: number): readonly Row[] => [
+  { name: `planned, ${steps} steps`, x: steps, line: 'planned', trial: byDefault('small', steps, 4) },
+  {
+    name: `no end date, stopped at ${steps}`,
+    x: steps,
+    line: 'no end date',
+    beside: `planned, ${steps} steps`,
+    target: 0.5,
+    trial: byDefault('small', steps, 4, { stop: { steps: 'endless' } }),
+  },
+];
+
+const novelRows = (islands: number, what: string): readonly Row[] => {
+  const trial = byDefault('small', 400, islands);
+  const beside = `${islands} islands, mixed`;
+  return [
+    { name: beside, trial },
+    { name: `${islands} islands, ${what}`, beside, target: 1, trial: { ...trial, shards: 'own-documents' } },
+  ];
+};
+
+const ONE_SEED = { seeds: [1] } as const;
+const BY_VALIDATION = { ...ONE_SEED, half: 'validation' } as const;
+const PARALLEL = parallel(['small', 400, 4]);
+
+export const defaultRuleSections: readonly Section[] = [
+  effect(
+    'default-400',
+    'The default rule: small model, 400 steps',
+    gapRows(['small', 400], [2, 4, 8, 16], { 4: 2.5 }),
+    {
+      axis: { label: 'islands', logarithmic: true },
+    },
+  ),
+  effect('default-1600', 'The same with 1,600 steps', gapRows(['small', 1600], [4, 8])),
+  effect('default-6400', 'The same with 6,400 steps (one seed)', gapRows(['small', 6400], [4]), ONE_SEED),
+  effect(
+    'default-medium',
+    'The same with the medium model, 400 steps (one seed)',
+    gapRows(['medium', 400], [4]),
+    ONE_SEED,
+  ),
+  effect(
+    'default-parts',
+    'The default rule with one part taken back (4 islands, 400 steps)',
+    [
+      { name: 'default rule', trial: FOUR },
+      { name: 'H 10, int4, error feedback', trial: { ...FOUR, outer: auto('small', 400, 4).outer } },
+      { name: 'H 10', trial: changed(FOUR, { innerSteps: 10 }) },
+      { name: 'error feedback, η 0.8', trial: changed(FOUR, { errorFeedback: true, rate: 0.8 }) },
+      { name: 'AdamW at 0.8 of Muon’s rate', trial: withInner(FOUR, { adamRate: 0.034 }) },
+      { name: 'rate 0.03', trial: withInner(FOUR, { rate: 0.03 }) },
+      { name: 'warm-up 20', trial: withInner(FOUR, { warmUpSteps: 20 }) },
+      { name: 'Muon’s momentum 0.8', trial: withInner(FOUR, { momentum: 0.8 }) },
+      { name: 'decay 0.1, also of the embedding', trial: withInner(FOUR, { weightDecay: 0.1 }) },
+    ],
+    { baseline: 'default rule' },
+  ),
+  effect(
+    'default-rates',
+    'η and μ by M and H, beside one pair for all (small model, 400 steps, one seed)',
+    [1, 2, 4, 8, 16].flatMap((islands) => [5, 20, 50, 200].flatMap((H) => rateRows('small', islands, H))),
+    BY_VALIDATION,
+  ),
+  effect(
+    'default-rates-medium',
+    'The same with the medium model and 2 sequences a step, which the rule was not chosen by',
+    (
+      [
+        [1, 5],
+        [1, 200],
+        [2, 20],
+        [4, 200],
+        [8, 50],
+        [16, 5],
+      ] as const
+    ).flatMap(([islands, H]) => rateRows('medium', islands, H, { batch: 2 })),
+    BY_VALIDATION,
+  ),
+  effect(
+    'default-decay',
+    'Weight decay and warm-up by M (400 steps, one seed)',
+    [2, 16].flatMap(decayRows),
+    BY_VALIDATION,
+  ),
+  effect(
+    'default-baseline',
+    'Is data-parallel tuned? (4, 400 steps, one seed)',
+    [
+      { name: 'as it is compared', trial: PARALLEL },
+      ...Object.entries({
+        'rate 0.04': { rate: 0.04 },
+        'rate 0.08': { rate: 0.08 },
+        'AdamW 0.025': { adamRate: 0.025 },
+        'AdamW 0.09': { adamRate: 0.09 },
+        'momentum 0.7': { momentum: 0.7 },
+        'momentum 0.9': { momentum: 0.9 },
+        'decay 0.1': decay(0.1),
+        'warm-up 10': { warmUpSteps: 10 },
+      }).map(([name, inner]) => ({ name, trial: withInner(PARALLEL, inner) })),
+    ],
+    { ...BY_VALIDATION, baseline: 'as it is compared' },
+  ),
+  effect(
+    'endless',
+    'Without an end date: stopped at any time, beside runs that were planned to end there (4 islands)',
+    [100, 200, 400, 800, 1600].flatMap(endlessRows),
+    { axis: { label: 'steps', logarithmic: true } },
+  ),
+  effect('default-novels', 'Islands with novels of their own, by the default rule (400 steps)', [
+    ...novelRows(4, 'one or two novels each'),
+    ...novelRows(6, 'one novel each'),
+  ]),
+];

@@ -191,7 +191,7 @@ export const defaultRuleSections: readonly Section[] = [
   ),
   effect(
     'endless',
-    'Without an end date: stopped at any time, beside runs that were planned to end there (4 islands)',
+    'Without an end date: stopped at any time, beside planned runs (4 islands)',
     [100, 200, 400, 800, 1600].flatMap(endlessRows),
     { axis: { label: 'steps', logarithmic: true } },
   ),

@@ -29,6 +29,11 @@ describe('run file', () => {
   ])('takes a lower rate for a longer run: %s steps at %s', (steps, rate) => {
     const { inner } = resolveJob(parseRunFile(`data: a\nstop: { steps: ${steps} }`, 'f'), 'f');
     expect(inner.rate).toBe(rate);
+    const inFourBits = resolveJob(
+      parseRunFile(`data: a\nouter: { upCodec: int4 }\nstop: { steps: ${steps} }`, 'f'),
+      'f',
+    );
+    expect(inFourBits.inner.adamRate).toBeCloseTo(0.8 * rate, 12);
   });
 
   it('takes a higher rate where islands are averaged after every step', () => {

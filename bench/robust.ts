@@ -1,4 +1,4 @@
-import { AVERAGINGS } from '../src/protocol/outer-names.ts';
+import { AVERAGINGS } from '../src/outer/averaging/index.ts';
 import { federate } from '../test/outer/attackers.ts';
 import { type Figure, publish } from './figures.ts';
 
@@ -11,7 +11,7 @@ export async function robust({ json }: { readonly json: string | undefined }): P
   const startedAt = new Date();
   const undisturbed = federate({ normBound: UNBOUNDED }, 'none', 0, ISLANDS);
   const figures = ATTACKS.flatMap((attack) => [
-    ...AVERAGINGS.map((averaging): Figure => {
+    ...AVERAGINGS.names.map((averaging): Figure => {
       const value = federate({ averaging, normBound: UNBOUNDED }, attack, ATTACKERS, ISLANDS) / undisturbed;
       const fails = ['mean', 'radial-directional', 'onwards', 'heloco'].includes(averaging);
       const target = fails ? null : '≤ 1.15 ×';

@@ -4,8 +4,8 @@ import path from 'node:path';
 import { z } from 'zod';
 import { templateSchema } from '../src/energy/meters/template.ts';
 import { siteSchema } from '../src/energy/site/site-schema.ts';
+import { runFileSchema } from '../src/host/folder/run-file.ts';
 import { islandsSchema } from '../src/plan/islands-file.ts';
-import { runFileSchema } from '../src/protocol/run-file.ts';
 import { homesSchema } from '../src/simulate/homes-file.ts';
 import { worldSchema } from '../src/simulate/world-file.ts';
 

@@ -1,4 +1,4 @@
-import type { Averaging, OuterSettings } from '../../src/outer/settings.ts';
+import type { OuterSettings } from '../../src/outer/settings.ts';
 import { STRATEGIES, type Strategy } from '../../src/outer/settings.ts';
 import { defaultRuleSections } from './default-rule.ts';
 import { combined, leverSections } from './levers.ts';
@@ -144,7 +144,7 @@ function speedRows(steps: number): readonly Row[] {
 const UNBOUNDED = 1e6;
 
 function attackRows(): readonly Row[] {
-  const row = (name: string, averaging: Averaging, normBound: number, attack?: Attack): Row => {
+  const row = (name: string, averaging: string, normBound: number, attack?: Attack): Row => {
     const trial = auto('small', 400, 8, { ...APART, averaging, normBound });
     return { name, trial: attack === undefined ? trial : { ...trial, attack } };
   };

@@ -1,6 +1,7 @@
 import path from 'node:path';
+import { AVERAGINGS } from '../../src/outer/averaging/index.ts';
+import { OUTER_OPTIMIZERS } from '../../src/outer/outer-optimizer.ts';
 import { type OuterSettings, STRATEGIES } from '../../src/outer/settings.ts';
-import { AVERAGINGS, OUTER_OPTIMIZERS } from '../../src/protocol/outer-names.ts';
 import { type Figure, publish } from '../figures.ts';
 import { Results, runTrials } from './pool.ts';
 import type { Trial } from './trial.ts';
@@ -37,32 +38,40 @@ export async function compareRule(name: string, json: string | undefined): Promi
   const startedAt = new Date();
   const rule = ruleOf(name);
   if (rule === undefined) {
-    console.error(`There is no rule ${name}. --rule takes one of ${[...AVERAGINGS, ...OUTER_OPTIMIZERS].join(', ')}.`);
+    console.error(
+      `There is no rule ${name}. --rule takes one of ${[...AVERAGINGS.names, ...OUTER_OPTIMIZERS.names].join(', ')}.`,
+    );
     return false;
   }
   const results = new Results(path.resolve(import.meta.dirname, '../../runs/quality/results.jsonl'));
   const compared = Object.entries(DISTURBED).flatMap(([what, trial]) => {
-    const standing = trial({}).attack === undefined ? USUAL : AGAINST_LIES;
-    return Object.entries(standing).map(([beside, other]) => ({ what, beside, own: trial(rule), usual: trial(other) }));
+    const others = trial({}).attack === undefined ? USUAL : AGAINST_LIES;
+    return Object.entries(others).map(([beside, other]) => ({ what, beside, own: trial(rule), usual: trial(other) }));
   });
-  const seeded = compared.flatMap(({ own, usual }) =>
-    [own, usual].flatMap((each) => SEEDS.map((seed) => ({ ...each, seed }))),
-  );
-  const trials = [...new Map(seeded.map((trial) => [JSON.stringify(trial), trial])).values()];
-  const open = trials.filter((trial) => results.of(trial) === undefined);
+  const seeded = (trial: Omit<Trial, 'seed'>): readonly Trial[] => SEEDS.map((seed) => ({ ...trial, seed }));
+  // The rule that is asked about may have been rewritten since the last time: its results are never kept.
+  const ownLosses = new Map<string, number>();
+  const owns = new Map(compared.flatMap(({ own }) => seeded(own)).map((trial) => [JSON.stringify(trial), trial]));
+  const standing = compared.flatMap(({ usual }) => seeded(usual)).filter((trial) => results.of(trial) === undefined);
+  const open = [...owns.values(), ...standing];
   let done = 0;
+  let isWhole = true;
   await runTrials(open, (trial, outcome) => {
     console.error(`${++done} of ${open.length} runs`);
-    if ('error' in outcome) console.error(outcome.error);
-    else results.keep(trial, outcome);
+    if ('error' in outcome) {
+      isWhole = false;
+      console.error(outcome.error);
+    } else if (standing.includes(trial)) results.keep(trial, outcome);
+    else ownLosses.set(JSON.stringify(trial), outcome.validation);
   });
-  const lossOf = (trial: Omit<Trial, 'seed'>): number =>
-    SEEDS.reduce((sum, seed) => sum + (results.of({ ...trial, seed })?.validation ?? Number.NaN), 0) / SEEDS.length;
+  const meanOf = (trial: Omit<Trial, 'seed'>, lossOf: (trial: Trial) => number | undefined): number =>
+    seeded(trial).reduce((sum, each) => sum + (lossOf(each) ?? Number.NaN), 0) / SEEDS.length;
   publish(
     'quality',
     startedAt,
     compared.map(({ what, beside, ...both }): Figure => {
-      const [own, usual] = [lossOf(both.own), lossOf(both.usual)];
+      const own = meanOf(both.own, (trial) => ownLosses.get(JSON.stringify(trial)));
+      const usual = meanOf(both.usual, (trial) => results.of(trial)?.validation);
       return {
         id: `quality.${name}.${what.replaceAll(/[^a-z0-9]+/g, '-')}.over-${beside}`,
         value: 100 * (own / usual - 1),
@@ -74,18 +83,16 @@ export async function compareRule(name: string, json: string | undefined): Promi
     }),
     json,
   );
-  return true;
+  return isWhole;
 }
 
 function ruleOf(name: string): Rule | undefined {
-  const averaging = AVERAGINGS.find((each) => each === name);
-  if (averaging !== undefined) return { averaging };
-  const optimizer = OUTER_OPTIMIZERS.find((each) => each === name);
-  return optimizer && { optimizer, ...ratesOf(optimizer) };
+  if (AVERAGINGS.names.includes(name)) return { averaging: name };
+  return OUTER_OPTIMIZERS.names.includes(name) ? { optimizer: name, ...ratesOf(name) } : undefined;
 }
 
 /** Those that a strategy of the papers has; otherwise the default's. */
-function ratesOf(optimizer: OuterSettings['optimizer']): Partial<OuterSettings> {
+function ratesOf(optimizer: string): Partial<OuterSettings> {
   const shape = { islands: 4, steps: STEPS, inner: 'muon' } as const;
   const paper = Object.values(STRATEGIES)
     .map((strategy) => strategy(shape))

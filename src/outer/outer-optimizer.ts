@@ -1,33 +1,24 @@
-import { adam, yogi } from './optimizers/adaptive.ts';
-import { delayedNesterov } from './optimizers/delayed-nesterov.ts';
-import { momentum, nesterov } from './optimizers/momentum.ts';
+import { named } from './named.ts';
+import * as byName from './optimizers/by-name.ts';
 import type { GlobalFragment, Optimizer, Rates, Target } from './optimizers/optimizer.ts';
-import type { OuterOptimizer } from './settings.ts';
 
 export type { GlobalFragment, Target };
 
-/** Every optimizer by its name in the run file (`outer.optimizer`). A new one is a file of `optimizers/`, a line here, and its name in `protocol/outer-names.ts`. */
-const OPTIMIZERS: Readonly<Record<OuterOptimizer, Optimizer>> = {
-  nesterov,
-  'delayed-nesterov': delayedNesterov,
-  momentum,
-  adam,
-  yogi,
-};
+export const OUTER_OPTIMIZERS = named<Optimizer>('outer.optimizer', byName);
 
 export interface OuterStep extends Rates {
-  readonly optimizer: OuterOptimizer;
+  readonly optimizer: string;
 }
 
 /** Whether the optimizer keeps a second array. */
-export const keepsSecond = (optimizer: OuterOptimizer): boolean => OPTIMIZERS[optimizer].secondAtFirst !== undefined;
+export const keepsSecond = (optimizer: string): boolean => OUTER_OPTIMIZERS.get(optimizer).secondAtFirst !== undefined;
 
 /** A fragment before its first merge. */
 export function freshFragment(
   parameters: Float32Array,
   { optimizer, adaptivity }: Pick<OuterStep, 'optimizer' | 'adaptivity'>,
 ): GlobalFragment {
-  const { secondAtFirst } = OPTIMIZERS[optimizer];
+  const { secondAtFirst } = OUTER_OPTIMIZERS.get(optimizer);
   const second = new Float32Array(secondAtFirst === undefined ? 0 : parameters.length);
   if (secondAtFirst !== undefined) second.fill(secondAtFirst({ adaptivity }));
   return { parameters, velocity: new Float32Array(parameters.length), second, steps: 0 };
@@ -46,7 +37,7 @@ export function outerStep(
   step: OuterStep,
   into: Target = freshTarget(current),
 ): GlobalFragment {
-  OPTIMIZERS[step.optimizer].step(current, delta, step, into);
+  OUTER_OPTIMIZERS.get(step.optimizer).step(current, delta, step, into);
   return { ...into, steps: current.steps + 1 };
 }
 
@@ -55,4 +46,4 @@ export function outerStep(
  * where that is not known, or the optimizer scales each number on its own.
  */
 export const outerStepAlong = (step: OuterStep, correlation: number | null): number | null =>
-  correlation === null ? null : (OPTIMIZERS[step.optimizer].along?.(step, correlation) ?? null);
+  correlation === null ? null : (OUTER_OPTIMIZERS.get(step.optimizer).along?.(step, correlation) ?? null);

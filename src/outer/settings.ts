@@ -1,12 +1,6 @@
 import { type CodecName, codecParts } from '../protocol/codec-names.ts';
 import { isEndless } from '../protocol/endless.ts';
-import type {
-  AVERAGINGS,
-  FRAGMENTATIONS,
-  OUTER_OPTIMIZERS,
-  STRATEGY_NAMES,
-  TOPOLOGIES,
-} from '../protocol/outer-names.ts';
+import type { FRAGMENTATIONS, STRATEGY_NAMES, TOPOLOGIES } from '../protocol/outer-names.ts';
 import { type OuterRates, outerRatesOf } from './outer-rates.ts';
 import type { Sampling } from './sampling.ts';
 
@@ -25,8 +19,8 @@ export interface OuterSettings {
   readonly fragmentation: Fragmentation;
   /** η, the outer optimizer's rate. */
   readonly rate: number;
-  /** Which optimizer steps along the averaged pseudo-gradient. */
-  readonly optimizer: OuterOptimizer;
+  /** Which optimizer steps along the averaged pseudo-gradient: a name of `optimizers/by-name.ts`. */
+  readonly optimizer: string;
   /** μ, its momentum; β₁ of the adaptive ones. */
   readonly momentum: number;
   /** N of delayed Nesterov: merges from one momentum step to the next. */
@@ -74,7 +68,8 @@ export interface OuterSettings {
   readonly sampling?: Sampling | undefined;
   /** star: islands hand in to the coordinator, which adds up · butterfly: those that reach one another add up among each other. */
   readonly topology: Topology;
-  readonly averaging: Averaging;
+  /** How the islands' pseudo-gradients become one: a name of `averaging/by-name.ts`. */
+  readonly averaging: string;
   /** Share of islands that the robust rules are to survive. */
   readonly faultyShare: number;
   /** How many times the median length a contribution may have; longer ones are scaled down to it. */
@@ -114,16 +109,7 @@ export interface SecureAggregation {
 /** tokens: w = tokens (FedAvg) · tokens-times-rate: w = tokens · (tokens / steps) (Decoupled DiLoCo). */
 export type Weighting = 'tokens' | 'tokens-times-rate';
 
-/**
- * mean: weighted mean · radial-directional: mean direction, mean length, except for embeddings · onwards: mean without what points against the outer momentum ·
- * heloco: mean of updates that were turned towards it · the others hold when some islands lie (`averaging/`).
- */
-export type Averaging = (typeof AVERAGINGS)[number];
-
 export type Topology = (typeof TOPOLOGIES)[number];
-
-/** nesterov: DiLoCo's · delayed-nesterov: for islands that come one by one · momentum: FedAvgM's · adam, yogi: FedAdam's and FedYogi's. */
-export type OuterOptimizer = (typeof OUTER_OPTIMIZERS)[number];
 
 /** balanced: nearly equal bytes · sequential, strided: whole layers, neighbours together or apart. */
 export type Fragmentation = (typeof FRAGMENTATIONS)[number];

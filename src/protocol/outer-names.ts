@@ -1,17 +1,5 @@
 /** Names that a run file may choose from; what they mean is in the room `outer`. */
-export const AVERAGINGS = [
-  'mean',
-  'radial-directional',
-  'onwards',
-  'heloco',
-  'median',
-  'trimmed-mean',
-  'krum',
-  'multi-krum',
-  'geometric-median',
-] as const;
 export const TOPOLOGIES = ['star', 'butterfly'] as const;
-export const OUTER_OPTIMIZERS = ['nesterov', 'delayed-nesterov', 'momentum', 'adam', 'yogi'] as const;
 export const FRAGMENTATIONS = ['balanced', 'sequential', 'strided'] as const;
 export const STRATEGY_NAMES = [
   'auto',

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { CODEC_PATTERN, type CodecName, NUMBER_CODECS } from './codec-names.ts';
 import { ISLAND_NAME } from './identity.ts';
-import { AVERAGINGS, FRAGMENTATIONS, OUTER_OPTIMIZERS, STRATEGY_NAMES, TOPOLOGIES } from './outer-names.ts';
+import { FRAGMENTATIONS, STRATEGY_NAMES, TOPOLOGIES } from './outer-names.ts';
 import { count, positive, share } from './run-file-numbers.ts';
 import { MAX_SUM_SITES } from './secure-sum.ts';
 
@@ -61,6 +61,9 @@ const samplingSchema = z
   })
   .refine(({ sites, share }) => (sites === undefined) !== (share === undefined), 'needs sites or share, and not both');
 
+/** Only the coordinator averages and steps: an island takes part whatever the rule is called. */
+const ruleName = z.string().regex(/^[\w-]{1,64}$/, 'must be 1 to 64 letters, digits, dashes and underscores');
+
 export const outerFields = {
   innerSteps: count(100_000).describe('H: inner steps between two merges of a fragment.'),
   innerStepsGrowth: z
@@ -79,11 +82,7 @@ export const outerFields = {
     .enum(FRAGMENTATIONS)
     .describe('How they are cut: balanced in bytes, or whole layers, sequential (neighbours) or strided (apart).'),
   rate: positive.max(10).describe("η: the outer optimizer's rate."),
-  optimizer: z
-    .enum(OUTER_OPTIMIZERS)
-    .describe(
-      'How the merged pseudo-gradient is followed: nesterov (DiLoCo), delayed-nesterov (islands one by one), momentum (FedAvgM), adam, yogi.',
-    ),
+  optimizer: ruleName,
   momentum: z.number().min(0).lt(1).describe('μ: its momentum; β₁ of adam and yogi.'),
   momentumPeriod: count(100_000).describe('N of delayed-nesterov: merges from one momentum step to the next.'),
   secondMomentum: z.number().min(0).lt(1).describe('β₂ of adam and yogi.'),
@@ -148,11 +147,7 @@ export const outerFields = {
     .describe(
       'star (default): islands hand in to the coordinator, which adds up. butterfly: islands that reach one another add up among each other.',
     ),
-  averaging: z
-    .enum(AVERAGINGS)
-    .describe(
-      'mean, radial-directional, onwards (without what points against the momentum), heloco (turned towards the momentum), or a rule that holds when some islands lie: median, trimmed-mean, krum, multi-krum, geometric-median.',
-    ),
+  averaging: ruleName,
   faultyShare: z
     .number()
     .min(0)
@@ -217,10 +212,35 @@ export const outerFields = {
 };
 export const strategy = z.enum(STRATEGY_NAMES);
 
-export const outerSchema = z
-  .strictObject({ strategy: strategy.default('auto'), ...z.object(outerFields).partial().shape })
-  .describe('How islands learn together; what is left out follows from the strategy.')
-  .prefault({});
+/** The rules that a coordinator has, and so a run file may name. */
+export interface RuleNames {
+  readonly averagings: readonly string[];
+  readonly optimizers: readonly string[];
+}
+
+const rulesAmong = ({ averagings, optimizers }: RuleNames) => ({
+  optimizer: z
+    .enum(optimizers)
+    .pipe(ruleName)
+    .describe(
+      'How the merged pseudo-gradient is followed: nesterov (DiLoCo), delayed-nesterov (islands one by one), momentum (FedAvgM), adam, yogi.',
+    ),
+  averaging: z
+    .enum(averagings)
+    .pipe(ruleName)
+    .describe(
+      'mean, radial-directional, onwards (without what points against the momentum), heloco (turned towards the momentum), or a rule that holds when some islands lie: median, trimmed-mean, krum, multi-krum, geometric-median.',
+    ),
+});
+
+export const outerSchemaOf = (names: RuleNames) =>
+  z
+    .strictObject({
+      strategy: strategy.default('auto'),
+      ...z.object({ ...outerFields, ...rulesAmong(names) }).partial().shape,
+    })
+    .describe('How islands learn together; what is left out follows from the strategy.')
+    .prefault({});
 
 /** With every choice made: how much noise is one. */
 export const resolvedPrivacy = differentialPrivacySchema

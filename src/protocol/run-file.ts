@@ -4,7 +4,7 @@ import { dataSchema, tokenizerSchema } from './run-file-data.ts';
 import { marketSchema } from './run-file-market.ts';
 import { modelSchema } from './run-file-model.ts';
 import { count, positive, share } from './run-file-numbers.ts';
-import { outerFields, outerSchema, resolvedPrivacy, strategy } from './run-file-outer.ts';
+import { outerFields, outerSchemaOf, type RuleNames, resolvedPrivacy, strategy } from './run-file-outer.ts';
 import { questionSchema } from './run-file-question.ts';
 
 /**
@@ -294,7 +294,7 @@ function checkQuestion(
   }: {
     readonly question?: z.output<typeof questionSchema> | undefined;
     readonly model: z.output<typeof modelSchema>;
-    readonly outer: Pick<z.output<typeof outerSchema>, 'secureAggregation' | 'differentialPrivacy'>;
+    readonly outer: Pick<RunFile['outer'], 'secureAggregation' | 'differentialPrivacy'>;
     readonly stop: z.output<typeof stopSchema>;
   },
   context: z.RefinementCtx,
@@ -311,7 +311,10 @@ function checkQuestion(
   if (!isRight) context.addIssue({ code: 'custom', path: ['question'], message: 'does not fit the rest of the run' });
 }
 
-const fileFields = { ...common, data: dataSchema.optional(), outer: outerSchema };
+const fileOf = (names: RuleNames) =>
+  z.strictObject({ ...common, data: dataSchema.optional(), outer: outerSchemaOf(names) });
+type FileSchema = ReturnType<typeof fileOf>;
+export type RunFile = z.output<FileSchema>;
 
 /** What trains a model, and says nothing of a question. */
 const OF_TRAINING = [
@@ -327,7 +330,13 @@ const OF_TRAINING = [
   'sample',
 ] as const;
 
-export const runFileSchema = z.strictObject(fileFields).superRefine((file, context) => {
+/** The run file of a coordinator that has these rules. */
+export function runFileSchemaOf(names: RuleNames): FileSchema {
+  const schema = fileOf(names);
+  return schema.superRefine((file, context) => checkFile(file, schema.shape, context));
+}
+
+function checkFile(file: RunFile, fields: FileSchema['shape'], context: z.RefinementCtx): void {
   const isPrivate = file.outer.differentialPrivacy !== undefined || file.inner.differentialPrivacy !== undefined;
   if (isPrivate && isEndless(file.stop.steps))
     context.addIssue({
@@ -347,17 +356,14 @@ export const runFileSchema = z.strictObject(fileFields).superRefine((file, conte
     return checkData(file, context);
   }
   // What was left out has its default here.
-  const given = OF_TRAINING.filter(
-    (key) => JSON.stringify(file[key]) !== JSON.stringify(fileFields[key].parse(undefined)),
-  );
+  const given = OF_TRAINING.filter((key) => JSON.stringify(file[key]) !== JSON.stringify(fields[key].parse(undefined)));
   for (const key of given)
     context.addIssue({
       code: 'custom',
       path: [key],
       message: 'trains a model, and a question is asked in place of that: leave it out',
     });
-});
-export type RunFile = z.output<typeof runFileSchema>;
+}
 
 /** A run file with every choice made: what `run.yaml` in a run's folder holds and what islands are told. */
 export const jobSchema = z

@@ -2,7 +2,9 @@ import { HelioError } from '../../src/errors.ts';
 import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
 import { checkOuter } from '../../src/host/run/outer-checks.ts';
 import type { Random } from '../../src/ml/tensor/random.ts';
-import { AVERAGINGS, FRAGMENTATIONS, OUTER_OPTIMIZERS, STRATEGY_NAMES } from '../../src/protocol/outer-names.ts';
+import { AVERAGINGS } from '../../src/outer/averaging/index.ts';
+import { OUTER_OPTIMIZERS } from '../../src/outer/outer-optimizer.ts';
+import { FRAGMENTATIONS, STRATEGY_NAMES } from '../../src/protocol/outer-names.ts';
 import type { Job } from '../../src/protocol/run-file.ts';
 import { Numbers } from './numbers.ts';
 import { type Chances, settingsFor, World } from './world.ts';
@@ -34,7 +36,7 @@ const CHOICES: Readonly<Record<string, (random: Random) => unknown>> = {
   fragments: (random) => 1 + random.integer(4),
   fragmentation: (random) => of(random, FRAGMENTATIONS),
   rate: (random) => of(random, [0.3, 0.7, 1]),
-  optimizer: (random) => of(random, OUTER_OPTIMIZERS),
+  optimizer: (random) => of(random, OUTER_OPTIMIZERS.names),
   momentum: (random) => of(random, [0, 0.3, 0.7]),
   tailAverage: (random) => of(random, [1, 16]),
   quorum: (random) => of(random, ['all', 1, 2, 3]),
@@ -47,7 +49,7 @@ const CHOICES: Readonly<Record<string, (random: Random) => unknown>> = {
   carryOver: (random) => of(random, [true, false]),
   oneStepDelay: (random) => of(random, [true, false]),
   weighting: (random) => of(random, ['tokens', 'tokens-times-rate']),
-  averaging: (random) => of(random, AVERAGINGS),
+  averaging: (random) => of(random, AVERAGINGS.names),
   normBound: (random) => of(random, [1, 3, 100]),
   siteWeights: (random) => of(random, [{ 'island-1': 3 }, { 'island-2': 0.1, 'island-9': 2 }]),
   stalenessDiscount: (random) => of(random, [0, 0.5, 2]),

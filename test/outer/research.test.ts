@@ -1,25 +1,74 @@
-import { readFileSync, writeFileSync } from 'node:fs';
+import { spawnSync } from 'node:child_process';
+import { appendFileSync, cpSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { expect, it } from 'vitest';
-import type { Rule } from '../../src/outer/averaging/rule.ts';
-import { scratch } from '../e2e/command.ts';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
+import { jobSchema } from '../../src/protocol/run-file.ts';
+import { ROOT, scratch, tinyRun } from '../e2e/command.ts';
 
-const ROOT = path.resolve(import.meta.dirname, '../..');
+const read = (source: string) => resolveJob(parseRunFile(source, 'f'), 'f');
 
-it('the rule that docs/research.md shows works as it says', async () => {
-  const [, code] = /```ts\n([\s\S]*?)```/.exec(readFileSync(path.join(ROOT, 'docs/research.md'), 'utf8'))!;
-  const file = path.join(scratch(), 'even.ts');
-  writeFileSync(file, code!.replaceAll("from './", `from '${ROOT}/src/outer/averaging/`));
-  const { evenMean } = (await import(file)) as { readonly evenMean: Rule };
-  const into = new Float32Array(2);
-  evenMean(into, {
-    fragment: { index: 0, elements: 2, tensors: [{ name: 'w', elements: 2, role: 'other' }] },
-    deltas: [new Float32Array([3, 0]), new Float32Array([0, 1])],
-    shares: [0.5, 0.5],
-    faulty: 0,
-    momentumDecay: 0,
-    momentum: new Float32Array(2),
+describe('a copy of the source with the files and lines that docs/research.md shows', () => {
+  const copy = scratch();
+  const node = (...args: readonly string[]) =>
+    spawnSync(process.execPath, ['--disable-warning=ExperimentalWarning', ...args], {
+      cwd: copy,
+      encoding: 'utf8',
+      env: { ...process.env, HELIOTROPE_HOME: path.join(copy, 'home') },
+    });
+
+  beforeAll(() => {
+    for (const part of ['src', 'package.json'])
+      cpSync(path.join(ROOT, part), path.join(copy, part), { recursive: true });
+    symlinkSync(path.join(ROOT, 'node_modules'), path.join(copy, 'node_modules'), 'junction');
+    const page = readFileSync(path.join(ROOT, 'docs/research.md'), 'utf8');
+    const [rule, ruleLine, optimizer, optimizerLine] = [...page.matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code!);
+    writeFileSync(path.join(copy, 'src/outer/averaging/even.ts'), rule!);
+    appendFileSync(path.join(copy, 'src/outer/averaging/by-name.ts'), ruleLine!);
+    writeFileSync(path.join(copy, 'src/outer/optimizers/restart.ts'), optimizer!);
+    appendFileSync(path.join(copy, 'src/outer/optimizers/by-name.ts'), optimizerLine!);
   });
-  // Both count for the mean length, 2.
-  expect([...into]).toEqual([1, 1]);
+  afterAll(() => rmSync(copy, { recursive: true }));
+
+  const printed = (code: string): unknown => JSON.parse(node('--input-type=module', '-e', code).stdout);
+
+  it('averages as the rule says: both islands count for the mean length, 2', () => {
+    const code = `import { average } from './src/outer/averaging/index.ts';
+      const fragment = { index: 0, elements: 2, tensors: [{ name: 'w', elements: 2, role: 'other' }] };
+      const deltas = [new Float32Array([3, 0]), new Float32Array([0, 1])];
+      const handedIn = { deltas, shares: [0.5, 0.5], momentum: new Float32Array(2) };
+      console.log(JSON.stringify([...average(fragment, handedIn, { averaging: 'even', faultyShare: 0 })]));`;
+    expect(printed(code)).toEqual([1, 1]);
+  });
+
+  it('steps as the optimizer says: the second number forgets its momentum', () => {
+    const code = `import { outerStep } from './src/outer/outer-optimizer.ts';
+      const before = { parameters: new Float32Array(2), velocity: new Float32Array([2, -2]), second: new Float32Array(0), steps: 1 };
+      const after = outerStep(before, new Float32Array([1, 1]), { optimizer: 'restart', rate: 1, momentum: 0.5 });
+      console.log(JSON.stringify([...after.parameters]));`;
+    expect(printed(code)).toEqual([-2, -1.5]);
+  });
+
+  it('trains a run file that names both', () => {
+    const outer = { innerSteps: 5, averaging: 'even', optimizer: 'restart' };
+    const file = tinyRun(copy, 'own', { islands: 2, outer, stop: { steps: 10 } });
+    const { status, stderr } = node('src/cli/main.ts', 'train', file);
+    expect(status, stderr).toBe(0);
+  }, 120_000);
+});
+
+describe('a rule that this source does not have', () => {
+  it.each([
+    ['averaging', 'even', /outer\.averaging.*geometric-median/s],
+    ['optimizer', 'restart', /outer\.optimizer.*delayed-nesterov/s],
+    ['averaging', 'constructor', /outer\.averaging.*geometric-median/s],
+  ])('is refused in a run file, with those that there are: %s %s', (key, name, said) => {
+    expect(() => read(`data: a\nouter: { ${key}: ${name} }`)).toThrow(said);
+  });
+
+  it('does not keep an island from the run of a host that has it', () => {
+    const job = read('data: a');
+    const told = { ...job, outer: { ...job.outer, averaging: 'even', optimizer: 'restart' } };
+    expect(jobSchema.parse(told)).toEqual(told);
+  });
 });

@@ -4,7 +4,7 @@ import { average } from '../../src/outer/averaging/index.ts';
 import type { Fragment } from '../../src/outer/fragments.ts';
 import { normFactors } from '../../src/outer/norm-bound.ts';
 import { freshFragment, outerStep } from '../../src/outer/outer-optimizer.ts';
-import { type Averaging, STRATEGIES } from '../../src/outer/settings.ts';
+import { STRATEGIES } from '../../src/outer/settings.ts';
 import { federate } from './attackers.ts';
 
 const ROBUST = ['median', 'trimmed-mean', 'krum', 'multi-krum', 'geometric-median'] as const;
@@ -17,7 +17,7 @@ const fragment = (elements: number): Fragment => ({
 });
 const SHAPE = { islands: 4, steps: 100, inner: 'adamw' } as const;
 /** The average of θ − θₘ for θ = 0, with equal shares. */
-const averaged = (averaging: Averaging, ...islands: readonly (readonly number[])[]): readonly number[] =>
+const averaged = (averaging: string, ...islands: readonly (readonly number[])[]): readonly number[] =>
   averagedAfter(
     islands[0]!.map(() => 0),
     averaging,
@@ -25,7 +25,7 @@ const averaged = (averaging: Averaging, ...islands: readonly (readonly number[])
   );
 const averagedAfter = (
   momentum: readonly number[],
-  averaging: Averaging,
+  averaging: string,
   ...islands: readonly (readonly number[])[]
 ): readonly number[] => {
   const elements = islands[0]!.length;
@@ -48,7 +48,7 @@ describe('a quarter of the islands lies', () => {
   it.each(['sign-flip', 'scaling', 'noise', 'label-flip'] as const)(
     '%s: the mean fails, every robust rule holds',
     (attack) => {
-      const loss = (averaging: Averaging): number => federate({ averaging, normBound: UNBOUNDED }, attack, 3, 12);
+      const loss = (averaging: string): number => federate({ averaging, normBound: UNBOUNDED }, attack, 3, 12);
       expect(loss('mean') / undisturbed).toBeGreaterThan(1.5);
       for (const rule of ROBUST) expect([rule, loss(rule) / undisturbed < 1.15]).toEqual([rule, true]);
     },

@@ -3,12 +3,14 @@ import path from 'node:path';
 import { stringify } from 'yaml';
 import { configReader } from '../../ml/models/config-reader.ts';
 import { isLanguage, type LanguageConfig, readModelConfig } from '../../ml/models/model.ts';
+import { AVERAGINGS } from '../../outer/averaging/index.ts';
+import { OUTER_OPTIMIZERS } from '../../outer/outer-optimizer.ts';
 import { roundsOfOne } from '../../outer/sampling.ts';
 import { chooseSettings, type DifferentialPrivacy, type RunShape, roundsIn, STRATEGIES } from '../../outer/settings.ts';
 import { noiseFor } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/endless.ts';
 import { isQuestion } from '../../protocol/question.ts';
-import { type Job, jobSchema, type RunFile, runFileSchema, USUAL_MERGES } from '../../protocol/run-file.ts';
+import { type Job, jobSchema, type RunFile, runFileSchemaOf, USUAL_MERGES } from '../../protocol/run-file.ts';
 import { parseYaml } from '../../yaml-document.ts';
 import { asNamed, placeOfModel } from '../hub-model.ts';
 import { optimizerOf, resolveInner } from './inner-defaults.ts';
@@ -65,6 +67,8 @@ function withNamedModels(file: RunFile, place: (named: string) => string): RunFi
   const named = (model: string | undefined) => (model === undefined ? undefined : place(model));
   return { ...file, model: { ...file.model, base: named(base), weights: named(weights) } };
 }
+
+export const runFileSchema = runFileSchemaOf({ averagings: AVERAGINGS.names, optimizers: OUTER_OPTIMIZERS.names });
 
 /** @param source YAML text; @param file its name, for messages */
 export const parseRunFile = (source: string, file: string): RunFile =>

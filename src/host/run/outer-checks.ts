@@ -1,7 +1,7 @@
 import { dueStepOf } from '../../coordinator/due.ts';
 import { HelioError } from '../../errors.ts';
 import { keepsSecond } from '../../outer/outer-optimizer.ts';
-import { type OuterOptimizer, type OuterSettings, sendsWhole, sparseCodecOf } from '../../outer/settings.ts';
+import { type OuterSettings, sendsWhole, sparseCodecOf } from '../../outer/settings.ts';
 import { epsilonOf } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/endless.ts';
 import type { Job } from '../../protocol/run-file.ts';
@@ -209,7 +209,7 @@ function privacyRules({ outer }: Job): readonly Rule[] {
  * @throws HelioError HELIO-1001
  */
 export function checkContinued(before: Partial<OuterSettings>, now: OuterSettings): void {
-  const second = (name: OuterOptimizer): string | false => keepsSecond(name) && name.replace(/^yogi$/, 'adam');
+  const second = (name: string): string | false => keepsSecond(name) && name.replace(/^yogi$/, 'adam');
   const changed = (['fragments', 'fragmentation', 'optimizer', 'shareMomentumEvery'] as const).find((key) => {
     const was = before[key];
     if (key === 'shareMomentumEvery') return (was === undefined) !== (now[key] === undefined);

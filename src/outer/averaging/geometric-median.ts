@@ -1,4 +1,5 @@
 import { weightedMean } from './mean.ts';
+import type { HandedIn } from './rule.ts';
 import { distance } from './vectors.ts';
 
 /** Iterations of Weiszfeld's algorithm: the paper finds that a few do. */
@@ -10,7 +11,7 @@ const SMOOTHING = 1e-3;
  * The geometric median of Δₘ: the point whose summed distance to all is smallest, by the smoothed Weiszfeld algorithm
  * (Pillutla et al., Robust Aggregation for Federated Learning, arXiv 1912.13445, algorithm 2).
  */
-export function geometricMedian(into: Float32Array, deltas: readonly Float32Array[], shares: readonly number[]): void {
+export function geometricMedian(into: Float32Array, { deltas, shares }: HandedIn): void {
   weightedMean(into, deltas, shares);
   for (let iteration = 0; iteration < ITERATIONS; iteration++) {
     const distances = deltas.map((delta) => distance(into, delta));

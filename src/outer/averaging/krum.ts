@@ -1,5 +1,10 @@
 import { weightedMean } from './mean.ts';
+import type { Rule } from './rule.ts';
 import { distance } from './vectors.ts';
+
+export const krum: Rule = (into, { deltas, faulty }) => meanOfBest(into, deltas, faulty, 1);
+
+export const multiKrum: Rule = (into, { deltas, faulty }) => meanOfBest(into, deltas, faulty, deltas.length - faulty);
 
 /**
  * Krum and Multi-Krum (Blanchard et al., Machine Learning with Adversaries, NeurIPS 2017): an island's score is the sum of
@@ -8,7 +13,7 @@ import { distance } from './vectors.ts';
  *
  * @param faulty f: how many islands may be lying; the paper asks for n > 2f + 2, with fewer it is a heuristic
  */
-export function krum(into: Float32Array, deltas: readonly Float32Array[], faulty: number, chosen: number): void {
+function meanOfBest(into: Float32Array, deltas: readonly Float32Array[], faulty: number, chosen: number): void {
   const count = deltas.length;
   const squared = deltas.map((a) => deltas.map((b) => (a === b ? 0 : distance(a, b) ** 2)));
   const nearest = Math.max(1, count - faulty - 2);

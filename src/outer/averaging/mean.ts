@@ -1,4 +1,12 @@
+import { eachTensor, type Rule } from './rule.ts';
 import { length } from './vectors.ts';
+
+export const mean: Rule = (into, { deltas, shares }) => weightedMean(into, deltas, shares);
+
+/** Embeddings by their plain mean, as in the paper. */
+export const radialDirectionalMean = eachTensor((into, { deltas, shares }, role) =>
+  role === 'embedding' ? weightedMean(into, deltas, shares) : radialDirectional(into, deltas, shares),
+);
 
 /** Σ scaleₘ Δₘ. */
 export function weightedMean(into: Float32Array, deltas: readonly Float32Array[], scales: readonly number[]): void {
@@ -14,11 +22,7 @@ export function weightedMean(into: Float32Array, deltas: readonly Float32Array[]
  * step does not shrink as islands' nearly orthogonal pseudo-gradients are averaged. Islands that did not move, and mean
  * directions that cancel out, fall back to the plain mean.
  */
-export function radialDirectional(
-  into: Float32Array,
-  deltas: readonly Float32Array[],
-  shares: readonly number[],
-): void {
+function radialDirectional(into: Float32Array, deltas: readonly Float32Array[], shares: readonly number[]): void {
   const lengths = deltas.map(length);
   const meanLength = lengths.reduce((sum, l, m) => sum + shares[m]! * l, 0);
   weightedMean(

@@ -1,0 +1,8 @@
+/** Every rule by its name in the run file (`outer.averaging`). A new one is a file of this folder and a line here (docs/research.md). */
+
+export { coordinateMedian as median, trimmedMean as 'trimmed-mean' } from './coordinate.ts';
+export { geometricMedian as 'geometric-median' } from './geometric-median.ts';
+export { helocoMean as heloco } from './heloco.ts';
+export { krum, multiKrum as 'multi-krum' } from './krum.ts';
+export { mean, radialDirectionalMean as 'radial-directional' } from './mean.ts';
+export { onwardsMean as onwards } from './onwards.ts';

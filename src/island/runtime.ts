@@ -530,6 +530,8 @@ export class IslandSession {
 
   async #save({ checkpoint, clocks }: IslandEffect & { readonly kind: 'save' }): Promise<void> {
     await this.#meanwhile(this.#trainer.save(checkpoint, clocks, await this.#exchange.save()));
+    // A process that goes on from this checkpoint counts from nothing: the steps in it are told now, or never.
+    this.#report();
     this.#tell({ kind: 'saved', checkpoint });
   }
 

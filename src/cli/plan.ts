@@ -48,11 +48,21 @@ export interface Plan {
   readonly warnings: readonly string[];
 }
 
-/** Steps that a run is planned with: where neither they nor tokens end it, those of its minutes, or of an hour. */
-function plannedSteps({ stop }: Job, tokensPerStep: number, tokensPerS: number): number {
+/**
+ * Steps that a run is planned with: where neither they nor tokens end it, those that fit into its minutes, or into an hour.
+ *
+ * @param timeOf seconds that so many steps take with their merges and validations; it rises with them
+ */
+export function plannedSteps(stop: Job['stop'], tokensPerStep: number, timeOf: (steps: number) => number): number {
   if (!isEndless(stop.steps)) return stop.steps;
   if (stop.tokens !== undefined) return Math.ceil(stop.tokens / tokensPerStep);
-  return Math.ceil(((stop.minutes ?? 60) * 60 * tokensPerS) / tokensPerStep);
+  let [fits, tooMany] = [1, stop.steps];
+  while (tooMany - fits > 1) {
+    const between = Math.floor((fits + tooMany) / 2);
+    if (timeOf(between) <= 60 * (stop.minutes ?? 60)) fits = between;
+    else tooMany = between;
+  }
+  return fits;
 }
 
 /** @returns undefined when it was stopped */
@@ -69,10 +79,19 @@ export async function planRun(
   const measured = await rehearse(prepared, { ...options, threads: threadsPerIsland });
   if (measured === undefined) return undefined;
   const atOnce = Math.min(job.islands, Math.max(1, Math.floor(cores / threadsPerIsland)));
-  const steps = plannedSteps(job, targets.perStep * job.islands, measured.tokensPerS * atOnce);
-  const tokens = Math.round(steps * targets.perStep * job.islands);
+  const tokensPerStep = targets.perStep * job.islands;
+  const share = Math.min(1, targets.perEpoch / prepared.trainingTokens);
+  const validated = share * Math.min(prepared.heldOutTokens, job.evaluation.tokens);
+  const timeOf = (steps: number): number => {
+    const rounds = roundsIn(steps, job.outer);
+    const validations = 1 + Math.ceil(rounds / job.evaluation.everyMerges);
+    const computingS = (steps * tokensPerStep) / measured.tokensPerS + measured.validationS * validated * validations;
+    return computingS / atOnce + mergingS(job, mergesIn(rounds, job), measured.mergeS);
+  };
+  const steps = plannedSteps(job.stop, tokensPerStep, timeOf);
+  const tokens = Math.round(steps * tokensPerStep);
   const rounds = roundsIn(steps, job.outer);
-  const merges = rounds * job.outer.fragments + momentumMergesIn(rounds, job.outer);
+  const merges = mergesIn(rounds, job);
   const { upCodec } = job.outer;
   const downCodec = mergedCodec(job.outer);
   const bothWays = bytesPerRound(
@@ -81,12 +100,7 @@ export async function planRun(
     (fragment) => codecFor(upCodec, fragment).mostBytes + codecFor(downCodec, fragment).mostBytes,
   );
   const bytesPerMerge = Math.round((bothWays * rounds) / merges);
-  const share = Math.min(1, targets.perEpoch / prepared.trainingTokens);
-  const validated = share * Math.min(prepared.heldOutTokens, job.evaluation.tokens);
-  const timeS =
-    tokens / (measured.tokensPerS * atOnce) +
-    mergingS(job, merges, measured.mergeS) +
-    (measured.validationS * validated * (1 + Math.ceil(rounds / job.evaluation.everyMerges))) / atOnce;
+  const timeS = timeOf(steps);
   const waiting =
     (job.islands - 1) *
     prepared.fragments.reduce((most, fragment) => Math.max(most, codecFor(upCodec, fragment).mostBytes), 0);
@@ -125,6 +139,8 @@ export async function planRun(
     warnings: warningsOf(prepared, tokens, job.islands * memoryPerIslandBytes + coordinatorMemoryBytes, cores),
   };
 }
+
+const mergesIn = (rounds: number, { outer }: Job): number => rounds * outer.fragments + momentumMergesIn(rounds, outer);
 
 /** What merges take of an island's time; what is trained on during them costs none. */
 const mergingS = ({ outer }: Job, merges: number, mergeS: number): number =>

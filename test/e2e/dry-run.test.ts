@@ -1,11 +1,19 @@
 import { existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import type { Plan } from '../../src/cli/plan.ts';
+import { type Plan, plannedSteps } from '../../src/cli/plan.ts';
 import type { Summary } from '../../src/host/run/records.ts';
+import { ENDLESS_STEPS } from '../../src/protocol/endless.ts';
 import { run, scratch, tinyRun } from './command.ts';
 
 describe('train --dry-run', { timeout: 240_000 }, () => {
+  it('fits merges and validations into stop.minutes, beside the steps', () => {
+    const timeOf = (steps: number): number => 0.1 * steps + 0.5 * Math.ceil(steps / 5);
+    expect(plannedSteps({ steps: ENDLESS_STEPS, minutes: 2 }, 512, timeOf)).toBe(600);
+    expect(plannedSteps({ steps: ENDLESS_STEPS }, 512, timeOf)).toBe(18_000);
+    expect(plannedSteps({ steps: ENDLESS_STEPS, minutes: 0.001 }, 512, timeOf)).toBe(1);
+  });
+
   it.each([
     [
       'a model whose logits need most',

@@ -68,7 +68,7 @@ describe('run file', () => {
 
   it('goes on with a base by AdamW, and the more carefully the wider it is', () => {
     const innerOf = (model: string, width?: number) =>
-      resolveJob(parseRunFile(`data: a\nmodel: { base: b${model} }`, 'f'), 'f', width).inner;
+      resolveJob(parseRunFile(`data: a\nmodel: { base: b${model} }`, 'f'), 'f', { baseWidth: width }).inner;
     expect(innerOf('')).toMatchObject({ optimizer: 'adamw', rate: 0.0005 });
     expect(innerOf('', 576)).toMatchObject({ optimizer: 'adamw', rate: 0.00011 });
     expect(innerOf('', 4096)).toMatchObject({ optimizer: 'adamw', rate: 0.000016 });

@@ -157,10 +157,9 @@ const MOST_OF_A_RUN_FILE = 10_000;
 
 /** Every choice that is left open is made as for a real run, and what a real host refuses is refused. */
 function jobOf({ outer, steps }: WorldFile['run'], islands: number, file: string): Job {
-  // Two bits are the default of some models, and of a world's only the size is known.
-  const inFourBits = { errorFeedback: true, ...outer };
-  const job = { data: 'none', islands: Math.min(islands, MOST_OF_A_RUN_FILE), stop: { steps }, outer: inFourBits };
-  const resolved = resolveJob(parseRunFile(JSON.stringify(job), `${file}, run`), 'simulated');
+  const job = { data: 'none', islands: Math.min(islands, MOST_OF_A_RUN_FILE), stop: { steps }, outer };
+  // Two bits suit some models, and of a world's only the size is known.
+  const resolved = resolveJob(parseRunFile(JSON.stringify(job), `${file}, run`), 'simulated', { twoBits: false });
   checkOuter(resolved);
   return resolved;
 }

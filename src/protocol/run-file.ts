@@ -67,7 +67,7 @@ const innerSchema = z
       .max(10)
       .optional()
       .describe(
-        'Top learning rate; default 0.004 for AdamW, 0.05 for SGD, and for Muon 0.6 / √steps, from 0.03 for short runs to 0.004 for long ones, twice that with the strategy data-parallel, and up to 1.4 times that in two bits at widths below 128. With model.base lower ones: docs/decisions/0015-fine-tuning-rates.md.',
+        'Top learning rate; default 0.004 for AdamW, 0.05 for SGD, and for Muon 0.6 / √steps, from 0.03 for short runs to 0.004 for long ones, twice that with the strategy data-parallel, and in two bits up to 1.4 times that at widths below 128 and up to 1.6 times with stop.steps and a batch above 8. With model.base lower ones: docs/decisions/0015-fine-tuning-rates.md.',
       ),
     adamRate: positive
       .max(10)

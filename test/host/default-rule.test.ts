@@ -33,6 +33,13 @@ describe('a run file that says nothing of how islands exchange', () => {
     expect(jobOf({ model: { width: 1024 } }).inner).toMatchObject({ rate: 0.03, adamRate: 0.024 });
   });
 
+  it("raises Muon's rate with the batch, as far as that was measured", () => {
+    const rateOf = (batch: number, outer = {}) => jobOf({ batch, outer }).inner.rate;
+    expect([1, 8, 16, 32, 4096].map((batch) => rateOf(batch))).toEqual([0.03, 0.03, 0.038, 0.048, 0.048]);
+    expect(rateOf(32, { upCodec: 'int4' })).toBe(0.03);
+    expect(jobOf({ batch: 32, stop: { steps: 'endless' } }).inner.rate).toBe(0.03);
+  });
+
   it.each<[string, object]>([
     ['a codec', { outer: { upCodec: 'int4' } }],
     ['η', { outer: { rate: 1 } }],

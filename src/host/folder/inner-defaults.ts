@@ -40,9 +40,13 @@ export function resolveInner(file: RunFile, twoBits: { readonly innerSteps: numb
 }
 
 /** Measured in docs/decisions/0025-default-rule.md, at widths of 64 and 128. */
-function besideTwoBits({ model: { width = NARROW }, inner, stop }: RunFile, innerSteps: number, ofLength: number) {
+function besideTwoBits(file: RunFile, innerSteps: number, ofLength: number) {
+  const { inner, stop, batch } = file;
+  const { width = NARROW } = file.model;
   const narrowness = Math.min(2, Math.max(1, NARROW / width));
-  const usualRate = Number((ofLength * Math.sqrt(narrowness)).toPrecision(2));
+  // A larger batch has less noise, and bears a longer step. That was measured from 8 to 32 sequences; without an end it does not pay.
+  const calmness = isEndless(stop.steps) ? 1 : Math.min(4, Math.max(1, batch / 8));
+  const usualRate = Number((ofLength * Math.sqrt(narrowness) * Math.cbrt(calmness)).toPrecision(2));
   const { rate = usualRate } = inner;
   // The embedding's best rate goes by the width, and not by the run's length. Who lowers inner.rate wants all to be lower.
   const byWidth = Math.min(MOST_ADAM, ADAM_TIMES_WIDTH / width) * Math.min(1, rate / usualRate);

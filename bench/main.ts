@@ -32,6 +32,7 @@ const { values, positionals } = parseArgs({
     data: { type: 'string' },
     rule: { type: 'string' },
     row: { type: 'string' },
+    'one-seed': { type: 'boolean', default: false },
   },
 });
 const common = { short: values.short, json: values.json };
@@ -54,7 +55,7 @@ const benches: Readonly<Record<string, () => Promise<boolean>>> = {
   planet: () => planet({ ...common, only: values.only }),
   quality: () =>
     values.rule === undefined
-      ? quality({ ...common, only: values.only, row: values.row })
+      ? quality({ ...common, only: values.only, row: values.row, oneSeed: values['one-seed'] })
       : compareRule(values.rule, values.json),
   robust: () => robust(common),
   sampling: () => sampling(common),
@@ -68,7 +69,7 @@ if (bench === undefined) {
     `Usage: npm run bench NAME -- [--short] [--json FILE]; NAME is one of ${Object.keys(benches).join(', ')}.`,
   );
   console.error(
-    'For engine also: --profile (where the time goes); --only MODEL, for quality, energy and planet --only SECTION, for coordinator and torch --only PART, for hospital --only DEAL, for federated --only peers, iid, shards, skew, stragglers, clients or epsilon, for sizes --only ROAD (may be repeated); for energy --data FOLDER with real traces; for quality --row PATTERN, rows whose name has it, and --rule NAME, one rule beside the default.',
+    'For engine also: --profile (where the time goes); --only MODEL, for quality, energy and planet --only SECTION, for coordinator and torch --only PART, for hospital --only DEAL, for federated --only peers, iid, shards, skew, stragglers, clients or epsilon, for sizes --only ROAD (may be repeated); for energy --data FOLDER with real traces; for quality --row PATTERN, rows whose name has it, --one-seed, the first seed of each, and --rule NAME, one rule beside the default.',
   );
   process.exitCode = 2;
 } else process.exitCode = (await bench()) ? 0 : 1;

@@ -4,39 +4,46 @@ import { auto, byDefault, changed, muon, together } from './trials.ts';
 
 /** What a run file gets that says nothing of `inner` and `outer`, and why (docs/decisions/0025-default-rule.md). */
 
-type Shape = readonly [model: SizeName, steps: number, islands: number];
+type Shape = readonly [model: SizeName, steps: number, islands: number, batch?: number];
 type Unseeded = Omit<Trial, 'seed'>;
 
 const withInner = (trial: Unseeded, inner: object): Unseeded => ({ ...trial, inner: { ...trial.inner, ...inner } });
 const decay = (matrix: number) => ({ weightDecay: { matrix, embedding: 0 } });
 
 /** Data-parallel gets all that islands have gained of the inner optimizer, with the rate and momentum that are best for itself. */
-function parallel([model, steps, islands]: Shape) {
+function parallel([model, steps, islands, batch]: Shape) {
   const trial = together(model, steps, islands);
+  if (batch !== undefined) return { ...trial, batch, inner: tunedOnGpu(steps, islands) };
   const { inner } = byDefault(model, steps, islands);
   const adamRate = Math.max(0.8 * trial.inner.rate, inner.kind === 'muon' ? inner.adamRate : 0);
   const [rate, matrix] = islands < 16 ? [trial.inner.rate, 0.05] : [0.08, 0.1];
   return { ...trial, inner: { ...muon(rate, adamRate), ...decay(matrix) } };
 }
 
+/** The best of data-parallel's with 32 sequences a step, by `bench scale` (docs/results/scale.md). */
+function tunedOnGpu(steps: number, islands: number) {
+  const rate = steps > 1600 ? 0.02 : islands < 8 ? 0.04 : 0.045;
+  return { ...muon(rate, 0.8 * rate, 0.9), weightDecay: 0.1 };
+}
+
 /** One island with the batches of all, the rates of data-parallel, and the outer step that the rule has for one. */
 function oneWorker(shape: Shape): Unseeded {
-  const [model, steps, islands] = shape;
+  const [model, steps, islands, batch = SIZES[model].batch] = shape;
   const { rate, adamRate, weightDecay } = parallel(shape).inner;
   return {
     ...withInner(byDefault(model, steps, 1), { rate, adamRate, weightDecay }),
-    batch: islands * SIZES[model].batch,
+    batch: islands * batch,
   };
 }
 
 /** @param targets largest gaps in per cent, by the number of islands */
 function gapRows(
-  [model, steps]: readonly [SizeName, number],
+  [model, steps, batch]: readonly [SizeName, steps: number, batch?: number],
   counts: readonly number[],
   targets: Readonly<Record<number, number>> = {},
 ): readonly Row[] {
   return counts.flatMap((islands): readonly Row[] => {
-    const shape = [model, steps, islands] as const;
+    const shape: Shape = batch === undefined ? [model, steps, islands] : [model, steps, islands, batch];
     const [beside, alsoBeside] = [`data-parallel, ${islands}`, `one-worker MuLoCo, ${islands}`];
     const target = targets[islands];
     return [
@@ -48,7 +55,7 @@ function gapRows(
         line: 'islands',
         alsoBeside,
         ...(target === undefined ? {} : { target }),
-        trial: byDefault(...shape),
+        trial: byDefault(model, steps, islands, batch === undefined ? {} : { batch }),
       },
     ];
   });
@@ -107,6 +114,7 @@ const novelRows = (islands: number, what: string): readonly Row[] => {
   ];
 };
 
+const CLOSE = { 4: 0.5, 8: 0.5 };
 const ONE_SEED = { seeds: [1] } as const;
 const BY_VALIDATION = { ...ONE_SEED, half: 'validation' } as const;
 const PARALLEL = parallel(['small', 400, 4]);
@@ -120,12 +128,23 @@ export const defaultRuleSections: readonly Section[] = [
       axis: { label: 'islands', logarithmic: true },
     },
   ),
-  effect('default-1600', 'The same with 1,600 steps', gapRows(['small', 1600], [4, 8])),
-  effect('default-6400', 'The same with 6,400 steps (one seed)', gapRows(['small', 6400], [4]), ONE_SEED),
+  effect('default-1600', 'The same with 1,600 steps', gapRows(['small', 1600], [2, 4, 8, 16])),
+  effect('default-6400', 'The same with 6,400 steps (one seed)', gapRows(['small', 6400], [2, 4, 8, 16]), ONE_SEED),
   effect(
     'default-medium',
     'The same with the medium model, 400 steps (one seed)',
-    gapRows(['medium', 400], [4]),
+    gapRows(['medium', 400], [2, 4, 8, 16]),
+    ONE_SEED,
+  ),
+  effect(
+    'default-batch',
+    'The same with 32 sequences a step: small model, 1,600 steps',
+    gapRows(['small', 1600, 32], [4, 8], CLOSE),
+  ),
+  effect(
+    'default-batch-6400',
+    'The same with 32 sequences and 6,400 steps (one seed)',
+    gapRows(['small', 6400, 32], [4, 8], CLOSE),
     ONE_SEED,
   ),
   effect(

@@ -15,6 +15,7 @@ export async function quality({
   json,
   only,
   row,
+  oneSeed,
 }: {
   readonly short: boolean;
   readonly json: string | undefined;
@@ -22,6 +23,8 @@ export async function quality({
   readonly only: readonly string[];
   /** A pattern of names; all rows when left out. */
   readonly row: string | undefined;
+  /** Whether the other seeds are left for later. */
+  readonly oneSeed: boolean;
 }): Promise<boolean> {
   const startedAt = new Date();
   const root = path.resolve(import.meta.dirname, '../..');
@@ -30,7 +33,7 @@ export async function quality({
   const plan = all.filter(({ id }) => only.length === 0 || only.includes(id));
   const trials = new Map<string, Trial>();
   // The first seed of everything comes first: a section is reported as soon as it is there.
-  const most = Math.max(0, ...plan.map(({ seeds }) => seeds.length));
+  const most = oneSeed ? 1 : Math.max(0, ...plan.map(({ seeds }) => seeds.length));
   for (let i = 0; i < most; i++) {
     for (const { seeds, rows: planned } of plan) {
       const rows = planned.filter(({ name }) => row === undefined || new RegExp(row).test(name));

@@ -82,7 +82,7 @@ export function byDefault(
   model: SizeName,
   steps: number,
   islands: number,
-  said: { readonly outer?: object; readonly inner?: object; readonly stop?: object } = {},
+  said: { readonly outer?: object; readonly inner?: object; readonly stop?: object; readonly batch?: number } = {},
 ): Omit<Trial, 'seed'> {
   const { layers, width } = SIZES[model];
   const file = { data: 'none', model: { layers, width }, islands, stop: { steps }, ...said };
@@ -92,6 +92,7 @@ export function byDefault(
   return base(model, steps, islands, {
     inner: { ...muon(rate, adamRate, muonMomentum), weightDecay, warmUpSteps },
     outer,
+    ...(said.batch === undefined ? {} : { batch: said.batch }),
     ...(schedule === 'inverse-time' ? { endless: true } : {}),
   });
 }

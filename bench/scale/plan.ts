@@ -76,7 +76,7 @@ type Shape = readonly [steps: number, batch: number, islands: number];
 
 /** Islands as the default rule has them, at its own inner rate and at others. */
 export function ruled(model: SizeName, [steps, batch, islands]: Shape, timesRate: readonly number[]): Row {
-  const { inner, outer } = byDefault(model, steps, islands);
+  const { inner, outer } = byDefault(model, steps, islands, { batch });
   if (inner.kind !== 'muon' || typeof inner.weightDecay !== 'object') throw new Error('the default rule has changed');
   const { adamRate, momentum, warmUpSteps, weightDecay } = inner;
   const { innerSteps, rate, upCodec: codec, errorFeedback, momentum: outerMomentum } = outer as OuterSettings;
@@ -98,8 +98,8 @@ const scaled = (rate: number, times: readonly number[]): readonly number[] =>
 /** The default rule beside both baselines. Data-parallel is tried with either inner optimizer, and the better one counts. */
 function compared(model: SizeName, steps: number, islands: number): readonly Row[] {
   const shape = [steps, 32, islands] as const;
-  const own = ruled(model, shape, [1, 1.4]);
-  const parallel = together(model, shape, scaled(own.rates[0]!, [1.4, 2, 2.8]));
+  const own = ruled(model, shape, [1, 0.7]);
+  const parallel = together(model, shape, scaled(own.rates[0]!, [0.9, 1.25, 1.8]));
   const { outer } = ruled(model, [steps, 32, 1], [1]);
   return [parallel, { ...parallel, inner: own.inner! }, { ...parallel, outer: outer!, isOneWorker: true }, own];
 }

@@ -49,17 +49,17 @@ export interface Plan {
 }
 
 /**
- * Steps that a run is planned with: where neither they nor tokens end it, those that fit into its minutes, or into an hour.
+ * Steps that a run is planned with: until the first of its rules ends it, and where it has none, those of an hour.
  *
  * @param timeOf seconds that so many steps take with their merges and validations; it rises with them
  */
 export function plannedSteps(stop: Job['stop'], tokensPerStep: number, timeOf: (steps: number) => number): number {
-  if (!isEndless(stop.steps)) return stop.steps;
-  if (stop.tokens !== undefined) return Math.ceil(stop.tokens / tokensPerStep);
-  let [fits, tooMany] = [1, stop.steps];
+  const most = Math.min(stop.steps, Math.ceil((stop.tokens ?? Number.POSITIVE_INFINITY) / tokensPerStep));
+  const minutes = stop.minutes ?? (isEndless(most) ? 60 : Number.POSITIVE_INFINITY);
+  let [fits, tooMany] = [1, most + 1];
   while (tooMany - fits > 1) {
     const between = Math.floor((fits + tooMany) / 2);
-    if (timeOf(between) <= 60 * (stop.minutes ?? 60)) fits = between;
+    if (timeOf(between) <= 60 * minutes) fits = between;
     else tooMany = between;
   }
   return fits;

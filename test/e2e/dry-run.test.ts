@@ -15,6 +15,17 @@ describe('train --dry-run', { timeout: 240_000 }, () => {
   });
 
   it.each([
+    [{ steps: 100_000, minutes: 2 }, 120],
+    [{ steps: 100, minutes: 2 }, 100],
+    [{ steps: 100_000 }, 100_000],
+    [{ steps: 100, tokens: 5_121 }, 11],
+    [{ steps: ENDLESS_STEPS, tokens: 1e9, minutes: 2 }, 120],
+    [{ steps: ENDLESS_STEPS, tokens: 5_120_000 }, 10_000],
+  ])('plans for the rule that ends the run first: %o', (stop, steps) => {
+    expect(plannedSteps(stop, 512, (taken) => taken)).toBe(steps);
+  });
+
+  it.each([
     [
       'a model whose logits need most',
       { model: { architecture: 'gpt2', layers: 1, width: 64, heads: 1 }, batch: 16 },

@@ -36,6 +36,7 @@ describe('a run file that says nothing of how islands exchange', () => {
   it("raises Muon's rate with the batch, as far as that was measured", () => {
     const rateOf = (batch: number, outer = {}) => jobOf({ batch, outer }).inner.rate;
     expect([1, 8, 16, 32, 4096].map((batch) => rateOf(batch))).toEqual([0.03, 0.03, 0.038, 0.048, 0.048]);
+    expect(jobOf({ batch: 32, inner: { rate: 0.03 } }).inner.adamRate).toBe(0.025);
     expect(rateOf(32, { upCodec: 'int4' })).toBe(0.03);
     expect(jobOf({ batch: 32, stop: { steps: 'endless' } }).inner.rate).toBe(0.03);
   });

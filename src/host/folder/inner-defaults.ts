@@ -46,10 +46,11 @@ function besideTwoBits(file: RunFile, innerSteps: number, ofLength: number) {
   const narrowness = Math.min(2, Math.max(1, NARROW / width));
   // A larger batch has less noise, and bears a longer step. That was measured from 8 to 32 sequences; without an end it does not pay.
   const calmness = isEndless(stop.steps) ? 1 : Math.min(4, Math.max(1, batch / 8));
-  const usualRate = Number((ofLength * Math.sqrt(narrowness) * Math.cbrt(calmness)).toPrecision(2));
-  const { rate = usualRate } = inner;
+  const rateAt = (times: number): number =>
+    Number((ofLength * Math.sqrt(narrowness) * Math.cbrt(times)).toPrecision(2));
+  const { rate = rateAt(calmness) } = inner;
   // The embedding's best rate goes by the width, and not by the run's length. Who lowers inner.rate wants all to be lower.
-  const byWidth = Math.min(MOST_ADAM, ADAM_TIMES_WIDTH / width) * Math.min(1, rate / usualRate);
+  const byWidth = Math.min(MOST_ADAM, ADAM_TIMES_WIDTH / width) * Math.min(1, rate / rateAt(1));
   return {
     rate,
     adamRate: Number(Math.max(ADAM_SHARE * rate, byWidth).toPrecision(3)),

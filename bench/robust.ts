@@ -4,6 +4,7 @@ import { type Figure, publish } from './figures.ts';
 
 const ATTACKS = ['sign-flip', 'scaling', 'noise', 'label-flip'] as const;
 const [ISLANDS, ATTACKERS] = [12, 3];
+const AGAINST_LIES = ['median', 'trimmed-mean', 'krum', 'multi-krum', 'geometric-median'];
 const UNBOUNDED = 1e9;
 
 /** Every rule of merging against every attack by a quarter of the islands: held-out loss over that of an undisturbed run. */
@@ -13,7 +14,7 @@ export async function robust({ json }: { readonly json: string | undefined }): P
   const figures = ATTACKS.flatMap((attack) => [
     ...AVERAGINGS.names.map((averaging): Figure => {
       const value = federate({ averaging, normBound: UNBOUNDED }, attack, ATTACKERS, ISLANDS) / undisturbed;
-      const fails = ['mean', 'radial-directional', 'onwards', 'heloco'].includes(averaging);
+      const fails = !AGAINST_LIES.includes(averaging);
       const target = fails ? null : '≤ 1.15 ×';
       return {
         id: `robust.${attack}.${averaging}`,

@@ -43,6 +43,10 @@ export async function compareRule(name: string, json: string | undefined): Promi
     );
     return false;
   }
+  if (AVERAGINGS.names.includes(name) && OUTER_OPTIMIZERS.names.includes(name)) {
+    console.error(`${name} is the name of a rule of averaging and of an outer optimizer. Give one of them another.`);
+    return false;
+  }
   const results = new Results(path.resolve(import.meta.dirname, '../../runs/quality/results.jsonl'));
   const compared = Object.entries(DISTURBED).flatMap(([what, trial]) => {
     const others = trial({}).attack === undefined ? USUAL : AGAINST_LIES;

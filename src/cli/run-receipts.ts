@@ -3,7 +3,7 @@ import type { SignedReceipt } from '../coordinator/store/receipts.ts';
 import { HelioError } from '../errors.ts';
 import type { ReceiptOfFile } from '../host/archive/receipt-lines.ts';
 import { keptIdentity } from '../host/folder/identity-file.ts';
-import { readRunFile } from '../host/folder/run-file.ts';
+import { keptJobOf } from '../host/folder/run-file.ts';
 import { runIdentity } from '../host/folder/run-identity.ts';
 import { openStores } from '../host/folder/stores.ts';
 import { lastServed } from '../host/network/addresses.ts';
@@ -22,7 +22,7 @@ export async function receiptsOf(folder: string, island?: string): Promise<reado
     }
   }
   // Nobody serves it now: its store is read.
-  const run = runIdentity(readRunFile(path.join(folder, 'run.yaml')).job.name, folder);
+  const run = runIdentity(keptJobOf(folder).name, folder);
   const { store } = await openStores({ store: undefined, blobs: undefined }, folder, run);
   try {
     return (await store.receipts(island ?? null)).map((each) => ({ ...each, host }));

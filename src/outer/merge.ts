@@ -22,6 +22,8 @@ export interface Contribution extends PseudoGradient {
 export interface MergeRule extends Required<AveragingRule>, OuterStep {
   /** How many times the median length a contribution may have; longer ones are scaled down. */
   readonly normBound: number;
+  /** Whether the rule of averaging is shown a momentum of zero, whatever the merges before were. */
+  readonly hidesMomentum?: true;
 }
 
 /** A contribution from a packed pseudo-gradient. */
@@ -91,7 +93,8 @@ export function mergeFragment(
 ): { readonly merged: GlobalFragment; readonly delta: Float32Array } {
   const present = contributions.filter(({ weight }) => weight > 0);
   if (present.length === 0) return { merged: current, delta: new Float32Array(fragment.elements) };
-  const delta = pseudoGradient(fragment, present, rule, current.velocity);
+  const momentum = rule.hidesMomentum ? new Float32Array(fragment.elements) : current.velocity;
+  const delta = pseudoGradient(fragment, present, rule, momentum);
   return { merged: outerStep(current, delta, rule, into), delta };
 }
 

@@ -33,6 +33,5 @@ export const bytesPerRound = (
 /** Momentum is averaged, and no step is taken along it. Rules against lies hold for it too; those that look at the outer momentum have none to look at. */
 export function mergeRuleOf(outer: MergeRule & Partial<Sharing>, fragment: number): MergeRule {
   if (!isMomentum(outer, fragment)) return outer;
-  const averaging = outer.averaging === 'onwards' || outer.averaging === 'heloco' ? 'mean' : outer.averaging;
-  return { ...outer, averaging, optimizer: 'nesterov', rate: 1, momentum: 0 };
+  return { ...outer, optimizer: 'nesterov', rate: 1, momentum: 0, hidesMomentum: true };
 }

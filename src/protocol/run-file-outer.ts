@@ -233,11 +233,12 @@ const rulesAmong = ({ averagings, optimizers }: RuleNames) => ({
     ),
 });
 
-export const outerSchemaOf = (names: RuleNames) =>
+/** @param names left out, a rule may have any name */
+export const outerSchemaOf = (names?: RuleNames) =>
   z
     .strictObject({
       strategy: strategy.default('auto'),
-      ...z.object({ ...outerFields, ...rulesAmong(names) }).partial().shape,
+      ...z.object({ ...outerFields, ...(names && rulesAmong(names)) }).partial().shape,
     })
     .describe('How islands learn together; what is left out follows from the strategy.')
     .prefault({});

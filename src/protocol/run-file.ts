@@ -311,7 +311,7 @@ function checkQuestion(
   if (!isRight) context.addIssue({ code: 'custom', path: ['question'], message: 'does not fit the rest of the run' });
 }
 
-const fileOf = (names: RuleNames) =>
+const fileOf = (names?: RuleNames) =>
   z.strictObject({ ...common, data: dataSchema.optional(), outer: outerSchemaOf(names) });
 type FileSchema = ReturnType<typeof fileOf>;
 export type RunFile = z.output<FileSchema>;
@@ -330,8 +330,8 @@ const OF_TRAINING = [
   'sample',
 ] as const;
 
-/** The run file of a coordinator that has these rules. */
-export function runFileSchemaOf(names: RuleNames): FileSchema {
+/** The run file of a coordinator that has these rules; without them, of whoever merges nothing. */
+export function runFileSchemaOf(names?: RuleNames): FileSchema {
   const schema = fileOf(names);
   return schema.superRefine((file, context) => checkFile(file, schema.shape, context));
 }

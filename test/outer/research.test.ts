@@ -4,7 +4,7 @@ import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
 import { jobSchema } from '../../src/protocol/run-file.ts';
-import { ROOT, scratch, tinyRun } from '../e2e/command.ts';
+import { ROOT, run, scratch, tinyRun } from '../e2e/command.ts';
 
 const read = (source: string) => resolveJob(parseRunFile(source, 'f'), 'f');
 
@@ -49,12 +49,21 @@ describe('a copy of the source with the files and lines that docs/research.md sh
     expect(printed(code)).toEqual([-2, -1.5]);
   });
 
-  it('trains a run file that names both', () => {
+  it('trains a run file that names both; without their code its model writes, and its run goes on by other rules', async () => {
     const outer = { innerSteps: 5, averaging: 'even', optimizer: 'restart' };
     const file = tinyRun(copy, 'own', { islands: 2, outer, stop: { steps: 10 } });
     const { status, stderr } = node('src/cli/main.ts', 'train', file);
     expect(status, stderr).toBe(0);
-  }, 120_000);
+    const sampled = await run(['sample', 'own'], copy);
+    expect(sampled.status, sampled.stderr).toBe(0);
+    const kept = path.join(copy, 'runs/own/run.yaml');
+    const longer = readFileSync(kept, 'utf8').replace('steps: 10', 'steps: 15');
+    writeFileSync(kept, longer);
+    expect((await run(['train', '--resume', 'own'], copy)).stderr).toContain('outer.optimizer is "restart"');
+    writeFileSync(kept, longer.replace('restart', 'nesterov').replace('averaging: even', 'averaging: mean'));
+    const resumed = await run(['train', '--resume', 'own'], copy);
+    expect(resumed.status, resumed.stderr).toBe(0);
+  }, 240_000);
 });
 
 describe('a rule that this source does not have', () => {

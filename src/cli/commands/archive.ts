@@ -25,7 +25,7 @@ import { BLOBS, HISTORY, isOfRun, unpackRun } from '../../host/archive/archive-f
 import { blobsOf, readHistory, withoutKeys } from '../../host/archive/archive-history.ts';
 import { receiptsOf, takeReceipts } from '../../host/archive/archive-receipts.ts';
 import { RECEIPTS_FILE } from '../../host/archive/receipt-lines.ts';
-import { readRunFile } from '../../host/folder/run-file.ts';
+import { keptJobOf } from '../../host/folder/run-file.ts';
 import { createRunFolder, findRun, readJson } from '../../host/folder/run-folder.ts';
 import { adminTokenOf, runIdentity } from '../../host/folder/run-identity.ts';
 import { refuseIfHosted } from '../../host/folder/run-lock.ts';
@@ -53,7 +53,7 @@ export async function exportRun(run: string, options: ExportOptions, context: Co
   const folder = findRun(context.runs, run);
   const withKeys = options.withKeys === true;
   refuseIfHosted(folder);
-  const { job } = readRunFile(path.join(folder, 'run.yaml'));
+  const job = keptJobOf(folder);
   const out = path.resolve(options.out ?? `${job.name}.heliotrope.tar.gz`);
   const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-export-'));
   try {
@@ -107,7 +107,7 @@ export async function importRun(file: string, options: ImportOptions, context: C
   try {
     mkdirSync(unpacked);
     const { hasKeys, others } = await unpackRun(file, unpacked, withKeys);
-    const { job } = readRunFile(path.join(unpacked, 'run.yaml'));
+    const job = keptJobOf(unpacked);
     requireIdentity(unpacked, file);
     const read = readHistory(path.join(unpacked, HISTORY));
     // Whoever has no keys of the host is another host: who was let in before is nobody that this one knows.

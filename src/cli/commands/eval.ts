@@ -3,7 +3,7 @@ import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { HelioError } from '../../errors.ts';
 import { findModel } from '../../host/folder/find-model.ts';
-import { parseRunFile, readRunFile, resolveJob } from '../../host/folder/run-file.ts';
+import { keptJobOf, parseRunFile, resolveJob } from '../../host/folder/run-file.ts';
 import { asUsed, requireOwnModel, requireWeights, whyPartial } from '../../host/run/trained-model.ts';
 import { integer } from '../../host/words/format.ts';
 import { trainingOf } from '../../island/layout.ts';
@@ -119,7 +119,7 @@ export async function evaluate(run: string, options: EvalOptions, context: Comma
 /** What a run was told; of a model from elsewhere, which has no run, what is needed to read other text with it. */
 function jobOf(folder: string, model: ModelConfig, data: readonly string[] | undefined): Job {
   const file = path.join(folder, 'run.yaml');
-  if (existsSync(file)) return readRunFile(file).job;
+  if (existsSync(file)) return keptJobOf(folder);
   if (isLanguage(model) && data !== undefined) {
     const context = model.contextLength;
     return resolveJob(parseRunFile(JSON.stringify({ data: { paths: data }, batch: 1, context }), file), 'eval');

@@ -4,7 +4,7 @@ import { HelioError } from '../../errors.ts';
 import { makeFolder, writePieces } from '../../files.ts';
 import { findModel } from '../../host/folder/find-model.ts';
 import { isOfModel } from '../../host/folder/model-files.ts';
-import { readRunFile } from '../../host/folder/run-file.ts';
+import { keptJobOf } from '../../host/folder/run-file.ts';
 import { findRun } from '../../host/folder/run-folder.ts';
 import { hubNameOf, placeOfModel } from '../../host/hub-model.ts';
 import {
@@ -145,7 +145,7 @@ function writePeft(folder: string, runs: string, out: string | undefined): strin
       'Export the whole model with --format transformers.',
     );
   }
-  const { job } = readRunFile(path.join(folder, 'run.yaml'));
+  const job = keptJobOf(folder);
   const base = placeOfModel(job.model.base!, folder);
   const { model, close } = openLanguageModel(runs, base);
   close();

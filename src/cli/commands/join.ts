@@ -3,7 +3,7 @@ import { availableParallelism, hostname } from 'node:os';
 import path from 'node:path';
 import { HelioError } from '../../errors.ts';
 import { keptIdentity } from '../../host/folder/identity-file.ts';
-import { readRunFile } from '../../host/folder/run-file.ts';
+import { keptJobOf } from '../../host/folder/run-file.ts';
 import { linkByCode, type Search } from '../../host/lan/by-code.ts';
 import { type FoundRun, findRuns } from '../../host/lan/discovery.ts';
 import { CODE_PATTERN } from '../../host/lan/join-code.ts';
@@ -201,7 +201,7 @@ function accessOf({ data, epsilon, runFolder }: JoinOptions, answered: string): 
       answers: { file: answered, mostEpsilon: epsilon },
     };
   if (runFolder === undefined) return { kind: 'delivered' };
-  const { job, folder } = readRunFile(path.join(runFolder, 'run.yaml'));
+  const [job, folder] = [keptJobOf(runFolder), path.resolve(runFolder)];
   return { kind: 'shared', data: job.data, folder };
 }
 

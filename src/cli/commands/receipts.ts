@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { HelioError } from '../../errors.ts';
 import { RECEIPTS_FILE, type ReceiptOfFile, readReceipts } from '../../host/archive/receipt-lines.ts';
-import { readRunFile } from '../../host/folder/run-file.ts';
+import { keptJobOf } from '../../host/folder/run-file.ts';
 import { findRun } from '../../host/folder/run-folder.ts';
 import { count, integer } from '../../host/words/format.ts';
 import { sanitized } from '../../host/words/terminal-text.ts';
@@ -51,7 +51,7 @@ export async function receipts(place: string, options: ReceiptsOptions, context:
 /** What it counts; of one that was brought here without its run file nobody knows. */
 function unitOfRun(folder: string): string {
   const file = path.join(folder, 'run.yaml');
-  return existsSync(file) ? unitOf(readRunFile(file).job) : 'tokens or examples';
+  return existsSync(file) ? unitOf(keptJobOf(folder)) : 'tokens or examples';
 }
 
 function verdict(all: number, wrong: number, hosts: readonly string[]): string {

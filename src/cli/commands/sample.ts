@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { findModel } from '../../host/folder/find-model.ts';
-import { readRunFile } from '../../host/folder/run-file.ts';
+import { keptJobOf } from '../../host/folder/run-file.ts';
 import { loadLanguageModel } from '../../host/run/trained-model.ts';
 import { plain } from '../../host/words/terminal-text.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
@@ -51,5 +51,5 @@ export async function sample(run: string, options: SampleCommandOptions, context
 /** Of a folder that is no run of ours nobody knows what it is about. */
 const promptOf = (folder: string): string => {
   const file = path.join(folder, 'run.yaml');
-  return (existsSync(file) ? readRunFile(file).job.sample.prompt : undefined) ?? 'The';
+  return (existsSync(file) ? keptJobOf(folder).sample.prompt : undefined) ?? 'The';
 };

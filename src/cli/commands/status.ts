@@ -6,7 +6,7 @@ import { HelioError } from '../../errors.ts';
 import type { Run } from '../../host/api/schema.ts';
 import { readHosting } from '../../host/folder/hosting-file.ts';
 import { resumeCommand } from '../../host/folder/resume-command.ts';
-import { readRunFile } from '../../host/folder/run-file.ts';
+import { keptJobOf } from '../../host/folder/run-file.ts';
 import { findRun, listRuns, readJson } from '../../host/folder/run-folder.ts';
 import type { Summary } from '../../host/run/records.ts';
 import { isExternalRun } from '../../host/run/trained-model.ts';
@@ -103,7 +103,7 @@ export async function status(named: string | undefined, context: CommandContext)
     if (plan !== undefined) print(`  plan: ${plan.message}`);
     for (const { relay, islands } of now.relays ?? []) print(`  relay ${relay}: ${count(islands, 'island')}`);
     if (now.energy !== undefined) print(`  ${energyLine(now.energy)}`);
-    const unit = unitOf(readRunFile(path.join(folder, 'run.yaml')).job);
+    const unit = unitOf(keptJobOf(folder));
     for (const { island, step, tokens, offences, standing, relay, asleepSinceS = null, energy, link } of now.islands) {
       const offended = offences > 0 ? ` · ${count(offences, 'offence')}` : '';
       const { state, reason, next, fix } = standing;

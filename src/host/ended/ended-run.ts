@@ -15,7 +15,7 @@ import { type Standing, standing } from '../../protocol/standing.ts';
 import type { Checkpoint, IslandView, Site } from '../api/schema.ts';
 import { checkpointsIn } from '../checkpoints/checkpoints.ts';
 import { resumeCommand } from '../folder/resume-command.ts';
-import { readRunFile } from '../folder/run-file.ts';
+import { keptJobOf } from '../folder/run-file.ts';
 import { readJson } from '../folder/run-folder.ts';
 import { isHosted } from '../folder/run-lock.ts';
 import { machineOf } from '../machine-of.ts';
@@ -43,7 +43,7 @@ export async function openEndedRun(
   hosted = isHosted(folder),
 ): Promise<RunSource & { close(): Promise<void> }> {
   const run = path.basename(folder);
-  const { job } = readRunFile(path.join(folder, 'run.yaml'));
+  const job = keptJobOf(folder);
   // One that goes on elsewhere has the summary of when it was stopped.
   const summary = hosted ? undefined : readSummary(folder);
   const costs = readJson<Costs>(path.join(folder, 'costs.json')) ?? {};

@@ -21,20 +21,27 @@ import { readSource } from './source-file.ts';
  * @param islands instead of the file's number: defaults follow it
  * @throws HelioError HELIO-1001 with file, line and column, or why it cannot be read
  */
-export function readRunFile(file: string, islands?: number): { readonly job: Job; readonly folder: string } {
+export const readRunFile = (file: string, islands?: number): { readonly job: Job; readonly folder: string } =>
+  readJob(file, { islands });
+
+/** What the run in a folder was trained with. Its model can be used where the code of its rules is not. @throws HelioError as {@link readRunFile} */
+export const keptJobOf = (folder: string): Job => readJob(path.join(folder, 'run.yaml'), { schema: withAnyRules }).job;
+
+function readJob(file: string, instead: Instead) {
   const source = readSource(file, {
     code: 'HELIO-1001',
     what: 'run file',
     where: 'Check its name; `heliotrope train --help` shows a file to start from.',
   });
   const folder = path.dirname(path.resolve(file));
-  return { job: resolveRunFile(source, file, folder, { islands }), folder };
+  return { job: resolveRunFile(source, file, folder, instead), folder };
 }
 
 interface Instead {
   /** What a model's name means: a folder, or a model of the Hub. */
   readonly place?: (named: string) => string;
   readonly islands?: number | undefined;
+  readonly schema?: typeof runFileSchema;
 }
 
 /**
@@ -47,13 +54,13 @@ export function resolveRunFile(
   source: string,
   file: string,
   folder: string,
-  { place = (named) => asNamed(named, folder), islands }: Instead = {},
+  { place = (named) => asNamed(named, folder), islands, schema }: Instead = {},
 ): Job {
   const name = path
     .basename(file)
     .replace(/\.ya?ml$/, '')
     .replace(/[^A-Za-z0-9._-]/g, '-');
-  const read = withNamedModels(parseRunFile(source, file), place);
+  const read = withNamedModels(parseRunFile(source, file, schema), place);
   const base = read.model.base === undefined ? undefined : lookAtBase(read.model.base, folder);
   const context = read.context ?? (base === undefined ? FRESH_CONTEXT : Math.min(base.contextLength, BASE_CONTEXT));
   return resolveJob({ ...read, context, islands: islands ?? read.islands }, name, { baseWidth: base?.width });
@@ -67,10 +74,11 @@ function withNamedModels(file: RunFile, place: (named: string) => string): RunFi
 }
 
 export const runFileSchema = runFileSchemaOf({ averagings: AVERAGINGS.names, optimizers: OUTER_OPTIMIZERS.names });
+const withAnyRules = runFileSchemaOf();
 
 /** @param source YAML text; @param file its name, for messages */
-export const parseRunFile = (source: string, file: string): RunFile =>
-  parseYaml(source, { file, schema: runFileSchema, code: 'HELIO-1001', published: 'schema/run.schema.json' });
+export const parseRunFile = (source: string, file: string, schema = runFileSchema): RunFile =>
+  parseYaml(source, { file, schema, code: 'HELIO-1001', published: 'schema/run.schema.json' });
 
 interface OfModel {
   /** Of the base, where there is one and it can be read. */

@@ -22,7 +22,10 @@ export function scaffoldRules({ outer, inner, model }: Job): readonly Rule[] {
       remedy: 'Leave inner.optimizer and inner.sgdMomentum out, or choose outer.strategy fedprox, which takes any.',
     },
     {
-      broken: outer.rate !== 1 || outer.momentum > 0 || outer.optimizer === 'adam' || outer.optimizer === 'yogi',
+      broken:
+        outer.rate !== 1 ||
+        outer.momentum > 0 ||
+        !['nesterov', 'delayed-nesterov', 'momentum'].includes(outer.optimizer),
       what: `outer.strategy scaffold needs the plain mean of its islands, and outer.optimizer ${outer.optimizer} with rate ${outer.rate} and momentum ${outer.momentum} makes another step of it.`,
       remedy: 'Leave outer.optimizer, outer.rate and outer.momentum out.',
     },

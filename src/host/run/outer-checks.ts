@@ -1,6 +1,6 @@
 import { dueStepOf } from '../../coordinator/due.ts';
 import { HelioError } from '../../errors.ts';
-import { keepsSecond } from '../../outer/outer-optimizer.ts';
+import { keepsSecond, OUTER_OPTIMIZERS } from '../../outer/outer-optimizer.ts';
 import { type OuterSettings, sendsWhole, sparseCodecOf } from '../../outer/settings.ts';
 import { epsilonOf } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/endless.ts';
@@ -209,7 +209,9 @@ function privacyRules({ outer }: Job): readonly Rule[] {
  * @throws HelioError HELIO-1001
  */
 export function checkContinued(before: Partial<OuterSettings>, now: OuterSettings): void {
-  const second = (name: string): string | false => keepsSecond(name) && name.replace(/^yogi$/, 'adam');
+  // Of one whose code is gone nobody knows what it kept.
+  const mayKeep = (name: string): boolean => !OUTER_OPTIMIZERS.names.includes(name) || keepsSecond(name);
+  const second = (name: string): string | false => mayKeep(name) && name.replace(/^yogi$/, 'adam');
   const changed = (['fragments', 'fragmentation', 'optimizer', 'shareMomentumEvery'] as const).find((key) => {
     const was = before[key];
     if (key === 'shareMomentumEvery') return (was === undefined) !== (now[key] === undefined);

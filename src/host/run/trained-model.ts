@@ -23,7 +23,7 @@ import { isExternal } from '../../protocol/external.ts';
 import { saveExternal } from '../external/save-external.ts';
 import { readHosting } from '../folder/hosting-file.ts';
 import { resumeCommand } from '../folder/resume-command.ts';
-import { readRunFile } from '../folder/run-file.ts';
+import { keptJobOf } from '../folder/run-file.ts';
 import { findRun } from '../folder/run-folder.ts';
 import { isHosted } from '../folder/run-lock.ts';
 import { nameOfModel } from '../hub-model.ts';
@@ -100,7 +100,7 @@ const FOREIGN_CONTEXT = 1024;
 export function asUsed<M extends ModelConfig>(folder: string, model: M): M {
   if (!isLanguage(model)) return model;
   const file = path.join(folder, 'run.yaml');
-  const context = existsSync(file) ? readRunFile(file).job.context : FOREIGN_CONTEXT;
+  const context = existsSync(file) ? keptJobOf(folder).context : FOREIGN_CONTEXT;
   return withContext(model, Math.min(model.contextLength, context)) as M;
 }
 
@@ -115,7 +115,7 @@ export const hasModel = (folder: string): boolean =>
 /** Whether a folder is of a run whose model only PyTorch knows. */
 export function isExternalRun(folder: string): boolean {
   const file = path.join(folder, 'run.yaml');
-  return existsSync(file) && isExternal(readRunFile(file).job);
+  return existsSync(file) && isExternal(keptJobOf(folder));
 }
 
 /** @throws HelioError HELIO-1006 for a model that nothing here can compute */
@@ -132,7 +132,7 @@ export function requireOwnModel(folder: string): void {
 /** Why the model of a folder is not whole; undefined where it is. */
 export function whyPartial(folder: string): string | undefined {
   const file = path.join(folder, 'run.yaml');
-  if (!existsSync(file) || readRunFile(file).job.model.personal === undefined) return undefined;
+  if (!existsSync(file) || keptJobOf(folder).model.personal === undefined) return undefined;
   return `The last layer of ${path.basename(folder)} is as it was at first: each site has trained one of its own (model.personal).`;
 }
 

@@ -22,8 +22,9 @@ const AGAINST_LIES: typeof USUAL = { ...USUAL, 'multi-krum': { averaging: 'multi
 const DISTURBED: Readonly<Record<string, (rule: Rule) => Omit<Trial, 'seed'>>> = {
   'nothing wrong': (rule) => auto('small', STEPS, 4, { ...ROUND, ...rule }),
   'a quarter of the updates lost': (rule) => auto('small', STEPS, 4, { ...ROUND, ...rule }, { lost: 0.25 }),
+  'each with its own novels': (rule) => auto('small', STEPS, 4, { ...ROUND, ...rule }, { shards: 'own-documents' }),
   'one by one, 1 : 2 : 4 : 8 as fast': (rule) => asynchronous(rule, 'mixed'),
-  'the same, each with its own novels': (rule) => asynchronous(rule, 'own-documents'),
+  'one by one, each with its own novels': (rule) => asynchronous(rule, 'own-documents'),
   'two of eight lie': (rule) => auto('small', STEPS, 8, { ...ROUND, normBound: 1e6, ...rule }, { attack: 'sign-flip' }),
 };
 
@@ -78,14 +79,17 @@ export async function compareRule(name: string, json: string | undefined): Promi
       const usual = meanOf(both.usual, (trial) => results.of(trial)?.validation);
       return {
         id: `quality.${name}.${what.replaceAll(/[^a-z0-9]+/g, '-')}.over-${beside}`,
-        value: 100 * (own / usual - 1),
+        value: Number((100 * (own / usual - 1)).toFixed(1)),
         unit: '%',
         target: null,
         met: null,
-        note: `${own.toFixed(3)} beside ${usual.toFixed(3)} nats/token of ${beside}: ${what}`,
+        note: `loss ${own.toFixed(3)} with ${name}, ${usual.toFixed(3)} with ${beside}`,
       };
     }),
     json,
+  );
+  console.error(
+    `Below zero ${name} is better. Losses are means of ${SEEDS.length} seeds, which differ by about 0.5 %.`,
   );
   return isWhole;
 }

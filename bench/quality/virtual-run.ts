@@ -128,7 +128,8 @@ class VirtualRun {
       // A contribution that is lost is waited for so long.
       leaseMs: 2_000,
       gatherMs: 60_000,
-      upCodecs: upCodecsOf(outer, fragments),
+      // With them an update that is missed is taken to be still on a thin link, and its island is not asked again for many merges. A lost one is not on its way.
+      upCodecs: options.lost > 0 ? [] : upCodecsOf(outer, fragments),
     };
     this.#state = initialState(this.#settings);
     this.#aggregation = new Aggregation(fragments, outer, { parameters: initial });

@@ -18,6 +18,12 @@ it.each([
   expect(result.test).toBeLessThan(untrained.test - 0.1);
 });
 
+it('an update that is lost costs its round, and not the next ones', { timeout: 60_000 }, async () => {
+  const trial = auto('small', 60, 4, { innerSteps: 3, graceS: 60 }, { lost: 0.25, batch: 1 });
+  const { goodput } = await runTrial({ ...trial, seed: 2 });
+  expect(goodput).toBeGreaterThan(0.5);
+});
+
 it('sites that train by turns, as their grids let them, hand in what they have', { timeout: 60_000 }, async () => {
   const origin = { quality: 'assumed', method: 'typed in a test' } as const;
   const turns = (turn: number) =>

@@ -125,6 +125,15 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
     await page.close();
   });
 
+  it('fits a phone while the sun stands over the date line', async () => {
+    const [page] = await show(PAGES['a run that is not there'], { viewport: { width: 360, height: 740 } });
+    await page.clock.setFixedTime('2026-12-26T00:05:00Z');
+    await page.reload();
+    await page.getByRole('img', { name: /it is noon at 17\d° east/ }).waitFor();
+    expect(await page.evaluate('document.documentElement.scrollWidth')).toBeLessThanOrEqual(360);
+    await page.close();
+  });
+
   it.each(Object.entries(PAGES))('can be read by everybody, and fits a phone: %s', async (_, at) => {
     for (const colorScheme of ['light', 'dark'] as const) {
       const [page, complaints] = await show(at, { colorScheme, viewport: { width: 360, height: 740 } });

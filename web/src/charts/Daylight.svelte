@@ -17,7 +17,7 @@
 </script>
 
 <div role="img" aria-label="Daylight around the earth: it is noon at {where}" title="Daylight around the earth: noon is at {where}" style:background="linear-gradient(90deg, {band})">
-  <i style:left="{((noon + 180) / 360) * 100}%"></i>
+  <i style:left="calc({(noon + 180) / 360} * (100% - 10px))"></i>
 </div>
 
 <style>
@@ -30,7 +30,6 @@
     top: -2px;
     width: 10px;
     height: 10px;
-    margin-left: -5px;
     border: 2px solid var(--page);
     border-radius: 50%;
     background: var(--sun);

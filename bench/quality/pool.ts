@@ -35,7 +35,7 @@ export class Results {
 }
 
 /** To be raised by a change that makes trials measure something else. */
-const EPOCH = 3;
+const EPOCH = 4;
 const keyOf = (trial: Trial): string =>
   JSON.stringify([EPOCH, trial], (_, value: unknown) =>
     value !== null && typeof value === 'object' && !Array.isArray(value)

@@ -3,6 +3,7 @@ import { appendFileSync, cpSync, readFileSync, rmSync, symlinkSync, writeFileSyn
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
+import { checkOuter } from '../../src/host/run/outer-checks.ts';
 import { jobSchema } from '../../src/protocol/run-file.ts';
 import { ROOT, run, scratch, tinyRun } from '../e2e/command.ts';
 
@@ -73,6 +74,12 @@ describe('a rule that this source does not have', () => {
     ['averaging', 'constructor', /outer\.averaging.*geometric-median/s],
   ])('is refused in a run file, with those that there are: %s %s', (key, name, said) => {
     expect(() => read(`data: a\nouter: { ${key}: ${name} }`)).toThrow(said);
+  });
+
+  it('is not taken for the plain step that SCAFFOLD needs', () => {
+    const job = read('data: a\nouter: { strategy: scaffold }');
+    checkOuter(job);
+    expect(() => checkOuter({ ...job, outer: { ...job.outer, optimizer: 'restart' } })).toThrow(/needs the plain mean/);
   });
 
   it('does not keep an island from the run of a host that has it', () => {

@@ -44,13 +44,12 @@ function besideTwoBits(file: RunFile, innerSteps: number, ofLength: number) {
   const { inner, stop, batch } = file;
   const { width = NARROW } = file.model;
   const narrowness = Math.min(2, Math.max(1, NARROW / width));
+  const ofWidth = ofLength * Math.sqrt(narrowness);
   // A larger batch has less noise, and bears a longer step. That was measured from 8 to 32 sequences; without an end it does not pay.
-  const calmness = isEndless(stop.steps) ? 1 : Math.min(4, Math.max(1, batch / 8));
-  const rateAt = (times: number): number =>
-    Number((ofLength * Math.sqrt(narrowness) * Math.cbrt(times)).toPrecision(2));
-  const { rate = rateAt(calmness) } = inner;
+  const forBatch = isEndless(stop.steps) ? 1 : Math.cbrt(Math.min(4, Math.max(1, batch / 8)));
+  const { rate = twoDigits(ofWidth * forBatch) } = inner;
   // The embedding's best rate goes by the width, and not by the run's length. Who lowers inner.rate wants all to be lower.
-  const byWidth = Math.min(MOST_ADAM, ADAM_TIMES_WIDTH / width) * Math.min(1, rate / rateAt(1));
+  const byWidth = Math.min(MOST_ADAM, ADAM_TIMES_WIDTH / width) * Math.min(1, rate / twoDigits(ofWidth));
   return {
     rate,
     adamRate: Number(Math.max(ADAM_SHARE * rate, byWidth).toPrecision(3)),
@@ -62,6 +61,7 @@ function besideTwoBits(file: RunFile, innerSteps: number, ofLength: number) {
     warmUpSteps: Math.min(WARM_UP_STEPS / 2, Math.floor(stop.steps / 2)),
   };
 }
+const twoDigits = (rate: number): number => Number(rate.toPrecision(2));
 const MOST_ADAM = 0.05;
 const ADAM_TIMES_WIDTH = 3.2;
 
@@ -74,11 +74,11 @@ const SCAFFOLD_INNER = { sgdMomentum: 0, clipNorm: 10 } as const;
  */
 function defaultRate(optimizer: Job['inner']['optimizer'], { model, stop, outer }: RunFile, baseWidth: number): number {
   if (model.base !== undefined && model.lora !== undefined) return ADAPTERS[optimizer];
-  if (model.base !== undefined) return Number((WHOLE[optimizer] * Math.min(1, NARROW / baseWidth)).toPrecision(2));
+  if (model.base !== undefined) return twoDigits(WHOLE[optimizer] * Math.min(1, NARROW / baseWidth));
   const { steps } = stop;
   if (optimizer === 'muon' && isEndless(steps)) return MOST_MUON;
   if (optimizer === 'muon') {
-    const rate = Math.min(MOST_MUON, Math.max(0.004, Number((0.6 / Math.sqrt(steps)).toPrecision(2))));
+    const rate = Math.min(MOST_MUON, Math.max(0.004, twoDigits(0.6 / Math.sqrt(steps))));
     // The mean of single steps is shorter than each of them, and nothing has drifted apart yet.
     return outer.strategy === 'data-parallel' ? 2 * rate : rate;
   }

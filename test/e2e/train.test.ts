@@ -138,7 +138,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     // What it cost is what both processes did: a report of the last one alone would praise whoever stops often.
     const both = summaryIn(made);
     expect(both.startedAt).toBe(first.startedAt);
-    expect(both.tokens).toBeGreaterThanOrEqual(summaryIn(path.join(folder, 'runs/straight')).tokens);
+    expect(both.tokens).toBe(summaryIn(path.join(folder, 'runs/straight')).tokens);
     expect(both.wallS).toBeGreaterThan(first.wallS);
     expect(both.energyWh).toBeGreaterThan(first.energyWh);
     expect(both.bytesPerIsland).toBeGreaterThanOrEqual(summaryIn(path.join(folder, 'runs/straight')).bytesPerIsland);

@@ -132,7 +132,7 @@ export class StateMachine {
       this.#latest.set(event.island, { ...this.#latest.get(event.island), [event.kind]: event });
       return 0;
     }
-    if (event.kind === 'left' || event.kind === 'joined' || event.kind === 'standing')
+    if (event.kind === 'left' || event.kind === 'joined' || event.kind === 'standing' || event.kind === 'saved')
       this.logProgress(now, [event.island]);
     return this.#given.store.append(now, event);
   }

@@ -38,10 +38,11 @@ export function parseYaml<S extends z.ZodType>(
   if (result.success) return result.data;
   const fault = firstFault(result.error);
   const node = locate(document.contents, fault.key);
+  const keysAt: KeysAt = (path) => knownKeys(schema as unknown as Part, value, path);
   throw new HelioError(
     code,
     `${where(node?.offset ?? 0)}: ${describeFault(fault, node?.value)}.`,
-    remedy(fault, knownKeys(schema as unknown as Part, value, fault.issue.path), published),
+    remedy(fault, keysAt, published),
   );
 }
 
@@ -129,17 +130,32 @@ function locate(
   return offset === undefined ? undefined : { offset, value };
 }
 
-function remedy({ key, issue }: Fault, known: readonly string[], published: string): string {
+type KeysAt = (path: readonly PropertyKey[]) => readonly string[];
+
+function remedy({ key, issue }: Fault, keysAt: KeysAt, published: string): string {
+  const known = keysAt(issue.path);
   const see = `See ${key[0] === undefined ? 'what there may be' : `"${String(key[0])}"`} in ${published}.`;
   if (issue.code !== 'unrecognized_keys' || known.length === 0) return see;
   const given = issue.keys[0]!;
   // `hours` for `hoursPerDay`: the beginning of a name is more than a few letters in common.
   const longer =
     given.length >= 3 ? known.find((name) => name.toLowerCase().startsWith(given.toLowerCase())) : undefined;
-  if (longer !== undefined) return `Did you mean ${longer}?`;
   const nearest = known.toSorted((a, b) => editDistance(a, given) - editDistance(b, given))[0]!;
-  const distance = editDistance(nearest, given);
-  return distance <= 3 && distance < given.length ? `Did you mean ${nearest}?` : `Known here: ${known.join(', ')}.`;
+  const places = placesOf(given, issue.path, keysAt);
+  // A name that is right somewhere is seldom mistyped.
+  const mostEdits = Math.min(places.length === 0 ? 3 : 1, given.length - 1);
+  const meant = longer ?? (editDistance(nearest, given) <= mostEdits ? nearest : undefined);
+  const elsewhere = places.length === 0 ? [] : [`There is a key ${given} ${places.join(' and ')}.`];
+  return [...elsewhere, meant === undefined ? `Known here: ${known.join(', ')}.` : `Did you mean ${meant}?`].join(' ');
+}
+
+/** Where else a key is known: at the top, or one step down from there or from where it stands. */
+function placesOf(given: string, path: readonly PropertyKey[], keysAt: KeysAt): readonly string[] {
+  const below = (parent: readonly PropertyKey[]) => keysAt(parent).map((key) => [...parent, key]);
+  const paths = [[], ...below([]), ...(path.length === 0 ? [] : below(path))];
+  return paths
+    .filter((other) => keysAt(other).includes(given))
+    .map((other) => (other.length === 0 ? 'at the top of the file' : `under ${other.join('.')}`));
 }
 
 /** What a schema of zod is made of, as far as keys go. */

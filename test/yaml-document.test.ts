@@ -86,6 +86,19 @@ it('a word that is none of those there are is told with all that there may be', 
   ]);
 });
 
+it.each([
+  ['model: { context: 8 }', 'There is a key context at the top of the file. Known here: width, lora.'],
+  ['rate: 1', 'There is a key rate under inner and under outer. Known here: context, model, inner, outer.'],
+  ['inner: { width: 8 }', 'There is a key width under model. Known here: rate.'],
+  ['model: { rank: 8 }', 'There is a key rank under model.lora. Known here: width, lora.'],
+  ['model: { colour: 8 }', 'Known here: width, lora.'],
+])('a key in the wrong place is told where it belongs: %s', (source, remedy) => {
+  const rates = z.strictObject({ rate: z.number() }).optional();
+  const model = z.strictObject({ width: z.int(), lora: z.strictObject({ rank: z.int() }) }).partial();
+  const schema = z.strictObject({ context: z.int(), model, inner: rates, outer: rates }).partial();
+  expect(errorOf(schema, source).remedy).toBe(remedy);
+});
+
 it('what is no YAML is told where it ends to be', () => {
   expect(errorOf(z.unknown(), 'a: [1,\nb: 2').what).toMatch(/^a\.yaml:2:\d+: /);
 });

@@ -1,4 +1,5 @@
 import { HelioError } from '../errors.ts';
+import { squaresOf } from './codecs/index.ts';
 
 /** What a key of the run file chooses from. */
 export interface Named<T> {
@@ -6,18 +7,50 @@ export interface Named<T> {
   readonly names: readonly string[];
   /** @throws HelioError HELIO-1001 when there is none of that name */
   get(name: string): T;
+  /**
+   * Calls one, which may be a researcher's own: what it gets wrong is told as its fault, before it is logged or sent.
+   *
+   * @param written the arrays that it writes
+   * @throws HelioError HELIO-2004 when it throws, or leaves a number there that is not finite
+   */
+  call(name: string, use: (found: T) => void, written: readonly Float32Array[]): void;
 }
 
 /** @param key of the run file @param exported a module that exports each under its name */
 export function named<T>(key: string, exported: Readonly<Record<string, T>>): Named<T> {
   const all = new Map(Object.entries(exported));
   const names = [...all.keys()].sort();
+  const get = (name: string): T => {
+    const found = all.get(name);
+    if (found !== undefined) return found;
+    throw new HelioError('HELIO-1001', `There is no ${key} ${name}.`, `Choose one of ${names.join(', ')}.`);
+  };
   return {
     names,
-    get(name) {
-      const found = all.get(name);
-      if (found !== undefined) return found;
-      throw new HelioError('HELIO-1001', `There is no ${key} ${name}.`, `Choose one of ${names.join(', ')}.`);
+    get,
+    call(name, use, written) {
+      const found = get(name);
+      try {
+        use(found);
+      } catch (cause) {
+        throw new HelioError('HELIO-2004', `${key} ${name} threw ${withPlace(cause)}.`, MEND, { cause });
+      }
+      if (written.every(allFinite)) return;
+      const remedy = `${MEND} If it came with Heliotrope, the run has diverged: lower outer.rate.`;
+      throw new HelioError('HELIO-2004', `${key} ${name} made numbers that are not finite.`, remedy);
     },
   };
+}
+
+const MEND = 'If it is your own, mend it and resume the run (docs/research.md).';
+
+/** The sum of squares is fast, but may overflow where no number does. */
+const allFinite = (numbers: Float32Array): boolean =>
+  Number.isFinite(squaresOf(numbers)) || numbers.every(Number.isFinite);
+
+/** The error, and the first frames of its stack that name a file: a helper's, and mostly its caller's. */
+function withPlace(error: unknown): string {
+  const stack = error instanceof Error ? (error.stack ?? '') : '';
+  const frames = stack.split('\n').filter((line) => /^\s+at .*:\d+:\d+\)?$/.test(line));
+  return [String(error), ...frames.slice(0, 2).map((frame) => frame.trim())].join(', ');
 }

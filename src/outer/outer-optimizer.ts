@@ -37,7 +37,8 @@ export function outerStep(
   step: OuterStep,
   into: Target = freshTarget(current),
 ): GlobalFragment {
-  OUTER_OPTIMIZERS.get(step.optimizer).step(current, delta, step, into);
+  const written = [into.parameters, into.velocity, into.second];
+  OUTER_OPTIMIZERS.call(step.optimizer, (optimizer) => optimizer.step(current, delta, step, into), written);
   return { ...into, steps: current.steps + 1 };
 }
 

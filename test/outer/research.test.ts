@@ -65,6 +65,45 @@ describe('a copy of the source with the files and lines that docs/research.md sh
     const resumed = await run(['train', '--resume', 'own'], copy);
     expect(resumed.status, resumed.stderr).toBe(0);
   }, 240_000);
+
+  it.each([
+    [
+      'averaging',
+      'even',
+      'into[i]! += scale',
+      'into[i]! += NaN',
+      /outer\.averaging even made numbers that are not finite/,
+    ],
+    [
+      'averaging',
+      'even',
+      'deltas.map(length)',
+      'deltas.mop(length)',
+      /outer\.averaging even threw TypeError.*even\.ts:\d+/,
+    ],
+    ['optimizer', 'restart', '- rate *', '- Infinity *', /outer\.optimizer restart made numbers that are not finite/],
+  ])(
+    'names the %s %s where `%s` is `%s`, and goes on when it is mended',
+    (key, name, right, wrong, said) => {
+      const source = path.join(copy, `src/outer/${key === 'averaging' ? key : 'optimizers'}/${name}.ts`);
+      const code = readFileSync(source, 'utf8');
+      rmSync(path.join(copy, 'runs/broken'), { recursive: true, force: true });
+      // In float32 no codec would notice.
+      const outer = { innerSteps: 5, downCodec: 'f32', [key]: name };
+      writeFileSync(source, code.replace(right, wrong));
+      const broken = node(
+        'src/cli/main.ts',
+        'train',
+        tinyRun(copy, 'broken', { islands: 2, outer, stop: { steps: 10 } }),
+      );
+      writeFileSync(source, code);
+      expect([broken.status, broken.stderr]).toEqual([1, expect.stringMatching(said)]);
+      expect(broken.stderr.match(/HELIO-\d+/g)).toEqual(['HELIO-2004']);
+      const mended = node('src/cli/main.ts', 'train', '--resume', 'broken');
+      expect(mended.status, mended.stderr).toBe(0);
+    },
+    240_000,
+  );
 });
 
 describe('a rule that this source does not have', () => {

@@ -289,21 +289,25 @@ function sourceOf(file: string | undefined, options: ServeOptions, { runs }: Com
   const goesOn = options.continue === true || options.standby === true;
   if (!goesOn || !existsSync(path.join(folder, 'run.yaml'))) return { kind: 'file', file, runs };
   if (readJson<Summary>(path.join(folder, 'summary.json'))?.status !== 'finished') {
-    tellOfChanges(file, folder, options.islands !== undefined);
+    tellOfChanges(file, folder, options.islands === undefined ? job.islands : undefined);
     return { kind: 'resume', folder };
   }
   tell(`${folder} is finished; nothing to do`);
   return 'finished';
 }
 
-/** What a run goes on with is in its folder, whatever has become of the file that it began with. */
-function tellOfChanges(file: string, folder: string, isToldIslands: boolean): void {
+/**
+ * What a run goes on with is in its folder, whatever has become of the file that it began with.
+ *
+ * @param asked the file's number of islands, unless the command line says another
+ */
+function tellOfChanges(file: string, folder: string, asked: number | undefined): void {
   const kept = path.join(folder, 'run.yaml');
   const { job: before } = readRunFile(kept);
   // Defaults follow the number of islands: another number alone is not to look like another `outer`.
-  const job = { ...readRunFile(file, before.islands).job, islands: readRunFile(file).job.islands };
+  const job = { ...readRunFile(file, before.islands).job, islands: asked ?? before.islands };
   const changed = (['islands', 'outer', 'inner', 'batch', 'context', 'stop', 'seed'] as const).filter(
-    (key) => !isDeepStrictEqual(job[key], before[key]) && !(key === 'islands' && isToldIslands),
+    (key) => !isDeepStrictEqual(job[key], before[key]),
   );
   if (changed.length === 0) return;
   const what = `${file}, with today's defaults, has other ${severalOf(changed)} than the run that goes on, which keeps its own`;

@@ -46,6 +46,9 @@ function gapRows(
     const shape: Shape = batch === undefined ? [model, steps, islands] : [model, steps, islands, batch];
     const [beside, alsoBeside] = [`data-parallel, ${islands}`, `one-worker MuLoCo, ${islands}`];
     const target = targets[islands];
+    const trial = byDefault(model, steps, islands, batch === undefined ? {} : { batch });
+    // Data-parallel ends with its last step: this row is without what it could have as well.
+    const last = { name: `${islands} islands, last merge alone`, trial: changed(trial, { tailAverage: 0 }) };
     return [
       { name: beside, x: islands, line: 'data-parallel', trial: parallel(shape) },
       { name: alsoBeside, x: islands, line: 'one worker', beside, trial: oneWorker(shape) },
@@ -55,8 +58,9 @@ function gapRows(
         line: 'islands',
         alsoBeside,
         ...(target === undefined ? {} : { target }),
-        trial: byDefault(model, steps, islands, batch === undefined ? {} : { batch }),
+        trial,
       },
+      ...(trial.outer.tailAverage === 0 ? [] : [last]),
     ];
   });
 }
@@ -214,6 +218,7 @@ export const defaultRuleSections: readonly Section[] = [
     [100, 200, 400, 800, 1600].flatMap(endlessRows),
     { axis: { label: 'steps', logarithmic: true } },
   ),
+  effect('endless-6400', 'The same with 6,400 steps (one seed)', endlessRows(6400), ONE_SEED),
   effect('default-novels', 'Islands with novels of their own, by the default rule (400 steps)', [
     ...novelRows(4, 'one or two novels each'),
     ...novelRows(6, 'one novel each'),

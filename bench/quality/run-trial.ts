@@ -53,6 +53,7 @@ async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
     warmUpSteps: trial.inner.warmUpSteps ?? 20,
     totalSteps,
     finalShare: 0.05,
+    holdSteps: trial.inner.holdSteps ?? 150,
   };
   const trainers: Trainer[] = [];
   for (let m = 0; m < (alone ? 1 : islands); m++) {

@@ -65,6 +65,8 @@ export type Inner = {
   /** 0.1 of all but norms, and 20 steps, where they are left out. */
   readonly weightDecay?: InnerOptimizer['weightDecay'];
   readonly warmUpSteps?: number;
+  /** Of a run without an end date: the step from which on the rate falls. */
+  readonly holdSteps?: number;
 } & (
   | { readonly kind: 'adamw'; readonly rate: number }
   | {

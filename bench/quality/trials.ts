@@ -87,13 +87,14 @@ export function byDefault(
   const { layers, width } = SIZES[model];
   const file = { data: 'none', model: { layers, width }, islands, stop: { steps }, ...said };
   const job = resolveJob(parseRunFile(JSON.stringify(file), 'trial'), 'trial');
-  const { rate, adamRate, muonMomentum, weightDecay, warmUpSteps, schedule } = job.inner;
+  const { rate, adamRate, muonMomentum, weightDecay, warmUpSteps, schedule, holdSteps } = job.inner;
+  const endless = schedule === 'inverse-time';
   const { strategy: _, ...outer } = job.outer;
   return base(model, steps, islands, {
-    inner: { ...muon(rate, adamRate, muonMomentum), weightDecay, warmUpSteps },
+    inner: { ...muon(rate, adamRate, muonMomentum), weightDecay, warmUpSteps, ...(endless ? { holdSteps } : {}) },
     outer,
     ...(said.batch === undefined ? {} : { batch: said.batch }),
-    ...(schedule === 'inverse-time' ? { endless: true } : {}),
+    ...(endless ? { endless } : {}),
   });
 }
 

@@ -21,10 +21,12 @@ const SHORT: Row = {
   momentum: 0.9,
   seeds: [SEED],
 };
+const EXACT = { innerSteps: 7, rate: 0.8, momentum: 0.7, codec: 'f32', errorFeedback: true } as const;
 const ROWS = {
   'data-parallel': SHORT,
-  'rounds, f32': { ...SHORT, outer: { innerSteps: 7, rate: 0.8, momentum: 0.7, codec: 'f32', errorFeedback: true } },
-  'rounds, int4': { ...SHORT, outer: { innerSteps: 7, rate: 0.8, momentum: 0.7, codec: 'int4', errorFeedback: true } },
+  'rounds, f32': { ...SHORT, outer: EXACT },
+  'rounds, their mean': { ...SHORT, outer: { ...EXACT, tailAverage: 2 } },
+  'rounds, int4': { ...SHORT, outer: { ...EXACT, codec: 'int4' } },
   'default rule': { ...ruled('small', [24, 16, 2], [1]), rates: [RATE], seeds: [SEED] },
 } as const satisfies Readonly<Record<string, Row>>;
 
@@ -32,6 +34,7 @@ const ROWS = {
 const BOUNDS: Readonly<Record<keyof typeof ROWS, number>> = {
   'data-parallel': 1e-4,
   'rounds, f32': 1e-4,
+  'rounds, their mean': 1e-4,
   'rounds, int4': 5e-3,
   'default rule': 5e-3,
 };

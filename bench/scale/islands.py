@@ -176,6 +176,9 @@ class Islands:
         column = lambda name: torch.tensor([run["outer"][name] for run in runs], device=DEVICE)[:, None]
         self.rate, self.momentum = column("rate"), column("momentum")
         self.feeds_back = column("errorFeedback")
+        # What a run ends with: the mean of its merges, the n-th with weight n^γ, or the last one where γ is 0.
+        self.gamma = torch.tensor([run["outer"].get("tailAverage", 0) for run in runs], device=DEVICE)[:, None]
+        self.merges, self.result = torch.zeros_like(self.gamma), self.known.clone()
 
     def after(self, step, last):
         due = [g for g, run in enumerate(self.runs) if step - self.at[g] >= run["outer"]["innerSteps"] or last]
@@ -198,7 +201,9 @@ class Islands:
         self.known[g] = known
         self.merged[g] = torch.where(self.feeds_back[g], merged, known)
         self.theta[g] = known[:, None].expand(-1, self.M, -1)
-
+        self.merges[g] += 1
+        newest = torch.where(self.gamma[g] > 0, (self.gamma[g] + 1) / (self.merges[g] + self.gamma[g]), 1)
+        self.result[g] = torch.lerp(self.result[g], known, newest)
 
     def sent(self, difference, codec):
         return coded(difference[..., self.layout.packed], codec)[..., self.layout.unpacked]
@@ -315,7 +320,7 @@ def train(folder, layout, job):
         if islands is not None:
             with torch.no_grad():
                 islands.after(step, step == job["steps"])
-    merged = theta if islands is None else islands.known
+    merged = theta if islands is None else islands.result
     return zip(runs, *(evaluate(folder, job, layout, merged, half) for half in ("validation", "test")))
 
 

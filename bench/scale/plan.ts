@@ -46,6 +46,8 @@ export interface Outer {
   /** Both ways. */
   readonly codec: CodecName;
   readonly errorFeedback: boolean;
+  /** γ; left out, a run ends with its last merge. */
+  readonly tailAverage?: number;
 }
 
 const SEEDS = [1, 2, 3];
@@ -79,7 +81,14 @@ export function ruled(model: SizeName, [steps, batch, islands]: Shape, timesRate
   const { inner, outer } = byDefault(model, steps, islands, { batch });
   if (inner.kind !== 'muon' || typeof inner.weightDecay !== 'object') throw new Error('the default rule has changed');
   const { adamRate, momentum, warmUpSteps, weightDecay } = inner;
-  const { innerSteps, rate, upCodec: codec, errorFeedback, momentum: outerMomentum } = outer as OuterSettings;
+  const {
+    innerSteps,
+    rate,
+    upCodec: codec,
+    errorFeedback,
+    momentum: outerMomentum,
+    tailAverage,
+  } = outer as OuterSettings;
   return {
     ...together(model, [steps, batch, islands], scaled(inner.rate, timesRate), momentum),
     inner: {
@@ -88,7 +97,7 @@ export function ruled(model: SizeName, [steps, batch, islands]: Shape, timesRate
       embeddingDecay: weightDecay.embedding!,
       warmUpSteps: warmUpSteps!,
     },
-    outer: { innerSteps, rate, momentum: outerMomentum, codec, errorFeedback: errorFeedback ?? true },
+    outer: { innerSteps, rate, momentum: outerMomentum, codec, errorFeedback: errorFeedback ?? true, tailAverage },
   };
 }
 

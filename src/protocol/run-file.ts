@@ -43,6 +43,7 @@ const examplePrivacy = z.strictObject({
 const optimizer = z.enum(['muon', 'adamw', 'sgd']);
 const schedule = z.enum(['cosine', 'constant', 'wsd', 'inverse-time']);
 
+const holdSteps = count(ENDLESS_STEPS);
 const warmUpSteps = z.int().min(0).max(1_000_000);
 
 const weightDecay = z.union([
@@ -100,14 +101,18 @@ const innerSchema = z
     weightDecay: weightDecay
       .optional()
       .describe(
-        'Decoupled weight decay: of all but biases and norms, or one for each group of parameters; default 0.1, and 0 with sgd, whose rates are higher. In two bits (docs/guides/strategies.md) 0.05 of matrices alone.',
+        'Decoupled weight decay: of all but biases and norms, or one for each group of parameters; default 0.1, and 0 with sgd, whose rates are higher. In two bits (docs/guides/strategies.md) 0.05 of matrices alone, and half of that without an end date.',
       ),
     schedule: schedule
       .optional()
       .describe(
         'After the warm-up: cosine decay; constant; wsd (constant, then linear decay); or inverse-time (constant, then as 1 / step), which needs no end. Default cosine, and inverse-time where the run has no stop.steps.',
       ),
-    holdSteps: count(ENDLESS_STEPS).default(150).describe('inverse-time: the step from which on the rate falls.'),
+    holdSteps: holdSteps
+      .optional()
+      .describe(
+        'inverse-time: the step from which on the rate falls; default 150, and 300 in two bits without an end date.',
+      ),
     decayShare: share.default(0.2).describe('wsd: share of the steps over which the rate decays.'),
     warmUpSteps: warmUpSteps
       .optional()
@@ -377,6 +382,7 @@ export const jobSchema = z
       adamRate: positive.max(10),
       schedule: schedule.default('cosine'),
       warmUpSteps,
+      holdSteps: holdSteps.default(150),
       muonMomentum: momentum.default(0.8),
       sgdMomentum: momentum.default(0.9),
       weightDecay: weightDecay.default(0.1),

@@ -41,6 +41,24 @@ describe('a run file that says nothing of how islands exchange', () => {
     expect(jobOf({ batch: 32, stop: { steps: 'endless' } }).inner.rate).toBe(0.03);
   });
 
+  it.each<[object, number]>([
+    [{ stop: { steps: 1600 } }, 16],
+    [{ stop: { steps: 1e6 }, islands: 1 }, 16],
+    [{ stop: { steps: 1599 } }, 0],
+    [{ stop: { steps: 1600 }, outer: { innerSteps: 50 } }, 0],
+    [{ stop: { steps: 6400 }, outer: { upCodec: 'int4' } }, 0],
+    [{ stop: { steps: 6400 }, outer: { tailAverage: 0 } }, 0],
+  ])('ends with a mean of its last merges where it is long, and they are many: %j', (file, tailAverage) => {
+    expect(jobOf(file).outer.tailAverage).toBe(tailAverage);
+  });
+
+  it('holds its rate longer without an end date, unless it is told how long', () => {
+    const innerOf = (file: object) => jobOf({ stop: { minutes: 5 }, ...file }).inner;
+    expect(innerOf({})).toMatchObject({ holdSteps: 300, weightDecay: { matrix: 0.025 } });
+    expect(innerOf({ inner: { holdSteps: 40, weightDecay: 0.2 } })).toMatchObject({ holdSteps: 40, weightDecay: 0.2 });
+    expect(innerOf({ outer: { upCodec: 'int4' } })).toMatchObject({ holdSteps: 150, weightDecay: 0.1 });
+  });
+
   it.each<[string, object]>([
     ['a codec', { outer: { upCodec: 'int4' } }],
     ['η', { outer: { rate: 1 } }],

@@ -59,8 +59,11 @@ function besideTwoBits(file: RunFile, innerSteps: number, ofLength: number) {
     weightDecay: { matrix: 0.05, embedding: 0 },
     // And it takes some rounds to build up, which is a warm-up of its own.
     warmUpSteps: Math.min(WARM_UP_STEPS / 2, Math.floor(stop.steps / 2)),
+    ...(isEndless(stop.steps) ? WITHOUT_END : {}),
   };
 }
+/** A rate that falls sooner is too low after some thousand steps: docs/decisions/0023-no-end-date.md. */
+const WITHOUT_END = { holdSteps: 300, weightDecay: { matrix: 0.025, embedding: 0 } } as const;
 const twoDigits = (rate: number): number => Number(rate.toPrecision(2));
 const MOST_ADAM = 0.05;
 const ADAM_TIMES_WIDTH = 3.2;

@@ -24,7 +24,7 @@ export function resolveOuter(file: RunFile, twoBits: boolean) {
   return {
     strategy,
     ...usual,
-    ...(isEndless(steps) ? { tailAverage: TAIL_AVERAGE } : {}),
+    ...(isEndless(steps) || (twoBits && paysToAverage(steps, rounds)) ? { tailAverage: TAIL_AVERAGE } : {}),
     fragments: Math.min(usual.fragments, layers, innerSteps),
     ...underMasks(file),
     ...given,
@@ -33,8 +33,14 @@ export function resolveOuter(file: RunFile, twoBits: boolean) {
   };
 }
 
-/** γ of runs without an end: docs/decisions/0023-no-end-date.md. */
+/** γ: docs/decisions/0023-no-end-date.md. */
 const TAIL_AVERAGE = 16;
+
+/**
+ * Whether a planned run is to end with the mean of its last merges (docs/decisions/0025-default-rule.md). A short one gains next to nothing. And whoever
+ * measures the mean is sent it whole, which is as many bytes as eight rounds in two bits.
+ */
+const paysToAverage = (steps: number, rounds: number): boolean => steps >= 1_600 && rounds >= 100;
 
 /** Numbers are added up as they are there: other codecs have a scale for each block. */
 const underMasks = ({ outer }: RunFile) => (outer.secureAggregation === undefined ? {} : ({ upCodec: 'f32' } as const));

@@ -11,7 +11,7 @@ it('a run that ends by another rule, or never, has no last step that anything is
     const { stop, inner, outer } = jobOf(text);
     expect(stop.steps).toBe(ENDLESS_STEPS);
     expect(inner).toMatchObject({ schedule: 'inverse-time', rate: 0.03, warmUpSteps: 10 });
-    expect(outer).toMatchObject({ innerSteps: 5, innerStepsGrowth: 0.25, tailAverage: 16 });
+    expect(outer).toMatchObject({ innerSteps: 5, innerStepsGrowth: 0.25, tailAverage: 10 });
   }
 });
 

@@ -24,7 +24,7 @@ export function resolveOuter(file: RunFile, twoBits: boolean) {
   return {
     strategy,
     ...usual,
-    ...(isEndless(steps) || (twoBits && paysToAverage(steps, rounds)) ? { tailAverage: TAIL_AVERAGE } : {}),
+    tailAverage: tailAverageOf(steps, rounds, twoBits),
     fragments: Math.min(usual.fragments, layers, innerSteps),
     ...underMasks(file),
     ...given,
@@ -33,14 +33,13 @@ export function resolveOuter(file: RunFile, twoBits: boolean) {
   };
 }
 
-/** γ: docs/decisions/0023-no-end-date.md. */
-const TAIL_AVERAGE = 16;
-
-/**
- * Whether a planned run is to end with the mean of its last merges (docs/decisions/0025-default-rule.md). A short one gains next to nothing. And whoever
- * measures the mean is sent it whole, which is as many bytes as eight rounds in two bits.
- */
-const paysToAverage = (steps: number, rounds: number): boolean => steps >= 1_600 && rounds >= 100;
+/** γ of the mean of merges that a run ends with: docs/decisions/0023-no-end-date.md and 0025-default-rule.md. */
+function tailAverageOf(steps: number, rounds: number, twoBits: boolean): number {
+  // In two bits the rate stays high for longer, and there is more noise to average out.
+  if (isEndless(steps)) return twoBits ? 10 : 16;
+  // A short planned run gains next to nothing. And whoever measures the mean is sent it whole: as many bytes as eight rounds.
+  return twoBits && steps >= 1_600 && rounds >= 100 ? 16 : 0;
+}
 
 /** Numbers are added up as they are there: other codecs have a scale for each block. */
 const underMasks = ({ outer }: RunFile) => (outer.secureAggregation === undefined ? {} : ({ upCodec: 'f32' } as const));

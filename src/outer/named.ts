@@ -10,10 +10,10 @@ export interface Named<T> {
   /**
    * Calls one, which may be a researcher's own: what it gets wrong is told as its fault, before it is logged or sent.
    *
-   * @param written the arrays that it writes
-   * @throws HelioError HELIO-2004 when it throws, or leaves a number there that is not finite
+   * @param written the arrays that it has written
+   * @throws HelioError HELIO-2004 when it throws, is async, or leaves a number there that is not finite
    */
-  call(name: string, use: (found: T) => void, written: readonly Float32Array[]): void;
+  call(name: string, use: (found: T) => unknown, written: () => readonly Float32Array[]): void;
 }
 
 /** @param key of the run file @param exported a module that exports each under its name */
@@ -30,12 +30,18 @@ export function named<T>(key: string, exported: Readonly<Record<string, T>>): Na
     get,
     call(name, use, written) {
       const found = get(name);
+      let result: unknown;
       try {
-        use(found);
+        result = use(found);
       } catch (cause) {
         throw new HelioError('HELIO-2004', `${key} ${name} threw ${withPlace(cause)}.`, MEND, { cause });
       }
-      if (written.every(allFinite)) return;
+      if (result instanceof Promise) {
+        // What it goes on to do is too late for the merge.
+        result.catch(() => {});
+        throw new HelioError('HELIO-2004', `${key} ${name} is async, and a merge does not wait for it.`, MEND);
+      }
+      if (written().every(allFinite)) return;
       const remedy = `${MEND} If it came with Heliotrope, the run has diverged: lower outer.rate.`;
       throw new HelioError('HELIO-2004', `${key} ${name} made numbers that are not finite.`, remedy);
     },

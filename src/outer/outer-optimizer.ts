@@ -37,7 +37,7 @@ export function outerStep(
   step: OuterStep,
   into: Target = freshTarget(current),
 ): GlobalFragment {
-  const written = [into.parameters, into.velocity, into.second];
+  const written = () => [into.parameters, into.velocity, into.second];
   OUTER_OPTIMIZERS.call(step.optimizer, (optimizer) => optimizer.step(current, delta, step, into), written);
   return { ...into, steps: current.steps + 1 };
 }

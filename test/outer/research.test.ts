@@ -4,6 +4,7 @@ import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
 import { checkOuter } from '../../src/host/run/outer-checks.ts';
+import { named } from '../../src/outer/named.ts';
 import { jobSchema } from '../../src/protocol/run-file.ts';
 import { ROOT, run, scratch, tinyRun } from '../e2e/command.ts';
 
@@ -81,7 +82,13 @@ describe('a copy of the source with the files and lines that docs/research.md sh
       'deltas.mop(length)',
       /outer\.averaging even threw TypeError.*even\.ts:\d+/,
     ],
-    ['optimizer', 'restart', '- rate *', '- Infinity *', /outer\.optimizer restart made numbers that are not finite/],
+    [
+      'optimizer',
+      'restart',
+      'into.parameters[i] =',
+      'into.parameters = parameters.map(() => NaN); return; //',
+      /outer\.optimizer restart made numbers that are not finite/,
+    ],
   ])(
     'names the %s %s where `%s` is `%s`, and goes on when it is mended',
     (key, name, right, wrong, said) => {
@@ -104,6 +111,21 @@ describe('a copy of the source with the files and lines that docs/research.md sh
     },
     240_000,
   );
+});
+
+describe('code that a merge calls', () => {
+  const [rules, numbers] = [named('outer.rule', { own: 0 }), new Float32Array([3e38, 3e38])];
+
+  it.each([
+    [() => Promise.reject(new Error('late')), /outer\.rule own is async/],
+    [() => JSON.parse('{'), /outer\.rule own threw SyntaxError/],
+  ])('is named when it fails: %s', (use, said) => {
+    expect(() => rules.call('own', use, () => [numbers])).toThrow(said);
+  });
+
+  it('may write numbers whose squares overflow', () => {
+    expect(() => rules.call('own', Boolean, () => [numbers])).not.toThrow();
+  });
 });
 
 describe('a rule that this source does not have', () => {

@@ -22,6 +22,7 @@ export function average(
   const into = new Float32Array(fragment.elements);
   const count = handedIn.deltas.length;
   const faulty = Math.min(Math.ceil(faultyShare * count), Math.floor((count - 1) / 2));
-  AVERAGINGS.call(averaging, (rule) => rule(into, { ...handedIn, fragment, faulty, momentumDecay }), [into]);
+  const use = (rule: Rule) => rule(into, { ...handedIn, fragment, faulty, momentumDecay });
+  AVERAGINGS.call(averaging, use, () => [into]);
   return into;
 }

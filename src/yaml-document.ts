@@ -33,7 +33,15 @@ export function parseYaml<S extends z.ZodType>(
       `${where(syntax.pos[0])}: ${syntax.message.replace(/\.$/, '')}.`,
       'Correct the YAML there.',
     );
-  const value: unknown = document.toJS({ maxAliasCount: 50 }) ?? {};
+  let value: unknown;
+  try {
+    value = document.toJS({ maxAliasCount: 50 }) ?? {};
+  } catch (cause) {
+    const what = `${file}: ${(cause as Error).message.replace(/\.$/, '')}.`;
+    throw new HelioError(code, what, 'In YAML * and << refer to other values: put text with them in quotes.', {
+      cause,
+    });
+  }
   const result = schema.safeParse(value);
   if (result.success) return result.data;
   const fault = firstFault(result.error);
@@ -163,6 +171,8 @@ interface Part {
   readonly shape?: Readonly<Record<string, Part>>;
   readonly def: {
     readonly innerType?: Part;
+    /** What a transform is given. */
+    readonly in?: Part;
     readonly element?: Part;
     readonly options?: readonly Part[];
     readonly discriminator?: string;
@@ -174,7 +184,8 @@ interface Part {
 function knownKeys(part: Part | undefined, value: unknown, path: readonly PropertyKey[]): readonly string[] {
   if (part === undefined) return [];
   const { shape, def } = part;
-  if (def.innerType !== undefined) return knownKeys(def.innerType, value, path);
+  const inner = def.innerType ?? def.in;
+  if (inner !== undefined) return knownKeys(inner, value, path);
   if (def.options !== undefined)
     return [...new Set(chosen(def.options, def.discriminator, value).flatMap((each) => knownKeys(each, value, path)))];
   const [key, ...rest] = path;

@@ -99,6 +99,16 @@ it.each([
   expect(errorOf(schema, source).remedy).toBe(remedy);
 });
 
+it('keys are known behind a transform, too', () => {
+  const schema = z.strictObject({ stop: z.strictObject({ steps: z.int() }).transform(Object.freeze) });
+  expect(errorOf(schema, 'steps: 5').remedy).toMatch(/^There is a key steps under stop\./);
+  expect(errorOf(schema, 'stop: { step: 5 }').remedy).toBe('Did you mean steps?');
+});
+
+it.each(['data: *.txt', 'a: { <<: 3 }'])('a reference to nothing is an error of the file: %s', (source) => {
+  expect(errorOf(z.unknown(), source).message).toMatch(/^a\.yaml.*in quotes/);
+});
+
 it('what is no YAML is told where it ends to be', () => {
   expect(errorOf(z.unknown(), 'a: [1,\nb: 2').what).toMatch(/^a\.yaml:2:\d+: /);
 });

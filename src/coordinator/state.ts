@@ -82,6 +82,8 @@ export interface RunState {
   readonly merges: number;
   /** Of these, how many there were when it last took the mean of all as the newest. */
   readonly settled?: number;
+  /** And how many of them were no more than that. */
+  readonly means?: number;
   readonly mergedTokens: number;
   /** Secure sums that were opened, or may have been: what they say of single islands adds up. Nothing in states of earlier versions. */
   readonly sums?: number;

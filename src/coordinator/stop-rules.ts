@@ -44,10 +44,10 @@ export const isUnsettled = ({ settings: { outer }, state: { merges, settled } }:
 
 /** A merge of nobody's work, which whoever measures is shown. It comes after the last real one, not with it: islands are sent them one by one. */
 export function settle(step: Step): void {
-  const { merges, fragments } = step.state;
+  const { merges, fragments, means = 0 } = step.state;
   for (const [index, { version }] of fragments.entries()) step.fragment(index, { version: version + 1 });
   const after = merges + fragments.length;
-  step.update({ merges: after, settled: after });
+  step.update({ merges: after, settled: after, means: means + fragments.length });
   step.effect({ kind: 'settle' });
   beginEvaluation(step, 'after');
 }

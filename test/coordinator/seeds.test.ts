@@ -53,6 +53,7 @@ describe.each(Object.entries(TROUBLE))('when %s', (_, chances) => {
       }
       const settled = settings.outer.tailAverage === 0 ? 0 : 1;
       expect([seed, world.state.merges]).toEqual([seed, world.merges.length + settled]);
+      expect([seed, world.state.means ?? 0]).toEqual([seed, settled]);
       expect([seed, world.mergedSteps <= world.islands.reduce((sum, i) => sum + i.steps, 0)]).toEqual([seed, true]);
       for (const island of world.islands)
         expect([seed, island.longestHoldMs]).toEqual([

@@ -89,7 +89,7 @@ export function summarize(
     ...(job.model.personal === undefined ? {} : { personal: job.model.personal }),
     vocabularySize: language?.vocabularySize ?? null,
     steps,
-    merges: state.merges,
+    merges: state.merges - (state.means ?? 0),
     tokens: sum((d) => d.tokens),
     wallS: costs.wallS,
     validationLoss: { before, after },

@@ -36,6 +36,17 @@ function oneWorker(shape: Shape): Unseeded {
   };
 }
 
+/** Data-parallel ends with its last step, though it could take a mean as well: in these rows nobody has one. */
+function lastMergeRows(shape: Shape, trial: Unseeded): readonly Row[] {
+  const alone = (name: string, own: Unseeded) => ({
+    name: `${name}, last merge alone`,
+    beside: `data-parallel, ${trial.islands}`,
+    trial: changed(own, { tailAverage: 0 }),
+  });
+  const worker = alone(`one-worker MuLoCo, ${trial.islands}`, oneWorker(shape));
+  return [worker, { ...alone(`${trial.islands} islands`, trial), alsoBeside: worker.name }];
+}
+
 /** @param targets largest gaps in per cent, by the number of islands */
 function gapRows(
   [model, steps, batch]: readonly [SizeName, steps: number, batch?: number],
@@ -47,8 +58,6 @@ function gapRows(
     const [beside, alsoBeside] = [`data-parallel, ${islands}`, `one-worker MuLoCo, ${islands}`];
     const target = targets[islands];
     const trial = byDefault(model, steps, islands, batch === undefined ? {} : { batch });
-    // Data-parallel ends with its last step: this row is without what it could have as well.
-    const last = { name: `${islands} islands, last merge alone`, trial: changed(trial, { tailAverage: 0 }) };
     return [
       { name: beside, x: islands, line: 'data-parallel', trial: parallel(shape) },
       { name: alsoBeside, x: islands, line: 'one worker', beside, trial: oneWorker(shape) },
@@ -60,7 +69,7 @@ function gapRows(
         ...(target === undefined ? {} : { target }),
         trial,
       },
-      ...(trial.outer.tailAverage === 0 ? [] : [last]),
+      ...(trial.outer.tailAverage === 0 ? [] : lastMergeRows(shape, trial)),
     ];
   });
 }

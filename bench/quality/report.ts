@@ -165,7 +165,7 @@ context 128, vocabulary 1,024, 1.14 M. Inner optimizer Muon with three Newton–
 int4 with error feedback, Muon's momentum 0.8, AdamW at 0.8 of the rate for the rest. That is where a run starts from whose file names a codec, η or a rule of averaging.
 
 *Bytes* are
-payload sent and received by an island, *fewer* is against float32 gradients up and down in every step. *One-worker MuLoCo, M* is
+payload sent and received by an island in its rounds (a run that ends with a mean sends that once more, 4 bytes a weight, to those who measure it), *fewer* is against float32 gradients up and down in every step. *One-worker MuLoCo, M* is
 data-parallel of M with an outer optimizer on top, a second baseline; its bytes are those of the outer step alone.
 `;
 

@@ -41,6 +41,8 @@ export class RemoteCalls {
   readonly #what: string;
   readonly #open = new Map<number, PromiseWithResolvers<unknown>>();
   #calls = 0;
+  /** Why the thread is gone; it may have ended between two calls, when there was nobody to tell. */
+  #gone: HelioError | undefined;
 
   /** @param what the thread is, for messages */
   constructor(port: ThreadPort, what: string, onNotice: (notice: unknown) => void = () => {}) {
@@ -58,6 +60,7 @@ export class RemoteCalls {
   }
 
   call<T>(method: string, args: readonly unknown[], handOver: readonly ArrayBuffer[] = []): Promise<T> {
+    if (this.#gone !== undefined) return Promise.reject(this.#gone);
     const id = this.#calls++;
     const call = Promise.withResolvers<unknown>();
     this.#open.set(id, call);
@@ -65,18 +68,15 @@ export class RemoteCalls {
     return call.promise as Promise<T>;
   }
 
-  /** The thread is gone: nobody answers any more. */
+  /** The thread is gone: nobody answers any more, neither what was asked nor what will be. */
   failAll(cause: Error): void {
-    for (const call of this.#open.values()) {
-      call.reject(
-        new HelioError(
-          'HELIO-2001',
-          `The ${this.#what} thread ended: ${cause.message}.`,
-          'Check the memory that is left (`heliotrope doctor`), and join again.',
-          { cause },
-        ),
-      );
-    }
+    this.#gone ??= new HelioError(
+      'HELIO-2001',
+      `The ${this.#what} thread ended: ${cause.message}.`,
+      'Check the memory that is left (`heliotrope doctor`), and resume the run or join it again.',
+      { cause },
+    );
+    for (const call of this.#open.values()) call.reject(this.#gone);
     this.#open.clear();
   }
 }

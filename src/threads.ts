@@ -5,8 +5,6 @@ import { RemoteCalls, type Thread, type ThreadPort } from './remote-calls.ts';
 export class ThreadClient implements Thread {
   readonly #worker: Worker;
   readonly #calls: RemoteCalls;
-  /** What it died of. */
-  #death: Error | undefined;
 
   /** @param module of the thread, without its ending @param what it is, for messages */
   constructor(module: URL, what: string, onNotice: (notice: unknown) => void = () => {}) {
@@ -14,20 +12,12 @@ export class ThreadClient implements Thread {
     // With its own copy of the environment a thread could not turn off what libraries in C++ do by default.
     this.#worker = new Worker(new URL(`${module.href}${ending}`), { env: SHARE_ENV });
     this.#calls = new RemoteCalls(portOf(this.#worker), what, onNotice);
-    this.#worker.on('error', (error) => this.#died(error));
-    this.#worker.on('exit', (code) => this.#died(new Error(`exit code ${code}`)));
+    this.#worker.on('error', (error) => this.#calls.failAll(error));
+    this.#worker.on('exit', (code) => this.#calls.failAll(new Error(`exit code ${code}`)));
   }
 
   call<T>(method: string, args: readonly unknown[], handOver: readonly ArrayBuffer[] = []): Promise<T> {
-    const answer = this.#calls.call<T>(method, args, handOver);
-    // It may have died between two calls, when there was nobody to tell.
-    if (this.#death !== undefined) this.#calls.failAll(this.#death);
-    return answer;
-  }
-
-  #died(cause: Error): void {
-    this.#death ??= cause;
-    this.#calls.failAll(this.#death);
+    return this.#calls.call(method, args, handOver);
   }
 
   async end(): Promise<void> {

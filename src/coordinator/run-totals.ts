@@ -1,7 +1,7 @@
 import { toldLoss } from '../protocol/messages.ts';
 import { totalProgress } from './membership.ts';
 import type { RunEnergy } from './run-energy.ts';
-import type { Island } from './state.ts';
+import type { Island, RunState } from './state.ts';
 
 /** The run as a whole at a moment, as it is kept in its series: sums since it began, so that any of them can be the x-axis of a curve. */
 export interface Totals {
@@ -65,3 +65,6 @@ export function runTotals({ islands, runStep, energy, sentBytes, wallS }: Totals
   for (const [name, value] of Object.entries(values)) points[name] = [1, value, value, value, value];
   return points;
 }
+
+/** Merges of islands' work: the mean that a run ends with is none. */
+export const workMergesOf = ({ merges, means = 0 }: RunState): number => merges - means;

@@ -82,7 +82,7 @@ export interface RunState {
   readonly merges: number;
   /** Of these, how many there were when it last took the mean of all as the newest. */
   readonly settled?: number;
-  /** And how many of them were no more than that. */
+  /** Of `merges`, how many only took that mean, and had no island's work in them. */
   readonly means?: number;
   readonly mergedTokens: number;
   /** Secure sums that were opened, or may have been: what they say of single islands adds up. Nothing in states of earlier versions. */

@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest';
+import { workMergesOf } from '../../src/coordinator/run-totals.ts';
 import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { type Chances, settingsFor, World } from './world.ts';
 
@@ -54,6 +55,7 @@ describe.each(Object.entries(TROUBLE))('when %s', (_, chances) => {
       const settled = settings.outer.tailAverage === 0 ? 0 : 1;
       expect([seed, world.state.merges]).toEqual([seed, world.merges.length + settled]);
       expect([seed, world.state.means ?? 0]).toEqual([seed, settled]);
+      expect([seed, workMergesOf(world.state)]).toEqual([seed, world.merges.length]);
       expect([seed, world.mergedSteps <= world.islands.reduce((sum, i) => sum + i.steps, 0)]).toEqual([seed, true]);
       for (const island of world.islands)
         expect([seed, island.longestHoldMs]).toEqual([

@@ -2,7 +2,7 @@ import { totalProgress } from '../../coordinator/membership.ts';
 import { allIslands } from '../../coordinator/roster.ts';
 import { isOver, nextMergeStepOf, runStepOf } from '../../coordinator/run.ts';
 import { islandShare } from '../../coordinator/run-energy.ts';
-import { meanLoss } from '../../coordinator/run-totals.ts';
+import { meanLoss, workMergesOf } from '../../coordinator/run-totals.ts';
 import type { Machine } from '../../coordinator/server/peer.ts';
 import { standingOf } from '../../coordinator/standing.ts';
 import type { Island, RunState } from '../../coordinator/state.ts';
@@ -96,7 +96,7 @@ export class LiveRun implements RunSource {
       tokens,
       tokensPerS,
       wallS,
-      merges: state.merges,
+      merges: workMergesOf(state),
       nextMergeStep: isOver(state.phase) ? null : nextMergeStepOf(state),
       endsAtS: left === null ? null : Date.now() / 1000 + left,
       bytes: {

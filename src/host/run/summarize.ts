@@ -2,7 +2,7 @@ import { totalProgress } from '../../coordinator/membership.ts';
 import { allIslands } from '../../coordinator/roster.ts';
 import { runStepOf } from '../../coordinator/run.ts';
 import { islandShare, type RunEnergy } from '../../coordinator/run-energy.ts';
-import { meanLoss } from '../../coordinator/run-totals.ts';
+import { meanLoss, workMergesOf } from '../../coordinator/run-totals.ts';
 import { spentEpsilon } from '../../coordinator/secure-sum.ts';
 import type { Machine } from '../../coordinator/server/peer.ts';
 import type { Ending } from '../../coordinator/server/server.ts';
@@ -89,7 +89,7 @@ export function summarize(
     ...(job.model.personal === undefined ? {} : { personal: job.model.personal }),
     vocabularySize: language?.vocabularySize ?? null,
     steps,
-    merges: state.merges - (state.means ?? 0),
+    merges: workMergesOf(state),
     tokens: sum((d) => d.tokens),
     wallS: costs.wallS,
     validationLoss: { before, after },

@@ -149,6 +149,6 @@ Written by \`npm run bench scale\` from runs on DEVICES with PyTorch (\`bench/sc
 and merges as \`npm run bench quality\` ([its tables](quality.md), with the contract), written a second time for GPUs, where all runs of a shape are trained side by
 side. Test losses of merged models in nats a token, mean of three seeds ± half the distance from the best to the worst unless a row says
 otherwise; gaps over data-parallel with as many times the batch, on the same seeds, each at the best of its own rates by the other half of the held-out text; a second gap is over
-one-worker MuLoCo. But for rows of the default rule, Muon
+one-worker MuLoCo. The default rule and one worker end with a mean of their last merges, and data-parallel does not. But for rows of the default rule, Muon
 with momentum 0.9 (medium model: 0.8), η 0.8 and μ 0.7 unless a row says otherwise. *Fewer bytes* is against float32 gradients up and down in every step.
 `;

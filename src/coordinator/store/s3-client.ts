@@ -1,4 +1,4 @@
-import { AwsClient } from 'aws4fetch';
+import { AwsV4Signer } from 'aws4fetch';
 import { HelioError } from '../../errors.ts';
 import { type Attempt, DEFAULT_RETRY, type RetryPolicy, SilenceError, withRetries } from './retry.ts';
 
@@ -39,13 +39,13 @@ const PASSING = /<Code>(RequestTimeout|IncompleteBody|OperationAborted|SlowDown)
 export class S3Client {
   /** Address of the bucket, for messages too. */
   readonly base: string;
-  readonly #signer: AwsClient;
+  readonly #signing: Omit<ConstructorParameters<typeof AwsV4Signer>[0], 'url'>;
   readonly #retry: RetryPolicy;
 
   constructor(options: S3Options, retry: Partial<RetryPolicy>) {
     const { url, endpoint, region, accessKeyId, secretAccessKey, sessionToken } = options;
     const keys = { accessKeyId, secretAccessKey, ...(sessionToken === undefined ? {} : { sessionToken }) };
-    this.#signer = new AwsClient({ ...keys, region, service: 's3', retries: 0 });
+    this.#signing = { ...keys, region, service: 's3', cache: new Map() };
     this.base = `${(endpoint ?? `https://s3.${region}.amazonaws.com`).replace(/\/$/, '')}/${new URL(url).host}`;
     this.#retry = { ...DEFAULT_RETRY, ...retry };
   }
@@ -81,12 +81,18 @@ export class S3Client {
     heard(sendMs);
     expect(answerMs + sendMs);
     try {
-      const response = await this.#signer.fetch(`${this.base}${at}`, {
+      const content = body === undefined ? {} : { body: body as Uint8Array<ArrayBuffer> | string };
+      const url = `${this.base}${at}`;
+      const signed = await new AwsV4Signer({
+        ...this.#signing,
+        url,
         method,
-        signal: abort.signal,
-        ...(headers === undefined ? {} : { headers }),
-        ...(body === undefined ? {} : { body: body as Uint8Array<ArrayBuffer> | string }),
-      });
+        headers: { ...headers },
+        ...content,
+      }).sign();
+      // The signal goes to fetch itself. A Request object, as aws4fetch's own fetch makes, stops forwarding its
+      // signal once it is garbage collected, and the request then never times out.
+      const response = await fetch(signed.url, { method, headers: signed.headers, signal: abort.signal, ...content });
       const bytes = await readAll(response, () => {
         heard();
         expect(answerMs);

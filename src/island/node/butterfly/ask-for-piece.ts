@@ -37,7 +37,9 @@ export async function askForPiece(
   const piece = new Uint8Array(bytes);
   const place = own ?? host;
   const url = `http://${place.includes(':') && !place.startsWith('[') ? `[${place}]` : place}:${port}${piecePath(hash, held)}`;
-  const limit = AbortSignal.any([signal, AbortSignal.timeout(longestMs(atOnce))]);
+  // AbortSignal.any holds its sources weakly: without this variable, the timeout can be garbage collected between retries.
+  const deadline = AbortSignal.timeout(longestMs(atOnce));
+  const limit = AbortSignal.any([signal, deadline]);
   const authorization = `Bearer ${await askingToken(key)}`;
   let received = 0;
   for (let tries = 1; ; tries++) {
@@ -57,7 +59,7 @@ export async function askForPiece(
     } catch (error) {
       const isLate = error instanceof Refused && error.status === NOT_YET && mayBeLate();
       if (received >= before + 16 || isLate) tries = 1;
-      if (tries === TRIES || limit.aborted) throw error;
+      if (tries === TRIES || signal.aborted || deadline.aborted) throw error;
       await sleep(BETWEEN_MS * tries);
     }
   }

@@ -10,6 +10,7 @@ import { openSqlite } from '../../coordinator/store/sqlite.ts';
 import { HelioError } from '../../errors.ts';
 import { writeWhole } from '../../files.ts';
 import { readJson } from './run-folder.ts';
+import { findSecrets, secretFile } from './run-secrets.ts';
 
 /** A run's stores. Where none is named, it is in the run's own folder. */
 export interface StorePlaces {
@@ -31,18 +32,15 @@ export async function openStores(
   retry: Partial<RetryPolicy> = {},
   given?: GivenRun,
 ): Promise<{ readonly store: RunStore; readonly blobs: BlobStore }> {
-  const file = path.join(folder, 'stores.json');
-  const known = readJson<StorePlaces>(file);
-  const places = { store: named.store ?? known?.store, blobs: named.blobs ?? known?.blobs };
+  const known = readJson<StorePlaces>(placesFile(folder));
+  const places = { store: named.store ?? withCredentials(known?.store, folder), blobs: named.blobs ?? known?.blobs };
   const blobs = openBlobs(places.blobs, folder, run, retry);
   const store = await openStore(places.store, folder, run, retry, given);
   // The run is this process's now. What others left half-written costs room, and is no reason not to begin.
   await blobs
     .tidy()
     .catch((error: Error) => retry.say?.(`What was left half-written could not be removed: ${error.message}`));
-  // A password belongs into the environment (PGPASSWORD), and not into a file.
-  if (places.store !== undefined || places.blobs !== undefined)
-    writeWhole(file, `${JSON.stringify({ ...places, store: withoutPassword(places.store) }, null, 2)}\n`);
+  if (places.store !== undefined || places.blobs !== undefined) writePlaces(places, folder);
   return { store, blobs };
 }
 
@@ -79,9 +77,53 @@ export function openBlobs(
   );
 }
 
-function withoutPassword(place: string | undefined): string | undefined {
+const placesFile = (folder: string): string => path.join(folder, 'stores.json');
+
+function writePlaces({ store, blobs }: StorePlaces, folder: string): void {
+  keepCredentials(store, folder);
+  const shareable = { store: withoutCredentials(store), blobs: withoutBlobCredentials(blobs) };
+  writeWhole(placesFile(folder), `${JSON.stringify(shareable, null, 2)}\n`);
+}
+
+/** Query parameters of a database address that hold a secret (libpq: `password`, `sslpassword`). */
+const CREDENTIAL = /password|secret|token/i;
+const credentialsIn = (place: string): [string, string][] =>
+  [...new URL(place).searchParams].filter(([name]) => CREDENTIAL.test(name));
+
+/** The password in `user:password@` is stored nowhere: it belongs in PGPASSWORD. */
+function withoutCredentials(place: string | undefined): string | undefined {
   if (place === undefined) return undefined;
   const url = new URL(place);
   url.password = '';
+  for (const [name] of credentialsIn(place)) url.searchParams.delete(name);
   return url.href;
+}
+
+/** S3 keys come from the environment. Any in the address are unused. */
+const withoutBlobCredentials = (place: string | undefined): string | undefined =>
+  place?.replace(/^s3:\/\/[^/]*@/, 's3://').replace(/\?.*$/, '');
+
+/** Credentials in query parameters are remembered for a resume, among the run's secrets. */
+function keepCredentials(place: string | undefined, folder: string): void {
+  if (place === undefined || credentialsIn(place).length === 0 || findSecrets(folder) === undefined) return;
+  const kept = { store: withoutCredentials(place), parameters: Object.fromEntries(credentialsIn(place)) };
+  writeWhole(secretFile(folder, 'store-credentials.json'), JSON.stringify(kept), 0o600);
+}
+
+function withCredentials(place: string | undefined, folder: string): string | undefined {
+  if (place === undefined || findSecrets(folder) === undefined) return place;
+  const kept = readJson<{ readonly store: string; readonly parameters: Readonly<Record<string, string>> }>(
+    secretFile(folder, 'store-credentials.json'),
+  );
+  // They are never sent to another database than the one that they were given for.
+  if (kept?.store !== place) return place;
+  const url = new URL(place);
+  for (const [name, value] of Object.entries(kept.parameters)) url.searchParams.set(name, value);
+  return url.href;
+}
+
+/** Rewrites a `stores.json` of version 0.1.0, which kept credentials in query parameters. */
+export function separateStoreCredentials(folder: string): void {
+  const known = readJson<StorePlaces>(placesFile(folder));
+  if (known !== undefined) writePlaces(known, folder);
 }

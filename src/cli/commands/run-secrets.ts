@@ -1,0 +1,31 @@
+import { findRun } from '../../host/folder/run-folder.ts';
+import { runPublicKeyOf } from '../../host/folder/run-key.ts';
+import { isHosted, lockFolder } from '../../host/folder/run-lock.ts';
+import { findSecrets, missingSecrets, secretsInFolder, separateSecrets } from '../../host/folder/run-secrets.ts';
+import { separateStoreCredentials } from '../../host/folder/stores.ts';
+import { type CommandContext, print, printJson, tell } from '../context.ts';
+
+/** Prints the folder that holds a run's secrets, after moving them out of a run folder of an older version. */
+export async function runSecrets(run: string, context: CommandContext): Promise<number> {
+  const folder = findRun(context.runs, run);
+  const inside = secretsInFolder(folder);
+  if (inside.length > 0 && isHosted(folder))
+    tell('the run folder holds private keys: do not share it. Stop the run and repeat this command to move them');
+  else if (inside.length > 0) {
+    const unlock = lockFolder(folder);
+    try {
+      separateSecrets(folder);
+      separateStoreCredentials(folder);
+      // Records the public key in the run folder.
+      await runPublicKeyOf(folder);
+    } finally {
+      unlock();
+    }
+    tell(`moved out of the run folder: ${inside.join(', ')}`);
+  }
+  const secrets = findSecrets(folder);
+  if (secrets === undefined) throw missingSecrets(folder);
+  if (context.json) printJson({ folder, secrets });
+  else print(secrets);
+  return 0;
+}

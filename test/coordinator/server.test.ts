@@ -484,6 +484,8 @@ describe('the HTTP side', () => {
       '/v1/status',
       '/v1/join-requests',
       '/v1/join-requests/{island}',
+      '/v1/knocks',
+      '/v1/knocks/{island}',
       '/v1/invitations',
       '/v1/invitations/{invitation}/revoke',
       '/v1/receipts',

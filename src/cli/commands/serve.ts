@@ -316,6 +316,8 @@ function tellOfChanges(file: string, folder: string, asked: number | undefined):
 }
 
 function writeLine(line: ServeLine): void {
+  // Deprecated: the earlier name of this line, for scripts that still wait for it.
+  if (line.kind === 'join-request') process.stdout.write(`${json({ ...line, kind: 'knock' })}\n`);
   process.stdout.write(`${json(line)}\n`);
 }
 

@@ -1,7 +1,7 @@
 import { timingSafeEqual } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
-import { createRoute, OpenAPIHono, z } from '@hono/zod-openapi';
+import { createRoute, OpenAPIHono, type RouteHandler, z } from '@hono/zod-openapi';
 import { bearerAuth } from 'hono/bearer-auth';
 import { bodyLimit } from 'hono/body-limit';
 import { HelioError } from '../../errors.ts';
@@ -159,6 +159,13 @@ const ROUTES = {
   }),
 } as const;
 
+/** The earlier paths of the two join request routes. */
+const DEPRECATED_ROUTES = {
+  joinRequests: createRoute({ ...ROUTES.joinRequests, path: '/v1/knocks', deprecated: true }),
+  answer: createRoute({ ...ROUTES.answer, path: '/v1/knocks/{island}', deprecated: true }),
+} as const;
+const JOIN_REQUEST_PATHS = ['/v1/join-requests', '/v1/join-requests/*', '/v1/knocks', '/v1/knocks/*'];
+
 export function httpSide(options: HttpOptions): OpenAPIHono {
   const { version, adminToken, metrics } = options;
   const app = new OpenAPIHono({
@@ -172,8 +179,7 @@ export function httpSide(options: HttpOptions): OpenAPIHono {
       return true;
     },
   });
-  for (const path of ['/metrics', '/v1/status', '/v1/join-requests', '/v1/join-requests/*', PLAN_PATH, ...HOST_PATHS])
-    app.use(path, host);
+  for (const path of ['/metrics', '/v1/status', ...JOIN_REQUEST_PATHS, PLAN_PATH, ...HOST_PATHS]) app.use(path, host);
   app.use(bodyLimit({ maxSize: 4_096 }));
   app.openAPIRegistry.registerComponent('securitySchemes', 'host', {
     type: 'http',
@@ -191,8 +197,7 @@ export function httpSide(options: HttpOptions): OpenAPIHono {
     return c.body(await metrics.text(), 200) as never;
   });
   app.openapi(ROUTES.status, (c) => c.json(statusOf(options), 200));
-  app.openapi(ROUTES.joinRequests, (c) => c.json([...options.joinRequests()], 200));
-  app.openapi(ROUTES.answer, (c) => {
+  const answer: RouteHandler<typeof ROUTES.answer> = (c) => {
     const { island: name } = c.req.valid('param');
     const { letIn, key } = c.req.valid('json');
     try {
@@ -202,7 +207,11 @@ export function httpSide(options: HttpOptions): OpenAPIHono {
       throw error;
     }
     return c.json({ error: `No island ${name} asks to join.` }, 404);
-  });
+  };
+  for (const routes of [ROUTES, DEPRECATED_ROUTES]) {
+    app.openapi(routes.joinRequests, (c) => c.json([...options.joinRequests()], 200));
+    app.openapi(routes.answer as typeof ROUTES.answer, answer);
+  }
   addHostRoutes(app, options.host);
   addPlanRoute(app, options.plan);
   if (options.codes !== undefined) codeRoutes(app, options.codes);

@@ -32,6 +32,14 @@ const PHASES: readonly Phase[] = [
 ];
 const SECONDS = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30];
 
+/** The earlier names of four counters. They were released as gauges, and stay gauges. */
+const DEPRECATED_GAUGES: readonly (readonly [name: string, value: (observed: Observed) => number])[] = [
+  ['heliotrope_merges', ({ state }) => state.merges],
+  ['heliotrope_merged_tokens', ({ state }) => state.mergedTokens],
+  ['heliotrope_sent_bytes', ({ traffic }) => traffic().sentBytes],
+  ['heliotrope_received_bytes', ({ traffic }) => traffic().receivedBytes],
+];
+
 /** Of what is known; NaN where nothing is. */
 function least(values: readonly (number | null)[]): number {
   const known = values.filter((value) => value !== null);
@@ -99,6 +107,7 @@ export class RunMetrics {
       'Bytes from islands since the coordinator began.',
       (o) => o.traffic().receivedBytes,
     );
+    for (const [name, value] of DEPRECATED_GAUGES) this.#gauge(name, `Deprecated: use ${name}_total.`, value);
     this.#byLabel(
       'heliotrope_slowest_link_bits_per_second',
       'What the slowest link of a connected island carried lately, from it (up) and to it (down).',

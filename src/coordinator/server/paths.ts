@@ -11,7 +11,7 @@ export interface Place {
 const ISLANDS = /^\/v1\/runs\/([^/]+)\/island$/;
 const COORDINATORS = /^\/v1\/runs\/([^/]+)\/coordinator(\/.+)$/;
 /** What a coordinator answers itself; everything else is its host's matter. */
-const OWN = /^\/(healthz|readyz|metrics|v1\/(status|join-requests|invitations|receipts|plan|lan|data)(\/.*)?)$/;
+const OWN = /^\/(healthz|readyz|metrics|v1\/(status|join-requests|knocks|invitations|receipts|plan|lan|data)(\/.*)?)$/;
 const OUTSIDE_V1 = /^\/(healthz|readyz|metrics)$/;
 
 /** Where an island's WebSocket goes; undefined where it goes nowhere. */

@@ -4,6 +4,7 @@ import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { type ErrorCode, HelioError } from '../errors.ts';
 import { makeFolder } from '../files.ts';
+import { secretFile } from '../host/folder/run-secrets.ts';
 import { LogFile } from '../host/run/log-file.ts';
 import type { LiveRecord, ServeLine, Summary } from '../host/run/records.ts';
 import { joinTraces } from '../island/node/trace-file.ts';
@@ -248,7 +249,10 @@ class IslandKeeper {
     const state = path.join(folder, 'islands', name);
     makeFolder(state);
     const everywhere = ['join', '--name', name, '--threads', String(threads), '--state', state, '--parent', '--quiet'];
-    const secret = { HELIOTROPE_INVITATION: invitation };
+    const secret = {
+      HELIOTROPE_INVITATION: invitation,
+      HELIOTROPE_KEY_FILE: secretFile(folder, `islands/${name}/island.key`),
+    };
     const child =
       more === undefined
         ? spawnApart([this.#torch!.python, '-m', 'heliotrope', ...everywhere], 'pipe', secret)

@@ -66,6 +66,7 @@ const { relay } = late(() => import('./commands/relay.ts'));
 const { review } = late(() => import('./commands/review.ts'));
 const { rules } = late(() => import('./commands/rules.ts'));
 const { change, list, submit } = late(() => import('./commands/run.ts'));
+const { runSecrets } = late(() => import('./commands/run-secrets.ts'));
 const { runs } = late(() => import('./commands/runs.ts'));
 const { sample } = late(() => import('./commands/sample.ts'));
 const { serve } = late(() => import('./commands/serve.ts'));
@@ -552,6 +553,10 @@ export function buildProgram(finish: (status: number) => void): Command {
     .description('make a run from an exported file')
     .option('--with-keys', "take over the host's keys in the file; only for a run of your own")
     .action(async (file: string, options: ImportOptions) => finish(await importRun(file, options, context())));
+  inFolder
+    .command('secrets <run>')
+    .description("print the folder with a run's keys and token; moves them out of an older run folder")
+    .action(async (run: string) => finish(await runSecrets(run, context())));
   command(
     'dashboard',
     'show the runs of the runs folder in a browser',

@@ -1,8 +1,8 @@
 import path from 'node:path';
 import { HelioError } from '../../errors.ts';
-import { keptIdentity } from '../../host/folder/identity-file.ts';
 import { noteIssued } from '../../host/folder/invitations-file.ts';
 import { listRuns, readJson } from '../../host/folder/run-folder.ts';
+import { runKeyOf } from '../../host/folder/run-key.ts';
 import { energyByIsland, energyWords } from '../../host/market/lease-energy.ts';
 import type { MarketClient } from '../../host/market/market-client.ts';
 import { writeRental } from '../../host/market/rental-file.ts';
@@ -37,7 +37,7 @@ export async function rentFor(
     readonly signal: AbortSignal;
   },
 ): Promise<Rented> {
-  const host = await keptIdentity(path.join(folder, 'run.key'));
+  const host = await runKeyOf(folder);
   const notice = checkNotice(folder, wants);
   if (notice !== undefined) options.say(notice);
   const tenant = new Tenant({
@@ -84,7 +84,7 @@ export function folderOfRun(id: string, { runs }: CommandContext): string {
 /** A link for islands that are paid. @param reliability of their provider: how often their work is computed again follows from it */
 export async function invitationTo(folder: string, islands: number, reliability: number): Promise<string> {
   const terms = { id: newInvitationId(), uses: islands, expiresAt: Math.floor(Date.now() / 1000 + LINK_S) };
-  const link = await inviteTo(readServed(folder), await keptIdentity(path.join(folder, 'run.key')), terms);
+  const link = await inviteTo(readServed(folder), await runKeyOf(folder), terms);
   noteIssued(folder, { ...terms, by: 'invite', checked: chanceOfCheck(reliability) });
   return link;
 }

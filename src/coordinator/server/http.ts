@@ -34,6 +34,8 @@ export interface HttpOptions {
   readonly steps: number;
   /** The host's bearer token. */
   readonly adminToken: string;
+  /** Accepts further tokens as the host's. */
+  readonly isAdminToken?: ((token: string, request: IncomingMessage | undefined) => boolean) | undefined;
   readonly state: () => RunState;
   readonly machines: () => ReadonlyMap<string, Machine>;
   /** Of islands that are connected. */
@@ -173,8 +175,8 @@ export function httpSide(options: HttpOptions): OpenAPIHono {
   });
   const host = bearerAuth({
     verifyToken: (token, c) => {
-      if (!isEqual(token, adminToken)) return false;
       const { incoming } = (c.env ?? {}) as { readonly incoming?: IncomingMessage };
+      if (!isEqual(token, adminToken) && options.isAdminToken?.(token, incoming) !== true) return false;
       if (incoming !== undefined) options.isHost(incoming.socket);
       return true;
     },
@@ -184,7 +186,7 @@ export function httpSide(options: HttpOptions): OpenAPIHono {
   app.openAPIRegistry.registerComponent('securitySchemes', 'host', {
     type: 'http',
     scheme: 'bearer',
-    description: "The text of `run.admin` in the run's folder.",
+    description: 'The text of `run.admin`, in the folder that `heliotrope runs secrets RUN` prints.',
   });
   app.openapi(ROUTES.health, (c) => c.text('ok\n', 200));
   app.openapi(ROUTES.ready, async (c) => {

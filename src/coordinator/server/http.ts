@@ -84,6 +84,8 @@ const statusSchema = z
       z.object({
         island: z.string(),
         key: z.string(),
+        /** ID of the invitation that it joined with; null if the host admitted it. */
+        invitation: z.string().nullable(),
         status: z.enum(['joining', 'training', 'away', 'gone']),
         step: z.int().nullable(),
         tokens: z.int(),
@@ -264,9 +266,10 @@ function statusOf({
   };
 }
 
-const shown = ({ name, key, status, progress, past, offences }: Island) => ({
+const shown = ({ name, key, invitation, status, progress, past, offences }: Island) => ({
   island: name,
   key,
+  invitation,
   status,
   step: progress?.step ?? null,
   tokens: (progress?.tokens ?? 0) + (past?.tokens ?? 0),

@@ -138,6 +138,11 @@ export function buildProgram(finish: (status: number) => void): Command {
   )
     .option('--sun', 'in five simulated homes around the globe: training follows the sun')
     .option('--compare', 'also train one island alone and a synchronous run, and compare their curves in the report')
+    .option(
+      '--steps <n>',
+      'train this many steps; 400 is the full length (default: as many as fit about three minutes here)',
+      whole(40, 100_000),
+    )
     .action(async (options: QuickstartOptions) => finish(await quickstart(options, context())));
   const training = command(
     'train [run.yaml]',

@@ -1,7 +1,9 @@
-# docs.evcc.io/en/integrations/mqtt-api
+# Source: docs.evcc.io/en/integrations/mqtt-api and evcc's server/mqtt.go. Older versions publish gridPower,
+# batteryPower and batterySoc. Without a battery, no battery topic is published.
 name: evcc (MQTT)
-about: the same as evcc, by the broker that it publishes to
+about: grid, PV, battery and consumption from evcc, through its MQTT broker
 source: mqtt
+aggregator: true
 settings:
   host: { about: address of the broker }
   port: { about: its port, default: 1883 }
@@ -12,8 +14,38 @@ url: "mqtt://{host}:{port}"
 user: "{user}"
 password: "{password}"
 values:
-  - { quantity: grid-power, unit: W, from: { topic: "{topic}/site/grid/power" } }
+  - quantity: grid-power
+    unit: W
+    from:
+      first:
+        - { topic: "{topic}/site/grid/power", optional: true }
+        - { topic: "{topic}/site/gridPower", optional: true }
   - { quantity: pv-power, unit: W, from: { topic: "{topic}/site/pvPower" } }
-  - { quantity: battery-power, unit: W, from: { topic: "{topic}/site/battery/power" } }
-  - { quantity: battery-charge, unit: "%", from: { topic: "{topic}/site/battery/soc" } }
-  - { quantity: load-power, unit: W, from: { topic: "{topic}/site/homePower" } }
+  - quantity: battery-power
+    unit: W
+    optional: true
+    from:
+      first:
+        - { topic: "{topic}/site/battery/power", optional: true }
+        - { topic: "{topic}/site/batteryPower", optional: true }
+  - quantity: battery-charge
+    unit: "%"
+    optional: true
+    from:
+      first:
+        - { topic: "{topic}/site/battery/soc", optional: true }
+        - { topic: "{topic}/site/batterySoc", optional: true }
+  # homePower excludes the loadpoints.
+  - quantity: load-power
+    unit: W
+    from:
+      sum:
+        - { topic: "{topic}/site/homePower" }
+        - { topic: "{topic}/loadpoints/1/chargePower", optional: true }
+        - { topic: "{topic}/loadpoints/2/chargePower", optional: true }
+        - { topic: "{topic}/loadpoints/3/chargePower", optional: true }
+        - { topic: "{topic}/loadpoints/4/chargePower", optional: true }
+        - { topic: "{topic}/loadpoints/5/chargePower", optional: true }
+        - { topic: "{topic}/loadpoints/6/chargePower", optional: true }
+        - { topic: "{topic}/loadpoints/7/chargePower", optional: true }
+        - { topic: "{topic}/loadpoints/8/chargePower", optional: true }

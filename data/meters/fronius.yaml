@@ -1,5 +1,6 @@
-# Fronius Solar API V1 (42,0410,2012): P_Grid + is import, P_Akku + is discharge, P_Load is negative when the home consumes, P_PV is null when no
-# inverter runs.
+# Source: Fronius Solar API V1 (42,0410,2012). Import and discharge are positive; P_Load is negative while the home
+# consumes. P_PV is null while no inverter runs, P_Grid and P_Load without a Smart Meter, and P_Akku while no battery
+# is active.
 name: Fronius
 about: Fronius inverters by their Solar API, with smart meter and battery
 notes: Switch the Solar API on under Communication (GEN24) in its settings.
@@ -10,7 +11,25 @@ url: "http://{host}"
 timeoutS: 10
 values:
   - { quantity: pv-power, unit: W, none: 0, from: { get: /solar_api/v1/GetPowerFlowRealtimeData.fcgi, path: Body.Data.Site.P_PV } }
-  - { quantity: grid-power, unit: W, from: { get: /solar_api/v1/GetPowerFlowRealtimeData.fcgi, path: Body.Data.Site.P_Grid } }
-  - { quantity: battery-power, unit: W, from: { get: /solar_api/v1/GetPowerFlowRealtimeData.fcgi, path: Body.Data.Site.P_Akku } }
-  - { quantity: battery-charge, unit: "%", from: { get: /solar_api/v1/GetPowerFlowRealtimeData.fcgi, path: Body.Data.Inverters.1.SOC } }
-  - { quantity: load-power, unit: W, scale: -1, from: { get: /solar_api/v1/GetPowerFlowRealtimeData.fcgi, path: Body.Data.Site.P_Load } }
+  - quantity: grid-power
+    unit: W
+    optional: true
+    from: { get: /solar_api/v1/GetPowerFlowRealtimeData.fcgi, path: Body.Data.Site.P_Grid }
+  - quantity: battery-power
+    unit: W
+    optional: true
+    from:
+      first:
+        - { get: /solar_api/v1/GetPowerFlowRealtimeData.fcgi, path: Body.Data.Site.P_Akku }
+        # A battery in standby has a charge and no power: 0 W.
+        - { get: /solar_api/v1/GetPowerFlowRealtimeData.fcgi, path: "Body.Data.Inverters[*].SOC", aggregate: mean, scale: 0 }
+  # The battery can be on any inverter of the system.
+  - quantity: battery-charge
+    unit: "%"
+    optional: true
+    from: { get: /solar_api/v1/GetPowerFlowRealtimeData.fcgi, path: "Body.Data.Inverters[*].SOC", aggregate: mean, optional: true }
+  - quantity: load-power
+    unit: W
+    scale: -1
+    optional: true
+    from: { get: /solar_api/v1/GetPowerFlowRealtimeData.fcgi, path: Body.Data.Site.P_Load }

@@ -1,4 +1,4 @@
-# shelly-api-docs.shelly.cloud, EM1: act_power in W.
+# shelly-api-docs.shelly.cloud, EM1: act_power in W. For PV the clamp's direction does not matter.
 name: Shelly EM
 about: one clamp of a Shelly Pro EM or EM Gen3
 source: http
@@ -10,4 +10,4 @@ settings:
 url: "http://{host}"
 authorization: { kind: digest, user: admin, password: "{password}" }
 values:
-  - { quantity: "{quantity}", unit: W, from: { get: "/rpc/EM1.GetStatus?id={channel}", path: act_power } }
+  - { quantity: "{quantity}", unit: W, absolute: true, from: { get: "/rpc/EM1.GetStatus?id={channel}", path: act_power } }

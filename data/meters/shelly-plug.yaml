@@ -1,4 +1,5 @@
-# shelly-api-docs.shelly.cloud, Switch: apower in W, aenergy.total in Wh.
+# shelly-api-docs.shelly.cloud, Switch: apower in W, aenergy.total in Wh. Production is negative on Gen3 and later,
+# and positive on older models; evcc drops the sign too (meter/shelly.go).
 name: Shelly Plus plug
 about: a Shelly Plus, Pro or Gen3 switch or plug that measures, as in front of this machine
 source: http
@@ -10,4 +11,4 @@ settings:
 url: "http://{host}"
 authorization: { kind: digest, user: admin, password: "{password}" }
 values:
-  - { quantity: "{quantity}", unit: W, from: { get: "/rpc/Switch.GetStatus?id={channel}", path: apower } }
+  - { quantity: "{quantity}", unit: W, absolute: true, from: { get: "/rpc/Switch.GetStatus?id={channel}", path: apower } }

@@ -74,17 +74,26 @@ export async function checkMeter(
 /** What the owner of such a device has to switch on. */
 const hintOf = (nameOrFile: string): string => (nameOrFile === MACHINE ? '' : (readTemplate(nameOrFile).notes ?? ''));
 
-const failed = (outcomes: readonly Outcome[]): boolean => outcomes.some(({ ok }) => !ok);
+const failed = (outcomes: readonly Outcome[]): boolean =>
+  outcomes.some((outcome) => !outcome.ok && !isAbsent(outcome, outcomes));
+
+/** A part that is not installed is no fault, unless the device has no part at all. */
+const isAbsent = (outcome: Outcome, all: readonly Outcome[]): boolean =>
+  !outcome.ok && outcome.absent === true && all.some(({ ok }) => ok);
 
 function exitCode(outcomes: readonly Outcome[], findings: readonly Finding[]): number {
-  for (const outcome of outcomes) if (!outcome.ok) return outcome.problem.exitCode;
+  for (const outcome of outcomes) if (!outcome.ok && !isAbsent(outcome, outcomes)) return outcome.problem.exitCode;
   return findings.some(({ severity }) => severity === 'wrong') ? 1 : 0;
 }
 
 const inJson = (outcome: Outcome): unknown =>
   outcome.ok
     ? { ...outcome.reading, ageMs: outcome.ageMs ?? 0 }
-    : { quantity: outcome.quantity, problem: outcome.problem.toJSON() };
+    : {
+        quantity: outcome.quantity,
+        problem: outcome.problem.toJSON(),
+        ...(outcome.absent === true ? { absent: true } : {}),
+      };
 
 function show(
   name: string,
@@ -105,7 +114,8 @@ function show(
       const how = `${origin.quality}${origin.method === name ? '' : `: ${sanitized(origin.method)}`}${age === 0 ? '' : ` · ${age} s old`}`;
       print(`${label}${amount(outcome.quantity, value, unit).padStart(14)}   ${how}`);
       if (origin.insteadOf !== undefined) print(`${' '.repeat(34)}instead of ${sanitized(origin.insteadOf)}`);
-    } else if (outcome.problem === said) print(`${label}${colour(31, 'unknown'.padStart(14))}   as above`);
+    } else if (isAbsent(outcome, outcomes)) print(`${label}${'not installed'.padStart(14)}`);
+    else if (outcome.problem === said) print(`${label}${colour(31, 'unknown'.padStart(14))}   as above`);
     else {
       said = outcome.problem;
       print(`${label}${colour(31, 'unknown'.padStart(14))}   ${said.code} ${sanitized(said.what)}`);

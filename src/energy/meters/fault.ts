@@ -46,6 +46,13 @@ export const unusable = (
   remedy = 'Check the template against the device’s firmware.',
 ): HelioError => new HelioError('HELIO-6102', `${device}: ${what}.`, remedy);
 
+/** The device answered, and has no such field, register, model or topic. An optional term tolerates this. */
+export class MissingValue extends HelioError {
+  constructor(device: string, what: string, remedy = 'Check the template against the device’s firmware.') {
+    super('HELIO-6102', `${device}: ${what}.`, remedy);
+  }
+}
+
 /**
  * A promise with an end: what comes later is dropped.
  *

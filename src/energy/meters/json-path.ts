@@ -1,15 +1,17 @@
 /**
  * Where a number is in a JSON document: `a.b[0].c`, `Body.Data.Inverters.1.SOC`, `consumption[measurementType=net-consumption].wNow`,
- * `["em:0"].total_act_power`. A step is a name, an index, or the first element whose field has a value.
+ * `["em:0"].total_act_power`. A step is a name, an index, or the first element whose field has a value. `[*]` is every
+ * element of a list or object.
  */
 export type Step =
   | { readonly kind: 'name'; readonly name: string }
   | { readonly kind: 'index'; readonly index: number }
+  | { readonly kind: 'every' }
   | { readonly kind: 'where'; readonly field: string; readonly value: string };
 
 const MOST_STEPS = 20;
 const STEP =
-  /\.?([\p{L}\p{N}_-]+)|\[(\d{1,6})\]|\["([^"\]]{1,200})"\]|\[([\p{L}\p{N}_-]{1,100})=([\p{L}\p{N} _.:-]{1,200})\]/uy;
+  /\.?([\p{L}\p{N}_-]+)|\[(\d{1,6})\]|\["([^"\]]{1,200})"\]|\[([\p{L}\p{N}_-]{1,100})=([\p{L}\p{N} _.:-]{1,200})\]|\[\*\]/uy;
 
 /** @returns undefined when the text is no path */
 export function parsePath(text: string): readonly Step[] | undefined {
@@ -23,29 +25,30 @@ export function parsePath(text: string): readonly Step[] | undefined {
     if (name !== undefined && whole.startsWith('.') === (at === 0)) return undefined;
     if (name !== undefined || quoted !== undefined) steps.push({ kind: 'name', name: (name ?? quoted)! });
     else if (index !== undefined) steps.push({ kind: 'index', index: Number(index) });
-    else steps.push({ kind: 'where', field: field!, value: value! });
+    else if (field === undefined) steps.push({ kind: 'every' });
+    else steps.push({ kind: 'where', field, value: value! });
   }
   return steps.length === 0 ? undefined : steps;
 }
 
-/** What is there; undefined where nothing is. */
-export function at(document: unknown, steps: readonly Step[]): unknown {
-  let node = document;
-  for (const step of steps) {
-    if (typeof node !== 'object' || node === null) return undefined;
-    node = next(node, step);
-  }
-  return node;
-}
+/** The first match; undefined where nothing is. */
+export const at = (document: unknown, steps: readonly Step[]): unknown => matches(document, steps)[0];
 
-function next(node: object, step: Step): unknown {
+/** Every match. A field that does not exist is an undefined entry; an empty or null list has no entries. */
+export const matches = (document: unknown, steps: readonly Step[]): readonly unknown[] =>
+  steps.reduce<readonly unknown[]>((nodes, step) => nodes.flatMap((node) => next(node, step)), [document]);
+
+function next(node: unknown, step: Step): readonly unknown[] {
+  if (node === null) return step.kind === 'every' ? [] : [undefined];
+  if (typeof node !== 'object') return [undefined];
+  if (step.kind === 'every') return Object.values(node);
   if (step.kind === 'where') {
     const { field, value } = step;
     const has = (item: unknown): boolean =>
       typeof item === 'object' && item !== null && String(own(item, field)) === value;
-    return Array.isArray(node) ? node.find(has) : undefined;
+    return Array.isArray(node) ? node.filter(has) : [undefined];
   }
-  return own(node, step.kind === 'index' ? String(step.index) : step.name);
+  return [own(node, step.kind === 'index' ? String(step.index) : step.name)];
 }
 
 const own = (node: object, name: string): unknown =>

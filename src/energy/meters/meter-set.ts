@@ -1,14 +1,21 @@
 import type { HelioError } from '../../errors.ts';
-import { worstQuality } from '../figure.ts';
-import { type Meter, type Outcome, QUANTITY_UNITS, type Quantity, type Reading } from './reading.ts';
+import { combined } from './combine.ts';
+import type { Meter, Outcome, Quantity, Reading } from './reading.ts';
 import { type Doubt, stuck, type Trace, weigh } from './watch.ts';
 
 /** What is known of one quantity of one meter. */
 export interface Held {
   readonly meter: string;
+  /** Position of the meter in the set: two meters may have the same name. */
+  readonly index?: number;
+  readonly isAggregator?: boolean | undefined;
+  readonly isSeparate?: boolean | undefined;
   readonly quantity: Quantity;
-  /** `never`: nothing came yet. `stale`: too old. `doubted`: it came, and cannot be. None of them is a value. */
-  readonly state: 'fresh' | 'stale' | 'never' | 'doubted';
+  /**
+   * `never`: nothing came yet. `stale`: too old. `doubted`: it came, and cannot be. `absent`: the home has no such part.
+   * A part that once had a value is never absent: a battery that drops off its bus may still discharge.
+   */
+  readonly state: 'fresh' | 'stale' | 'never' | 'doubted' | 'absent';
   /** The last one that was believed, whatever its age. */
   readonly reading?: Reading;
   readonly ageMs?: number;
@@ -31,14 +38,12 @@ const INTERVAL_MS = 10_000;
 /** A meter that fails is asked ever more rarely, and at least this often. */
 const MOST_BACK_OFF_MS = 5 * 60_000;
 
-/** What several devices have each a part of; of everything else the meter that is listed first is believed. */
-const ADDED: ReadonlySet<Quantity> = new Set<Quantity>(['pv-power', 'battery-power', 'pv-energy']);
-
 interface Entry {
   trace: Trace;
   /** Monotonic time of the last reading that was believed. */
   believedAtMs?: number;
   doubt?: Doubt | undefined;
+  isAbsent?: boolean;
   failures: number;
   problem?: HelioError | undefined;
 }
@@ -109,28 +114,14 @@ export class MeterSet {
 
   /** @returns undefined unless it is fresh: of what several meters have a part of, unless each is */
   value(quantity: Quantity): Reading | undefined {
-    const held = this.held().filter((each) => each.quantity === quantity);
-    if (!ADDED.has(quantity)) return held.find(({ state }) => state === 'fresh')?.reading;
-    if (held.length === 0 || held.some(({ state }) => state !== 'fresh')) return undefined;
-    const parts = held.map(({ reading }) => reading!);
-    if (parts.length === 1) return parts[0];
-    return {
-      quantity,
-      value: parts.reduce((sum, { value }) => sum + value, 0),
-      unit: QUANTITY_UNITS[quantity],
-      atMs: Math.min(...parts.map(({ atMs }) => atMs)),
-      origin: {
-        quality: worstQuality(parts.map(({ origin }) => origin.quality)),
-        method: parts.map(({ origin }) => origin.method).join(' + '),
-      },
-    };
+    return combined(this.held(), quantity);
   }
 
   /** Everything, in the order of the meters. */
   held(): readonly Held[] {
     const nowMs = this.#monotonicMs();
-    return this.#polled.flatMap(({ meter, entries }) =>
-      meter.quantities.map((quantity) => heldOf(meter, quantity, entries.get(quantity), nowMs)),
+    return this.#polled.flatMap(({ meter, entries }, index) =>
+      meter.quantities.map((quantity) => ({ ...heldOf(meter, quantity, entries.get(quantity), nowMs), index })),
     );
   }
 
@@ -147,7 +138,10 @@ export class MeterSet {
         entry.doubt = doubt;
         entry.problem = undefined;
         if (doubt === undefined) entry.believedAtMs = nowMs - (outcome.ageMs ?? 0);
-      } else entry.problem = outcome.problem;
+      } else {
+        entry.problem = outcome.problem;
+        entry.isAbsent ||= outcome.absent === true;
+      }
       entry.failures = outcome.ok && entry.doubt === undefined ? 0 : entry.failures + 1;
     }
     this.#watchForStuck(polled, outcomes);
@@ -175,14 +169,22 @@ export class MeterSet {
   }
 }
 
-function heldOf({ name, staleAfterMs }: Meter, quantity: Quantity, entry: Entry | undefined, nowMs: number): Held {
+function heldOf(
+  { name, staleAfterMs, isAggregator, isSeparate }: Meter,
+  quantity: Quantity,
+  entry: Entry | undefined,
+  nowMs: number,
+): Held {
   const { trace, believedAtMs, doubt, failures = 0, problem } = entry ?? { trace: {} };
   const reading = trace.believed;
   const ageMs = believedAtMs === undefined ? undefined : nowMs - believedAtMs;
+  const unseen = entry?.isAbsent === true ? 'absent' : 'never';
   const state =
-    doubt !== undefined ? 'doubted' : ageMs === undefined ? 'never' : ageMs > staleAfterMs ? 'stale' : 'fresh';
+    doubt !== undefined ? 'doubted' : ageMs === undefined ? unseen : ageMs > staleAfterMs ? 'stale' : 'fresh';
   return {
     meter: name,
+    isAggregator,
+    isSeparate,
     quantity,
     state,
     failures,

@@ -89,7 +89,7 @@ async function homeAssistant(template: TemplateOf<'home-assistant'>, common: Com
 }
 
 function meterOf<T extends AnyTerm>(
-  { filled: { template, signOf }, clock }: Common,
+  { filled: { template, signOf, isSeparate, warnings = [] }, clock }: Common,
   values: () => readonly ValueOf<T>[] | undefined,
   notes: () => readonly string[],
   poll: () => Promise<ReadWanted<T>>,
@@ -99,8 +99,10 @@ function meterOf<T extends AnyTerm>(
   return {
     name,
     staleAfterMs: template.staleAfterS * 1_000,
+    isAggregator: template.aggregator ?? template.values === 'energy-dashboard',
+    isSeparate,
     get notes() {
-      return notes();
+      return [...warnings, ...notes()];
     },
     get quantities() {
       return values()?.map(({ quantity }) => quantity) ?? EXPECTED;
@@ -122,7 +124,16 @@ function meterOf<T extends AnyTerm>(
             ageMs = Math.max(ageMs, ms);
           };
           const { unit } = value;
-          const evaluated = await evaluate(value.from, (term) => read(term, { quantity, unit, aged }));
+          const evaluated = await evaluate(
+            value.from,
+            (term, isCondition = false) =>
+              read(term, isCondition ? { quantity, isCondition } : { quantity, unit, aged }),
+            name,
+          );
+          if (evaluated.value === null && value.optional === true && value.none === undefined) {
+            outcomes.push({ ok: false, quantity, absent: true, problem: notInstalled(name, quantity) });
+            continue;
+          }
           const reading = readingOf(value, evaluated, signOf(quantity), name, clock() - ageMs);
           outcomes.push({ ok: true, quantity, reading, ageMs });
         } catch (error) {
@@ -135,6 +146,9 @@ function meterOf<T extends AnyTerm>(
     close,
   };
 }
+
+const notInstalled = (name: string, quantity: Quantity): HelioError =>
+  unusable(name, `it reports no ${quantity}`, 'If the home has this part, check its connection to the device.');
 
 /** The device is not there: asking on would only wait. */
 const GONE: ReadonlySet<string> = new Set(['HELIO-6101', 'HELIO-6104', 'HELIO-6105']);
@@ -163,10 +177,12 @@ function readingOf<T>(
   name: string,
   atMs: number,
 ): Reading {
-  const { quantity, unit, scale = 1, sign, none, quality } = value;
+  const { quantity, unit, scale = 1, sign, none, absolute, quality } = value;
   if (raw === null && none === undefined)
     throw unusable(name, `it says that it has no ${quantity}`, 'It may be asleep, or have no such part.');
-  const scaled = raw === null ? none! : raw * scale * sign * turned;
+  // Adding 0 turns -0 into 0.
+  const signed = raw === null ? none! : raw * scale * sign * turned + 0;
+  const scaled = absolute === true && quantity === 'pv-power' ? Math.abs(signed) : signed;
   const number = raw === null || unit === undefined ? scaled : converted(scaled, unit);
   const origin: Origin =
     raw === null
@@ -184,7 +200,12 @@ function bounded(quantity: Quantity, value: number, name: string): number {
     case 'W':
       if (Math.abs(value) > MOST_W) throw impossible(`and no home has more than ${MOST_W} W`);
       if (quantity === 'grid-power' || quantity === 'battery-power' || value >= 0) return value;
-      if (value < -STANDBY_W) throw impossible('and it is never negative');
+      if (value < -STANDBY_W)
+        throw unusable(
+          name,
+          `${quantity} is ${value}, and it is never negative`,
+          `If the meter is installed in reverse, set sign.${quantity}=-1. If that is already set, remove it.`,
+        );
       return 0;
     case '%':
       if (value < 0 || value > 101) throw impossible('and a charge is from 0 to 100 %');

@@ -31,7 +31,7 @@ export type Quantity = keyof typeof QUANTITY_UNITS;
 export type Unit = (typeof QUANTITY_UNITS)[Quantity];
 export const QUANTITIES = Object.keys(QUANTITY_UNITS) as [Quantity, ...Quantity[]];
 
-/** Quantities that have a direction: the only ones whose sign can be turned. */
+/** Quantities that can be negative. */
 export const SIGNED: ReadonlySet<Quantity> = new Set<Quantity>(['grid-power', 'battery-power']);
 
 /** Counters: they only ever go up. */
@@ -57,7 +57,13 @@ export interface Reading {
  */
 export type Outcome =
   | { readonly ok: true; readonly quantity: Quantity; readonly reading: Reading; readonly ageMs?: number }
-  | { readonly ok: false; readonly quantity: Quantity; readonly problem: HelioError };
+  | {
+      readonly ok: false;
+      readonly quantity: Quantity;
+      readonly problem: HelioError;
+      /** The device works, and the home has no such part. */
+      readonly absent?: boolean;
+    };
 
 /** Something that can be asked what it measures. */
 export interface Meter {
@@ -65,6 +71,10 @@ export interface Meter {
   readonly quantities: readonly Quantity[];
   /** What was read longer ago counts as unknown. */
   readonly staleAfterMs: number;
+  /** It reports the totals of the whole home, as evcc and Home Assistant do. */
+  readonly isAggregator?: boolean;
+  /** The owner's setting `separate`: whether its panels and battery are in no other meter's values. */
+  readonly isSeparate?: boolean | undefined;
   /** Never rejects for what the device does: a failure is an outcome of each quantity that it concerns. */
   read(): Promise<readonly Outcome[]>;
   close(): Promise<void>;

@@ -1,5 +1,5 @@
 import { HelioError } from '../../errors.ts';
-import { type Quantity, SIGNED } from './reading.ts';
+import { QUANTITIES, QUANTITY_UNITS, type Quantity, SIGNED } from './reading.ts';
 import type { MeterTemplate } from './template.ts';
 import { checkFilled } from './template-file.ts';
 
@@ -10,12 +10,16 @@ export interface Filled {
   readonly template: MeterTemplate;
   /** What the owner turns, over what the template says. */
   signOf(quantity: Quantity): 1 | -1;
+  /** The setting `separate`; undefined where it is not given. */
+  readonly isSeparate?: boolean | undefined;
+  /** Settings that are valid and have no effect on this device. */
+  readonly warnings?: readonly string[];
 }
 
 /**
  * A template for one device of one home: every `{name}` replaced by its setting. What names a setting that is optional and not given is left
- * out. Beside a template's own settings `sign: -1` turns what has a direction, `sign.grid-power: -1` one of it, and `selfSigned: true`
- * accepts a certificate that nobody vouches for.
+ * out. Every template also takes `sign` and `sign.QUANTITY` (invert powers), `selfSigned` (accept a self-signed certificate) and
+ * `separate` (see `countedParts`).
  *
  * @throws HelioError HELIO-6103 for a setting that is missing, unknown or of no use
  */
@@ -24,13 +28,14 @@ export function filledIn(template: MeterTemplate, settings: Settings): Filled {
   const signs = takeSigns(given, template.name);
   const selfSigned = Object.hasOwn(template.settings, 'selfSigned') ? undefined : given.get('selfSigned');
   if (selfSigned !== undefined) given.delete('selfSigned');
+  const isSeparate = Object.hasOwn(template.settings, 'separate') ? undefined : takeSeparate(given, template.name);
   const known = Object.keys(template.settings);
   for (const name of given.keys())
     if (!known.includes(name))
       throw new HelioError(
         'HELIO-6103',
         `${template.name} has no setting ${name}.`,
-        `It has: ${[...known, 'sign', 'selfSigned'].join(', ')}.`,
+        `It has: ${[...known, 'sign', 'selfSigned', 'separate'].join(', ')}.`,
       );
   const values = new Map<string, Setting | undefined>();
   for (const [name, { about, default: standard, optional }] of Object.entries(template.settings)) {
@@ -49,9 +54,38 @@ export function filledIn(template: MeterTemplate, settings: Settings): Filled {
     { ...filled, settings: declared, ...(selfSigned === undefined ? {} : { selfSigned }) },
     template.name,
   );
+  return { template: checked, isSeparate, ...signsFor(checked, signs) };
+}
+
+function takeSeparate(given: Map<string, Setting>, name: string): boolean | undefined {
+  const value = given.get('separate');
+  given.delete('separate');
+  if (value === undefined) return undefined;
+  if (String(value) !== 'true' && String(value) !== 'false')
+    throw new HelioError('HELIO-6103', `${name}: separate is ${value}.`, 'Set it to true or false.');
+  return String(value) === 'true';
+}
+
+const POWERS: readonly string[] = QUANTITIES.filter((quantity) => QUANTITY_UNITS[quantity] === 'W');
+
+/** A bare `sign` inverts grid and battery power. On a device that has neither, such as a plug, it inverts the powers that it has. */
+function signsFor(
+  { name, values }: MeterTemplate,
+  signs: ReadonlyMap<string, 1 | -1>,
+): Pick<Filled, 'signOf' | 'warnings'> {
+  const powers =
+    values === 'energy-dashboard' ? POWERS : values.map(({ quantity }) => quantity).filter((q) => POWERS.includes(q));
+  const signed = powers.filter((quantity) => SIGNED.has(quantity as Quantity));
+  const byDefault = signed.length > 0 ? signed : powers;
   return {
-    template: checked,
-    signOf: (quantity) => (SIGNED.has(quantity) ? (signs.get(quantity) ?? signs.get('') ?? 1) : 1),
+    signOf: (quantity) => signs.get(quantity) ?? (byDefault.includes(quantity) ? (signs.get('') ?? 1) : 1),
+    warnings: [...signs.keys()]
+      .filter((quantity) => (quantity === '' ? powers.length === 0 : !powers.includes(quantity)))
+      .map((quantity) =>
+        quantity === ''
+          ? `The setting sign has no effect: ${name} measures no power.`
+          : `The setting sign.${quantity} has no effect: ${name} does not measure ${quantity}.`,
+      ),
   };
 }
 
@@ -108,11 +142,11 @@ function takeSigns(given: Map<string, Setting>, name: string): ReadonlyMap<strin
   for (const [key, value] of [...given]) {
     if (key !== 'sign' && !key.startsWith('sign.')) continue;
     const quantity = key.slice('sign.'.length);
-    if (key !== 'sign' && !([...SIGNED] as string[]).includes(quantity))
+    if (key !== 'sign' && !POWERS.includes(quantity))
       throw new HelioError(
         'HELIO-6103',
-        `${name}: ${key} turns what has no direction.`,
-        `Only ${[...SIGNED].join(' and ')} have one.`,
+        `${name} has no setting ${key}: only a power can be inverted.`,
+        `Use one of: ${POWERS.map((power) => `sign.${power}`).join(', ')}.`,
       );
     if (Number(value) !== 1 && Number(value) !== -1)
       throw new HelioError('HELIO-6103', `${name}: ${key} is ${value}.`, 'It is 1 or -1.');

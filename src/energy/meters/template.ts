@@ -27,13 +27,17 @@ const scale = z.number().min(-1e9).max(1e9).optional().describe('Multiplies the 
 const optional = z
   .boolean()
   .optional()
-  .describe('In a sum: counts as 0 where the device says that it has no such part, as a second string of panels.');
-const is = text(100)
+  .describe(
+    'The device may lack this field, register or topic. In a sum it then counts as 0; as a condition it holds.',
+  );
+const state = z.union([text(100), z.int()]);
+const states = z.union([state, z.array(state).min(1).max(40)]).optional();
+const is = states.describe('The value is a state: 1 for these states, otherwise 0.');
+const isNot = states.describe('With `is`: the states that mean 0. Any other state is then reported as unknown.');
+const aggregate = z
+  .enum(['sum', 'mean', 'count'])
   .optional()
-  .describe('The value is text: 1 when this is one of its words, else 0. For on/off quantities.');
-const isNot = text(100)
-  .optional()
-  .describe('With `is`: the word that means 0. A text with neither, such as "starting", then says nothing.');
+  .describe('Combines every match of the path, such as batteries[*].power.');
 const jsonPath = text().refine((path) => parsePath(path.replace(/\{\w+\}/g, '0')) !== undefined, {
   error: 'no path; one is like a.b[0].c, list[field=value].c or ["odd name"].c',
 });
@@ -47,37 +51,57 @@ const nutName = z.string().regex(/^[\w.:-]{1,100}$|^\{[A-Za-z]\w{0,39}\}$/, { er
 const register = z.enum(REGISTER_TYPE_NAMES);
 const offset = z.int().min(0).max(1_000);
 
+const TESTS = {
+  above: z.number().optional().describe('Holds when the value is greater than this.'),
+  below: z.number().optional().describe('Holds when the value is less than this.'),
+  mask: z.int().min(1).max(0xffff).optional().describe('Holds when one of these bits is set.'),
+  otherwise: text().optional().describe('Error message when the condition fails. Without it the term has no value.'),
+};
+
+/** A term with its `when`: conditions are terms of the same source, and hold when they are not 0. */
+const guarded = <S extends z.ZodRawShape, C extends z.ZodType>(shape: S, condition: C) =>
+  z.strictObject({
+    ...shape,
+    when: z.array(condition).min(1).max(5).optional().describe('The term has a value only while all of these hold.'),
+  });
+const term = <S extends z.ZodRawShape>(shape: S) => guarded(shape, z.strictObject({ ...shape, ...TESTS }));
+
+const REGISTER = {
+  register: z.int().min(0).max(65_535),
+  kind: z.enum(['input', 'holding']).default('holding'),
+  type: register,
+  lowWordFirst: z.boolean().optional(),
+  noneBits: z.boolean().optional().describe('The device says "none" by the highest or lowest number of the type.'),
+  is,
+  isNot,
+  scale,
+  optional,
+};
+const POINT = {
+  sunspec: z.array(z.int().min(1).max(65_534)).min(1).max(20).describe('Models that have the point at this offset.'),
+  offset: offset.describe('Registers from the beginning of the model, its id and length counted.'),
+  type: register,
+  scaleFactor: offset.optional().describe('Offset of the register with the power of ten.'),
+  is,
+  isNot,
+  scale,
+  optional,
+};
+
 const TERMS = {
-  http: z.strictObject({
+  http: term({
     get: pathOnDevice.describe('Path and query, after the url.'),
     path: jsonPath.optional().describe('Where in the JSON of the answer; without it the answer is the value itself.'),
+    aggregate,
     is,
     isNot,
     scale,
     optional,
   }),
-  modbus: z.union([
-    z.strictObject({
-      register: z.int().min(0).max(65_535),
-      kind: z.enum(['input', 'holding']).default('holding'),
-      type: register,
-      lowWordFirst: z.boolean().optional(),
-      noneBits: z.boolean().optional().describe('The device says "none" by the highest or lowest number of the type.'),
-      scale,
-      optional,
-    }),
-    z.strictObject({
-      sunspec: z.array(z.int().min(1).max(65_534)).min(1).max(20).describe('Models in which it stands at this offset.'),
-      offset: offset.describe('Registers from the beginning of the model, its id and length counted.'),
-      type: register,
-      scaleFactor: offset.optional().describe('Offset of the register with the power of ten.'),
-      scale,
-      optional,
-    }),
-  ]),
-  mqtt: z.strictObject({ topic: text(), path: jsonPath.optional(), is, isNot, scale, optional }),
-  'home-assistant': z.strictObject({ entity: text(), is, isNot, scale, optional }),
-  nut: z.strictObject({ variable: nutName, is, isNot, scale, optional }),
+  modbus: z.union([term(REGISTER), term(POINT)]),
+  mqtt: term({ topic: text(), path: jsonPath.optional(), aggregate, is, isNot, scale, optional }),
+  'home-assistant': term({ entity: text(), is, isNot, scale, optional }),
+  nut: term({ variable: nutName, is, isNot, scale, optional }),
 } as const;
 
 export type Source = keyof typeof TERMS;
@@ -105,6 +129,14 @@ const value = <T extends z.ZodType>(term: T) =>
       .number()
       .optional()
       .describe('What it means when the device says "none", where its maker documents that: an inverter asleep is 0.'),
+    optional: z
+      .boolean()
+      .optional()
+      .describe('The home may lack this part, such as a battery: no value then means "not installed".'),
+    absolute: z
+      .boolean()
+      .optional()
+      .describe('For pv-power: the sign is dropped, because models differ in how they report production.'),
     quality: z
       .enum(['measured', 'modelled'])
       .default('measured')
@@ -128,6 +160,10 @@ const common = {
     )
     .default({})
     .describe('What the owner says of this one device; {name} stands for it in other texts.'),
+  aggregator: z
+    .boolean()
+    .optional()
+    .describe('It reports the totals of the whole home, as an energy manager does. Other meters are not added.'),
   staleAfterS: z.number().min(1).max(86_400).default(120).describe('Older values count as unknown.'),
   timeoutS: z.number().min(0.1).max(60).default(5).describe('How long an answer may take.'),
 };
@@ -238,6 +274,8 @@ export interface ValueOf<T> {
   readonly scale?: number | undefined;
   readonly sign: 1 | -1;
   readonly none?: number | undefined;
+  readonly optional?: boolean | undefined;
+  readonly absolute?: boolean | undefined;
   readonly quality: 'measured' | 'modelled';
   readonly from: Expression<T>;
 }

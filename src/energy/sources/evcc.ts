@@ -55,16 +55,39 @@ export interface EvccState {
   readonly vehicles: readonly Vehicle[];
   /** Whether evcc charges with power from the grid, as it is cheap or clean now. */
   readonly isCheap: boolean;
+  /** What evcc reported that this version does not know. */
+  readonly warnings?: readonly string[];
 }
 
 /** @throws NoAnswer where it is no state of evcc */
 export function evccState(answer: unknown): EvccState {
   const { loadpoints } = shaped(NAME, stateSchema, unwrapped(answer));
+  const warnings = loadpoints.flatMap((loadpoint, i) =>
+    isKnownMode(loadpoint.mode)
+      ? []
+      : [
+          `evcc reports the unknown charge mode ${JSON.stringify(printable(loadpoint.mode!))} for ${nameOf(loadpoint, i)}; it is treated as solar charging, so the vehicle keeps its priority.`,
+        ],
+  );
   return {
+    ...(warnings.length === 0 ? {} : { warnings }),
     vehicles: loadpoints.flatMap((loadpoint, i) => waiting(loadpoint, i) ?? []),
     isCheap: loadpoints.some(({ charging, smartCostActive }) => charging === true && smartCostActive === true),
   };
 }
+
+/** Modes that follow the solar surplus. evcc 0.316 replaced `pv` and `minpv` with `smart` (evcc pull request 32490). */
+const SOLAR_MODES: readonly string[] = ['smart', 'pv', 'minpv'];
+/** Modes in which more surplus changes nothing. The mode is empty while evcc starts. */
+const FIXED_MODES: readonly string[] = ['off', 'now', ''];
+const isKnownMode = (mode: Loadpoint['mode']): boolean => [...SOLAR_MODES, ...FIXED_MODES].includes(mode ?? '');
+
+const printable = (text: string): string =>
+  text
+    .replaceAll(/[\p{C}\p{Zl}\p{Zp}]/gu, ' ')
+    .trim()
+    .slice(0, MOST_TITLE);
+const nameOf = ({ title }: Loadpoint, index: number): string => printable(title ?? '') || `charger ${index + 1}`;
 
 const VOLTS = 230;
 /** A car that takes less of what it is offered is nearly full, and would take no more. */
@@ -73,7 +96,7 @@ const TAKES_ALL = 0.8;
 /** A load point that would take more of the sun; undefined for one that would not. */
 function waiting(point: Loadpoint, index: number): Vehicle | undefined {
   const { mode, connected, charging, enabled, vehicleSoc, effectiveLimitSoc } = point;
-  if (connected !== true || (mode !== 'pv' && mode !== 'minpv')) return undefined;
+  if (connected !== true || FIXED_MODES.includes(mode ?? '')) return undefined;
   if (vehicleSoc && effectiveLimitSoc && vehicleSoc >= effectiveLimitSoc) return undefined;
   const perAmpereW = VOLTS * Math.min(3, Math.max(1, point.phasesActive || 1));
   const mostW = perAmpereW * (point.effectiveMaxCurrent || point.maxCurrent || 16);
@@ -84,11 +107,7 @@ function waiting(point: Loadpoint, index: number): Vehicle | undefined {
   if (charging === true && takesW < TAKES_ALL * offeredW) return undefined;
   if (takesW >= 0.95 * mostW) return undefined;
   return {
-    name:
-      (point.title ?? '')
-        .replaceAll(/[\p{C}\p{Zl}\p{Zp}]/gu, ' ')
-        .trim()
-        .slice(0, MOST_TITLE) || `charger ${index + 1}`,
+    name: nameOf(point, index),
     // While it charges, any power more is taken.
     leastW: charging === true ? 0 : perAmpereW * (point.effectiveMinCurrent || point.minCurrent || 6),
     moreW: mostW - takesW,
@@ -139,9 +158,11 @@ export class Evcc {
   async #ask(): Promise<void> {
     const { nowMs, say, timeoutMs = TIMEOUT_MS } = this.#deps;
     try {
+      const reported = this.#state?.warnings ?? [];
       this.#state = evccState(
         await fetchJson(NAME, urlOf(this.#address, '/api/state'), { timeoutMs, nowMs, again: AGAIN }),
       );
+      for (const warning of this.#state.warnings ?? []) if (!reported.includes(warning)) say(warning);
       this.#heardMs = nowMs();
       if (this.#problem !== undefined) say('evcc is heard again');
       this.#problem = undefined;

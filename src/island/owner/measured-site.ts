@@ -1,5 +1,6 @@
 import { type Home, hoursLeft } from '../../energy/home/index.ts';
-import type { MeterSet, Quantity } from '../../energy/meters/index.ts';
+import { combined, countedParts, silentParts } from '../../energy/meters/combine.ts';
+import type { Held, MeterSet, Quantity } from '../../energy/meters/index.ts';
 import {
   FULL_PERCENT,
   type Override,
@@ -11,6 +12,7 @@ import { homeOf, reservePercentOf } from '../../energy/site/home.ts';
 import { leastTrainW } from '../../energy/site/site-file.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
 import type { EvccState } from '../../energy/sources/evcc.ts';
+import { sunPosition } from '../../energy/sun/index.ts';
 import type { SiteView } from './governor.ts';
 
 /** What is known of a site from elsewhere than its meters. */
@@ -35,6 +37,9 @@ const NEEDED: readonly Quantity[] = ['grid-power', 'pv-power', 'battery-power', 
 /** An inverter holds its export limit about so closely, W. */
 const AT_LIMIT_W = 50;
 
+/** Inverters switch off before sunset and start after sunrise. Below this elevation panels give next to nothing. */
+const SUN_DOWN_DEG = 5;
+
 /** A real site: what its meters measure, and what sun, weather and an average household make of the rest. */
 export class MeasuredSite implements SiteView {
   readonly #site: Site;
@@ -54,16 +59,18 @@ export class MeasuredSite implements SiteView {
 
   now(nowMs: number, computeW: number): SiteNow {
     const { machine, household } = this.#site;
-    const measured = (quantity: Quantity): number | undefined => this.#value(quantity);
+    const held = this.#held(nowMs);
+    const measured = (quantity: Quantity): number | undefined => combined(held, quantity)?.value;
+    const has = (quantity: Quantity): boolean => countedParts(held, quantity).length > 0;
     const bounds = { idleW: machine.idleW, leastW: leastTrainW(machine), mostW: machine.trainW };
     const ownW = measured('compute-power') ?? computeW;
-    const hasGridMeter = this.#has('grid-power');
+    const hasGridMeter = has('grid-power');
     const totalW = measured('load-power');
     const mains = measured('mains');
     if (mains !== undefined) this.#isGridConnected = mains !== 0;
     const evcc = this.#around.evcc?.(nowMs);
     const batteryPercent = measured('battery-charge');
-    const pvW = measured('pv-power') ?? (this.#has('pv-power') ? undefined : this.#around.pvW(nowMs));
+    const pvW = measured('pv-power') ?? (has('pv-power') ? undefined : this.#around.pvW(nowMs));
     return {
       power: {
         pvW,
@@ -72,7 +79,7 @@ export class MeasuredSite implements SiteView {
         // The device counts this machine as part of the home.
         loadW: totalW === undefined ? (hasGridMeter ? undefined : household.averageW) : Math.max(0, totalW - ownW),
         computeW: ownW,
-        curtailedW: this.#curtailedW(nowMs, batteryPercent),
+        curtailedW: this.#curtailedW(nowMs, measured),
       },
       batteryPercent,
       // In an outage all of it is the home's.
@@ -91,7 +98,7 @@ export class MeasuredSite implements SiteView {
       signals: this.#around.signals(nowMs, bounds, ownW),
       override: this.#around.override(nowMs),
       silentMeter:
-        this.#silentMeter(nowMs) ??
+        this.#silentMeter(held, nowMs) ??
         (evcc !== undefined && evcc.state === undefined ? { name: 'evcc', sinceMs: evcc.heardMs } : undefined),
     };
   }
@@ -104,8 +111,12 @@ export class MeasuredSite implements SiteView {
    * What the inverter throws away, W. No device measures it: it is what the panels should give beyond what they do, while export is at its limit, or in an outage
    * with a full battery. Where training takes it and more, export leaves its limit, and this is 0.
    */
-  #curtailedW(nowMs: number, batteryPercent: number | undefined): number | undefined {
-    const [measuredW, gridW] = [this.#value('pv-power'), this.#value('grid-power')];
+  #curtailedW(nowMs: number, measured: (quantity: Quantity) => number | undefined): number | undefined {
+    const [measuredW, gridW, batteryPercent] = [
+      measured('pv-power'),
+      measured('grid-power'),
+      measured('battery-charge'),
+    ];
     const expectedW = this.#around.pvW(nowMs);
     if (measuredW === undefined || expectedW === undefined) return undefined;
     const { exportLimitW } = this.#home;
@@ -121,27 +132,41 @@ export class MeasuredSite implements SiteView {
     return hoursLeft(battery, (batteryPercent / 100) * battery.capacityWh, 0, this.#site.household.averageW);
   }
 
-  #value(quantity: Quantity): number | undefined {
-    return this.#meters.value(quantity)?.value;
-  }
-
-  #has(quantity: Quantity): boolean {
-    return this.#meters.held().some((held) => held.quantity === quantity);
-  }
-
-  /** The first meter of what is needed that is not fresh, and since when. */
-  #silentMeter(nowMs: number): SiteNow['silentMeter'] {
-    let first: SiteNow['silentMeter'];
-    for (const { meter, quantity, state } of this.#meters.held()) {
-      if (!NEEDED.includes(quantity)) continue;
-      const key = `${meter} ${quantity}`;
-      if (state === 'fresh') this.#silentSinceMs.delete(key);
-      else {
-        const sinceMs = this.#silentSinceMs.get(key) ?? nowMs;
-        this.#silentSinceMs.set(key, sinceMs);
-        first ??= { name: meter, sinceMs };
+  /**
+   * The meters' values. Many inverters switch their network interface off at night: while the sun is down, an inverter
+   * without a value produces 0 W, and the grid meter behind it is not missed. A battery is still missed.
+   */
+  #held(nowMs: number): readonly Held[] {
+    const held = this.#meters.held();
+    // A device that rejects the password is awake.
+    const asleep = held.filter(
+      ({ quantity, state, problem }) =>
+        quantity === 'pv-power' && state !== 'fresh' && state !== 'absent' && problem?.code !== 'HELIO-6104',
+    );
+    if (asleep.length === 0 || 90 - sunPosition(this.#site.location, nowMs).apparentZenithDeg >= SUN_DOWN_DEG)
+      return held;
+    return held.map((each): Held => {
+      const { meter, quantity, state, reading } = each;
+      if (state === 'fresh' || !asleep.some(({ index }) => index === each.index)) return each;
+      if (quantity === 'pv-power') {
+        const origin = { quality: 'assumed', method: `${meter} is asleep while the sun is down` } as const;
+        return { ...each, state: 'fresh', reading: { quantity, value: 0, unit: 'W', atMs: nowMs, origin } };
       }
-    }
-    return first;
+      const isBattery = quantity === 'battery-power' || quantity === 'battery-charge';
+      const isExpected = this.#site.battery !== undefined && combined(held, 'battery-charge') === undefined;
+      return isBattery && (reading !== undefined || isExpected) ? each : { ...each, state: 'absent' };
+    });
+  }
+
+  /** The meter that has left a needed quantity unknown for the longest time. */
+  #silentMeter(held: readonly Held[], nowMs: number): SiteNow['silentMeter'] {
+    const silent = NEEDED.flatMap((quantity) => silentParts(held, quantity)).map(({ meter, index, quantity }) => {
+      const key = `${index} ${quantity}`;
+      return { key, name: meter, sinceMs: this.#silentSinceMs.get(key) ?? nowMs };
+    });
+    this.#silentSinceMs.clear();
+    for (const { key, sinceMs } of silent) this.#silentSinceMs.set(key, sinceMs);
+    const [first] = silent.toSorted((a, b) => a.sinceMs - b.sinceMs);
+    return first === undefined ? undefined : { name: first.name, sinceMs: first.sinceMs };
   }
 }

@@ -151,7 +151,8 @@ export class SiteBooks {
     const has = (quantity: Quantity): boolean => this.#known.measured(quantity) !== undefined;
     const { solar, battery } = this.#site;
     if (gridW === undefined || !has('grid-power')) return undefined;
-    if (solar !== undefined && (pvW === undefined || !has('pv-power'))) return undefined;
+    // An inverter that is asleep measures nothing, and its 0 W leaves the split to the other meters.
+    if (solar !== undefined && pvW !== 0 && (pvW === undefined || !has('pv-power'))) return undefined;
     if (battery !== undefined && (batteryW === undefined || !has('battery-power'))) return undefined;
     const wh = (w: number | undefined): number => Math.max(0, w ?? 0) * hours;
     return {

@@ -10,7 +10,7 @@ export const said = (outcomes: readonly Outcome[]): Said =>
   Object.fromEntries(
     outcomes.map((o) => [
       o.quantity,
-      o.ok ? Number(o.reading.value.toFixed(6)) : `${o.problem.code} ${o.problem.what}`,
+      o.ok ? Number(o.reading.value.toFixed(6)) : o.absent === true ? 'absent' : `${o.problem.code} ${o.problem.what}`,
     ]),
   );
 

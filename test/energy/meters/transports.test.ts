@@ -169,7 +169,7 @@ describe.skipIf(findNut() === undefined)('NUT, against upsd with its dummy drive
   it('a UPS of which nothing is known yet has no outage', async () => {
     const { port } = kept(await nut({ ...UPS, 'ups.status': 'WAIT' }));
     expect(await read('nut', { port, ups: 'attic' })).toMatchObject({
-      mains: 'HELIO-6102 UPS (Network UPS Tools): it says that it has no mains.',
+      mains: 'HELIO-6102 UPS (Network UPS Tools): variable ups.status is "WAIT", which is none of OL, OB.',
     });
   });
 

@@ -42,6 +42,22 @@ describe('a car that charges with the sun', () => {
     ]);
   });
 
+  it('waits in the mode smart, which replaced pv and minpv (evcc pull request 32490)', () => {
+    const waiting = garage({ mode: 'smart', charging: false, enabled: false, chargePower: 0, offeredCurrent: 0 });
+    expect(evccState({ loadpoints: [waiting] })).toEqual({
+      vehicles: [{ name: 'Garage', leastW: 1_380, moreW: 3_680 }],
+      isCheap: false,
+    });
+  });
+
+  it('keeps its priority in an unknown mode, which is reported once', async () => {
+    answers['/api/state'] = { body: { loadpoints: [garage({ mode: 'eco' })] } };
+    const watch = new Evcc(address(), deps());
+    for (let i = 0; i < 3; i++, nowMs += 10_000) await watch.poll();
+    expect(watch.state(nowMs)?.vehicles).toHaveLength(1);
+    expect(said).toEqual([expect.stringMatching(/unknown charge mode "eco" for Garage/)]);
+  });
+
   it.each([
     ['charges as fast as it can', { chargePower: 3_650, offeredCurrent: 16 }],
     ['is nearly full and takes less than it is offered', { chargePower: 900, offeredCurrent: 16 }],

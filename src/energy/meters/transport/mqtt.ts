@@ -1,7 +1,7 @@
 import type { MqttClient } from 'mqtt';
 import { HelioError } from '../../../errors.ts';
 import { inText } from '../evaluate.ts';
-import { late, refused, unreachable, unusable, within } from '../fault.ts';
+import { late, MissingValue, refused, unreachable, unusable, within } from '../fault.ts';
 import type { TemplateOf, TermOf } from '../template.ts';
 import { termsOf } from '../terms.ts';
 import type { Transport } from './transport.ts';
@@ -9,6 +9,9 @@ import type { Transport } from './transport.ts';
 const MOST_PAYLOAD_BYTES = 100_000;
 /** Bad user name or password; not authorized (MQTT 3.1.1 §3.2.2.3, and their numbers in MQTT 5). */
 const DENIED = new Set([4, 5, 134, 135]);
+
+/** Topics arrive in a burst after subscribing. An optional topic is absent once no new topic has come for this long. */
+const SETTLE_MS = 1_000;
 
 interface Message {
   readonly text: string;
@@ -27,6 +30,8 @@ export function openMqtt(template: TemplateOf<'mqtt'>, clock: () => number): Tra
   const last = new Map<string, Message>();
   const waiting = new Map<string, Set<() => void>>();
   let client: MqttClient | undefined;
+  /** Monotonic time at which a topic last had its first message. */
+  let newTopicMs = 0;
   let alive: NodeJS.Timeout | undefined;
 
   const drop = (): void => {
@@ -62,6 +67,7 @@ export function openMqtt(template: TemplateOf<'mqtt'>, clock: () => number): Tra
     });
     opening.on('message', (topic, payload) => {
       if (payload.length > MOST_PAYLOAD_BYTES || !topics.has(topic)) return;
+      if (!last.has(topic)) newTopicMs = performance.now();
       last.set(topic, { text: payload.toString('utf8'), atMs: clock() });
       for (const wake of waiting.get(topic) ?? []) wake();
     });
@@ -93,12 +99,15 @@ export function openMqtt(template: TemplateOf<'mqtt'>, clock: () => number): Tra
     const wakes = waiting.get(topic) ?? new Set();
     waiting.set(topic, wakes.add(resolve));
     try {
-      await within(promise, Math.max(0, until - performance.now()), () =>
-        unusable(
-          name,
-          `nothing came on ${topic} within ${template.timeoutS} s`,
-          'Check the topic (mosquitto_sub -v -t "#" shows what there is), and that the device publishes it.',
-        ),
+      await within(
+        promise,
+        Math.max(0, until - performance.now()),
+        () =>
+          new MissingValue(
+            name,
+            `nothing came on ${topic} within ${template.timeoutS} s`,
+            'Check the topic (mosquitto_sub -v -t "#" shows what there is), and that the device publishes it.',
+          ),
       );
     } finally {
       wakes.delete(resolve);
@@ -106,13 +115,23 @@ export function openMqtt(template: TemplateOf<'mqtt'>, clock: () => number): Tra
     return last.get(topic)!;
   };
 
+  /** Like `firstOf`, and it waits only for the end of the burst. */
+  const ifPublished = async (topic: string, until: number): Promise<Message> => {
+    const settledMs = (): number => (last.size === 0 ? performance.now() : newTopicMs) + SETTLE_MS;
+    while (!last.has(topic) && performance.now() < Math.min(until, settledMs()))
+      await firstOf(topic, Math.min(until, settledMs())).catch(() => undefined);
+    return firstOf(topic, 0);
+  };
+
   return {
     async poll() {
       if (client?.connected !== true) await open();
       // All topics have one deadline together.
       const until = performance.now() + timeoutMs;
-      return async ({ topic, path, ...words }, { aged }) => {
-        const { text, atMs } = await firstOf(topic, until);
+      return async ({ topic, path, ...words }, { aged, isCondition }) => {
+        const { text, atMs } = await (words.optional === true ? ifPublished : firstOf)(topic, until);
+        // An empty message deletes the topic, and is never repeated.
+        if (isCondition === true || text === '') return inText(text, path, words, name, topic);
         const ageMs = Math.max(0, clock() - atMs);
         const ageS = Math.round(ageMs / 1_000);
         aged?.(ageMs);

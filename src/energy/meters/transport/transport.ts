@@ -5,6 +5,8 @@ export interface Wanted {
   readonly quantity: Quantity;
   /** Of the device; undefined where it says so itself: then the number comes in the quantity's own unit. */
   readonly unit?: DeviceUnit | undefined;
+  /** The term is a condition: a state that is published once, and does not age. */
+  readonly isCondition?: boolean;
   /** Called where a value was published earlier: how long ago. */
   readonly aged?: (ageMs: number) => void;
 }

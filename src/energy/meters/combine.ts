@@ -1,0 +1,66 @@
+import { worstQuality } from '../figure.ts';
+import type { Held } from './meter-set.ts';
+import { QUANTITY_UNITS, type Quantity, type Reading } from './reading.ts';
+
+/** How the values of several meters become one value of the home. */
+
+/** Each inverter or battery contributes a part of these. */
+const ADDED: ReadonlySet<Quantity> = new Set<Quantity>(['pv-power', 'battery-power', 'pv-energy']);
+
+/**
+ * The meters that count for a quantity. An aggregator (evcc, Home Assistant) already includes the devices that it
+ * reads, so beside one only meters with `separate: true` are added. Without one, all but `separate: false` are.
+ */
+export function countedParts(held: readonly Held[], quantity: Quantity): readonly Held[] {
+  const parts = held.filter((each) => each.quantity === quantity && each.state !== 'absent');
+  if (!ADDED.has(quantity)) return parts;
+  const total = parts.find(({ isAggregator, isSeparate }) => isAggregator === true && isSeparate === undefined);
+  const counted = parts.filter((part) => part === total || (part.isSeparate ?? total === undefined));
+  return counted.length > 0 ? counted : parts.slice(0, 1);
+}
+
+/** The meters whose silence leaves the quantity unknown: any part of a sum, or all of several redundant meters. */
+export function silentParts(held: readonly Held[], quantity: Quantity): readonly Held[] {
+  const parts = countedParts(held, quantity);
+  const silent = parts.filter(({ state }) => state !== 'fresh');
+  return ADDED.has(quantity) || silent.length === parts.length ? silent : [];
+}
+
+/**
+ * Powers of inverters and batteries are added. Of several batteries the lowest charge counts, so that none is
+ * drained below the reserve. For every other quantity the first meter with a fresh value is used.
+ *
+ * @returns undefined where the value is unknown
+ */
+export function combined(held: readonly Held[], quantity: Quantity): Reading | undefined {
+  if (silentParts(held, quantity).length > 0) return undefined;
+  const parts = countedParts(held, quantity).flatMap(({ state, reading }) => (state === 'fresh' ? [reading!] : []));
+  if (quantity === 'battery-charge') return parts.toSorted((a, b) => a.value - b.value)[0];
+  if (parts.length <= 1 || !ADDED.has(quantity)) return parts[0];
+  return {
+    quantity,
+    value: parts.reduce((sum, { value }) => sum + value, 0),
+    unit: QUANTITY_UNITS[quantity],
+    atMs: Math.min(...parts.map(({ atMs }) => atMs)),
+    origin: {
+      quality: worstQuality(parts.map(({ origin }) => origin.quality)),
+      method: parts.map(({ origin }) => origin.method).join(' + '),
+    },
+  };
+}
+
+/** One sentence for each meter that is left out of a sum without the owner having said so. */
+export function overlapNotes(held: readonly Held[]): readonly string[] {
+  return (['pv-power', 'battery-power'] as const).flatMap((quantity) => {
+    const counted = countedParts(held, quantity);
+    const total = counted.find(({ isAggregator }) => isAggregator === true);
+    if (total === undefined) return [];
+    return held
+      .filter((each) => each.quantity === quantity && each.state !== 'absent')
+      .filter((each) => each.isSeparate === undefined && !counted.includes(each))
+      .map(
+        ({ meter }) =>
+          `${total.meter} and ${meter} both report ${quantity}; only the total of ${total.meter} is used. If that total lacks this device, set separate: true on ${meter}.`,
+      );
+  });
+}

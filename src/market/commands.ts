@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import { KEY_PATTERN } from '../protocol/identity.ts';
 import { receiptSchema } from '../protocol/receipts.ts';
+import { HEALTH_STATES } from './life/health.ts';
 import { bidSchema, hoursSchema, idSchema, leaseEnergySchema, offerSchema, runSchema, wantsSchema } from './terms.ts';
 
 /** Everything that a participant can ask the market to do. One schema is the message, its check and its documentation. */
@@ -58,6 +59,13 @@ export const commandSchema = z.discriminatedUnion('kind', [
     lease: idSchema,
     tokens: z.int().min(0),
     energy: leaseEnergySchema.optional(),
+  }),
+  /** What the tenant's coordinator sees of a lease's islands. While the lease is stalled, its order takes bids for a replacement. */
+  z.object({
+    kind: z.literal('report-health'),
+    lease: idSchema,
+    state: z.enum(HEALTH_STATES),
+    detail: z.string().max(300).optional(),
   }),
   /** A check found that work of a lease was not done: none of it is paid any more, also what is handed in later. */
   z.object({

@@ -7,6 +7,7 @@ import { useWhatCameIn } from './desk/money.ts';
 import { decide, dispute, work } from './desk/payments.ts';
 import { bid, endLease, islands, offer, reclaim, withdraw } from './desk/provider.ts';
 import { object, reject } from './desk/rejection.ts';
+import { reportHealth } from './desk/replacement.ts';
 import {
   accept,
   confirm,
@@ -92,6 +93,8 @@ function decideOn(desk: Desk, command: Command, receipts: readonly GenuineReceip
       return endDeployment(desk, command);
     case 'confirm':
       return confirm(desk, command);
+    case 'report-health':
+      return reportHealth(desk, command);
     case 'reject':
       return reject(desk, command);
     case 'object':

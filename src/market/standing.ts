@@ -1,13 +1,15 @@
 import type { Standing } from '../protocol/standing.ts';
 import { coverage } from './desk/coverage.ts';
+import { openLeases } from './desk/ends.ts';
 import { escrowOf } from './ledger/accounts.ts';
 import { availableMicro } from './ledger/ledger.ts';
 import { formatCredits } from './ledger/money.ts';
 import { BID } from './life/bid.ts';
 import { DEPLOYMENT } from './life/deployment.ts';
 import { GROUP } from './life/group.ts';
+import { type HealthState, isStalled } from './life/health.ts';
 import { LEASE } from './life/lease.ts';
-import { standingOf } from './life/life.ts';
+import { standingOf, type Told } from './life/life.ts';
 import { ORDER } from './life/order.ts';
 import { PAYMENT } from './life/payment.ts';
 import type { Bid, Deployment, Group, Lease, Market, Order, Payment } from './state.ts';
@@ -21,7 +23,7 @@ export const LOW_S = 1_800;
 export function lastsS(market: Market, deployment: string): number | null {
   const microPerS = market.leases
     .of(deployment)
-    .filter(({ life }) => life.state === 'active')
+    .filter((lease) => lease.life.state === 'active' && !isStalled(lease))
     .reduce(
       (sum, { price, tokensPerS, islands }) =>
         sum + islands * ((price.perMTokensMicro * tokensPerS) / 1e6 + price.perHourMicro / 3_600),
@@ -45,7 +47,7 @@ export function deploymentStanding(
     const available = formatCredits(availableMicro(market, escrowOf(id)));
     return {
       reason: isLow ? 'credits-low' : 'at-work',
-      next: `Its ${available} credits are used up, at what its leases cost now.`,
+      next: `${available} credits are left. At the current cost of its leases they will run out.`,
       atS: nowS + left,
       fix: isLow ? fix : null,
     };
@@ -75,8 +77,13 @@ export const groupStanding = ({ id, deployment, life }: Group): Standing =>
 export function orderStanding(market: Market, { id, asked, bidsUntilS, life, wants }: Order, nowS: number): Standing {
   return standingOf(ORDER, life, (state) => {
     if (state === 'active')
-      return { reason: 'filled', next: 'Its islands train; whoever leaves before his time is replaced.' };
-    const leases = market.leases.of(id).filter((lease) => lease.life.state !== 'closed');
+      return { reason: 'filled', next: 'Its islands are leased. An island that does not start or leaves is replaced.' };
+    const leases = openLeases(market, id);
+    const bids = market.bids.of(id).filter((bid) => bid.life.state === 'open').length;
+    if (leases.some(isStalled)) {
+      const others = asked.filter((key) => !leases.some(({ provider }) => provider === key));
+      return replacementStanding(others.length, bids);
+    }
     const ends = leases.flatMap(({ hours }) => hours?.untilS ?? []);
     if (ends.length > 0 && coverage(leases, { fromS: nowS, untilS: nowS + 1 }).least >= wants.islands)
       return {
@@ -84,7 +91,6 @@ export function orderStanding(market: Market, { id, asked, bidsUntilS, life, wan
         next: 'It has its islands until then, and takes bids for the time after.',
         atS: Math.min(...ends),
       };
-    const bids = market.bids.of(id).filter((bid) => bid.life.state === 'open').length;
     if (bids > 0)
       return {
         reason: 'has-bids',
@@ -103,6 +109,19 @@ export function orderStanding(market: Market, { id, asked, bidsUntilS, life, wan
   });
 }
 
+/** @param providers asked to bid, without those that hold a lease of the order */
+const replacementStanding = (providers: number, bids: number): Told =>
+  providers + bids === 0
+    ? {
+        reason: 'no-replacement',
+        next: 'An island is not training, and no other offer fits. The order waits for that island or a new offer.',
+        fix: 'heliotrope market plan RUN.yaml',
+      }
+    : {
+        reason: 'replacing',
+        next: `An island is not training. Other providers asked for a replacement: ${providers}; open bids: ${bids}.`,
+      };
+
 export const bidStanding = ({ validUntilS, life }: Bid): Standing =>
   standingOf(BID, life, (state) => {
     switch (state) {
@@ -115,8 +134,15 @@ export const bidStanding = ({ validUntilS, life }: Bid): Standing =>
     }
   });
 
+const STALL_CAUSES: Readonly<Partial<Record<HealthState, string>>> = {
+  'not-connected': "Its island has not connected: the provider is offline, or cannot reach the run's port (--announce)",
+  paused: "Its island is paused by its owner's policy",
+  disconnected: 'Its island has lost its connection to the run',
+  'slow-start': 'Its island is connected, but has not finished its first step in time',
+};
+
 export function leaseStanding(
-  { life, beganS, hours, reclaimedAtS, paidUntilS, deployment, tokens }: Lease,
+  { life, beganS, hours, reclaimedAtS, paidUntilS, deployment, tokens, health }: Lease,
   nowS: number,
 ): Standing {
   return standingOf(LEASE, life, (state) => {
@@ -133,7 +159,24 @@ export function leaseStanding(
         atS: reclaimedAtS,
       };
     if (beganS > nowS) return { reason: 'agreed', next: 'Its hours begin.', atS: beganS };
-    if (paidUntilS === null) return { reason: 'joining', next: 'Its islands join the run.' };
+    if (health !== undefined && isStalled({ health })) {
+      const detail = health.detail === undefined ? '' : ` (${health.detail.replace(/\.$/, '')})`;
+      return {
+        reason: health.state,
+        next: `${STALL_CAUSES[health.state]}${detail}. The lease is replaced when another bid is accepted.`,
+      };
+    }
+    if (health?.state === 'loading')
+      return {
+        reason: 'loading',
+        next: 'Its island is connected. It loads the model and data, and takes its first step.',
+      };
+    if (paidUntilS === null)
+      return {
+        reason: 'joining',
+        next:
+          health === undefined ? 'Its islands join the run.' : 'Its island is ready, and waits for the run to start.',
+      };
     if (tokens === 0) return { reason: 'first-round', next: 'The first work is paid when it was merged.' };
     return {
       reason: 'at-work',

@@ -4,6 +4,7 @@ import { type Account, type Ledger, newLedger, type Transfer } from './ledger/le
 import type { BidLife } from './life/bid.ts';
 import type { DeploymentLife, EscrowLife } from './life/deployment.ts';
 import type { GroupLife } from './life/group.ts';
+import type { LeaseHealth } from './life/health.ts';
 import type { LeaseLife } from './life/lease.ts';
 import type { OrderLife } from './life/order.ts';
 import type { PaymentLife } from './life/payment.ts';
@@ -45,12 +46,16 @@ export interface Order {
   readonly asked: readonly string[];
   /** Until when bids are taken; null: as long as it is open. */
   readonly bidsUntilS: number | null;
+  /** How often it has called for bids again. Absent: never. */
+  readonly reopenings?: number | undefined;
   readonly life: OrderLife;
 }
 
 export interface Bid {
   readonly id: string;
   readonly provider: string;
+  /** Of its order, who is notified of it. Bids that earlier versions stored have none. */
+  readonly tenant?: string | undefined;
   readonly terms: BidTerms;
   readonly hours: Hours | undefined;
   readonly validUntilS: number;
@@ -90,6 +95,8 @@ export interface Lease {
   readonly soldFromS?: number | undefined;
   /** Its work was found false: nothing of it is paid any more, whenever it is handed in. */
   readonly rejected?: Objection | undefined;
+  /** As its tenant last reported. */
+  readonly health?: LeaseHealth | undefined;
   readonly life: LeaseLife;
 }
 

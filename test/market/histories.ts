@@ -5,6 +5,7 @@ import type { Command } from '../../src/market/commands.ts';
 import { coverage } from '../../src/market/desk/coverage.ts';
 import { escrowOf, fundsOf } from '../../src/market/ledger/accounts.ts';
 import { availableMicro, imbalanceOf } from '../../src/market/ledger/ledger.ts';
+import { HEALTH_STATES } from '../../src/market/life/health.ts';
 import {
   bidStanding,
   deploymentStanding,
@@ -60,6 +61,9 @@ export const WHAT: readonly Move['what'][] = [
     'take-over',
     'payout',
     'audit',
+    'report-health',
+    'report-health',
+    'report-health',
     'end-payout',
     'silent',
   ] as const),
@@ -161,6 +165,11 @@ export function play(world: World, { what, by, at, size }: Move): boolean {
         return [
           owner(at % 2 === 0 ? lease?.tenant : lease?.provider),
           { kind: 'close-lease', lease: lease?.id ?? 'none' },
+        ];
+      case 'report-health':
+        return [
+          owner(lease?.tenant),
+          { kind: 'report-health', lease: lease?.id ?? 'none', state: HEALTH_STATES[size % HEALTH_STATES.length]! },
         ];
       case 'reclaim':
         return [owner(lease?.provider), { kind: 'reclaim', lease: lease?.id ?? 'none' }];

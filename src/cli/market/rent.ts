@@ -4,8 +4,10 @@ import { noteIssued } from '../../host/folder/invitations-file.ts';
 import { listRuns, readJson } from '../../host/folder/run-folder.ts';
 import { runKeyOf } from '../../host/folder/run-key.ts';
 import { energyByIsland, energyWords } from '../../host/market/lease-energy.ts';
+import type { SeenIsland } from '../../host/market/lease-monitor.ts';
 import type { MarketClient } from '../../host/market/market-client.ts';
 import { writeRental } from '../../host/market/rental-file.ts';
+import type { LeaseView } from '../../host/market/schema.ts';
 import { type Rented, Tenant } from '../../host/market/tenant.ts';
 import { inviteTo, lastServed, newInvitationId, readServed } from '../../host/network/addresses.ts';
 import type { Summary } from '../../host/run/records.ts';
@@ -13,6 +15,7 @@ import { count, integer } from '../../host/words/format.ts';
 import { chanceOfCheck } from '../../market/checks/chance.ts';
 import { formatCredits } from '../../market/ledger/money.ts';
 import type { LeaseEnergy, Wants } from '../../market/terms.ts';
+import { claimedInvitation, readLink } from '../../protocol/invitation.ts';
 import type { Preference } from '../../protocol/run-file-market.ts';
 import type { Status } from '../commands/status.ts';
 import type { CommandContext } from '../context.ts';
@@ -48,10 +51,42 @@ export async function rentFor(
     invite: (islands, reliability) => invitationTo(folder, islands, reliability),
     receipts: () => receiptsOf(folder),
     banned: () => bannedOf(folder),
+    islands: () => islandsByLease(folder),
     energy: () => energyOf(folder),
     onNews: (deployment, mine) => writeRental(folder, deployment, mine),
   });
   return tenant.run();
+}
+
+/** Coordinators of earlier versions do not say with which invitation an island joined. */
+type ListedIsland = Status['islands'][number] & { readonly invitation?: string | null };
+
+/** @returns undefined while the coordinator does not answer */
+async function islandsByLease(folder: string): Promise<((lease: LeaseView) => readonly SeenIsland[]) | undefined> {
+  const asking = askCoordinator<{ readonly islands: readonly ListedIsland[] }>(folder, 'GET', '/v1/status');
+  const status = await asking.catch(() => undefined);
+  return status && ((lease) => islandsOfLease(status.islands, lease));
+}
+
+/** The islands that joined with a lease's invitation. Where the coordinator does not say, those that a provider's agent named after the lease. */
+export function islandsOfLease<Island extends Pick<ListedIsland, 'island' | 'invitation'>>(
+  islands: readonly Island[],
+  lease: Pick<LeaseView, 'id' | 'invitation'>,
+): readonly Island[] {
+  const id = invitationIdOf(lease.invitation);
+  return islands.filter(({ island, invitation }) =>
+    invitation === undefined || id === undefined ? island.includes(`-${lease.id.slice(0, 6)}-`) : invitation === id,
+  );
+}
+
+/** A bid that was accepted through the API may carry any text. */
+function invitationIdOf(link: string): string | undefined {
+  try {
+    return claimedInvitation(readLink(link).invitation ?? '')?.id;
+  } catch (error) {
+    if (error instanceof HelioError) return undefined;
+    throw error;
+  }
 }
 
 /** When the run is over, nobody is banned any more. */

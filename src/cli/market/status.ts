@@ -53,7 +53,7 @@ function* lines(
   yield `${kind.padEnd(11)} ${id.padEnd(26)} ${state.padEnd(9)} ${sanitized(what, 200)}`;
   const inS = next?.atS == null ? '' : ` (${next.atS > nowS ? `in ${duration(next.atS - nowS)}` : 'now'})`;
   if (next !== null)
-    yield `${' '.repeat(12)}${sanitized(next.what, 300)}${inS}${fix === null ? '' : ` To help: ${fix}`}`;
+    yield `${' '.repeat(12)}${sanitized(next.what, 600)}${inS}${fix === null ? '' : ` To help: ${fix}`}`;
 }
 
 /** One lease with its payments: what was asked for, trained, found and paid. */

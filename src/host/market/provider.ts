@@ -154,7 +154,7 @@ export class Provider {
       // One that ended while he was away may have receipts that nobody has handed in.
       if (isOver ? !existsSync(this.#folderOf(id)) : beganS > Date.now() / 1000) return false;
       if (!isOver)
-        say(`lease ${id}: ${islands === 1 ? 'an island trains' : `${islands} islands train`} for the run ${run.id}`);
+        say(`lease ${id}: ${islands === 1 ? 'an island starts' : `${islands} islands start`} for the run ${run.id}`);
       this.#islands.set(id, this.#newIslands(lease));
       return true;
     }
@@ -214,10 +214,10 @@ export class Provider {
       ({ islands, hours }) => ({ islands, hours: hours ?? undefined }),
     );
     for (const order of asked) {
-      if (own.some((bid) => bid.order === order.id) || !this.#mayBid(order.id, nowS)) continue;
+      if (own.some((bid) => bid.order === order.id) || !this.#mayBid(callOf(order), nowS)) continue;
       const usual = bidsOn(order, terms, taken, rules, nowS);
       if (usual.length === 0) continue;
-      this.#bids.set(order.id, { atS: nowS, times: (this.#bids.get(order.id)?.times ?? 0) + 1 });
+      this.#bids.set(callOf(order), { atS: nowS, times: (this.#bids.get(callOf(order))?.times ?? 0) + 1 });
       for (const each of usual) {
         const bid = await this.#priced(order, each);
         if (bid === undefined) continue;
@@ -233,7 +233,7 @@ export class Provider {
         }
       }
     }
-    for (const id of this.#bids.keys()) if (!asked.some((order) => order.id === id)) this.#bids.delete(id);
+    for (const id of this.#bids.keys()) if (!asked.some((order) => callOf(order) === id)) this.#bids.delete(id);
   }
 
   /** By the provider's own rules. One that cannot be asked gives no price, and so no bid. */
@@ -257,6 +257,9 @@ export class Provider {
     return before === undefined || nowS >= before.atS + BID_AGAIN_S * 2 ** Math.min(before.times - 1, 6);
   }
 }
+
+/** Names one call for bids: an order that reopens is answered at once, whatever became of earlier bids. */
+const callOf = ({ id, reopenings = 0 }: OrderView): string => `${id} ${reopenings}`;
 
 const clockOf = (atS: number): string =>
   new Intl.DateTimeFormat('en-GB', { hour: '2-digit', minute: '2-digit' }).format(1000 * atS);

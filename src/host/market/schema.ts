@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { HEALTH_STATES } from '../../market/life/health.ts';
 import { CONDITIONS } from '../../market/matching/screen.ts';
 import {
   hoursSchema,
@@ -145,6 +146,8 @@ const order = z.object({
   /** Of its tenant, 0 to 1: less for each time that he ran out of credits, or was wrong about work. */
   trust: z.number(),
   bidsUntilS: seconds.nullable(),
+  /** How often it has called for bids again. Markets of earlier versions do not say. */
+  reopenings: count.optional(),
   standing: standingSchema,
 });
 export type OrderView = z.output<typeof order>;
@@ -190,6 +193,8 @@ const lease = z.object({
   billedMicro: micro,
   /** What its islands drew and emitted, as its tenant says; null while he has not. */
   energy: leaseEnergySchema.nullable(),
+  /** What its tenant last reported of its islands; absent before the first report. */
+  health: z.object({ state: z.enum(HEALTH_STATES), detail: z.string().optional() }).optional(),
   standing: standingSchema,
 });
 export type LeaseView = z.output<typeof lease>;

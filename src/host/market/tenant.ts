@@ -3,13 +3,18 @@ import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
 import { HelioError } from '../../errors.ts';
 import { HELD } from '../../market/checks/chance.ts';
 import type { CommandOf } from '../../market/commands.ts';
+import { flopPerTokenOf } from '../../market/flop-per-token.ts';
 import { formatCredits } from '../../market/ledger/money.ts';
-import { choose } from '../../market/matching/choose.ts';
+import { isStalled } from '../../market/life/health.ts';
+import { type Chosen, choose } from '../../market/matching/choose.ts';
 import { MergedTokens } from '../../market/merged-tokens.ts';
 import type { LeaseEnergy, RunOfLease, Wants } from '../../market/terms.ts';
 import type { Preference } from '../../protocol/run-file-market.ts';
+import { duration } from '../words/format.ts';
+import { sanitized } from '../words/terminal-text.ts';
 import { isAffordable, isPaidByWork, priceOf, takenHow } from './bid-words.ts';
 import { sumOfEnergy } from './lease-energy.ts';
+import { LeaseMonitor, type SeenIsland } from './lease-monitor.ts';
 import { MOST_RECEIPTS } from './leased-islands.ts';
 import type { MarketClient } from './market-client.ts';
 import { newestOf } from './newest-receipts.ts';
@@ -37,6 +42,8 @@ export interface TenantOptions {
   readonly banned: () => Promise<ReadonlyMap<string, string>>;
   /** Islands whose work was computed again and is false, by key, with the evidence. */
   readonly refuted: () => ReadonlyMap<string, string>;
+  /** The islands of each lease as the coordinator sees them now; undefined while it does not answer. Without this option no stalled lease is replaced. */
+  readonly islands?: () => Promise<((lease: LeaseView) => readonly SeenIsland[]) | undefined>;
   readonly say: (sentence: string) => void;
   /** Hears of all that concerns the run's deployment. */
   readonly onNews?: (deployment: string, mine: Mine) => void;
@@ -60,9 +67,13 @@ const BIDDING_S = 120;
 /** Others are waited for so long, after the first bid. */
 const COMPARE_MS = 4_000;
 const AGAIN_MS = 5_000;
+const HEALTH_CHECK_MS = 2_000;
 /** When the run is over, providers hand in their last receipts: so long is waited for the next, and in all. Later ones are paid all the same. */
 const SETTLE_MS = 6_000;
 const SETTLE_ALL_MS = 30_000;
+
+/** Reasons of an order that explain why the run waits. */
+const WAITING_ORDER: ReadonlySet<string> = new Set(['nobody-fits', 'replacing', 'no-replacement']);
 
 /** A tenant's agent: orders islands for a run, takes the bids that it needs, and confirms what was merged of them. */
 export class Tenant {
@@ -83,12 +94,17 @@ export class Tenant {
   readonly #told = new Map<string, string>();
   /** When the first bid of an order came that is not decided yet. */
   readonly #firstBidMs = new Map<string, number>();
+  readonly #monitor: LeaseMonitor;
+  /** Of this run, as the market last gave them. */
+  #leases: readonly LeaseView[] = [];
   #version: string | undefined;
   /** The market has closed it: its credits are used up, or somebody closed its last lease. */
   #isClosed = false;
 
   constructor(options: TenantOptions) {
     this.#options = options;
+    const parameters = options.wants.flopPerToken / flopPerTokenOf(1);
+    this.#monitor = new LeaseMonitor(Float32Array.BYTES_PER_ELEMENT * parameters);
   }
 
   /** @throws HelioError what the market refuses the order for: HELIO-7003 where the account does not cover it, HELIO-7006 where nobody offers what it asks for */
@@ -99,7 +115,12 @@ export class Tenant {
     say(
       `ordered ${wants.islands} island${wants.islands === 1 ? '' : 's'} for at most ${formatCredits(budgetMicro)} credits. ${sentences.join(' ')}`,
     );
-    while (!signal.aborted && !this.#isClosed) await this.#patiently(() => this.#next(deployment));
+    const ended = new AbortController();
+    const active = AbortSignal.any([signal, ended.signal]);
+    const follow = async (): Promise<void> => {
+      while (!active.aborted && !this.#isClosed) await this.#patiently(() => this.#next(deployment));
+    };
+    await Promise.all([follow().finally(() => ended.abort()), this.#watchHealth(active)]).finally(() => ended.abort());
     await this.#settle(deployment);
     await this.#patiently(async () => {
       const { leases } = await client.mine();
@@ -156,7 +177,17 @@ export class Tenant {
   async #follow(deployment: string, mine: Mine): Promise<void> {
     this.#options.onNews?.(deployment, mine);
     const leases = mine.leases.filter((lease) => lease.deployment === deployment);
-    for (const lease of leases) this.#tell(`lease ${lease.id}`, lease);
+    this.#leases = leases;
+    for (const lease of leases) {
+      this.#tell(`lease ${lease.id}`, lease);
+      if (lease.standing.reason === 'replaced') this.#monitor.noteReplaced(lease, performance.now() / 1000);
+    }
+    for (const order of mine.orders) {
+      if (order.deployment !== deployment) continue;
+      if (WAITING_ORDER.has(order.standing.reason)) this.#tell(`order ${order.id}`, order);
+      else this.#told.delete(`order ${order.id}`);
+      if (order.standing.state !== 'open') this.#firstBidMs.delete(order.id);
+    }
     const own = mine.deployments.find(({ id }) => id === deployment);
     this.#isClosed = own?.standing.state === 'closed';
     if (own !== undefined && (this.#isClosed || ['overdrawn', 'credits-low'].includes(own.standing.reason)))
@@ -180,7 +211,60 @@ export class Tenant {
     if (this.#told.get(what) === standing.reason) return;
     this.#told.set(what, standing.reason);
     const fix = standing.fix === null ? '' : ` To help: ${standing.fix}`;
-    this.#options.say(`${what}: ${standing.reason.replaceAll('-', ' ')}. ${standing.next?.what ?? ''}${fix}`);
+    const inS = (standing.next?.atS ?? 0) - Date.now() / 1000;
+    const next = `${sanitized(standing.next?.what ?? '')}${inS > 0 ? ` (in ${duration(inS)})` : ''}`;
+    this.#options.say(`${what}: ${standing.reason.replaceAll('-', ' ')}. ${next}${fix}`);
+  }
+
+  /** Reports to the market what the coordinator sees of each lease's islands, whenever that changes. */
+  async #watchHealth(signal: AbortSignal): Promise<void> {
+    const { islands } = this.#options;
+    while (islands !== undefined && !signal.aborted) {
+      const islandsOf = this.#leases.length === 0 ? undefined : await islands();
+      for (const lease of this.#leases) {
+        const isDue = lease.standing.state === 'active' && lease.beganS <= Date.now() / 1000;
+        if (islandsOf === undefined || !isDue || signal.aborted) this.#monitor.forget(lease.id);
+        else await this.#reportHealth(lease, islandsOf(lease));
+      }
+      await wait(HEALTH_CHECK_MS, undefined, { signal }).catch(() => {});
+    }
+  }
+
+  async #reportHealth(lease: LeaseView, islands: readonly SeenIsland[]): Promise<void> {
+    const { client, say } = this.#options;
+    const health = this.#monitor.observe(lease, islands, performance.now() / 1000, Date.now() / 1000);
+    if (health === undefined || health.state === lease.health?.state) return;
+    if (this.#told.get(`health ${lease.id}`) === health.state) return;
+    try {
+      await client.send({ kind: 'report-health', lease: lease.id, ...health });
+    } catch (error) {
+      if (!(error instanceof HelioError)) throw error;
+      // The next check tries again, unless the market is of an earlier version and does not know the command.
+      if (error.code !== 'HELIO-7001') return;
+      this.#told.set(`health ${lease.id}`, health.state);
+      if (isStalled({ health }))
+        say(
+          `lease ${lease.id}: ${health.state.replaceAll('-', ' ')}. ${sanitized(health.detail ?? 'Its island is not training.')} This market's version cannot replace it; ask its operator to upgrade`,
+        );
+    }
+  }
+
+  /** Bids of providers that were replaced in this run come last, and replace no other lease during their cooldown. */
+  #choose(order: OrderView, bids: readonly BidView[], leases: readonly LeaseView[]): readonly Chosen[] {
+    const held = leases.filter((lease) => lease.order === order.id && lease.standing.state !== 'closed');
+    const stalled = new Set(held.filter(isStalled).map(({ provider }) => provider));
+    const working = held.filter((lease) => !isStalled(lease));
+    const nowS = performance.now() / 1000;
+    const tierOf = ({ provider }: BidView): number =>
+      stalled.has(provider) || this.#monitor.isCoolingDown(provider, nowS)
+        ? 2
+        : Number(this.#monitor.wasReplaced(provider));
+    const chosen: Chosen[] = [];
+    for (const [tier, kept] of [working, working, held].entries()) {
+      const candidates = bids.filter((bid) => tierOf(bid) === tier);
+      chosen.push(...choose(candidates, order.wants.islands, [...kept, ...chosen], this.#options.prefer));
+    }
+    return chosen;
   }
 
   async #decide(order: OrderView, all: readonly BidView[], leases: readonly LeaseView[]): Promise<void> {
@@ -196,8 +280,7 @@ export class Tenant {
       this.#told.set(bid.id, 'bid');
       say(`bid ${bid.id} of ${bid.name}: ${priceOf(bid)}${takenHow(bid, accepts, bids.includes(bid))}`);
     }
-    const taken = leases.filter((lease) => lease.order === order.id && lease.standing.state !== 'closed');
-    const chosen = choose(bids, order.wants.islands, taken, this.#options.prefer);
+    const chosen = this.#choose(order, bids, leases);
     if (!accepts || chosen.length === 0) return void this.#firstBidMs.delete(order.id);
     const sinceMs = this.#firstBidMs.get(order.id) ?? performance.now();
     this.#firstBidMs.set(order.id, sinceMs);

@@ -96,6 +96,7 @@ const orderOf = (market: Market, order: Order, wants: Wants, nowS: number): Mine
   room: missingOf({ market }, order),
   trust: trustIn(market, order.tenant),
   bidsUntilS: order.bidsUntilS,
+  reopenings: order.reopenings ?? 0,
   standing: orderStanding(market, order, nowS),
 });
 
@@ -136,6 +137,7 @@ const leaseOf = (market: Market, lease: Lease, nowS: number): LeaseView => ({
   confirmedTokens: lease.confirmedTokens,
   billedMicro: lease.billedMicro,
   energy: lease.energy ?? null,
+  ...(lease.health === undefined ? {} : { health: lease.health }),
   standing: leaseStanding(lease, nowS),
 });
 

@@ -1,9 +1,10 @@
 import { forgetTransfers } from '../ledger/ledger.ts';
+import { isStalled } from '../life/health.ts';
 import type { Lease, Market } from '../state.ts';
 import type { Table } from '../table.ts';
 import { AUDITED_S } from './audits.ts';
 import { type Desk, note } from './desk.ts';
-import { closeBid, closeDeployment, closeLease, closeOrder, settleOrder } from './ends.ts';
+import { closeBid, closeDeployment, closeLease, closeOrder, openLeases, settleOrder } from './ends.ts';
 import { payHours } from './money.ts';
 import { end } from './payments.ts';
 
@@ -30,9 +31,11 @@ export function passTime(desk: Desk): void {
     const isOver = order.wants.hours !== undefined && order.wants.hours.untilS <= nowS;
     if (isOver) closeOrder(desk, order, 'hours-over');
     else if (order.life.state === 'open' && order.bidsUntilS !== null && order.bidsUntilS <= nowS) {
-      const isPart = market.leases.of(order.id).some(({ life }) => life.state !== 'closed');
+      const leases = openLeases(market, order.id);
+      // A replacement is sought for as long as a lease is stalled.
+      if (leases.some(isStalled)) continue;
       // What was not filled is cancelled, and what was goes on.
-      if (isPart) settleOrder(desk, order);
+      if (leases.length > 0) settleOrder(desk, order);
       else closeOrder(desk, order, 'not-filled');
     }
   }
@@ -57,9 +60,11 @@ function leaseAt(desk: Desk, id: string): void {
   else if (lease.paidUntilS !== null && lease.paidUntilS + HOURS_PAID_S <= nowS) payHours(desk, lease);
 }
 
-/** Islands rest while their tenant has no credits, and are waited for anew when he has some. */
-const isLate = ({ beganS, life }: Lease, nowS: number): boolean =>
-  life.state === 'active' && Math.max(beganS, life.sinceS) + JOIN_S <= nowS;
+/** Islands rest while their tenant has no credits, and are waited for anew when he has some. One that has connected is not late: a download may take longer. */
+const isLate = ({ beganS, life, health }: Lease, nowS: number): boolean =>
+  life.state === 'active' &&
+  (health === undefined || health.state === 'not-connected') &&
+  Math.max(beganS, life.sinceS) + JOIN_S <= nowS;
 
 /** Forgets what was over long ago, and what belongs to it. */
 export function tidy({ market, nowS }: Desk): void {

@@ -1,6 +1,7 @@
 import { BID, type BidEnd } from '../life/bid.ts';
 import { DEPLOYMENT, type DeploymentEnd, ESCROW } from '../life/deployment.ts';
 import { GROUP, type GroupEnd } from '../life/group.ts';
+import { isStalled } from '../life/health.ts';
 import { BROKEN, LEASE, type LeaseEnd } from '../life/lease.ts';
 import { closed, moved } from '../life/life.ts';
 import { ORDER, type OrderEnd } from '../life/order.ts';
@@ -25,12 +26,19 @@ const REPLACED: ReadonlySet<LeaseEnd> = new Set([...BROKEN, 'reclaimed']);
 /** Whoever takes his machine back sooner than that has told nobody in time, whatever his terms said. */
 const LEAST_NOTICE_S = 60;
 
+/** A provider's agent is heard every 8 s at least. */
+const MISSED_HEARTBEATS_S = 18;
+
+/** A replacement rests on the tenant's word. It counts against the provider only if the market has lost contact as well. */
+const hasVanished = ({ heardS, nowS }: Desk, provider: string, end: LeaseEnd): boolean =>
+  end === 'replaced' && heardS(provider) < nowS - MISSED_HEARTBEATS_S;
+
 /** Where none of a run's islands ever came, it is the run that cannot be reached. */
-const isBroken = ({ market }: Desk, { deployment, life, noticeS }: Lease, end: LeaseEnd): boolean =>
-  (BROKEN.has(end) || (end === 'reclaimed' && noticeS < LEAST_NOTICE_S)) &&
+const isBroken = (desk: Desk, { deployment, provider, life, noticeS }: Lease, end: LeaseEnd): boolean =>
+  (BROKEN.has(end) || hasVanished(desk, provider, end) || (end === 'reclaimed' && noticeS < LEAST_NOTICE_S)) &&
   // Whoever is not paid promised nothing.
   (life.state === 'active' || end === 'false-work') &&
-  (end !== 'never-joined' || market.leases.of(deployment).some(({ paidUntilS }) => paidUntilS !== null));
+  (end !== 'never-joined' || desk.market.leases.of(deployment).some(({ paidUntilS }) => paidUntilS !== null));
 
 export function closeLease(desk: Desk, { id }: Lease, end: LeaseEnd): void {
   const { market, nowS } = desk;
@@ -58,32 +66,35 @@ const hasLeases = ({ market }: Desk, { id }: Order): boolean =>
 
 /** Islands that an order can still take in all of some hours. */
 export const roomOf = ({ market }: Pick<Desk, 'market'>, { id, wants }: Order, hours: Hours | undefined): number =>
-  wants.islands - coverage(openLeases(market, id), hours).most;
+  wants.islands - coverage(workingLeases(market, id), hours).most;
 
 /** Islands that an order still lacks: where it names its hours, in any of them, as several may share these. */
 export function missingOf({ market }: Pick<Desk, 'market'>, { id, wants }: Order): number {
-  const { least, most } = coverage(openLeases(market, id), wants.hours);
+  const { least, most } = coverage(workingLeases(market, id), wants.hours);
   return wants.islands - (wants.hours === undefined ? most : least);
 }
 
-const openLeases = ({ leases }: Market, order: string): readonly Lease[] =>
+export const openLeases = ({ leases }: Market, order: string): readonly Lease[] =>
   leases.of(order).filter(({ life }) => life.state !== 'closed');
 
+/** A stalled lease leaves its place open for a replacement. */
+const workingLeases = (market: Market, order: string): readonly Lease[] =>
+  openLeases(market, order).filter((lease) => !isStalled(lease));
+
 /** Takes bids again, as islands are missing; also of those who came while it was full. */
-function reopen(desk: Desk, order: Order): void {
+export function reopen(desk: Desk, order: Order): void {
   const { market, nowS } = desk;
   const group = market.groups.get(order.group)!;
   const bidsUntilS = group.stands ? null : nowS + group.biddingS;
   const asked = whoFits(market, order.wants, nowS);
-  market.orders.set(order.id, { ...order, asked, bidsUntilS, life: moved(ORDER, order.id, order.life, 'open', nowS) });
+  const life = moved(ORDER, order.id, order.life, 'open', nowS);
+  market.orders.set(order.id, { ...order, asked, bidsUntilS, reopenings: (order.reopenings ?? 0) + 1, life });
   note(desk, 'order-open', order.id);
 }
 
 /** An order that has all islands takes no more bids. */
 export function fill(desk: Desk, order: Order): void {
-  const { market } = desk;
-  const leases = market.leases.of(order.id).filter(({ life }) => life.state !== 'closed');
-  if (coverage(leases, order.wants.hours).least < order.wants.islands) return;
+  if (coverage(workingLeases(desk.market, order.id), order.wants.hours).least < order.wants.islands) return;
   settleOrder(desk, order);
 }
 

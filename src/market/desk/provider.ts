@@ -63,7 +63,7 @@ export function bid(desk: Desk, { bid: terms }: CommandOf<'bid'>): string {
       'Wait until some have expired.',
     );
   const life = { state: 'open', sinceS: nowS } as const;
-  market.bids.set(id, { id, provider, terms, hours, validUntilS: nowS + terms.validS, life });
+  market.bids.set(id, { id, provider, tenant: order.tenant, terms, hours, validUntilS: nowS + terms.validS, life });
   note(desk, 'bid-made', id);
   return id;
 }

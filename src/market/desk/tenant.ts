@@ -12,6 +12,7 @@ import { isWithin, overlap } from '../terms.ts';
 import { book, type Desk, hoursOver, impossible, note, ownRow } from './desk.ts';
 import { closeDeployment, closeGroup, closeLease, closeOrder, fill, orderOf, roomOf, settleOrder } from './ends.ts';
 import { pay } from './payments.ts';
+import { replaceStalled } from './replacement.ts';
 
 const tenantOf = ({ tenant }: { readonly tenant: string }): readonly string[] => [tenant];
 
@@ -127,6 +128,7 @@ export function accept(desk: Desk, { bid: id, islands, hours: part, invitation }
   market.bids.set(id, { ...bid, life });
   market.leases.set(id, lease);
   note(desk, 'lease-made', id);
+  replaceStalled(desk, order, hours);
   fill(desk, order);
   return id;
 }
@@ -255,6 +257,7 @@ export function takeOver(desk: Desk, { lease: id, group: groupId, invitation }: 
   };
   market.leases.set(next.id, next);
   note(desk, 'lease-made', next.id);
+  replaceStalled(desk, order, hours);
   fill(desk, order);
   return next.id;
 }
@@ -281,5 +284,6 @@ const nothingBilled = (nowS: number) =>
     paidUntilS: null,
     premiumMicro: null,
     soldFromS: undefined,
+    health: undefined,
     life: { state: 'active', sinceS: nowS },
   }) as const;

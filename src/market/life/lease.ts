@@ -14,7 +14,8 @@ export type LeaseEnd =
   | 'provider-silent'
   | 'false-work'
   | 'tenant-silent'
-  | 'taken-over';
+  | 'taken-over'
+  | 'replaced';
 export type LeaseLife = Life<LeaseState, LeaseEnd>;
 
 export const LEASE: Kind<LeaseState, LeaseEnd> = {
@@ -36,6 +37,7 @@ export const LEASE: Kind<LeaseState, LeaseEnd> = {
     'tenant-silent': { said: 'its tenant was not heard of any more', fix: null },
     'false-work': { said: 'a check found work that was not done', fix: 'heliotrope market lease ID' },
     'taken-over': { said: 'another tenant took it over', fix: null },
+    replaced: { said: 'its island was not training, and the tenant accepted another bid', fix: null },
   },
 };
 

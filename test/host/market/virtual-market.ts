@@ -1,0 +1,130 @@
+import { mkdtempSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { onTestFinished, vi } from 'vitest';
+import type { SeenIsland } from '../../../src/host/market/lease-monitor.ts';
+import type { MarketClient } from '../../../src/host/market/market-client.ts';
+import { Provider, type ProviderOptions } from '../../../src/host/market/provider.ts';
+import type { Mine } from '../../../src/host/market/schema.ts';
+import { Tenant } from '../../../src/host/market/tenant.ts';
+import { mineOf, planOf } from '../../../src/host/market/views.ts';
+import { Watchers } from '../../../src/host/market/watchers.ts';
+import { type Command, commandSchema } from '../../../src/market/commands.ts';
+import type { OfferTerms, Wants } from '../../../src/market/terms.ts';
+import { BEGIN_S, HOST, keyOf, OFFER, WANTS, World } from '../../market/world.ts';
+
+/**
+ * The real market, tenant agent and provider agents in virtual time. The network, the signatures and the islands are simulated. The test file has to mock
+ * `node:timers/promises` with `virtual-timers.ts`.
+ */
+
+/** What the coordinator sees of an island, by the seconds since it was started; undefined: it has not connected. */
+export type Script = (ageS: number) => SeenIsland | undefined;
+
+export class VirtualMarket {
+  readonly world = new World();
+  /** The tenant's output. */
+  readonly said: string[] = [];
+  /** Commands that the market refuses by throwing. */
+  refuse: (command: Command) => void = () => {};
+  readonly #watchers = new Watchers('test');
+  readonly #killed = new Set<string>();
+  readonly #islands = new Map<string, { readonly startedS: number; readonly script: Script }>();
+  readonly #over = new AbortController();
+
+  constructor() {
+    vi.useFakeTimers({ now: 1000 * BEGIN_S });
+    this.world.onDone = ({ changes }) => this.#watchers.changed(changes);
+    setInterval(() => this.world.pass(1), 1_000);
+    this.world.fund('T', 100);
+    onTestFinished(() => {
+      vi.clearAllTimers();
+      vi.useRealTimers();
+    });
+  }
+
+  async pass(seconds: number): Promise<void> {
+    await vi.advanceTimersByTimeAsync(1000 * seconds);
+  }
+
+  mine(name: string): Omit<Mine, 'version'> {
+    return mineOf(this.world.market, keyOf(name), this.world.nowS);
+  }
+
+  /** The tenant's leases, oldest first, as `A replaced`. */
+  get leases(): readonly string[] {
+    return this.mine('T')
+      .leases.toSorted((a, b) => a.beganS - b.beganS)
+      .map(({ provider, standing }) => `${provider[0]} ${standing.reason}`);
+  }
+
+  provide(name: string, script: Script, offer: Partial<OfferTerms> = {}, more: Partial<ProviderOptions> = {}): void {
+    void new Provider({
+      client: this.#clientOf(name),
+      name,
+      offer: () => ({ ...OFFER, islands: 1, name, ...offer }),
+      rules: { noticeS: 60, validS: 120 },
+      folder: mkdtempSync(path.join(tmpdir(), 'heliotrope-virtual-')),
+      startIsland: ({ folder }) => {
+        const lease = path.basename(path.dirname(folder));
+        this.#islands.set(lease, { startedS: this.world.nowS, script });
+        const { promise: ended, resolve } = Promise.withResolvers<number>();
+        return { trains: new Promise(() => {}), ended, stop: () => resolve(130) };
+      },
+      say: () => {},
+      signal: this.#over.signal,
+      ...more,
+    }).run();
+  }
+
+  /** The provider's agent stops answering. */
+  kill(name: string): void {
+    this.#killed.add(name);
+    this.world.silent.add(keyOf(name));
+  }
+
+  rent(wants: Partial<Wants> = {}): void {
+    void new Tenant({
+      client: this.#clientOf('T'),
+      run: { id: 'a-run', host: HOST },
+      wants: { ...WANTS, ...wants },
+      budgetMicro: 20e6,
+      accepts: true,
+      stands: false,
+      invite: async () => 'link',
+      receipts: async () => [],
+      energy: async () => new Map(),
+      banned: async () => new Map(),
+      refuted: () => new Map(),
+      islands: async () => (lease) => {
+        const island = this.#islands.get(lease.id);
+        const seen = island?.script(this.world.nowS - island.startedS);
+        return seen === undefined ? [] : [seen];
+      },
+      say: (sentence) => this.said.push(sentence),
+      signal: this.#over.signal,
+    }).run();
+  }
+
+  #clientOf(name: string): MarketClient {
+    const key = keyOf(name);
+    const alive = async (): Promise<void> => (this.#killed.has(name) ? new Promise(() => {}) : undefined);
+    const mine = async (after?: string): Promise<Mine> => {
+      if (after !== undefined) await this.#watchers.wait(key, after, name, 8_000);
+      await alive();
+      return { version: this.#watchers.versionOf(key), ...this.mine(name) };
+    };
+    const client: Partial<MarketClient> = {
+      mine,
+      news: mine,
+      plan: async (wants) => planOf(this.world.market, wants, this.world.nowS),
+      send: async (command) => {
+        await alive();
+        this.refuse(command);
+        // The simulated keys have no valid form, so only commands without one go through the schema.
+        return this.world.do(name, command.kind === 'deploy' ? command : commandSchema.parse(command));
+      },
+    };
+    return client as MarketClient;
+  }
+}

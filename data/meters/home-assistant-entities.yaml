@@ -5,7 +5,8 @@ source: home-assistant
 settings:
   host: { about: its address, default: homeassistant.local }
   port: { about: its port, default: 8123 }
-  scheme: { about: http or https, default: http }
+  scheme: { about: "http, https, or auto to try TLS first", default: http }
+  path: { about: "path prefix of a reverse proxy, like /ha", default: "" }
   token: { about: long-lived access token, secret: true }
   grid: { about: entity of the grid's power, optional: true }
   pv: { about: entity of the panels' power, optional: true }
@@ -13,7 +14,7 @@ settings:
   charge: { about: entity of the battery's charge, optional: true }
   load: { about: entity of the household's power, optional: true }
   compute: { about: "entity of this machine's power, as of a smart plug", optional: true }
-url: "{scheme}://{host}:{port}"
+url: "{scheme}://{host}:{port}{path}"
 token: "{token}"
 values:
   - { quantity: grid-power, from: { entity: "{grid}" } }

@@ -1,5 +1,6 @@
 import { statSync } from 'node:fs';
 import path from 'node:path';
+import { withAbsolutePaths } from '../energy/meters/paths.ts';
 import { parseSite } from '../energy/site/site-file.ts';
 import type { Site } from '../energy/site/site-schema.ts';
 import { HelioError } from '../errors.ts';
@@ -15,6 +16,7 @@ export function readSiteFile(file: string): Site {
     ...site,
     grid: { ...site.grid, intensity: at(intensity), ...(tariff === undefined ? {} : { tariff: at(tariff) }) },
     weather: at(site.weather),
+    meters: site.meters.map((meter) => withAbsolutePaths(meter, path.dirname(path.resolve(file)))),
     ...(site.gridOperator === undefined ? {} : { gridOperator: withPaths(site.gridOperator, file) }),
   };
 }

@@ -1,4 +1,6 @@
 import { once } from 'node:events';
+import { createServer } from 'node:http';
+import { createServer as createTlsServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { type WebSocket, WebSocketServer } from 'ws';
 
@@ -8,12 +10,22 @@ import { type WebSocket, WebSocketServer } from 'ws';
  */
 export interface FakeHomeAssistant {
   readonly port: number;
+  /** Every token that a client has sent. */
+  readonly tokens: readonly string[];
   /** Changes a state, and tells who follows it. */
   set(entity: string, state: string, unit?: string): void;
   /** From now on it says nothing. */
   hang(): void;
   cutAll(): void;
   stop(): Promise<void>;
+}
+
+export interface FakeOptions {
+  readonly tls?: { readonly key: string; readonly cert: string };
+  /** Path prefix, as behind a reverse proxy. */
+  readonly prefix?: string;
+  /** The reply to `get_config`. */
+  readonly config?: unknown;
 }
 
 interface State {
@@ -25,12 +37,15 @@ export async function homeAssistant(
   token: string,
   states: Readonly<Record<string, readonly [state: string, unit?: string]>>,
   preferences?: unknown,
+  { tls, prefix = '', config = { latitude: 0, longitude: 0, time_zone: 'UTC' } }: FakeOptions = {},
 ): Promise<FakeHomeAssistant> {
   const all = new Map<string, State>(
     Object.entries(states).map(([entity, [state, unit]]) => [entity, { state, unit }]),
   );
-  const server = new WebSocketServer({ host: '127.0.0.1', port: 0, path: '/api/websocket' });
-  await once(server, 'listening');
+  const http = (tls === undefined ? createServer() : createTlsServer(tls)).listen(0, '127.0.0.1');
+  const server = new WebSocketServer({ server: http, path: `${prefix}/api/websocket` });
+  await once(http, 'listening');
+  const tokens: string[] = [];
   const followers: { readonly socket: WebSocket; readonly id: number; readonly entities: readonly string[] }[] = [];
   let silent = false;
   const shortened = ({ state, unit }: State): unknown => ({
@@ -47,10 +62,12 @@ export async function homeAssistant(
       if (silent) return;
       const { id, type, access_token, entity_ids } = JSON.parse(String(data));
       if (!admitted) {
+        tokens.push(access_token);
         admitted = type === 'auth' && access_token === token;
         send(admitted ? { type: 'auth_ok' } : { type: 'auth_invalid', message: 'Invalid access token or password' });
         if (!admitted) socket.close();
       } else if (type === 'ping') send({ id, type: 'pong' });
+      else if (type === 'get_config') send({ id, type: 'result', success: true, result: config });
       else if (type === 'energy/get_prefs' && preferences === undefined)
         send({ id, type: 'result', success: false, error: { code: 'not_found', message: 'No prefs' } });
       else if (type === 'energy/get_prefs') send({ id, type: 'result', success: true, result: preferences });
@@ -64,7 +81,8 @@ export async function homeAssistant(
     });
   });
   return {
-    port: (server.address() as AddressInfo).port,
+    port: (http.address() as AddressInfo).port,
+    tokens,
     set(entity, state, unit) {
       const before = all.get(entity);
       all.set(entity, { state, unit: unit ?? before?.unit });
@@ -81,7 +99,9 @@ export async function homeAssistant(
     },
     async stop() {
       for (const socket of server.clients) socket.terminate();
-      await new Promise((resolve) => server.close(resolve));
+      server.close();
+      http.closeAllConnections();
+      await new Promise((resolve) => http.close(resolve));
     },
   };
 }

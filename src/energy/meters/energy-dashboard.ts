@@ -3,8 +3,9 @@ import type { Quantity } from './reading.ts';
 import type { Expression, TermOf, ValueOf } from './template.ts';
 
 /**
- * What Home Assistant's Energy settings (`energy/get_prefs`) say of a home: which sensors are its grid, its panels and its battery. They have live
- * power since 2025.12 (`stat_rate`) and the battery's charge since 2026.6 (`stat_soc`); the grid was a list of flows before it was one connection.
+ * The sensors for grid, solar, battery and household that Home Assistant's Energy settings (`energy/get_prefs`) name.
+ * Source: `homeassistant/components/energy/data.py` of 2026.2 (one grid with lists of flows) and of 2026.12 (one source per
+ * grid connection). Power sensors (`stat_rate`) exist since 2025.12, the state of charge (`stat_soc`) since 2026.6.
  */
 export interface Dashboard {
   readonly values: readonly ValueOf<TermOf<'home-assistant'>>[];
@@ -20,6 +21,8 @@ const source = z.looseObject({
   stat_energy_from: id,
   stat_energy_to: id,
   stat_soc: id,
+  /** Usable capacity of a battery, kWh. */
+  capacity: z.number().nullish(),
   ...power,
   flow_from: z.array(z.looseObject({ stat_energy_from: id })).nullish(),
   flow_to: z.array(z.looseObject({ stat_energy_to: id })).nullish(),
@@ -31,26 +34,33 @@ type Term = TermOf<'home-assistant'>;
 
 const WHERE = 'Settings → Dashboards → Energy in Home Assistant';
 
-/** @returns undefined for what is no answer to `energy/get_prefs` */
+const POWER_OF = { grid: 'grid-power', solar: 'pv-power', battery: 'battery-power', home: 'load-power' } as const;
+const NOT_ELECTRIC: readonly string[] = ['gas', 'water'];
+
+/** @returns undefined for anything but a reply to `energy/get_prefs` */
 export function readDashboard(answer: unknown): Dashboard | undefined {
   const parsed = preferences.safeParse(answer);
   if (!parsed.success) return undefined;
-  const found = new Map<Quantity, Term[]>();
-  const notes: string[] = [];
-  const add = (quantity: Quantity, terms: readonly Term[]): void => {
-    // `tibber:consumption` and its like are statistics of a service, which have no state now.
-    const live = terms.filter(({ entity }) => !entity.includes(':'));
-    for (const { entity } of terms)
-      if (entity.includes(':')) notes.push(`${entity} is a statistic of a service, with no value of this moment.`);
-    if (live.length > 0) found.set(quantity, [...(found.get(quantity) ?? []), ...live]);
+  const sources = parsed.data.energy_sources;
+  const found = new Map<Quantity, readonly Term[]>();
+  const notes = new Set<string>();
+  const add = (quantity: Quantity, candidates: readonly Term[]): void => {
+    for (const term of candidates) {
+      const known = found.get(quantity) ?? [];
+      // `tibber:consumption` and the like are imported statistics, not entities.
+      if (term.entity.includes(':')) notes.add(`${term.entity} is a statistic of a service and has no current value.`);
+      // One inverter's sensor may be chosen for each of its arrays or batteries.
+      else if (!known.some(({ entity }) => entity === term.entity)) found.set(quantity, [...known, term]);
+    }
   };
-  const kinds = { grid: 'grid-power', solar: 'pv-power', battery: 'battery-power' } as const;
-  for (const each of parsed.data.energy_sources) {
-    if (each.type !== 'grid' && each.type !== 'solar' && each.type !== 'battery') continue;
+  for (const each of sources) {
+    if (!Object.hasOwn(POWER_OF, each.type)) {
+      if (!NOT_ELECTRIC.includes(each.type)) notes.add(`Energy sources of the unknown type ${each.type} are not read.`);
+      continue;
+    }
     const rate = powerTerms(each);
-    if (rate.length === 0)
-      notes.push(`Its ${each.type} has no power sensor: choose one under ${WHERE} (since 2025.12).`);
-    add(kinds[each.type], rate);
+    if (rate.length === 0) for (const note of missingPowerNotes(each, sources)) notes.add(note);
+    add(POWER_OF[each.type as keyof typeof POWER_OF], rate);
     if (each.type === 'solar') add('pv-energy', terms(each.stat_energy_from));
     if (each.type === 'grid') {
       add('import-energy', terms(each.stat_energy_from, ...(each.flow_from ?? []).map((f) => f.stat_energy_from)));
@@ -58,20 +68,30 @@ export function readDashboard(answer: unknown): Dashboard | undefined {
     }
     if (each.type === 'battery') {
       if (each.stat_soc == null)
-        notes.push(`Its battery has no sensor of its charge: choose one under ${WHERE} (since 2026.6).`);
+        notes.add(`Its battery has no sensor of its charge: choose one under ${WHERE} (since 2026.6).`);
       add('battery-charge', terms(each.stat_soc));
     }
   }
-  for (const [kind, quantity] of Object.entries(kinds))
-    if (kind !== 'battery' && !parsed.data.energy_sources.some(({ type }) => type === kind))
-      notes.push(`There is no ${kind} under ${WHERE}: ${quantity} is unknown.`);
+  for (const kind of ['grid', 'solar'] as const)
+    if (!sources.some(({ type }) => type === kind))
+      notes.add(`There is no ${kind} under ${WHERE}: ${POWER_OF[kind]} is unknown.`);
   const values = [...found].map(([quantity, of]) => ({
     quantity,
     sign: 1 as const,
     quality: 'measured' as const,
-    from: quantity === 'battery-charge' ? mean(of) : sum(of),
+    from: quantity === 'battery-charge' ? meanCharge(of, sources) : quantity === 'pv-power' ? sumOfArrays(of) : sum(of),
   }));
-  return { values, notes };
+  return { values, notes: [...notes] };
+}
+
+function missingPowerNotes({ type }: SourceOfEnergy, sources: readonly SourceOfEnergy[]): readonly string[] {
+  // A meter with several tariffs is several grid sources, of which only one has the power sensor.
+  if (type === 'home' || (type === 'grid' && sources.some((s) => s.type === 'grid' && powerTerms(s).length > 0)))
+    return [];
+  const risk = type === 'battery' ? ' Without it, training can drain the battery in mode sun.' : '';
+  return [
+    `Its ${type} has no power sensor (W): choose one under ${WHERE} (since 2025.12), or use the meter home-assistant-entities.${risk}`,
+  ];
 }
 
 function powerTerms({ stat_rate, power_config, power: legacy }: SourceOfEnergy): readonly Term[] {
@@ -96,6 +116,14 @@ const terms = (...entities: readonly (string | null | undefined)[]): readonly Te
 
 const sum = (of: readonly Term[]): Expression<Term> => (of.length === 1 ? of[0]! : { sum: of });
 
-/** Of several batteries: nobody says how large each is. */
-const mean = (of: readonly Term[]): Expression<Term> =>
-  sum(of.map((term) => ({ ...term, scale: (term.scale ?? 1) / of.length })));
+/** An inverter that has shut down is `unavailable` while the others still produce. If all are, the power is unknown. */
+const sumOfArrays = (of: readonly Term[]): Expression<Term> =>
+  of.length === 1 ? of[0]! : { sum: of.map((term) => ({ ...term, optional: true })) };
+
+/** Weighted by capacity if the settings give it in kWh for every battery; otherwise all batteries count equally. */
+function meanCharge(of: readonly Term[], sources: readonly SourceOfEnergy[]): Expression<Term> {
+  const capacities = of.map(({ entity }) => sources.find(({ stat_soc }) => stat_soc === entity)?.capacity ?? 0);
+  const weights = capacities.every((kWh) => kWh > 0) ? capacities : capacities.map(() => 1);
+  const total = weights.reduce((a, b) => a + b, 0);
+  return sum(of.map((term, i) => ({ ...term, scale: weights[i]! / total })));
+}

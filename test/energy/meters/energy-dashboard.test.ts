@@ -55,7 +55,12 @@ describe('Energy settings of Home Assistant', () => {
         { type: 'battery', stat_rate: 'sensor.b2', stat_soc: 'sensor.s2' },
       ]),
     ).toEqual({
-      'pv-power': { sum: [{ entity: 'sensor.east' }, { entity: 'sensor.west' }] },
+      'pv-power': {
+        sum: [
+          { entity: 'sensor.east', optional: true },
+          { entity: 'sensor.west', optional: true },
+        ],
+      },
       'pv-energy': { entity: 'sensor.e' },
       'battery-power': { sum: [{ entity: 'sensor.b1' }, { entity: 'sensor.b2' }] },
       'battery-charge': {
@@ -65,6 +70,49 @@ describe('Energy settings of Home Assistant', () => {
         ],
       },
     });
+  });
+
+  it('weights the charge of batteries by their capacity, and counts a shared sensor once', () => {
+    expect(
+      found([
+        { type: 'battery', stat_rate: 'sensor.both', stat_soc: 'sensor.large', capacity: 15 },
+        { type: 'battery', stat_rate: 'sensor.both', stat_soc: 'sensor.small', capacity: 5 },
+      ]),
+    ).toEqual({
+      'battery-power': { entity: 'sensor.both' },
+      'battery-charge': {
+        sum: [
+          { entity: 'sensor.large', scale: 0.75 },
+          { entity: 'sensor.small', scale: 0.25 },
+        ],
+      },
+    });
+  });
+
+  it('reads the whole-home meter as the household load', () => {
+    expect(found([{ type: 'home', stat_energy_to: 'sensor.used', stat_rate: 'sensor.panel' }])).toEqual({
+      'load-power': { entity: 'sensor.panel' },
+    });
+  });
+
+  const SOLAR = { type: 'solar', stat_energy_from: 'sensor.e', stat_rate: 'sensor.pv' };
+  const GRID = { type: 'grid', stat_energy_from: 'sensor.day', stat_energy_to: null, stat_rate: 'sensor.grid' };
+  it.each([
+    ['no battery', [GRID, SOLAR, { type: 'gas' }], []],
+    [
+      'a second tariff, which has no power sensor',
+      [GRID, { type: 'grid', stat_energy_from: 'sensor.night' }, SOLAR],
+      [],
+    ],
+    ['only energy counters for the grid', [{ ...GRID, stat_rate: undefined }, SOLAR], [/grid has no power sensor/]],
+    [
+      'a battery without a power sensor',
+      [GRID, SOLAR, { type: 'battery', stat_soc: 'sensor.s' }],
+      [/drain the battery/],
+    ],
+    ['an unknown source', [GRID, SOLAR, { type: 'hydrogen' }], [/unknown type hydrogen/]],
+  ])('notes for a home with %s', (_, sources, notes) => {
+    expect(readDashboard({ energy_sources: sources })!.notes).toEqual(notes.map((note) => expect.stringMatching(note)));
   });
 
   it.each([

@@ -2,6 +2,7 @@ import { WebSocket } from 'ws';
 import { z } from 'zod';
 import { HelioError } from '../../../errors.ts';
 import { late, refused, unreachable, unusable, within } from '../fault.ts';
+import { webSocketUrls } from './home-assistant-address.ts';
 
 /** As Home Assistant keeps it: text, whatever it means. */
 export interface EntityState {
@@ -9,7 +10,21 @@ export interface EntityState {
   readonly unit: string | undefined;
 }
 
+/** Where the home is, from Home Assistant's general settings. */
+export interface HomeLocation {
+  readonly latitudeDeg: number;
+  readonly longitudeDeg: number;
+  readonly timeZone: string;
+}
+
 const MOST_BYTES = 16 * 2 ** 20;
+const CERTIFICATE_ERROR = /SELF_SIGNED|UNABLE_TO_VERIFY|UNABLE_TO_GET_ISSUER|CERT_|ALTNAME/;
+
+const configuration = z.object({
+  latitude: z.number().min(-90).max(90),
+  longitude: z.number().min(-180).max(180),
+  time_zone: z.string().max(64),
+});
 
 const message = z.looseObject({
   type: z.string(),
@@ -68,8 +83,10 @@ export class HomeAssistantClient {
   }
 
   /**
-   * @param address http or https address of Home Assistant
-   * @throws HelioError HELIO-6101, 6105, 6104 for a token that it does not take, 6103 for what is no address
+   * Connects and authenticates. The token is sent only after the server has answered as Home Assistant does.
+   *
+   * @param address see {@link webSocketUrls}
+   * @throws HelioError HELIO-6101 or 6105 if it cannot be reached, 6104 for a refused token, 6103 for an invalid address
    */
   static async open(
     device: string,
@@ -77,22 +94,30 @@ export class HomeAssistantClient {
     token: string,
     { selfSigned, timeoutMs }: { readonly selfSigned: boolean; readonly timeoutMs: number },
   ): Promise<HomeAssistantClient> {
-    if (!URL.canParse(address) || !/^https?:$/.test(new URL(address).protocol))
-      throw new HelioError(
-        'HELIO-6103',
-        `${device}: ${address} is no http address.`,
-        'It is like http://homeassistant.local:8123.',
-      );
-    const url = new URL('api/websocket', address.endsWith('/') ? address : `${address}/`);
-    url.protocol = url.protocol === 'https:' ? 'wss:' : 'ws:';
-    const client = new HomeAssistantClient(device, url, selfSigned, timeoutMs);
-    try {
-      await within(client.#signIn(token), timeoutMs, () => late(device, url.host, 'let us in', timeoutMs));
-    } catch (error) {
-      client.close();
-      throw unreachable(device, url.host, error);
+    const urls = await webSocketUrls(device, address);
+    let failure: HelioError | undefined;
+    for (const url of urls) {
+      const client = new HomeAssistantClient(device, url, selfSigned, timeoutMs);
+      try {
+        await within(client.#signIn(token), timeoutMs, () => late(device, url.host, 'accept the login', timeoutMs));
+        return client;
+      } catch (error) {
+        client.close();
+        failure = unreachable(device, url.host, error);
+        // An untrusted certificate is no reason to send the token unencrypted.
+        const code = (failure.cause as NodeJS.ErrnoException | undefined)?.code ?? '';
+        if (CERTIFICATE_ERROR.test(code)) throw untrustedCertificate(device, url.host, code);
+        if (failure.code === 'HELIO-6104') throw failure;
+      }
     }
-    return client;
+    if (!address.startsWith('auto:')) throw failure;
+    const tried = [...new Set(urls.map(({ origin }) => origin.replace(/^ws/, 'http')))].join(', ');
+    throw new HelioError(
+      failure!.code,
+      `${failure!.what} Tried ${tried}.`,
+      'Check that it is running. Give its full URL to `heliotrope provide`, or set its scheme and port in site.yaml.',
+      { cause: failure },
+    );
   }
 
   get open(): boolean {
@@ -107,6 +132,13 @@ export class HomeAssistantClient {
       if (error instanceof NotFound) return undefined;
       throw error;
     }
+  }
+
+  /** @returns undefined if its owner has set no location, which Home Assistant reports as 0° N, 0° E */
+  async location(): Promise<HomeLocation | undefined> {
+    const { data } = configuration.safeParse(await this.#ask({ type: 'get_config' }));
+    if (data === undefined || (data.latitude === 0 && data.longitude === 0)) return undefined;
+    return { latitudeDeg: data.latitude, longitudeDeg: data.longitude, timeZone: data.time_zone };
   }
 
   /** Follows the states of these entities, from now on. */
@@ -152,7 +184,7 @@ export class HomeAssistantClient {
             this.#device,
             this.#host,
             String(parsed.data.message ?? 'the token').slice(0, 200),
-            'Make a long-lived access token at the bottom of your profile page in Home Assistant: --set token=….',
+            'Create a long-lived access token on the Security tab of your Home Assistant profile, and save it in the token file.',
           ),
         );
       else this.#take(parsed.data);
@@ -181,10 +213,11 @@ export class HomeAssistantClient {
     const { a = {}, c = {}, r = [] } = parsed.data;
     for (const [entity, { s, a: attributes }] of Object.entries(a))
       this.#states.set(entity, { state: s ?? 'unknown', unit: unitIn(attributes) });
-    for (const [entity, { '+': now }] of Object.entries(c)) {
+    for (const [entity, { '+': added, '-': removed }] of Object.entries(c)) {
       const before = this.#states.get(entity);
-      if (before === undefined || now === undefined) continue;
-      this.#states.set(entity, { state: now.s ?? before.state, unit: unitIn(now.a) ?? before.unit });
+      if (before === undefined) continue;
+      const keptUnit = removed?.a.includes('unit_of_measurement') === true ? undefined : before.unit;
+      this.#states.set(entity, { state: added?.s ?? before.state, unit: unitIn(added?.a) ?? keptUnit });
     }
     for (const entity of r) this.#states.delete(entity);
   }
@@ -218,6 +251,13 @@ export class HomeAssistantClient {
 }
 
 class NotFound extends Error {}
+
+const untrustedCertificate = (device: string, host: string, code: string): HelioError =>
+  new HelioError(
+    'HELIO-6101',
+    `${device} at ${host} has an untrusted TLS certificate (${code}).`,
+    'Use the host name on its certificate. To accept a self-signed one, set selfSigned: --meter home-assistant,host=HOST,port=PORT,scheme=https,selfSigned=true,token=@token.txt.',
+  );
 
 const unitIn = (attributes: Readonly<Record<string, unknown>> | undefined): string | undefined => {
   const unit = attributes?.unit_of_measurement;

@@ -8,6 +8,21 @@ import type { Transport } from './transport.ts';
 
 type Template = TemplateOf<'home-assistant'>;
 
+const WH_PER_J = 1 / 3_600;
+const WH_PER_CAL = 4.184 * WH_PER_J;
+
+/** The rest of Home Assistant's `UnitOfPower` and `UnitOfEnergy`: its Energy dashboard accepts sensors in all of them. */
+const OTHER_UNITS: ReadonlyMap<string, { readonly unit: 'W' | 'Wh'; readonly factor: number }> = new Map([
+  ...inUnit('W', { GW: 1e9, TW: 1e12, 'BTU/h': 0.29307107 }),
+  ...inUnit('Wh', { mWh: 1e-3, GWh: 1e9, TWh: 1e12 }),
+  ...inUnit('Wh', { J: WH_PER_J, kJ: 1e3 * WH_PER_J, MJ: 1e6 * WH_PER_J, GJ: 1e9 * WH_PER_J }),
+  ...inUnit('Wh', { cal: WH_PER_CAL, kcal: 1e3 * WH_PER_CAL, Mcal: 1e6 * WH_PER_CAL, Gcal: 1e9 * WH_PER_CAL }),
+]);
+
+function inUnit(unit: 'W' | 'Wh', factors: Readonly<Record<string, number>>) {
+  return Object.entries(factors).map(([name, factor]) => [name, { unit, factor }] as const);
+}
+
 export interface HomeAssistantTransport extends Transport<TermOf<'home-assistant'>> {
   /** What its Energy settings name. @throws HelioError HELIO-6102 where it has none */
   dashboard(): Promise<Dashboard>;
@@ -61,6 +76,8 @@ export function openHomeAssistant(template: Template): HomeAssistantTransport {
           throw unusable(name, `there is no entity ${entity}`, 'Developer tools → States lists them all.');
         const value = numberOf(known.state, words, name, `the state of ${entity}`);
         if (value === null || words.is !== undefined || unit !== undefined) return value;
+        const other = OTHER_UNITS.get(known.unit ?? '');
+        if (other?.unit === QUANTITY_UNITS[quantity]) return value * other.factor;
         const own = known.unit === undefined ? undefined : deviceUnit(known.unit);
         if (own === undefined || !unitFits(quantity, own))
           throw unusable(

@@ -4,6 +4,7 @@ import { sanitized } from '../host/words/terminal-text.ts';
 import { readOverride } from '../island/node/owner/control-file.ts';
 import { type HomeStanding, isRunning } from '../island/node/owner/standing-file.ts';
 import { type CommandContext, print, printJson } from './context.ts';
+import { readSiteFile } from './site-file.ts';
 
 /** Says where the home stands. */
 export function showHome(shown: HomeStanding, folder: string, { json }: CommandContext): number {
@@ -24,4 +25,21 @@ export function showHome(shown: HomeStanding, folder: string, { json }: CommandC
   const fix = runs ? standing.fix : `heliotrope join LINK --site ${path.join(folder, 'site.yaml')}`;
   if (fix !== null) print(`  ${sanitized(fix, 500)}`);
   return runs ? 0 : 1;
+}
+
+/** The status of a home that is set up, but whose island has never run. */
+export function showUnstartedHome(siteFile: string, { json }: CommandContext): number {
+  const { name, policy } = readSiteFile(siteFile);
+  const override = readOverride(path.dirname(siteFile));
+  if (json) printJson({ site: name, siteFile, mode: policy.mode, standing: null, isRunning: false, override });
+  else
+    print(
+      [
+        `${name}: set up, not started · mode ${policy.mode}`,
+        '  It trains once it has joined a run. LINK is the invitation from the host of that run.',
+        `  Start it:     heliotrope join LINK --site ${siteFile}`,
+        '  As a service: heliotrope provide LINK --install',
+      ].join('\n'),
+    );
+  return 0;
 }

@@ -46,7 +46,7 @@ it('follows its owner’s mode at once, says where it stands, and computes at th
   const made = await run(['provide', ...flags, '--mode', 'sun-sometimes'], folder);
   expect([made.status, made.stderr]).toEqual([
     2,
-    expect.stringContaining('Give one of: off, sun-only, sun-battery, always.'),
+    expect.stringContaining('Give one of: off, sun, sun-and-battery, always.'),
   ]);
   expect((await run(['provide', ...flags, '--mode', 'always'], folder)).status).toBe(0);
   const site = path.join(folder, 'home/site/site.yaml');

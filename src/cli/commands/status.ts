@@ -22,7 +22,7 @@ import { unitOf } from '../../protocol/job.ts';
 import type { LinkQuality } from '../../protocol/link-quality.ts';
 import type { Standing } from '../../protocol/standing.ts';
 import { type CommandContext, colorful, print, printJson } from '../context.ts';
-import { showHome } from '../home-standing.ts';
+import { showHome, showUnstartedHome } from '../home-standing.ts';
 import { askAboutRun, askCoordinator, askHost, askOtherHost } from '../host-client.ts';
 import { reportLines } from '../report-terminal.ts';
 
@@ -149,18 +149,19 @@ function show(run: Run, context: CommandContext): number {
   return 0;
 }
 
-/** @throws HelioError HELIO-1006 where no island of a home has run */
+/** @throws HelioError HELIO-1006 if no home is set up on this machine */
 function ofThisHome(context: CommandContext): number {
   const folder = siteFolder(context.environment);
   const shown = readStanding(folder);
   if (shown !== undefined) return showHome(shown, folder, context);
   const siteFile = path.join(folder, 'site.yaml');
+  if (existsSync(siteFile)) return showUnstartedHome(siteFile, context);
   const runs = listRuns(context.runs);
   const named = runs.length === 0 ? '' : ` Runs here: ${runs.join(', ')}.`;
   throw new HelioError(
     'HELIO-1006',
     'No run is named, and no island of a home has run on this machine.',
-    `Name a run: \`heliotrope status RUN\`.${named} ${existsSync(siteFile) ? `To start the island of this home: \`heliotrope join LINK --site ${siteFile}\`.` : '`heliotrope provide` sets a home up.'}`,
+    `Name a run: \`heliotrope status RUN\`.${named} \`heliotrope provide\` sets a home up.`,
   );
 }
 

@@ -1,14 +1,10 @@
-import type { Mode } from '../../energy/policy/index.ts';
-import { modeOf, PLAIN_MODES } from '../../energy/site/mode.ts';
+import { MODES, type Mode } from '../../energy/policy/index.ts';
+import { modeOf } from '../../energy/site/mode.ts';
 import { HelioError } from '../../errors.ts';
 
 /** @throws HelioError HELIO-1006 that names the four */
 export function parseMode(flag: string, text: string): Mode {
   const mode = modeOf(text);
   if (mode !== undefined) return mode;
-  throw new HelioError(
-    'HELIO-1006',
-    `${flag} ${text} is no mode.`,
-    `Give one of: ${Object.keys(PLAIN_MODES).join(', ')}.`,
-  );
+  throw new HelioError('HELIO-1006', `${flag} ${text} is no mode.`, `Give one of: ${MODES.join(', ')}.`);
 }

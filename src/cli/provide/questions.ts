@@ -1,7 +1,7 @@
-import type { Mode } from '../../energy/policy/index.ts';
-import { PLAIN_MODES } from '../../energy/site/mode.ts';
+import { MODES, type Mode } from '../../energy/policy/index.ts';
 import { HelioError } from '../../errors.ts';
 import { parseMode } from './parse-mode.ts';
+import { type Place, parsePlace } from './place.ts';
 import {
   parseDegrees,
   parseEnergy,
@@ -16,6 +16,7 @@ import { placeOf, systemTimeZone } from './time-zones.ts';
 /** What is asked of a home: each answer is also a flag, so that a script asks nothing. */
 export interface Flags {
   readonly name?: string;
+  readonly town?: string;
   readonly lat?: string;
   readonly lon?: string;
   readonly timeZone?: string;
@@ -34,11 +35,15 @@ export interface Flags {
 export interface Metered {
   readonly power: boolean;
   readonly battery: boolean;
+  /** From Home Assistant's settings. */
+  readonly place?: Place | undefined;
 }
 const NOTHING: Metered = { power: false, battery: false };
 
 export interface Answers {
   readonly name: string;
+  /** The town that was looked up, or where else the location came from. */
+  readonly placeLabel?: string | undefined;
   readonly latitudeDeg: number;
   readonly longitudeDeg: number;
   readonly timeZone: string;
@@ -56,76 +61,109 @@ export interface Answers {
 /** Asks a person; undefined where there is none to ask. */
 export type Ask = (question: string, usual: string) => Promise<string>;
 
-/**
- * @param ask undefined: no terminal; what is not given and has a usual answer is taken as usual
- * @throws HelioError HELIO-1006 naming the flag that is missing or cannot be read
- */
-export async function askAll(flags: Flags, ask: Ask | undefined, metered: Metered = NOTHING): Promise<Answers> {
-  const timeZone = flags.timeZone ?? systemTimeZone();
-  const guess = placeOf(timeZone);
-  const answer = async <T>(
-    flag: string,
-    given: string | undefined,
-    question: string,
-    usual: string | undefined,
-    read: (flag: string, text: string) => T,
-  ): Promise<T> => {
+/** Reads an option, or asks for it until the answer is valid, or takes its default. */
+type Answer = <T>(
+  flag: string,
+  given: string | undefined,
+  question: string,
+  usual: string | undefined,
+  read: (flag: string, text: string) => T,
+) => Promise<T>;
+
+export const DEFAULT_RESERVE_PERCENT = 20;
+
+const answerWith =
+  (ask: Ask | undefined): Answer =>
+  async (flag, given, question, usual, read) => {
     if (given !== undefined) return read(flag, given);
     if (ask === undefined) {
-      if (usual === undefined) throw missing(flag, question);
+      if (usual === undefined) throw missing(flag);
       return read(flag, usual);
     }
-    for (;;) {
-      const text = (await ask(question, usual ?? '')).trim() || (usual ?? '');
+    for (let refusal = ''; ; ) {
+      const text = (await ask(`${refusal}${question}`, usual ?? '')).trim() || (usual ?? '');
       try {
-        return read('That answer', text);
+        if (text !== '') return read('The answer', text);
       } catch (error) {
-        if (!(error instanceof HelioError) || text === '') throw error;
-        await ask(`${error.what} ${error.remedy} Press Enter.`, '');
+        if (!(error instanceof HelioError)) throw error;
+        refusal = `${error.message}\n`;
       }
     }
   };
-  const degrees = (most: number) => (flag: string, text: string) => parseDegrees(flag, text, most);
-  const latitudeDeg = await answer(
-    '--lat',
-    flags.lat,
-    'Where is it? Latitude, north is +',
-    guess && String(guess.latitudeDeg),
-    degrees(90),
-  );
+
+async function askLocation(
+  flags: Flags,
+  answer: Answer,
+  known: Place | undefined,
+): Promise<Pick<Answers, 'placeLabel' | 'latitudeDeg' | 'longitudeDeg' | 'timeZone'>> {
+  if (flags.town !== undefined && (flags.lat ?? flags.lon) !== undefined)
+    throw new HelioError('HELIO-1006', 'Both --town and coordinates are given.', 'Give --town, or --lat and --lon.');
+  const timeZone = flags.timeZone ?? known?.timeZone ?? systemTimeZone();
+  const guess = placeOf(timeZone);
+  const place: Place =
+    flags.lat !== undefined
+      ? { latitudeDeg: parseDegrees('--lat', flags.lat, 90) }
+      : flags.town === undefined && known !== undefined
+        ? known
+        : await answer(
+            flags.town === undefined ? '--lat' : '--town',
+            flags.town,
+            'Where is the home? A town, or latitude and longitude',
+            guess && `${guess.latitudeDeg}, ${guess.longitudeDeg}`,
+            (flag, text) => parsePlace(flag, text, timeZone),
+          );
   const longitudeDeg = await answer(
     '--lon',
-    flags.lon,
+    flags.lon ?? place.longitudeDeg?.toString(),
     'Longitude, east is +',
     guess && String(guess.longitudeDeg),
-    degrees(180),
+    (flag, text) => parseDegrees(flag, text, 180),
   );
-  // Where a meter tells the power of the home, its panels need no description.
+  return {
+    placeLabel: place.label,
+    latitudeDeg: place.latitudeDeg,
+    longitudeDeg,
+    timeZone: flags.timeZone ?? place.timeZone ?? timeZone,
+  };
+}
+
+/**
+ * @param ask undefined without a terminal: an option that is not given then takes its default
+ * @throws HelioError HELIO-1006 naming the option that is missing or invalid
+ */
+export async function askAll(flags: Flags, ask: Ask | undefined, metered: Metered = NOTHING): Promise<Answers> {
+  const answer = answerWith(ask);
+  const location = await askLocation(flags, answer, metered.place);
+  // Where a meter measures the home's power, its panels need no description.
   const usualRoof = ask === undefined && !metered.power ? undefined : 'none';
   const roofW =
     metered.power && flags.roof === undefined
       ? 0
       : await answer('--roof', flags.roof, 'How big are the panels? Like 8 kW; none', usualRoof, parsePower);
-  const south = latitudeDeg >= 0 ? 'south' : 'north';
+  const south = location.latitudeDeg >= 0 ? 'south' : 'north';
   const tiltDeg =
     roofW === 0
       ? 0
-      : await answer('--tilt', flags.tilt, 'How steep are they, in degrees? 0 lies flat', '30', (flag, text) =>
+      : await answer('--tilt', flags.tilt, 'How steep are they, in degrees? 0 is flat', '30', (flag, text) =>
           parseShareOf(flag, text, 90),
         );
   const facingDeg =
     roofW === 0
       ? []
-      : await answer('--facing', flags.facing, 'Where do they look? south, east and west …', south, parseFacing);
+      : await answer('--facing', flags.facing, 'Which way do they face? Like south; east and west', south, parseFacing);
   const batteryWh =
     metered.battery && flags.battery === undefined
       ? 0
       : await answer('--battery', flags.battery, 'How big is the battery? Like 10 kWh; none', 'none', parseEnergy);
   const reservePercent =
-    batteryWh === 0
-      ? 20
-      : await answer('--reserve', flags.reserve, 'How much of it is always yours, in per cent?', '20', (flag, text) =>
-          parseShareOf(flag, text, 100),
+    batteryWh === 0 && flags.reserve === undefined
+      ? DEFAULT_RESERVE_PERCENT
+      : await answer(
+          '--reserve',
+          flags.reserve,
+          'How much of it is reserved for the home, in percent?',
+          String(DEFAULT_RESERVE_PERCENT),
+          (flag, text) => parseShareOf(flag, text, 100),
         );
   const quiet = await answer(
     '--quiet',
@@ -137,25 +175,32 @@ export async function askAll(flags: Flags, ask: Ask | undefined, metered: Metere
   const trainW = await answer(
     '--power',
     flags.power,
-    'What does this machine draw when it works hard? Like 300 W',
+    'How much power does this machine draw at full load? Like 300 W',
     '200 W',
     parseWatts,
   );
   const hasSun = roofW > 0 || metered.power;
-  const hasBattery = (batteryWh > 0 && reservePercent < 100) || metered.battery;
-  const usualMode: keyof typeof PLAIN_MODES = !hasSun ? 'always' : hasBattery ? 'sun-battery' : 'sun-only';
+  const hasBattery = (batteryWh > 0 || metered.battery) && reservePercent < 100;
+  const offered = MODES.filter(
+    (mode) => (mode !== 'sun' || hasSun) && (mode !== 'sun-and-battery' || (hasSun && hasBattery)),
+  );
+  const usualMode: Mode = !hasSun ? 'always' : hasBattery ? 'sun-and-battery' : 'sun';
   const mode = await answer(
     '--mode',
     flags.mode,
-    `When may it train? ${Object.keys(PLAIN_MODES).join(', ')}`,
+    `When may it train? ${offered.join(', ')}`,
     usualMode,
-    parseMode,
+    (flag, text) => {
+      const chosen = parseMode(flag, text);
+      // An option is checked with the whole site file. A typed answer is checked now, so that the others are not lost.
+      if (flags.mode !== undefined || offered.includes(chosen)) return chosen;
+      const needs = hasSun ? 'a battery that training may use' : 'solar panels';
+      throw new HelioError('HELIO-1006', `The mode ${chosen} needs ${needs}.`, `Give one of: ${offered.join(', ')}.`);
+    },
   );
   return {
     name: flags.name ?? 'home',
-    latitudeDeg,
-    longitudeDeg,
-    timeZone,
+    ...location,
     roofW,
     tiltDeg,
     facingDeg,
@@ -168,10 +213,10 @@ export async function askAll(flags: Flags, ask: Ask | undefined, metered: Metere
   };
 }
 
-const missing = (flag: string, question: string): HelioError =>
+const missing = (flag: string): HelioError =>
   new HelioError(
     'HELIO-1006',
-    `${flag} is missing, and there is nobody to ask.`,
+    `${flag} is missing, and no questions are asked without a terminal or with --yes.`,
     // A script's author learns of all of them at once.
-    `Give it. It answers: ${question}. Of --lat, --lon and --roof nothing is assumed; all else has a usual answer.`,
+    'Give the location (--town Berlin, or --lat and --lon) and the size of the panels (--roof 8kW, or --roof none). Every other option has a default.',
   );

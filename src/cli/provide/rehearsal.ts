@@ -1,6 +1,7 @@
 import { decide, newMemory } from '../../energy/policy/index.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
 import { assumedWeather } from '../../energy/site/solar.ts';
+import type { Standing } from '../../protocol/standing.ts';
 import { type HomeSpan, SimulatedHome } from '../../simulate/home.ts';
 
 const MINUTE_MS = 60_000;
@@ -25,6 +26,10 @@ export interface Rehearsal {
   readonly trainedHours: number;
   readonly starts: number;
   readonly computeWh: { readonly pv: number; readonly battery: number; readonly grid: number };
+  /** The moment with the most solar power beyond the household's use, and what the policy decided then. */
+  readonly best?:
+    | { readonly atMs: number; readonly pvW: number; readonly loadW: number; readonly standing: Standing }
+    | undefined;
 }
 
 /** What clouds let through: as the site file says, and as usual where it names a service. */
@@ -68,6 +73,7 @@ export function rehearse(site: Site, fromMs: number, toMs: number): Rehearsal {
   let memory = newMemory(startMs);
   let powerW = 0;
   let starts = 0;
+  let best: Rehearsal['best'];
   for (let nowMs = startMs; nowMs < toMs; nowMs += STEP_MS) {
     // What stops it besides the sun (who uses the machine, signals) nobody knows beforehand.
     const now = home.now(nowMs, Math.max(site.machine.idleW, powerW));
@@ -78,6 +84,10 @@ export function rehearse(site: Site, fromMs: number, toMs: number): Rehearsal {
     const before = { ...computeWh };
     home.advance(nowMs + STEP_MS, powerW);
     if (nowMs < fromMs) continue;
+    const { pvW, loadW } = seen!;
+    // Any moment of daylight beats the night, when the household uses the least.
+    const isBetter = best === undefined || (best.pvW > 0 === pvW > 0 ? pvW - loadW > best.pvW - best.loadW : pvW > 0);
+    if (isBetter) best = { atMs: nowMs, pvW, loadW, standing: decision.standing };
     const slotMs = Math.floor(nowMs / SLOT_MS) * SLOT_MS;
     if (slots.at(-1)?.fromMs !== slotMs)
       slots.push({
@@ -112,5 +122,6 @@ export function rehearse(site: Site, fromMs: number, toMs: number): Rehearsal {
     trainedHours: slots.reduce((sum, { trains }) => sum + (trains * STEP_MS) / 3_600_000, 0),
     starts,
     computeWh,
+    best,
   };
 }

@@ -1,4 +1,5 @@
-import type { Answers } from './questions.ts';
+import { stringify } from 'yaml';
+import { type Answers, DEFAULT_RESERVE_PERCENT } from './questions.ts';
 
 /** `site.yaml` as a person would have written it: each part with a word about it. */
 export function siteText(
@@ -22,7 +23,7 @@ export function siteText(
 ): string {
   const lines = [
     '# Written by `heliotrope provide`. Every key: docs/energy-policy.md and schema/site.schema.json.',
-    `name: ${name}`,
+    `name: ${stringify(name).trim()}`,
     `location: { latitudeDeg: ${latitudeDeg}, longitudeDeg: ${longitudeDeg}, timeZone: ${timeZone} }`,
   ];
   if (roofW > 0) {
@@ -63,6 +64,10 @@ export function siteText(
   if (batteryWh > 0) {
     const stop = Math.min(90, Math.max(30, reservePercent + 10));
     lines.push(`  batteryStartPercent: ${Math.max(60, Math.min(95, stop + 20))}`, `  batteryStopPercent: ${stop}`);
+  } else if (reservePercent !== DEFAULT_RESERVE_PERCENT) {
+    // A battery that only a meter knows has no `battery` section to hold its reserve.
+    const stop = Math.min(99, Math.max(30, reservePercent));
+    lines.push(`  batteryStartPercent: ${Math.max(60, Math.min(100, stop + 20))}`, `  batteryStopPercent: ${stop}`);
   }
   if (quiet.length > 0)
     lines.push('  quietHours:', ...quiet.map(({ from, to }) => `    - { from: '${from}', to: '${to}' }`));

@@ -12,5 +12,5 @@ it.each([
 ])('the mode %s', (text, mode) => expect(parseMode('--mode', text)).toBe(mode));
 
 it.each(['green', '', 'toString', 'sun only'])('%j is no mode, and the four are named', (text) =>
-  expect(() => parseMode('--mode', text)).toThrow(/is no mode\. Give one of: off, sun-only, sun-battery, always\./),
+  expect(() => parseMode('--mode', text)).toThrow(/is no mode\. Give one of: off, sun, sun-and-battery, always\./),
 );

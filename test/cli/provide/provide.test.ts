@@ -119,7 +119,7 @@ it('whatever is answered is a site file that is right, and can be lived', async 
 
 it('asks what is not given, takes the usual answer for an empty line, and asks again for what cannot be read', async () => {
   const asked: string[] = [];
-  const says = ['', '', 'huge', '', '8 kW', '', '', '10 kWh', '', '', '', ''];
+  const says = ['', 'huge', '8 kW', '', '', '10 kWh', '', '', '', ''];
   const answers = await askAll({ timeZone: 'Europe/Berlin' }, async (question) => {
     asked.push(question);
     return says.shift() ?? '';
@@ -131,7 +131,7 @@ it('asks what is not given, takes the usual answer for an empty line, and asks a
     batteryWh: 10_000,
     mode: 'sun-and-battery',
   });
-  expect(asked.filter((question) => question.startsWith('How big are the panels'))).toHaveLength(2);
+  expect(asked.filter((question) => question.includes('How big are the panels'))).toHaveLength(2);
 });
 
 it('a day as a terminal shows it: 48 columns, sun and training where they are, and now', () => {

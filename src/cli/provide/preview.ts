@@ -1,0 +1,102 @@
+/** What `provide` shows of a site: the simulated last 24 hours, today and tomorrow. */
+import { clockTime } from '../../energy/policy/local-time.ts';
+import { watts } from '../../energy/policy/rules.ts';
+import { leastTrainW } from '../../energy/site/site-file.ts';
+import type { Site } from '../../energy/site/site-schema.ts';
+import { count, watthours } from '../../host/words/format.ts';
+import { dayChart } from './chart.ts';
+import type { Readings } from './check-meters.ts';
+import { assumedCloudFactor, type Rehearsal, rehearse, SLOT_MS } from './rehearsal.ts';
+
+const DAY_MS = 24 * 3_600_000;
+
+export interface Preview {
+  readonly lines: readonly string[];
+  /** The fields of `provide --json`. */
+  readonly json: Readonly<Record<'last24Hours' | 'today' | 'tomorrow', ReturnType<typeof summaryOf>>>;
+}
+
+/** @param readings what the site's meters report now */
+export function previewOf(site: Site, readings: Readings, nowMs: number, colorful: boolean): Preview {
+  const { timeZone } = site.location;
+  const last = rehearse(site, nowMs - DAY_MS, nowMs);
+  const midnight = startOfDay(nowMs, timeZone);
+  const today = rehearse(site, midnight, midnight + DAY_MS);
+  const tomorrow = rehearse(site, midnight + DAY_MS, midnight + 2 * DAY_MS);
+  const json = {
+    last24Hours: summaryOf(last, site),
+    today: summaryOf(today, site),
+    tomorrow: summaryOf(tomorrow, site),
+  };
+  const gridW = readings['grid-power'];
+  const now =
+    gridW === undefined || !usesSun(site)
+      ? []
+      : [
+          '',
+          `The home ${gridW < 0 ? 'exports' : 'imports'} ${watts(Math.abs(gridW))} now. Training needs ${watts(leastTrainW(site.machine))} of solar surplus.`,
+        ];
+  if (isMeteredOnly(site)) return { json, lines: [...now, '', `There is no simulated day: ${METERED_ONLY}.`] };
+  const clouds = `${Math.round(100 * assumedCloudFactor(site))} % of a clear sky`;
+  return {
+    json,
+    lines: [
+      ...now,
+      '',
+      `The last 24 hours, simulated: ${sentenceOf(last, site)}.`,
+      '',
+      ...dayChart('today', today.slots, timeZone, nowMs, colorful),
+      '',
+      ...dayChart('tomorrow', tomorrow.slots, timeZone, nowMs, colorful),
+      '',
+      `Assumed: an average household, ${clouds}, and nobody using the machine.`,
+    ],
+  };
+}
+
+const usesSun = ({ policy: { mode } }: Site): boolean => mode === 'sun' || mode === 'sun-and-battery';
+const isMeteredOnly = (site: Site): boolean => site.solar === undefined && usesSun(site);
+const METERED_ONLY = 'the meters decide when it trains, and a simulation needs the size of the panels (--roof)';
+
+const summaryOf = (rehearsal: Rehearsal, site: Site) => ({
+  trainedHours: rehearsal.trainedHours,
+  starts: rehearsal.starts,
+  computeWh: rehearsal.computeWh,
+  whyNot: rehearsal.trainedHours === 0 ? whyNot(rehearsal, site) : null,
+  hours: rehearsal.slots.map(({ fromMs, pvW, trains }) => ({
+    at: new Date(fromMs).toISOString(),
+    pvW: Math.round(pvW),
+    trains,
+  })),
+});
+
+function sentenceOf(rehearsal: Rehearsal, site: Site): string {
+  const { trainedHours, starts, computeWh } = rehearsal;
+  if (trainedHours === 0) return `it would not have trained. Reason: ${whyNot(rehearsal, site)}`;
+  const sources = [
+    [computeWh.pv, 'solar power'],
+    [computeWh.battery, 'battery power'],
+    [computeWh.grid, 'grid power'],
+  ] as const;
+  const used = sources.filter(([wh]) => wh > 0).map(([wh, source]) => `${watthours(wh)} of ${source}`);
+  return `${trainedHours.toFixed(1)} h of training with ${used.join(', ')}, ${count(starts, 'start')}`;
+}
+
+/** Why the policy did not train even at the moment with the most solar power to spare. */
+function whyNot({ best }: Rehearsal, site: Site): string {
+  if (isMeteredOnly(site)) return METERED_ONLY;
+  if (best === undefined) return 'no time was simulated';
+  const { atMs, pvW, loadW, standing } = best;
+  if (standing.reason !== 'no-sun') return (standing.next?.what ?? standing.reason).replace(/\.$/, '');
+  if (pvW < 1) return 'the panels produce nothing at this location and time of year';
+  const neededW = leastTrainW(site.machine);
+  const battery = site.battery !== undefined && pvW - loadW >= neededW ? ', the rest charges the battery' : '';
+  return `at best (${clockTime(atMs, site.location.timeZone)}) the panels produce ${watts(pvW)}, the household uses ${watts(loadW)}${battery}, and training needs ${watts(neededW)} of surplus`;
+}
+
+/** Midnight at the site, to the half hour. It is an hour off on the day on which daylight saving time changes. */
+function startOfDay(nowMs: number, timeZone: string): number {
+  const [hour, minute] = clockTime(nowMs, timeZone).split(':').map(Number);
+  const slot = Math.floor(nowMs / SLOT_MS) * SLOT_MS;
+  return slot - Math.floor((60 * hour! + minute!) / 30) * SLOT_MS;
+}

@@ -1,0 +1,87 @@
+import { PassThrough } from 'node:stream';
+import { describe, expect, it } from 'vitest';
+import { parsePlace } from '../../../src/cli/provide/place.ts';
+import { previewOf } from '../../../src/cli/provide/preview.ts';
+import { askAll, type Flags } from '../../../src/cli/provide/questions.ts';
+import { siteText } from '../../../src/cli/provide/site-text.ts';
+import { openTerminal } from '../../../src/cli/provide/terminal.ts';
+import { parseSite } from '../../../src/energy/site/site-file.ts';
+
+/** Answers the questions with lines that are all typed ahead. */
+async function typed(lines: readonly string[], flags: Flags = { timeZone: 'UTC' }) {
+  const [input, output] = [new PassThrough(), new PassThrough()];
+  const terminal = openTerminal(input, output);
+  input.write(lines.map((line) => `${line}\n`).join(''));
+  const answers = await askAll(flags, terminal.ask).finally(terminal.close);
+  return { answers, shown: String(output.read()) };
+}
+
+describe('the location', () => {
+  // Coordinates as in any atlas, to a tenth of a degree.
+  it.each([
+    ['Berlin', 'UTC', 52.5, 13.4, 'Europe/Berlin'],
+    ['münchen', 'UTC', 48.1, 11.6, 'Europe/Berlin'],
+    ['Sao Paulo, Brazil', 'UTC', -23.55, -46.6, 'America/Sao_Paulo'],
+    ['New York', 'UTC', 40.7, -74, 'America/New_York'],
+    ['London', 'UTC', 51.5, -0.1, 'Europe/London'],
+    ['London', 'America/Toronto', 43, -81.2, 'America/Toronto'],
+    ['Portland, ME', 'America/Los_Angeles', 43.7, -70.3, 'America/New_York'],
+    ['-33.9, 151.2', 'UTC', -33.9, 151.2, undefined],
+    ['52,5 13,4', 'UTC', 52.5, 13.4, undefined],
+  ])('%s on a machine in %s', (text, zone, latitudeDeg, longitudeDeg, timeZone) => {
+    const place = parsePlace('--town', text, zone);
+    expect([place.latitudeDeg, place.longitudeDeg, place.timeZone]).toEqual([
+      expect.closeTo(latitudeDeg, 1),
+      expect.closeTo(longitudeDeg, 1),
+      timeZone,
+    ]);
+  });
+
+  it.each(['Nowhere-on-Sea', 'Berlin, FR', ',', '100, 10'])('refuses %j', (text) =>
+    expect(() => parsePlace('--town', text, 'UTC')).toThrow(/Give (a nearby town|degrees)/),
+  );
+
+  it('takes the time zone from the town unless one is given', async () => {
+    const zoneOf = async (flags: Flags) => (await askAll({ town: 'Tokyo', roof: '4', ...flags }, undefined)).timeZone;
+    expect([await zoneOf({}), await zoneOf({ timeZone: 'UTC' })]).toEqual(['Asia/Tokyo', 'UTC']);
+  });
+});
+
+describe('questions on a terminal', () => {
+  it('asks a refused answer again, and loses no line', async () => {
+    const lines = ['', 'Atlantiss', 'Berlin', '8 kW', '', '', 'none', '', '300 W', 'sun-battery', 'sun-only'];
+    const { answers, shown } = await typed(lines);
+    expect(answers).toMatchObject({ placeLabel: 'Berlin, DE', roofW: 8_000, batteryWh: 0, trainW: 300, mode: 'sun' });
+    expect(shown).toMatch(/Atlantiss is not in the list of towns.*\nWhere is the home\?/);
+    expect(shown).toContain('sun-and-battery needs a battery');
+  });
+
+  it('asks for the longitude after a latitude', async () => {
+    const { answers } = await typed(['48', '7.85', '', '', '', '', '']);
+    expect(answers).toMatchObject({ latitudeDeg: 48, longitudeDeg: 7.85, mode: 'always' });
+  });
+
+  it('stops with a message at the end of input', async () => {
+    const input = new PassThrough().end('Berlin\n');
+    await expect(askAll({}, openTerminal(input, new PassThrough()).ask)).rejects.toThrow(/cancelled/);
+  });
+});
+
+it('keeps the reserve of a battery that only a meter knows', async () => {
+  const answers = await askAll({ lat: '48', lon: '8', reserve: '70' }, undefined, { power: true, battery: true });
+  const { policy } = parseSite(siteText(answers, [{ template: 'evcc' }]), 'site.yaml');
+  expect(policy).toMatchObject({ mode: 'sun-and-battery', batteryStopPercent: 70 });
+});
+
+it.each<[Flags, RegExp]>([
+  [{ roof: '300 W' }, /the panels produce \d+ W, the household uses \d+ W, and training needs 120 W/],
+  [{ roof: '2 kW', battery: '30 kWh', mode: 'sun' }, /the rest charges the battery/],
+  [{ quiet: '06:00-20:00' }, /Quiet hours until 20:00/],
+  [{ mode: 'off' }, /mode is off/],
+  [{ lat: '78' }, /the panels produce nothing/],
+])('says why a winter day would not have trained with %j', async (flags, reason) => {
+  const answers = await askAll({ lat: '48', lon: '8', timeZone: 'Europe/Berlin', roof: '8 kW', ...flags }, undefined);
+  const { lines, json } = previewOf(parseSite(siteText(answers), 'site.yaml'), {}, Date.UTC(2026, 11, 21, 22), false);
+  expect(lines.find((line) => line.includes('would not have trained'))).toMatch(reason);
+  expect(json.last24Hours.whyNot).toMatch(reason);
+});

@@ -21,7 +21,9 @@ export const gridOperatorSchema = z.strictObject({
   program: z.string().min(1).max(128).describe('programName or id of the program that the home takes part in.'),
   clientId: secretFrom.describe('Where the id of its OAuth 2 client is.'),
   clientSecret: secretFrom.describe('Where the secret of its OAuth 2 client is.'),
-  tokenUrl: baseUrl.optional().describe('Where tokens are given out; /auth/token of the VTN when left out.'),
+  tokenUrl: baseUrl
+    .optional()
+    .describe('OAuth 2 token endpoint. Default: the one that /auth/server of the VTN names, else its /auth/token.'),
   scope: z.string().min(1).max(300).optional().describe('Scope that is asked for, where the operator wants one.'),
   targets: z
     .array(z.string().min(1).max(128))
@@ -29,7 +31,7 @@ export const gridOperatorSchema = z.strictObject({
     .max(20)
     .optional()
     .describe(
-      'Names of the home in events, such as its VEN or group; when left out all that the VTN shows is meant for it.',
+      'Targets that address this home, such as its VEN name or group. Default: those that the VTN has granted to it.',
     ),
   pollS: z.number().min(5).max(20).default(10).describe('It is asked so often: an event is obeyed within 30 s.'),
 });

@@ -7,6 +7,8 @@ export const MOST_BYTES = 2 ** 21;
 /** A service that does not answer as it should; `retryAfterMs` when it said for how long it wants peace. */
 export class NoAnswer extends HelioError {
   readonly retryAfterMs: number | undefined;
+  /** The HTTP status, when the service answered with one other than 200. */
+  status: number | undefined;
 
   constructor(code: 'HELIO-6201' | 'HELIO-6202' | 'HELIO-6204', what: string, remedy: string, retryAfterMs?: number) {
     super(code, what, remedy);
@@ -50,7 +52,9 @@ export async function fetchJson(
     const { status } = response;
     if (status !== 200) {
       await response.body?.cancel();
-      throw refusal(at, url, status, response.headers.get('retry-after'), options.nowMs(), again);
+      const error = refusal(at, url, status, response.headers.get('retry-after'), options.nowMs(), again);
+      error.status = status;
+      throw error;
     }
     text = await bounded(at, response);
   } catch (error) {

@@ -8,7 +8,16 @@ import type { Signal, SiteNow } from '../policy/index.ts';
 import type { GridOperatorConfig } from '../site/grid-operator-schema.ts';
 import { MOST_BYTES, NoAnswer } from './answer.ts';
 import type { SourceDeps } from './feed.ts';
-import { type AdrEvent, type EventWindow, eventSchema, isFor, type Wish, windowsOf } from './openadr.ts';
+import {
+  type AdrEvent,
+  eventSchema,
+  inForce,
+  isFor,
+  parseTime,
+  type TimelineEntry,
+  timelineOf,
+  type Wish,
+} from './openadr.ts';
 import { Vtn } from './vtn.ts';
 
 /** How the operator stands with the home. */
@@ -24,6 +33,8 @@ const MOST_EVENTS = 500;
 /** What is further away is heard again in time. */
 const AHEAD_MS = 31 * 86_400_000;
 const MOST_WINDOWS = 5_000;
+/** The program's units and the home's targets are read again this often. */
+const PROGRAM_REFRESH_MS = 5 * 60_000;
 const LONGEST_WAIT_MS = 60_000;
 const LONGEST_PEACE_MS = 5 * 60_000;
 const MOST_TOLD = 200;
@@ -45,8 +56,12 @@ export class GridOperator {
   readonly #deps: SourceDeps;
   readonly #vtn: Vtn;
   readonly #told = new Set<string>();
-  #program: string | undefined;
-  #windows: readonly EventWindow[] = [];
+  #program: { readonly id: string; readonly readMs: number } | undefined;
+  /** The events for this home that are not over. */
+  #events: readonly AdrEvent[] = [];
+  #timeline: readonly TimelineEntry[] = [];
+  /** When each event without a creation time was first received, by its id. */
+  #firstSeen: ReadonlyMap<string, string> = new Map();
   /** Of each event that is on: what the machine drew when it began. */
   #drewW: ReadonlyMap<string, number> = new Map();
   #kept = '';
@@ -89,13 +104,16 @@ export class GridOperator {
    * @param drawsW what it draws
    */
   signals(nowMs: number, machine: SiteNow['machine'], drawsW = machine.mostW): readonly Signal[] {
-    const now = this.#windows.filter(({ startMs, endMs }) => startMs <= nowMs && (endMs === null || nowMs < endMs));
-    const drewW = new Map(now.map((window) => [keyOf(window), this.#drewW.get(keyOf(window)) ?? drawsW]));
+    const limits = inForce(this.#timeline, nowMs).flatMap(({ wish, ...entry }) =>
+      wish === null ? [] : [{ ...entry, wish }],
+    );
+    // Consecutive intervals of one event share a baseline, so that relative reductions do not compound.
+    const drewW = new Map(limits.map(({ eventId }) => [eventId, this.#drewW.get(eventId) ?? drawsW]));
     this.#drewW = drewW;
-    return now.map((window) => ({
-      from: `The grid operator (${this.#config.program.slice(0, MOST_NAME)}: ${window.event})`,
-      untilMs: window.endMs,
-      ...limitOf(window.wish, machine, drewW.get(keyOf(window))!),
+    return limits.map(({ event, eventId, endMs, wish }) => ({
+      from: `The grid operator (${this.#config.program.slice(0, MOST_NAME)}: ${event})`,
+      untilMs: endMs,
+      ...limitOf(wish, machine, drewW.get(eventId)!),
     }));
   }
 
@@ -110,13 +128,17 @@ export class GridOperator {
   async #ask(): Promise<void> {
     const { nowMs, say } = this.#deps;
     try {
-      this.#program ??= await this.#vtn.program();
-      const { events, unread } = await this.#vtn.events(this.#program);
+      if (this.#program === undefined || Math.abs(nowMs() - this.#program.readMs) > PROGRAM_REFRESH_MS)
+        this.#program = { id: await this.#vtn.program(), readMs: nowMs() };
+      const { events, unread } = await this.#vtn.events(this.#program.id);
       if (unread > 0)
         this.#tell('unread', `${unread} or more events of the grid operator cannot be read, and are not obeyed`);
-      this.#learn(events.slice(0, MOST_EVENTS));
+      const dated = this.#dated(events);
+      this.#learn(dated);
       this.#heardMs = nowMs();
-      this.#keep(events.slice(0, MOST_EVENTS));
+      // Undated events are kept after their end too, or a restart would begin them again.
+      const undated = dated.filter(({ id }) => this.#firstSeen.has(id));
+      this.#keep([...new Set([...this.#events, ...undated])].slice(0, MOST_EVENTS));
       if (this.#failures > 0) say('the grid operator is heard again');
       this.#failures = 0;
       this.#problem = undefined;
@@ -125,6 +147,8 @@ export class GridOperator {
       if (!(error instanceof HelioError)) throw error;
       // Its program may have been made anew.
       this.#program = undefined;
+      // Repeating events are expanded only some way ahead.
+      this.#learn(this.#events);
       if (this.#failures++ === 0 || this.#problem?.what !== error.what)
         say(
           `the grid operator is not heard: ${error.what} Events that are known are obeyed; of new ones nobody hears. ${error.remedy}`,
@@ -136,26 +160,42 @@ export class GridOperator {
     }
   }
 
+  /** A "do it now" event starts when it was created. Where the VTN gives no such time, its first receipt counts. */
+  #dated(events: readonly AdrEvent[]): readonly AdrEvent[] {
+    const now = new Date(this.#deps.nowMs()).toISOString();
+    const undated = events.filter(({ createdDateTime }) => Number.isNaN(parseTime(createdDateTime ?? '')));
+    this.#firstSeen = new Map(undated.map(({ id }) => [id, this.#firstSeen.get(id) || now]));
+    return events.map((event) => ({
+      ...event,
+      createdDateTime: this.#firstSeen.get(event.id) ?? event.createdDateTime,
+    }));
+  }
+
   #learn(events: readonly AdrEvent[]): void {
     const nowMs = this.#deps.nowMs();
-    const windows = events
+    const current = events
       .filter((event) => isFor(event, this.#config.targets))
-      .flatMap((event) => {
+      .map((event) => {
         const name = plain(event.eventName ?? event.id);
-        return windowsOf({ ...event, eventName: name }, this.#share(event.id), (what) =>
+        const unsupported = (what: string): void =>
           this.#tell(
-            `${event.id} ${what}`,
+            `${name} ${what}`,
             `the event ${name} of the grid operator asks for ${plain(what)}, which is unknown here: it is not obeyed`,
-          ),
-        );
+          );
+        const range = { startMs: nowMs, endMs: nowMs + AHEAD_MS };
+        return { event, entries: timelineOf({ ...event, eventName: name }, this.#share(event.id), unsupported, range) };
       })
-      .filter(({ startMs, endMs }) => startMs < nowMs + AHEAD_MS && (endMs === null || endMs > nowMs));
-    if (windows.length > MOST_WINDOWS)
+      .filter(({ entries }) => entries.length > 0)
+      .sort((a, b) => a.entries[0]!.startMs - b.entries[0]!.startMs);
+    const timeline = current.flatMap(({ entries }) => entries).sort((a, b) => a.startMs - b.startMs);
+    // Entries that start after the next poll are expanded again in time.
+    if ((timeline[MOST_WINDOWS]?.startMs ?? Number.POSITIVE_INFINITY) < nowMs + LONGEST_PEACE_MS)
       this.#tell(
         'many',
-        `the grid operator has ${windows.length} limits at once; the first ${MOST_WINDOWS} are obeyed`,
+        `the grid operator has ${timeline.length} limits at once; the first ${MOST_WINDOWS} are obeyed`,
       );
-    this.#windows = windows.toSorted((a, b) => a.startMs - b.startMs).slice(0, MOST_WINDOWS);
+    this.#events = current.slice(0, MOST_EVENTS).map(({ event }) => event);
+    this.#timeline = timeline.slice(0, MOST_WINDOWS);
   }
 
   /** 0 to 1, the same for each of its polls, and another for each home: `randomizeStart` spreads them. */
@@ -188,6 +228,7 @@ export class GridOperator {
       const { about, heardMs, events } = keptSchema.parse(JSON.parse(readFileSync(file, 'utf8')));
       if (about !== this.#about) return;
       this.#heardMs = heardMs;
+      this.#firstSeen = new Map(events.map(({ id, createdDateTime }) => [id, createdDateTime ?? '']));
       this.#learn(events);
     } catch {
       // Whatever is wrong with it: the operator says it again.
@@ -208,8 +249,6 @@ export class GridOperator {
     }
   }
 }
-
-const keyOf = ({ event, startMs }: EventWindow): string => `${startMs} ${event}`;
 
 /** @param drewW what the machine drew when the event began */
 function limitOf(wish: Wish, { leastW, mostW }: SiteNow['machine'], drewW: number): Pick<Signal, 'limitW' | 'of'> {

@@ -1,49 +1,53 @@
 import { z } from 'zod';
 
 /**
- * Events of OpenADR 3 (OpenADR Alliance, OpenADR 3.1.0 Specification, Definitions: objects `event`, `interval`, `intervalPeriod`, `valuesMap`, and the enumeration of
- * event payload types), as what a machine or a home may draw and when. Pure.
+ * Turns OpenADR 3 events into power limits with a start and an end. Pure.
+ *
+ * Sources: OpenADR 3.1.0 Definitions (objects `event`, `interval`, `intervalPeriod`, `valuesMap`, and the enumeration
+ * of event payload types) and User Guide (7.1 priority, 7.3 timing, 7.6 payload descriptors, 7.9 cancellation).
  */
 
-const MOST_INTERVALS = 1_000;
+const MAX_INTERVALS = 1_000;
 const text = z.string().max(200);
 const period = z.object({ start: text.nullish(), duration: text.nullish(), randomizeStart: text.nullish() });
 const payload = z.object({ type: text, values: z.array(z.unknown()).max(1_000) });
+export const descriptorSchema = z.object({ payloadType: text, units: text.nullish() });
 
 export const eventSchema = z.object({
   id: text,
   createdDateTime: text.nullish(),
   eventName: text.nullish(),
   programID: text.nullish(),
+  /** Lower numbers take precedence. */
+  priority: z.number().nullish(),
+  /** Shortens the list of intervals, or repeats it (3.1). */
+  duration: text.nullish(),
   /** 3.1: names. 3.0: `{type, values}`. */
   targets: z
     .array(z.union([text, payload]))
     .max(200)
     .nullish(),
-  payloadDescriptors: z
-    .array(z.object({ payloadType: text, units: text.nullish() }))
-    .max(50)
-    .nullish(),
+  payloadDescriptors: z.array(descriptorSchema).max(100).nullish(),
   intervalPeriod: period.nullish(),
   intervals: z
     .array(z.object({ intervalPeriod: period.nullish(), payloads: z.array(payload).max(50) }))
-    .max(MOST_INTERVALS)
+    .max(MAX_INTERVALS)
     .nullish(),
 });
 export type AdrEvent = z.output<typeof eventSchema>;
 
 export type Wish =
-  /** What the machine may draw, in W or in % of its most. */
+  /** Maximum power of the machine, in W or in % of its full power. */
   | { readonly kind: 'machine'; readonly most: number; readonly unit: 'W' | '%' }
-  /** So much less than the machine draws when the event begins. */
+  /** Reduction from the machine's power at the start of the event. */
   | { readonly kind: 'less'; readonly by: number; readonly unit: 'W' | '%' }
-  /** What the home may take from the grid. */
+  /** Maximum grid import of the whole home. */
   | { readonly kind: 'home'; readonly limitW: number }
-  /** Shed some load: the machine draws the least with which it trains. */
+  /** Moderate load shed: the machine trains at its minimum power. */
   | { readonly kind: 'moderate' }
   | { readonly kind: 'stop' };
 
-/** What an event asks for, and when. `endMs` null: until it is taken back. */
+/** A limit and its time. `endMs` is null for a limit that lasts until the event is cancelled. */
 export interface EventWindow {
   readonly event: string;
   readonly startMs: number;
@@ -51,22 +55,36 @@ export interface EventWindow {
   readonly wish: Wish;
 }
 
-/** Units of power in the enumeration of units; without a descriptor kW is meant. */
+/** One payload value of an event. `wish` is null for normal operation, which can override an event of lower priority. */
+export interface TimelineEntry extends Omit<EventWindow, 'wish'> {
+  readonly eventId: string;
+  readonly payloadType: string;
+  /** Infinity when the event has none. */
+  readonly priority: number;
+  readonly wish: Wish | null;
+}
+
+/** Power units of the specification's enumeration. A payload without a descriptor is in kW. */
 const WATTS: Readonly<Record<string, number>> = { W: 1, KW: 1_000, MW: 1e6 };
 
-/** @returns undefined for a payload that asks nothing of load; a text for one that cannot be understood */
-function wishOf(type: string, value: unknown, units: string): Wish | string | undefined {
+/** Standard payload types that inform, or that address batteries and inverters: none of them limits a load. */
+const NOT_FOR_LOADS =
+  /^(PRICE(_ALTERNATE)?|GHG|CURVE|CHARGE_STATE_SETPOINT|EXPORT_\w+|IMPORT_CAPACITY_(RESERVATION_FEE|AVAILABLE(_PRICE)?))$/;
+
+/** @returns null for normal operation; a description of the payload when it is not supported */
+function wishOf(type: string, value: unknown, units: string): Wish | string | null {
   switch (type) {
     case 'SIMPLE':
-      // "An example mapping is normal operations, moderate load shed, high load shed, and emergency load shed."
-      if (value === 0) return undefined;
+      // The specification's example mapping: normal operation, then moderate, high and emergency load shed.
+      if (value === 0) return null;
       if (value === 1) return { kind: 'moderate' };
       return value === 2 || value === 3 ? { kind: 'stop' } : `level ${shown(value)} of SIMPLE`;
     case 'ALERT_GRID_EMERGENCY':
     case 'ALERT_BLACK_START':
+    case 'ALERT_FLEX_ALERT':
       return { kind: 'stop' };
     case 'DISPATCH_SETPOINT':
-    // Its name in OpenADR 2.0b, which programs have kept.
+    // Its name in OpenADR 2.0b, which some programs have kept.
     case 'LOAD_DISPATCH':
     case 'DISPATCH_SETPOINT_RELATIVE':
     case 'IMPORT_CAPACITY_LIMIT': {
@@ -77,57 +95,153 @@ function wishOf(type: string, value: unknown, units: string): Wish | string | un
       const isPercent = units === 'PERCENT' && !isHome;
       const watts = isPercent ? 1 : Object.hasOwn(WATTS, units) ? WATTS[units]! : undefined;
       if (watts === undefined) return `${type} in ${units}`;
-      // Who is asked to draw more need not.
-      if (isChange && value >= 0) return undefined;
+      // A request to consume more is no limit.
+      if (isChange && value >= 0) return null;
       if (isChange) return { kind: 'less', by: -value * watts, unit: isPercent ? '%' : 'W' };
       if (isPercent) return { kind: 'machine', most, unit: '%' };
       return isHome ? { kind: 'home', limitW: most * watts } : { kind: 'machine', most: most * watts, unit: 'W' };
     }
     default:
-      return undefined;
+      return `the payload type ${type}`;
   }
 }
 
+/** Internally an open end is Infinity. */
+interface Span {
+  readonly startMs: number;
+  readonly endMs: number;
+}
+interface TimedInterval extends Span {
+  /** This home's offset under `randomizeStart`. */
+  readonly shiftMs: number;
+  readonly payloads: readonly z.output<typeof payload>[];
+}
+type Report = (what: string) => void;
+
+/** A repeating event is expanded to about this many entries; a caller expands it again as time passes. */
+const MAX_REPEATED_ENTRIES = 2_000;
+const ALL_TIME: Span = { startMs: Number.NEGATIVE_INFINITY, endMs: Number.POSITIVE_INFINITY };
+
 /**
- * When an event asks for what. Intervals follow one another from the event's start, unless one has a period of its own.
+ * The payload values of an event that overlap `range`, with repetitions expanded.
  *
- * @param share 0 to 1: where in the time of `randomizeStart` this home begins
- * @param misunderstood is told of each payload that cannot be understood; it is not obeyed
+ * @param share 0 to 1: this home's position in the range of `randomizeStart`; 0.5 is no offset
+ * @param unsupported is called for each payload, start or duration that cannot be interpreted; that part is left out
  */
-export function windowsOf(
+export function timelineOf(
   event: AdrEvent,
   share: number,
-  misunderstood: (what: string) => void,
-): readonly EventWindow[] {
-  const name = event.eventName ?? event.id;
-  const created = Date.parse(event.createdDateTime ?? '');
-  const nowMs = Number.isNaN(created) ? 0 : created;
-  const shared = event.intervalPeriod;
-  const windows: EventWindow[] = [];
-  let nextMs: number | null = startOf(shared?.start, nowMs) ?? nowMs;
-  for (const { intervalPeriod: own, payloads } of event.intervals ?? []) {
-    const startMs: number | null = own?.start == null ? nextMs : (startOf(own.start, nowMs) ?? null);
-    if (startMs === null) break;
-    const forMs = durationMs(own?.duration ?? shared?.duration);
-    const delayMs = share * Math.min(DAY_MS, durationMs(own?.randomizeStart ?? shared?.randomizeStart ?? 'PT0S') ?? 0);
-    nextMs = forMs === null ? null : startMs + forMs;
-    for (const { type, values } of payloads) {
-      const units = event.payloadDescriptors?.find(({ payloadType }) => payloadType === type)?.units ?? 'KW';
-      const wish = wishOf(type, values[0], units.toUpperCase());
-      if (typeof wish === 'string') misunderstood(wish);
-      else if (wish !== undefined)
-        windows.push({
-          event: name,
-          startMs: startMs + delayMs,
-          endMs: nextMs === null ? null : nextMs + delayMs,
+  unsupported: Report,
+  range: Span = ALL_TIME,
+): readonly TimelineEntry[] {
+  const intervals = timedIntervals(event, share, unsupported);
+  if (intervals.length === 0) return [];
+  const firstMs = Math.min(...intervals.map(({ startMs }) => startMs));
+  const cycleMs = Math.max(...intervals.map(({ endMs }) => endMs)) - firstMs;
+  const endMs = eventEnd(event, firstMs, cycleMs, unsupported);
+  const values = intervals.flatMap((interval) => valuesOf(event, interval));
+  if (values.length === 0 || !(cycleMs > 0)) return [];
+
+  const repeats = endMs > firstMs + cycleMs;
+  // A delayed entry of an earlier cycle may reach into the range.
+  const delayMs = Math.max(...intervals.map(({ shiftMs }) => shiftMs));
+  const firstCycle = repeats ? Math.max(0, Math.floor((range.startMs - delayMs - firstMs) / cycleMs)) : 0;
+  const cycles = repeats ? Math.ceil(MAX_REPEATED_ENTRIES / values.length) + 2 : 1;
+  const entries: TimelineEntry[] = [];
+  for (let cycle = firstCycle; cycle < firstCycle + cycles; cycle++) {
+    const offsetMs = cycle === 0 ? 0 : cycle * cycleMs;
+    if (firstMs + offsetMs >= endMs) break;
+    for (const { payloadType, wish, shiftMs, ...span } of values) {
+      const fromMs = span.startMs + offsetMs + shiftMs;
+      const toMs = Math.min(span.endMs + offsetMs, endMs) + shiftMs;
+      if (toMs <= fromMs || toMs <= range.startMs || fromMs >= range.endMs) continue;
+      if (typeof wish === 'string') unsupported(wish);
+      else
+        entries.push({
+          event: event.eventName ?? event.id,
+          eventId: event.id,
+          payloadType,
+          priority: event.priority ?? Number.POSITIVE_INFINITY,
+          startMs: fromMs,
+          endMs: Number.isFinite(toMs) ? toMs : null,
           wish,
         });
     }
   }
-  return windows;
+  return entries;
 }
 
-/** Whether it is meant for a home of these names: an event without targets is for all of its program. */
+/** The limits of one event: {@link timelineOf} without the times of normal operation. */
+export function windowsOf(event: AdrEvent, share: number, misunderstood: Report): readonly EventWindow[] {
+  return timelineOf(event, share, misunderstood).flatMap(({ event, startMs, endMs, wish }) =>
+    wish === null ? [] : [{ event, startMs, endMs, wish }],
+  );
+}
+
+/** The entries in force at `nowMs`. Where events overlap with one payload type, those of the highest priority count. */
+export function inForce(timeline: readonly TimelineEntry[], nowMs: number): readonly TimelineEntry[] {
+  const active = timeline.filter(({ startMs, endMs }) => startMs <= nowMs && (endMs === null || nowMs < endMs));
+  const highest = new Map<string, number>();
+  for (const { payloadType, priority } of active)
+    highest.set(payloadType, Math.min(priority, highest.get(payloadType) ?? priority));
+  return active.filter(({ payloadType, priority }) => priority === highest.get(payloadType));
+}
+
+/** An interval follows the one before it unless it has a start of its own. "Now" is when the event was created. */
+function timedIntervals(event: AdrEvent, share: number, unsupported: Report): readonly TimedInterval[] {
+  const shared = event.intervalPeriod;
+  const startOf = (start: string | null | undefined, otherwiseMs: number): number => {
+    if (start == null || isBeginningOfTime(start)) return otherwiseMs;
+    const ms = parseTime(start);
+    if (Number.isNaN(ms)) unsupported(`the start ${shown(start)}`);
+    return ms;
+  };
+  const intervals: TimedInterval[] = [];
+  let nextMs = startOf(shared?.start, parseTime(event.createdDateTime ?? '') || 0);
+  let randomize = shared?.randomizeStart;
+  for (const { intervalPeriod: own, payloads } of event.intervals ?? []) {
+    const startMs = startOf(own?.start, nextMs);
+    const duration = own?.duration ?? shared?.duration;
+    nextMs = duration == null ? Number.POSITIVE_INFINITY : addDuration(startMs, duration, unsupported);
+    randomize = own?.randomizeStart ?? randomize;
+    // The offset is positive or negative, and the sign of `randomizeStart` has no meaning.
+    const shiftMs = (2 * share - 1) * Math.min(DAY_MS, durationMs(randomize?.replace(/^-/, '')) ?? 0);
+    if (Number.isFinite(startMs) && nextMs > startMs) intervals.push({ startMs, endMs: nextMs, shiftMs, payloads });
+  }
+  return intervals;
+}
+
+/** When the event ends, by `event.duration` where it has one. */
+function eventEnd(event: AdrEvent, firstMs: number, cycleMs: number, unsupported: Report): number {
+  const endMs = event.duration == null ? Number.NaN : addDuration(firstMs, event.duration, unsupported);
+  if (endMs > firstMs) return endMs;
+  // PT0S is also the schema's default, which a VTN may fill in. It cancels only with the start that 7.9 names, and
+  // not an open-ended "do it now" event, which has that start too.
+  const isCancelled =
+    endMs === firstMs && isBeginningOfTime(event.intervalPeriod?.start ?? '') && Number.isFinite(cycleMs);
+  return isCancelled ? firstMs : firstMs + cycleMs;
+}
+
+/** Several values in one payload divide its interval evenly. The values of an alert are text for people. */
+function valuesOf(event: AdrEvent, { startMs, endMs, shiftMs, payloads }: TimedInterval) {
+  return payloads.flatMap(({ type, values }) => {
+    if (NOT_FOR_LOADS.test(type)) return [];
+    const described = event.payloadDescriptors?.find(({ payloadType, units }) => payloadType === type && units);
+    const units = (described?.units ?? 'KW').toUpperCase();
+    const isDivided = values.length > 1 && Number.isFinite(endMs) && !type.startsWith('ALERT_');
+    const parts = isDivided ? values : [values[0]];
+    const boundary = (i: number): number => (i === 0 ? startMs : startMs + ((endMs - startMs) * i) / parts.length);
+    return parts.map((value, i) => ({
+      payloadType: type === 'LOAD_DISPATCH' ? 'DISPATCH_SETPOINT' : type,
+      wish: wishOf(type, value, units),
+      startMs: boundary(i),
+      endMs: boundary(i + 1),
+      shiftMs,
+    }));
+  });
+}
+
+/** Whether an event addresses a home with these targets. An event without targets addresses its whole program. */
 export function isFor({ targets }: AdrEvent, names: readonly string[] | undefined): boolean {
   if (names === undefined || targets == null || targets.length === 0) return true;
   return targets.some((target) =>
@@ -135,24 +249,44 @@ export function isFor({ targets }: AdrEvent, names: readonly string[] | undefine
   );
 }
 
-/** "A start of 0001-01-01 or 0001-01-01T00:00:00 may indicate now"; 3.0 wrote zeros. @returns undefined for no date */
-function startOf(start: string | null | undefined, nowMs: number): number | undefined {
-  if (start == null) return undefined;
-  if (/^000[01]-0[01]-0[01]/.test(start)) return nowMs;
-  const ms = Date.parse(start);
-  return Number.isNaN(ms) ? undefined : ms;
-}
+/** 3.1 writes 0001-01-01; 3.0 wrote zeros. */
+const isBeginningOfTime = (start: string): boolean => /^000[01]-0[01]-0[01]/.test(start);
+
+/** An RFC 3339 time in Unix ms; NaN for anything else, because without an offset it would depend on the time zone. */
+export const parseTime = (time: string): number =>
+  /^\d{4}-\d\d-\d\d[T ].*(Z|[+-]\d\d:?\d\d)$/i.test(time) ? Date.parse(time) : Number.NaN;
 
 const DAY_MS = 86_400_000;
-const DURATION = /^P(?:(\d+)Y)?(?:(\d+)M)?(?:(\d+)W)?(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+(?:\.\d+)?)S)?)?$/;
+const PART = String.raw`(\d+(?:\.\d+)?)`;
+const DURATION = new RegExp(
+  String.raw`^P(?=.*\d)(?:(\d+)Y)?(?:(\d+)M)?(?:${PART}W)?(?:${PART}D)?(?:T(?:${PART}H)?(?:${PART}M)?(?:${PART}S)?)?$`,
+);
 const PARTS_MS = [365 * DAY_MS, 30 * DAY_MS, 7 * DAY_MS, DAY_MS, 3_600_000, 60_000, 1_000];
 
-/** Of ISO 8601. @returns null without an end: none given, or "P9999Y" */
+/**
+ * An ISO 8601 duration in ms, with years of 365 days and months of 30.
+ *
+ * @returns null when it is absent, malformed or infinite ("P9999Y")
+ */
 export function durationMs(duration: string | null | undefined): number | null {
   const parts = duration == null ? null : DURATION.exec(duration);
   if (parts === null) return null;
   const ms = PARTS_MS.reduce((sum, each, i) => sum + each * Number(parts[i + 1] ?? 0), 0);
   return ms > 100 * PARTS_MS[0]! ? null : ms;
+}
+
+/** Years and months are those of the calendar. @returns Infinity for "P9999Y"; NaN for a malformed duration */
+function addDuration(startMs: number, duration: string, unsupported: Report): number {
+  const parts = DURATION.exec(duration);
+  if (parts === null) {
+    unsupported(`the duration ${shown(duration)}`);
+    return Number.NaN;
+  }
+  const ms = durationMs(duration);
+  if (ms === null) return Number.POSITIVE_INFINITY;
+  const [years, months] = [Number(parts[1] ?? 0), Number(parts[2] ?? 0)];
+  const date = new Date(startMs);
+  return date.setUTCMonth(date.getUTCMonth() + 12 * years + months) + ms - years * PARTS_MS[0]! - months * PARTS_MS[1]!;
 }
 
 const shown = (value: unknown): string => String(JSON.stringify(value) ?? value).slice(0, 40);

@@ -2,29 +2,55 @@ import { z } from 'zod';
 import type { GridOperatorConfig, SecretFrom } from '../site/grid-operator-schema.ts';
 import { fetchJson, NoAnswer, under } from './answer.ts';
 import type { SourceDeps } from './feed.ts';
-import { type AdrEvent, eventSchema } from './openadr.ts';
+import { type AdrEvent, descriptorSchema, eventSchema } from './openadr.ts';
 import { secret, shaped } from './services.ts';
 
 /**
- * A virtual top node of OpenADR 3 (its OpenAPI: `GET /programs`, `GET /events`, `POST /auth/token` by OAuth 2 client credentials, RFC 6749 §4.4), as a virtual end node asks it.
+ * Client of an OpenADR 3 server (virtual top node, VTN): `GET /programs`, `/events`, `/vens`, `/resources` and
+ * `/auth/server`, with a token from the OAuth 2 client credentials grant (RFC 6749 §4.4).
  */
 
 export const NAME = 'The grid operator’s VTN';
 const TIMEOUT_MS = 8_000;
-/** What one page holds at most, by the specification, and how many are read. */
+/** The specification's maximum page size. */
 const PAGE = 50;
-const MOST_PAGES = 10;
-/** A token is renewed so long before it ends. */
+const MAX_PAGES = 10;
+const MAX_TARGETS = 20;
+/** A token is renewed this long before it expires. */
 const EARLY_MS = 30_000;
 const LONGEST_TOKEN_S = 86_400;
 const AGAIN = 'It is asked again by itself.';
 
 const tokenSchema = z.object({
   access_token: z.string().regex(/^[\x21-\x7e]{1,8192}$/, 'no token that a header can carry'),
-  expires_in: z.number().positive().nullish(),
+  // Some identity providers send the number as a string.
+  expires_in: z.coerce.number().positive().nullish().catch(undefined),
 });
-const programsSchema = z.array(z.object({ id: z.string().max(200), programName: z.string().max(500) })).max(1_000);
+const authServerSchema = z.object({ tokenURL: z.string().max(2_000) });
+const programsSchema = z.array(
+  z.object({
+    id: z.string().max(200),
+    programName: z.string().max(500),
+    payloadDescriptors: z
+      .array(descriptorSchema.extend({ objectType: z.string().nullish() }))
+      .max(50)
+      .nullish(),
+  }),
+);
+/** A `ven` or `resource` object of 3.1. Those of 3.0 have targets of another form, and do not match. */
+const grantSchema = z.object({
+  id: z.string().max(200),
+  clientID: z.string().nullish(),
+  targets: z.array(z.string().min(1).max(128)).nullish(),
+});
 const rowsSchema = z.array(z.unknown()).max(1_000);
+
+type Query = Readonly<Record<string, string>>;
+interface Listing {
+  readonly rows: readonly unknown[];
+  /** False when the VTN has more pages than are read. */
+  readonly isComplete: boolean;
+}
 
 export interface Heard {
   readonly events: readonly AdrEvent[];
@@ -38,51 +64,133 @@ export class Vtn {
   readonly clientId: string;
   readonly #secret: string;
   #token: { readonly text: string; readonly untilMs: number } | undefined;
+  #targets: readonly string[];
+  /** The program's payload descriptors: the defaults of its events. */
+  #descriptors: readonly z.output<typeof descriptorSchema>[] = [];
+  /** Set once the VTN has listed more events than are read: from then on it is asked to leave out past ones. */
+  #activeOnly = false;
+  readonly #rejectedTargets = new Set<string>();
+  readonly #acceptedQueries = new Set<string>();
+  #hasWarnedOfTokenUrl = false;
 
   /** @throws HelioError HELIO-6203 where client id or secret are not there */
   constructor(config: GridOperatorConfig, deps: SourceDeps) {
     this.#config = config;
     this.#deps = deps;
+    this.#targets = config.targets ?? [];
     this.clientId = credential(config.clientId, 'gridOperator.clientId', deps);
     this.#secret = credential(config.clientSecret, 'gridOperator.clientSecret', deps);
   }
 
-  /** The id of the site's program. @throws NoAnswer where the VTN has none of that name, or does not answer */
+  /**
+   * The id of the site's program. Also refreshes the program's units and the home's targets.
+   *
+   * @throws NoAnswer when the VTN has no program of that name, or does not answer
+   */
   async program(): Promise<string> {
-    const names: string[] = [];
-    for (let page = 0; page < MOST_PAGES; page++) {
-      const found = shaped(NAME, programsSchema, await this.#get(`/programs?skip=${page * PAGE}&limit=${PAGE}`));
-      const wanted = found.find(({ id, programName }) => [id, programName].includes(this.#config.program));
-      if (wanted !== undefined) return wanted.id;
-      names.push(...found.map(({ programName }) => programName));
-      if (found.length < PAGE) break;
+    // This query comes first because it renews a revoked token.
+    const untargeted = await this.#list('/programs', {});
+    this.#targets = this.#config.targets ?? (await this.#grantedTargets());
+    const programs = shaped(NAME, programsSchema, (await this.#withTargeted(untargeted, '/programs', {})).rows);
+    const wanted = programs.find(({ id, programName }) => [id, programName].includes(this.#config.program));
+    if (wanted === undefined) {
+      const names = [...new Set(programs.map(({ programName }) => programName))];
+      throw new NoAnswer(
+        'HELIO-6202',
+        `${NAME} has no program ${this.#config.program}; it has ${names.slice(0, 10).join(', ').slice(0, 300) || 'none'}.`,
+        'Correct `gridOperator.program` in site.yaml. A program with targets also needs `gridOperator.targets`.',
+      );
     }
-    throw new NoAnswer(
-      'HELIO-6202',
-      `${NAME} has no program ${this.#config.program}; it has ${names.slice(0, 10).join(', ').slice(0, 300) || 'none'}.`,
-      'Correct `gridOperator.program` in site.yaml.',
-    );
+    this.#descriptors = (wanted.payloadDescriptors ?? [])
+      .filter(({ objectType }) => objectType !== 'REPORT_PAYLOAD_DESCRIPTOR')
+      .map(({ payloadType, units }) => ({ payloadType, units }));
+    return wanted.id;
   }
 
-  /** One that is of another shape hides no other. @throws NoAnswer */
-  async events(programId: string): Promise<Heard> {
-    const events: AdrEvent[] = [];
-    let unread = 0;
-    for (let page = 0; page < MOST_PAGES; page++) {
-      const at = `/events?programID=${encodeURIComponent(programId)}&skip=${page * PAGE}&limit=${PAGE}`;
-      const rows = shaped(NAME, rowsSchema, await this.#get(at));
-      for (const row of rows) {
-        const event = eventSchema.safeParse(row);
-        if (!event.success) unread++;
-        // Whoever does not know the parameter answers with all.
-        else if ((event.data.programID ?? programId) === programId) events.push(event.data);
+  /** The events of a program. A malformed event is counted, and hides no other. @throws NoAnswer */
+  async events(programID: string): Promise<Heard> {
+    const list = async (query: Query): Promise<Listing> =>
+      this.#withTargeted(await this.#list('/events', query), '/events', query);
+    const active = { programID, active: 'true' };
+    let listing = await list(this.#activeOnly ? active : { programID });
+    if (!listing.isComplete && !this.#activeOnly) {
+      // `active` is new in 3.1.
+      const shorter = await unlessRejected(list(active));
+      this.#activeOnly = shorter !== undefined;
+      listing = shorter ?? listing;
+    }
+    const events = new Map<string, AdrEvent>();
+    const malformed = new Set<string>();
+    for (const row of listing.rows) {
+      const { data: event } = eventSchema.safeParse(row);
+      if (event === undefined) malformed.add(JSON.stringify(row));
+      // A server that ignores the parameter lists the events of all programs.
+      else if ((event.programID ?? programID) === programID && !events.has(event.id)) {
+        const payloadDescriptors = [...(event.payloadDescriptors ?? []), ...this.#descriptors].slice(0, 100);
+        events.set(event.id, { ...event, payloadDescriptors });
       }
-      if (rows.length < PAGE) return { events, unread };
     }
-    return { events, unread: unread + 1 };
+    return { events: [...events.values()], unread: malformed.size + (listing.isComplete ? 0 : 1) };
   }
 
-  async #get(path: string): Promise<unknown> {
+  /** The targets that the operator has granted to this client's `ven` object and its resources (User Guide 6.7). */
+  async #grantedTargets(): Promise<readonly string[]> {
+    const grants = async (path: string, query: Query): Promise<readonly z.output<typeof grantSchema>[]> =>
+      ((await unlessRejected(this.#list(path, query, false)))?.rows ?? []).flatMap(
+        (row) => grantSchema.safeParse(row).data ?? [],
+      );
+    const vens = await grants('/vens', {});
+    // A VTN shows a client only its own, unless the client may read everything.
+    const ven = vens.length === 1 ? vens[0] : vens.find(({ clientID }) => clientID === this.clientId);
+    if (ven === undefined) return [];
+    const resources = await grants('/resources', { venID: ven.id });
+    const targets = [...new Set([ven, ...resources].flatMap((each) => each.targets ?? []))];
+    if (targets.length > MAX_TARGETS && this.#targets.length < MAX_TARGETS)
+      this.#deps.say(
+        `the grid operator grants ${targets.length} targets, and only the first ${MAX_TARGETS} are queried: name those of this machine in \`gridOperator.targets\``,
+      );
+    return targets.slice(0, MAX_TARGETS);
+  }
+
+  /**
+   * Adds the objects for the home's targets. A 3.1 server returns a targeted object only to a query that names its target
+   * (Definitions, "Object Privacy"), and such a query returns no untargeted object. Servers differ on whether several
+   * targets mean "any" or "all", so each target gets its own query.
+   */
+  async #withTargeted(untargeted: Listing, path: string, query: Query): Promise<Listing> {
+    const listings = [untargeted];
+    for (const target of this.#targets) {
+      // Once a query has worked, a refusal is a failure of the VTN, and must not lift the events that are known.
+      const key = `${path} ${query.active} ${target}`;
+      const hasWorked = this.#acceptedQueries.has(key);
+      const request = this.#list(path, { ...query, targets: target }, hasWorked);
+      const listing = await (hasWorked ? request : unlessRejected(request));
+      if (listing !== undefined) {
+        listings.push(listing);
+        this.#acceptedQueries.add(key);
+      } else if (!this.#rejectedTargets.has(target)) {
+        this.#rejectedTargets.add(target);
+        this.#deps.say(
+          `the grid operator rejects queries for the target ${JSON.stringify(target)}. That is normal for OpenADR 3.0; with 3.1, events for this target are missed: check \`gridOperator.targets\``,
+        );
+      }
+    }
+    return { rows: listings.flatMap(({ rows }) => rows), isComplete: listings.every(({ isComplete }) => isComplete) };
+  }
+
+  /** @param isRequired false for a query that a VTN may reject */
+  async #list(path: string, query: Query, isRequired = true): Promise<Listing> {
+    const rows: unknown[] = [];
+    for (let page = 0; page < MAX_PAGES; page++) {
+      const search = new URLSearchParams({ ...query, skip: String(rows.length), limit: String(PAGE) });
+      const found = shaped(NAME, rowsSchema, await this.#get(`${path}?${search}`, isRequired));
+      rows.push(...found);
+      if (found.length < PAGE) return { rows, isComplete: true };
+    }
+    return { rows, isComplete: false };
+  }
+
+  async #get(path: string, renewsToken: boolean): Promise<unknown> {
     const { nowMs } = this.#deps;
     const ask = async (): Promise<unknown> => {
       const authorization = `Bearer ${await this.#bearer()}`;
@@ -95,8 +203,9 @@ export class Vtn {
     try {
       return await ask();
     } catch (error) {
-      // A token may have been taken back before its time.
-      if (!(error instanceof NoAnswer) || error.code !== 'HELIO-6204' || this.#token === undefined) throw error;
+      // A token may have been revoked early. A query that is always forbidden must not cost a login on every poll.
+      const isRefused = error instanceof NoAnswer && error.code === 'HELIO-6204';
+      if (!isRefused || this.#token === undefined || !renewsToken) throw error;
       this.#token = undefined;
       return ask();
     }
@@ -109,21 +218,72 @@ export class Vtn {
   async #bearer(): Promise<string> {
     const nowMs = this.#deps.nowMs();
     if (this.#token !== undefined && nowMs < this.#token.untilMs) return this.#token.text;
-    const { baseUrl, tokenUrl, scope } = this.#config;
+    const { access_token: text, expires_in: forS } = await this.#newToken();
+    const lastsMs = 1_000 * Math.min(LONGEST_TOKEN_S, forS ?? 3_600);
+    this.#token = { text, untilMs: nowMs + Math.max(lastsMs / 2, lastsMs - EARLY_MS) };
+    return text;
+  }
+
+  /** From `tokenUrl`; else from the endpoint that the VTN advertises; else from its own `/auth/token`. */
+  async #newToken(): Promise<z.output<typeof tokenSchema>> {
+    const { baseUrl, tokenUrl } = this.#config;
+    if (tokenUrl !== undefined) return this.#requestToken(new URL(tokenUrl));
+    const own = under(baseUrl, '/auth/token');
+    const advertised = await this.#advertisedTokenUrl();
+    if (advertised === undefined || advertised.href === own.href) return this.#requestToken(own);
+    // A VTN behind a proxy may advertise an address that only works inside its own network.
+    return this.#requestToken(advertised).catch((error: unknown) =>
+      this.#requestToken(own).catch(() => Promise.reject(error)),
+    );
+  }
+
+  /** `GET /auth/server` is new in 3.1, and needs no token. */
+  async #advertisedTokenUrl(): Promise<URL | undefined> {
+    const server = under(this.#config.baseUrl, '/auth/server');
+    const answer = await fetchJson(NAME, server, this.#options).catch((error: unknown) => {
+      const isDown = error instanceof NoAnswer && error.code === 'HELIO-6201' && error.status !== 501;
+      if (isDown || !(error instanceof NoAnswer)) throw error;
+    });
+    const text = authServerSchema.safeParse(answer).data?.tokenURL;
+    if (text === undefined || !URL.canParse(text, server.href)) return undefined;
+    const url = new URL(text, server);
+    if (url.protocol === 'https:' || url.protocol === server.protocol) return url;
+    if (!this.#hasWarnedOfTokenUrl)
+      this.#deps.say(
+        `the grid operator advertises a token endpoint without TLS (${url.host}), which is not used: set \`gridOperator.tokenUrl\` if login fails`,
+      );
+    this.#hasWarnedOfTokenUrl = true;
+    return undefined;
+  }
+
+  async #requestToken(url: URL): Promise<z.output<typeof tokenSchema>> {
+    const { scope } = this.#config;
+    const name = `${NAME} (its tokens)`;
     const form = new URLSearchParams({
       grant_type: 'client_credentials',
       client_id: this.clientId,
       client_secret: this.#secret,
       ...(scope === undefined ? {} : { scope }),
     });
-    const url = tokenUrl === undefined ? under(baseUrl, '/auth/token') : new URL(tokenUrl);
-    const answer = await fetchJson(`${NAME} (its tokens)`, url, { ...this.#options, form });
-    const { access_token: text, expires_in: forS } = shaped(`${NAME} (its tokens)`, tokenSchema, answer);
-    const lastsMs = 1_000 * Math.min(LONGEST_TOKEN_S, forS ?? 3_600);
-    this.#token = { text, untilMs: nowMs + Math.max(lastsMs / 2, lastsMs - EARLY_MS) };
-    return text;
+    const answer = await fetchJson(name, url, { ...this.#options, form }).catch((error: unknown) => {
+      // RFC 6749 §5.2: wrong credentials and scopes are answered with 400 or 401.
+      if (!(error instanceof NoAnswer) || ![400, 401, 403].includes(error.status ?? 0)) throw error;
+      throw new NoAnswer(
+        'HELIO-6204',
+        `${name} at ${url.host} refused (${error.status}).`,
+        'Check `clientId`, `clientSecret` and `scope` under `gridOperator` in site.yaml.',
+      );
+    });
+    return shaped(name, tokenSchema, answer);
   }
 }
+
+/** Undefined when the VTN does not know the path or a parameter, or does not allow this client to use it. */
+const unlessRejected = <T>(request: Promise<T>): Promise<T | undefined> =>
+  request.catch((error: unknown) => {
+    if (error instanceof NoAnswer && [400, 401, 403, 404, 405, 422, 501].includes(error.status ?? 0)) return undefined;
+    throw error;
+  });
 
 const credential = ({ text, ...from }: SecretFrom, key: string, deps: SourceDeps): string =>
   text ?? secret(from, deps, key);

@@ -129,16 +129,16 @@ describe('what an event asks for', () => {
   });
 
   it('"now" and "for ever" are told as the specification writes them; a random start is within its time', () => {
-    const event = (intervalPeriod: unknown) =>
-      windowsOf(eventSchema.parse(adrEvent({ intervalPeriod })), 0.5, () => {})[0]!;
+    const event = (intervalPeriod: unknown, share = 0.5) =>
+      windowsOf(eventSchema.parse(adrEvent({ intervalPeriod })), share, () => {})[0]!;
     expect(event({ start: '0001-01-01T00:00:00Z', duration: 'P9999Y' })).toMatchObject({
       startMs: NOON - 60 * MINUTE,
       endMs: null,
     });
-    expect(event({ start: '2026-03-10T12:00:00Z', duration: 'PT1H', randomizeStart: 'PT10M' })).toMatchObject({
-      startMs: NOON + 5 * MINUTE,
-      endMs: NOON + 65 * MINUTE,
-    });
+    const randomized = { start: '2026-03-10T12:00:00Z', duration: 'PT1H', randomizeStart: 'PT10M' };
+    expect(event(randomized, 0.75)).toMatchObject({ startMs: NOON + 5 * MINUTE, endMs: NOON + 65 * MINUTE });
+    // User Guide 7.3: the offset is positive or negative.
+    expect(event(randomized, 0.25)).toMatchObject({ startMs: NOON - 5 * MINUTE, endMs: NOON + 55 * MINUTE });
     expect([durationMs('PT90M'), durationMs('P1DT2H'), durationMs('P2W'), durationMs('an hour')]).toEqual([
       5.4e6,
       9.36e7,

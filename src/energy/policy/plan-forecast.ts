@@ -1,4 +1,4 @@
-import type { SiteShare } from '../../protocol/forecast.ts';
+import { priceFields, type SiteShare } from '../../protocol/forecast.ts';
 import { HOUR_MS, meanOver, type Series } from '../series.ts';
 import { causedByGridG } from './caused-forecast.ts';
 import { isWithin, localTime } from './local-time.ts';
@@ -70,7 +70,7 @@ export function shareOf(
     },
     gridW: gridW.map(trains),
     intensityGPerKWh: causedG.map(known),
-    pricePerKWh: price.map(known),
+    ...priceFields(price.map(known)),
     mostW,
   };
 }

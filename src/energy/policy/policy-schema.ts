@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { pricePerKWhSchema } from '../../protocol/forecast.ts';
 
 /** What an owner sets of when the machine may train: the part `policy` of site.yaml. Every rule is off until it is set. */
 
@@ -64,7 +65,7 @@ export const policySchema = z.strictObject({
     .max(5_000)
     .optional()
     .describe('Takes grid power only below this carbon intensity.'),
-  maxPricePerKWh: z.number().min(-10).max(100).optional().describe('Takes grid power only at or below this price.'),
+  maxPricePerKWh: pricePerKWhSchema.optional().describe('Takes grid power only at or below this price.'),
   idleOnly: z
     .boolean()
     .default(false)

@@ -175,7 +175,7 @@ interface Hourly {
 
 /** From the plan's start to the deadline, or to where the forecast ends. No island trains with more than its machine draws, whatever its sun gives. */
 function hourly(
-  { startS, sunW, gridW, intensityGPerKWh, pricePerKWh, mostW }: IslandForecast,
+  { startS, sunW, gridW, intensityGPerKWh, pricePerKWh, unclampedPricePerKWh, mostW }: IslandForecast,
   startMs: number,
   hours: number,
   goal: RunGoal,
@@ -192,7 +192,7 @@ function hourly(
   return {
     sunW: sun,
     gridW: from(gridW, 0).map((w, hour) => Math.min(w, mostW - sun[hour]!)),
-    price: from(goal.objective === 'carbon' ? intensityGPerKWh : pricePerKWh, Number.NaN),
+    price: from(goal.objective === 'carbon' ? intensityGPerKWh : (unclampedPricePerKWh ?? pricePerKWh), Number.NaN),
   };
 }
 

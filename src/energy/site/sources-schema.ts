@@ -1,11 +1,11 @@
 import { z } from 'zod';
+import { pricePerKWhSchema as price } from '../../protocol/forecast.ts';
 import { CLIMATES, type Climate } from '../grid/weather.ts';
 import { hoursSchema } from '../policy/policy-schema.ts';
 
 /** Where a site's figures of grid and weather come from. docs/energy-sources.md. */
 
 const gPerKWh = z.number().min(0).max(5_000);
-const price = z.number().min(-10).max(100);
 const currency = z
   .string()
   .regex(/^[A-Z]{3}$/, 'three capital letters, like EUR')

@@ -7,7 +7,7 @@ import { clearSkyWeather, type Place, type Weather } from '../sun/index.ts';
 import { evccTariff } from './evcc.ts';
 import type { Fed, Feed, SourceDeps } from './feed.ts';
 import { openMeteoFeed } from './open-meteo.ts';
-import { INTENSITY, type Points, PRICE, seriesFrom } from './points.ts';
+import { INTENSITY, type Points, PRICE, seriesFrom, withLatestHeld } from './points.ts';
 import { electricityMapsFeed, G_PER_KWH_OF_LB_PER_MWH, gbFeed, wattTimeFeed } from './services.ts';
 import { readTable, type TableFile } from './table-file.ts';
 import { AIR_C, WIND_M_PER_S, weatherFile } from './weather-file.ts';
@@ -178,15 +178,17 @@ function intensityOf(config: IntensityConfig, site: SourcesConfig, deps: SourceD
           `gb-carbon-intensity is of Great Britain alone, and grid.zone is ${site.zone}.`,
           'Use another kind of intensity, or set zone: GB.',
         );
-      return served(gbFeed(config, deps), 'GB Carbon Intensity API, average', (averageG) => ({ averageG }));
+      return served(gbFeed(config, deps), deps, 'GB Carbon Intensity API, average', (averageG) => ({ averageG }));
     case 'electricity-maps': {
       const zone = realZone(config.zone ?? site.zone, config.kind);
       const method = `Electricity Maps ${zone}, average`;
-      return served(electricityMapsFeed(config, zone, deps), method, (averageG) => ({ averageG }));
+      return served(electricityMapsFeed(config, zone, deps), deps, method, (averageG) => ({ averageG }));
     }
     case 'watttime': {
       const zone = realZone(config.zone ?? site.zone, config.kind);
-      return served(wattTimeFeed(config, zone, deps), `WattTime ${zone}, marginal`, (marginalG) => ({ marginalG }));
+      return served(wattTimeFeed(config, zone, deps), deps, `WattTime ${zone}, marginal`, (marginalG) => ({
+        marginalG,
+      }));
     }
   }
 }
@@ -221,12 +223,35 @@ function checkUnit({ points }: Points, { path, unit }: { readonly path: string; 
     );
 }
 
+/** Currencies in which a kWh typically costs well below 1, and never more than this for long. */
+const LARGE_UNIT_CURRENCIES = ['EUR', 'USD', 'GBP', 'CHF', 'CAD', 'AUD', 'NZD', 'SGD'];
+const MAX_TYPICAL_PRICE = 5;
+
+/** Prices in cents, per MWh, or in another currency than the site file says. */
+function warnOfPriceUnit(
+  { points }: Points,
+  { path, currency }: { readonly path: string; readonly currency: string },
+  { say }: SourceDeps,
+): void {
+  const values = Float64Array.from(points, ([, value]) => value).filter((value) => !Number.isNaN(value));
+  const median = values.sort()[values.length >> 1] ?? 0;
+  if (median > MAX_TYPICAL_PRICE && LARGE_UNIT_CURRENCIES.includes(currency))
+    say(
+      `${path}: the median price is ${median} ${currency} per kWh, which is implausible. Check \`unit\` and \`currency\` of the tariff, and that the prices are not in cents.`,
+    );
+}
+
 /** Outward to the hour, so that what was kept answers for the whole hour. */
 const served =
-  (feed: Feed<Points>, method: string, named: (series: Series) => IntensityFigures): Get<IntensityFigures> =>
+  (
+    feed: Feed<Points>,
+    { nowMs }: SourceDeps,
+    method: string,
+    named: (series: Series) => IntensityFigures,
+  ): Get<IntensityFigures> =>
   async (fromMs, toMs) => {
     const fed = await feed.get(Math.floor(fromMs / HOUR_MS) * HOUR_MS, Math.ceil(toMs / HOUR_MS) * HOUR_MS);
-    return named(seriesFrom(fed.value, INTENSITY, fromMs, toMs, originOf(fed, method)));
+    return named(seriesFrom(withLatestHeld(fed.value, nowMs()), INTENSITY, fromMs, toMs, originOf(fed, method)));
   };
 
 const originOf = ({ fetchedMs, stale }: Fed<unknown>, method: string): Origin => ({
@@ -253,6 +278,7 @@ function tariffOf(config: TariffConfig, site: SourcesConfig, deps: SourceDeps): 
     }
     case 'file': {
       const points = pointsOf(config, config.unit === 'MWh' ? 0.001 : 1);
+      warnOfPriceUnit(points, config, deps);
       const origin: Origin = { quality: 'assumed', method: config.path };
       return async (fromMs, toMs) => ({ perKWh: seriesFrom(points, PRICE, fromMs, toMs, origin), currency });
     }

@@ -4,6 +4,7 @@ import type { Place } from '../sun/index.ts';
 import { fetchJson, NoAnswer, under } from './answer.ts';
 import { Feed, type SourceDeps } from './feed.ts';
 import { secret, shaped } from './services.ts';
+import { AIR_C, WIND_M_PER_S } from './weather-file.ts';
 import { type WeatherTable, weatherTable } from './weather-table.ts';
 
 const UNITS = {
@@ -83,7 +84,9 @@ function tableOf(answer: unknown, stepMinutes: 15 | 60): WeatherTable {
   const { steps, units } = shaped(NAME, SCHEMAS[stepMinutes], answer);
   for (const [name, wanted] of Object.entries(UNITS)) {
     const unit = units?.[name];
-    if (unit === undefined || unit === wanted) continue;
+    // A variable that the weather model lacks has the unit "undefined", and nulls for values.
+    const isEmpty = steps[name as keyof typeof UNITS].every((value) => value === null);
+    if (unit === undefined || unit === wanted || isEmpty) continue;
     throw new NoAnswer(
       'HELIO-6202',
       `${NAME} answered with ${name} in ${unit}, and was asked for ${wanted}.`,
@@ -91,14 +94,25 @@ function tableOf(answer: unknown, stepMinutes: 15 | 60): WeatherTable {
     );
   }
   const stepMs = stepMinutes * 60_000;
-  const rows = steps.time.map((endS, i) => ({
-    // Radiation there is the mean of the step that ends at its time.
-    startMs: endS * 1000 - stepMs,
-    ghiWPerM2: steps.shortwave_radiation[i] ?? Number.NaN,
-    dniWPerM2: steps.direct_normal_irradiance[i] ?? Number.NaN,
-    dhiWPerM2: steps.diffuse_radiation[i] ?? Number.NaN,
-    airC: steps.temperature_2m[i] ?? Number.NaN,
-    windMPerS: steps.wind_speed_10m[i] ?? Number.NaN,
-  }));
-  return weatherTable(rows, stepMs);
+  let assumed = 0;
+  const rows = steps.time.map((endS, i) => {
+    const [ghiWPerM2, airC, windMPerS] = [
+      steps.shortwave_radiation[i],
+      steps.temperature_2m[i],
+      steps.wind_speed_10m[i],
+    ];
+    const [dniWPerM2, dhiWPerM2] = [steps.direct_normal_irradiance[i], steps.diffuse_radiation[i]];
+    if (ghiWPerM2 != null && (airC == null || windMPerS == null)) assumed++;
+    return {
+      // Radiation is the mean over the step that ends at its time.
+      startMs: endS * 1000 - stepMs,
+      ghiWPerM2: ghiWPerM2 ?? Number.NaN,
+      // Only global irradiance is essential: its direct and diffuse parts can be derived.
+      ...(dniWPerM2 == null || dhiWPerM2 == null ? {} : { dniWPerM2, dhiWPerM2 }),
+      airC: airC ?? AIR_C,
+      windMPerS: windMPerS ?? WIND_M_PER_S,
+    };
+  });
+  const table = weatherTable(rows, stepMs);
+  return assumed === 0 ? table : { ...table, remarks: [...table.remarks, `air or wind assumed in ${assumed} steps`] };
 }

@@ -5,7 +5,7 @@ import { HOUR_MS } from '../series.ts';
 import type { IntensityConfig } from '../site/sources-schema.ts';
 import { fetchJson, NoAnswer, under } from './answer.ts';
 import { Feed, type SourceDeps } from './feed.ts';
-import type { Points } from './points.ts';
+import { HOLD_MS, type Points } from './points.ts';
 
 /** Services that know the carbon intensity of a grid, by the shape of their answers. */
 
@@ -14,7 +14,7 @@ const TIMEOUT_MS = 10_000;
 /** lb/MWh to g/kWh: a pound is 453.59237 g. */
 export const G_PER_KWH_OF_LB_PER_MWH = 0.45359237;
 const MOST_ROWS = 20_000;
-const moment = z.iso.datetime({ offset: true }).or(z.string().regex(/^\d{4}-\d\d-\d\dT\d\d:\d\dZ$/));
+const moment = z.iso.datetime({ offset: true }).or(z.string().regex(/^\d{4}-\d\d-\d\dT\d\d:\d\d(Z|[+-]\d\d:\d\d)$/));
 const iso = (ms: number): string => `${new Date(ms).toISOString().slice(0, 16)}Z`;
 
 /** @throws NoAnswer naming the place in the answer that is of another shape */
@@ -54,8 +54,11 @@ export function secret(
 
 /** What a service says must reach the hours that were asked for: old hours alone are no answer. */
 function notOld(name: string, points: Points, fromMs: number, nowMs: number): void {
-  const last = points.points.reduce((most, [atMs]) => Math.max(most, atMs + points.stepMs), Number.NEGATIVE_INFINITY);
-  if (last > fromMs) return;
+  const last = points.points.reduce(
+    (most, [atMs, value]) => (Number.isNaN(value) ? most : Math.max(most, atMs + points.stepMs)),
+    Number.NEGATIVE_INFINITY,
+  );
+  if (last + (points.latest === undefined ? 0 : HOLD_MS) > fromMs) return;
   const until = Number.isFinite(last) ? `ends at ${iso(last)}` : 'is empty';
   throw new NoAnswer(
     'HELIO-6202',
@@ -126,6 +129,12 @@ const emSchema = z
     ]),
   )
   .max(3);
+/** `/v3/home-assistant`, the only endpoint that a free Home Assistant key may call. evcc and Home Assistant read it. */
+const emFreeSchema = z.object({
+  countryCode: z.string().optional(),
+  data: z.object({ carbonIntensity: z.number().nullable(), datetime: moment.optional() }),
+  units: z.object({ carbonIntensity: z.literal('gCO2eq/kWh') }).optional(),
+});
 
 export function electricityMapsFeed(
   { baseUrl, token, products }: ConfigOf<'electricity-maps'>,
@@ -134,32 +143,61 @@ export function electricityMapsFeed(
 ): Feed<Points> {
   const name = 'Electricity Maps';
   const { timeoutMs = TIMEOUT_MS } = deps;
+  const get = (path: string, query: Readonly<Record<string, string>>): Promise<unknown> => {
+    const url = under(baseUrl, `${path}?${new URLSearchParams({ zone, ...query })}`);
+    return fetchJson(name, url, { headers: { 'auth-token': secret(token, deps) }, timeoutMs, nowMs: deps.nowMs });
+  };
+  /** In the shape of `latest`. */
+  const freeLatest = async (): Promise<unknown> => {
+    const { countryCode, data } = shaped(name, emFreeSchema, await get('/v3/home-assistant', {}));
+    const thisHour = iso(Math.floor(deps.nowMs() / HOUR_MS) * HOUR_MS);
+    return { zone: countryCode, carbonIntensity: data.carbonIntensity, datetime: data.datetime ?? thisHour };
+  };
+  let isFreeKey = false;
+  const askFor = async (product: (typeof products)[number]): Promise<unknown> => {
+    if (product === 'latest' && isFreeKey) return freeLatest();
+    try {
+      return await get(`/v3/carbon-intensity/${product}`, { emissionFactorType: 'lifecycle' });
+    } catch (error) {
+      if (!(error instanceof HelioError) || error.code !== 'HELIO-6204') throw error;
+      if (product !== 'latest')
+        throw new NoAnswer(
+          'HELIO-6204',
+          error.what,
+          `Check the token, and remove \`${product}\` from \`products\` if the account does not include it.`,
+        );
+      const answer = await freeLatest();
+      isFreeKey = true;
+      return answer;
+    }
+  };
   return new Feed(
     {
       name: 'electricity-maps',
       about: `${baseUrl} ${zone} ${products.join()}`,
       async ask(fromMs) {
-        const headers = { 'auth-token': secret(token, deps) };
         const answers: unknown[] = [];
-        for (const product of products) {
-          const url = under(baseUrl, `/v3/carbon-intensity/${product}`);
-          url.searchParams.set('zone', zone);
-          url.searchParams.set('emissionFactorType', 'lifecycle');
-          answers.push(await fetchJson(name, url, { headers, timeoutMs, nowMs: deps.nowMs }));
-        }
+        for (const product of products) answers.push(await askFor(product));
         notOld(name, this.parse(answers), fromMs, deps.nowMs());
         return answers;
       },
       parse(answer) {
         const parts = shaped(name, emSchema, answer);
         for (const part of parts) aboutZone(name, part.zone, zone);
-        const all = parts.flatMap((each) =>
-          'forecast' in each ? each.forecast : 'history' in each ? each.history : [each],
-        );
+        const observed = parts.flatMap((each) => ('forecast' in each ? [] : 'history' in each ? each.history : [each]));
+        // Of two values for one hour the later counts: an observation replaces a forecast.
+        const all = [...parts.flatMap((each) => ('forecast' in each ? each.forecast : [])), ...observed];
+        const pointOf = ({ datetime, carbonIntensity }: z.output<typeof emPoint>) =>
+          [Date.parse(datetime), carbonIntensity ?? Number.NaN] as const;
+        const [latest] = observed
+          .filter(({ carbonIntensity }) => carbonIntensity !== null)
+          .map(pointOf)
+          .sort(([a], [b]) => b - a);
         const estimated = all.filter(({ isEstimated }) => isEstimated === true).length;
         return {
           stepMs: HOUR_MS,
-          points: all.map((point) => [Date.parse(point.datetime), point.carbonIntensity ?? Number.NaN]),
+          points: all.map(pointOf),
+          ...(latest === undefined ? {} : { latest }),
           ...(estimated === 0 ? {} : { remark: `${estimated} of ${all.length} hours estimated` }),
         };
       },
@@ -168,15 +206,24 @@ export function electricityMapsFeed(
   );
 }
 
-const wtLogin = z.object({ token: z.string().min(1).max(8_192) });
+const wtLogin = z.object({ token: z.string().regex(/^[\x21-\x7e]{1,8192}$/, 'no token that a header can carry') });
 const wtSchema = z.object({
-  data: z.array(z.object({ point_time: moment, value: z.number() })).max(MOST_ROWS),
+  data: z.array(z.object({ point_time: moment, value: z.number().nullable() })).max(MOST_ROWS),
   meta: z.object({
     region: z.string().optional(),
+    signal_type: z.literal('co2_moer').optional(),
+    warnings: z.array(z.unknown()).max(100).nullish(),
     units: z.literal('lbs_co2_per_mwh'),
     data_point_period_seconds: z.number().min(60).max(86_400).default(300),
   }),
 });
+
+const wtWarning = z.object({ type: z.string().optional(), message: z.string().optional() });
+/** Short, and on one line: it becomes part of the origin of a figure. */
+const warningOf = (warning: unknown): string => {
+  const { type, message } = wtWarning.safeParse(warning).data ?? {};
+  return (message ?? type ?? JSON.stringify(warning)).replaceAll(/\p{C}/gu, ' ').slice(0, 120);
+};
 
 export function wattTimeFeed(
   { baseUrl, user, token: password }: ConfigOf<'watttime'>,
@@ -227,7 +274,11 @@ export function wattTimeFeed(
         aboutZone(name, meta.region, region);
         return {
           stepMs: meta.data_point_period_seconds * 1000,
-          points: data.map(({ point_time, value }) => [Date.parse(point_time), value * G_PER_KWH_OF_LB_PER_MWH]),
+          points: data.map(({ point_time, value }) => [
+            Date.parse(point_time),
+            (value ?? Number.NaN) * G_PER_KWH_OF_LB_PER_MWH,
+          ]),
+          ...(meta.warnings?.length ? { remark: `warning: ${warningOf(meta.warnings[0])}` } : {}),
         };
       },
     },

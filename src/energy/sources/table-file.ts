@@ -32,7 +32,7 @@ export function readTable({ path, time, stepMinutes }: TableFile, columns: reado
     throw wrong(`${path} cannot be read: ${(error as Error).message}.`, 'Check `path`.');
   }
   const names = [time, ...columns];
-  const cells = path.endsWith('.json') ? jsonCells(path, text, names) : csvCells(path, text, names);
+  const cells = /\.json$/i.test(path) ? jsonCells(path, text, names) : csvCells(path, text, names);
   const rows = cells.map(([at = '', ...said], i) => ({
     row: i + 1,
     values: [timeOf(at, path, i + 1), ...said.map((cell) => numberOf(cell, path, i + 1))] as const,
@@ -90,13 +90,18 @@ function csvCells(path: string, text: string, names: readonly string[]): Cells {
 function jsonCells(path: string, text: string, names: readonly string[]): Cells {
   let rows: unknown;
   try {
-    rows = JSON.parse(text);
+    rows = JSON.parse(text.replace(/^\uFEFF/, ''));
   } catch (error) {
     throw wrong(`${path} is no JSON: ${(error as Error).message}.`, 'Mend it.');
   }
   if (!Array.isArray(rows)) throw wrong(`${path} is no array.`, 'Give an array of objects.');
-  return rows.map((row: unknown) => {
-    const cell = new Map(Object.entries((row ?? {}) as Record<string, unknown>));
-    return names.map((name) => String(cell.get(name) ?? ''));
-  });
+  const objects = rows.map((row: unknown) => new Map(Object.entries((row ?? {}) as Record<string, unknown>)));
+  // A misspelled key would otherwise make every row a gap.
+  const missing = names.slice(1).find((name) => objects.length > 0 && !objects.some((row) => row.has(name)));
+  if (missing !== undefined)
+    throw wrong(
+      `${path} has no key ${missing}; its first object has ${[...objects[0]!.keys()].slice(0, 20).join(', ').slice(0, 300)}.`,
+      'Name its keys in the site file.',
+    );
+  return objects.map((row) => names.map((name) => String(row.get(name) ?? '')));
 }

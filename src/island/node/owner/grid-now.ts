@@ -1,5 +1,6 @@
 import path from 'node:path';
 import type { AverageIntensity, MarginalIntensity, Tariff } from '../../../energy/accounting/index.ts';
+import type { Origin } from '../../../energy/figure.ts';
 import { HOUR_MS, type Series, valueAt } from '../../../energy/series.ts';
 import type { Site } from '../../../energy/site/site-schema.ts';
 import {
@@ -40,6 +41,15 @@ const WORLD = {
 const REFRESH_MS = 5 * 60_000;
 const AHEAD_MS = 48 * HOUR_MS;
 
+function known(series: Series | undefined, atMs: number): number | undefined {
+  const value = series === undefined ? Number.NaN : valueAt(series, atMs);
+  return Number.isNaN(value) ? undefined : value;
+}
+
+/** Undefined in a gap, even when later hours are known. */
+const originNow = (series: Series | undefined): Origin | undefined =>
+  known(series, Date.now()) === undefined ? undefined : series?.origin;
+
 /** @throws HelioError HELIO-6203 for a file or zone of the site that is wrong */
 export async function watchGrid(site: Site, folder: string, say: (sentence: string) => void): Promise<GridNow> {
   const { grid, location, weather } = site;
@@ -64,7 +74,11 @@ export async function watchGrid(site: Site, folder: string, say: (sentence: stri
   let intensity: IntensityFigures = {};
   let tariff: TariffFigures | undefined;
   let sky: WeatherFigures = { at: () => undefined, origin: { quality: 'assumed', method: 'no weather known' } };
-  const notices = { intensity: standInNotice('carbon intensity', say), weather: standInNotice('weather', say) };
+  const notices = {
+    intensity: standInNotice('carbon intensity', say),
+    price: standInNotice('the price of power', say),
+    weather: standInNotice('weather', say),
+  };
   const held = (): Series | undefined => intensity.averageG ?? intensity.marginalG;
   const refresh = async (): Promise<void> => {
     const fromMs = Math.floor(Date.now() / HOUR_MS) * HOUR_MS;
@@ -74,7 +88,8 @@ export async function watchGrid(site: Site, folder: string, say: (sentence: stri
       sources.tariff(fromMs, toMs),
       sources.weather(fromMs, toMs),
     ]);
-    notices.intensity(held()?.origin);
+    notices.intensity(originNow(held()));
+    if (grid.tariff !== undefined) notices.price(originNow(tariff?.perKWh));
     notices.weather(sky.at(Date.now()) === undefined ? undefined : sky.origin);
   };
   await refresh();
@@ -82,10 +97,6 @@ export async function watchGrid(site: Site, folder: string, say: (sentence: stri
     refresh().catch((error: unknown) => say(`Grid and weather were not refreshed: ${String(error)}`));
   }, REFRESH_MS);
   timer.unref();
-  const known = (series: Series | undefined, atMs: number): number | undefined => {
-    const value = series === undefined ? Number.NaN : valueAt(series, atMs);
-    return Number.isNaN(value) ? undefined : value;
-  };
   return {
     intensityGPerKWh: (atMs) => known(held(), atMs),
     pricePerKWh: (atMs) => known(tariff?.perKWh, atMs),

@@ -31,7 +31,7 @@ import type { HostPort } from '../network/port.ts';
 import { questionNotices } from '../question/question-words.ts';
 import { beginRun } from './begin-run.ts';
 import { conclude } from './conclude.ts';
-import { CostCounter, earlierCosts, type Since } from './costs.ts';
+import { CostCounter, earlierCosts, hasCosts, type Since } from './costs.ts';
 import { energyPlanNotices } from './energy-plan-checks.ts';
 import { examplePrivacyNotices } from './example-privacy.ts';
 import { Journal } from './journal.ts';
@@ -41,6 +41,7 @@ import { outerNotices } from './outer-checks.ts';
 import { frozenFile, type PreparedRun } from './prepare-run.ts';
 import { privacyNotices } from './privacy-notices.ts';
 import type { LiveRecord, ServeLine, Summary } from './records.ts';
+import { recoverCosts } from './recovered-costs.ts';
 import { saveCheckpoint } from './run-checkpoint.ts';
 import { sharedJob } from './shared-job.ts';
 
@@ -149,7 +150,7 @@ async function begin(
   const run = runIdentity(prepared.job.name, folder);
   const identity = await keptIdentity(path.join(folder, 'run.key'));
   const say = (sentence: string): void => options.emit({ kind: 'notice', sentence });
-  const spent = earlierCosts(folder, say);
+  const spent = hasCosts(folder) ? earlierCosts(folder, say) : await recoverCosts(folder);
   const patience = { forMs: options.storePatienceS * 1000, say, isWorthIt };
   const { store, blobs } = await openStores(options, folder, run, patience, options.given?.());
   const settings = { ...settingsOf(prepared, options), awaitedIslands: opened.awaitedIslands };

@@ -376,10 +376,11 @@ export function buildProgram(finish: (status: number) => void): Command {
   command(
     'provide [link]',
     'set this home up: a few questions, then what its sun would have trained, and today and tomorrow',
-    "  heliotrope provide\n  heliotrope provide --roof 8kW --battery 10kWh --quiet 22:00-06:00\n  heliotrope provide --home-assistant http://homeassistant.local:8123 --token-file token.txt\n  heliotrope provide --market URL --price 0.10\n  heliotrope provide 'https://…' --install    # as a service that starts with this machine",
+    "  heliotrope provide\n  heliotrope provide --town Berlin --roof 8kW --battery 10kWh --quiet 22:00-06:00\n  heliotrope provide --home-assistant http://homeassistant.local:8123 --token-file token.txt\n  heliotrope provide --market URL --price 0.10\n  heliotrope provide 'https://…' --install    # as a service that starts with this machine",
   )
     .option('--name <name>', "the island's name; default: home")
-    .option('--lat <degrees>', 'latitude, north is +; default: from the time zone')
+    .option('--town <name>', 'where the home is: Berlin, "Perth, AU"; default: from Home Assistant or the time zone')
+    .option('--lat <degrees>', 'instead of --town: latitude, north is +')
     .option('--lon <degrees>', 'longitude, east is +')
     .option('--time-zone <zone>', "like Europe/Berlin; default: this machine's")
     .option('--roof <power>', 'power of the panels: 8kW; none')
@@ -389,7 +390,7 @@ export function buildProgram(finish: (status: number) => void): Command {
     .option('--reserve <percent>', "of the battery, always the home's; default: 20")
     .option('--quiet <hours>', 'when it never trains: 22:00-06:00; none')
     .option('--power <power>', 'what this machine draws when it works hard: 300W')
-    .option('--mode <mode>', 'off, sun-only, sun-battery, always; alone it changes a home that is set up')
+    .option('--mode <mode>', 'off, sun, sun-and-battery, always; alone, it changes an existing site file')
     .option('--idle-only', 'train only while nobody uses this machine')
     .option('--meter <template,key=value>', 'a device that measures the home; may be repeated', collect)
     .option('--home-assistant <address>', 'reads grid, panels and battery from its Energy dashboard')

@@ -116,7 +116,7 @@ it('follows its owner’s mode at once, says where it stands, and computes at th
   await home.said('does not train: Its mode is off.');
   await expect
     .poll(async () => (await status()).stdout, soon)
-    .toBe('home: away · switched-off\n  Its mode is off.\n  heliotrope provide --mode sun-only\n');
+    .toBe('home: away · switched-off\n  Its mode is off.\n  heliotrope provide --mode sun\n');
   const sunless = await run(['provide', '--mode', 'sun-only'], folder);
   expect([sunless.status, sunless.stderr]).toEqual([2, expect.stringContaining('has no solar panels and no meter')]);
   expect((await run(['provide', '--mode', 'always'], folder)).status).toBe(0);

@@ -41,10 +41,11 @@ const linkSchema = z.strictObject({
 
 export const policySchema = z.strictObject({
   mode: z
-    .enum(MODES)
-    .default('sun')
+    .enum([...MODES, 'sun-only', 'sun-battery'])
+    .transform((mode): Mode => (mode === 'sun-only' ? 'sun' : mode === 'sun-battery' ? 'sun-and-battery' : mode))
+    .prefault('sun')
     .describe(
-      'off: never. sun: with solar power that the home does not need. sun-and-battery: also from the battery, above the level below. always: whenever no other rule stops it.',
+      'off: never. sun: with solar power that the home does not need. sun-and-battery: also from the battery, above the level below. always: whenever no other rule stops it. sun-only and sun-battery are aliases.',
     ),
   gridSharePercent: percent
     .default(0)

@@ -141,7 +141,7 @@ export const commandSchema = z.discriminatedUnion('kind', [
   /** What its owner says by hand, as `heliotrope pause`, `resume` and `drain`: of an island that lives by the home of the host's own machine. */
   z.strictObject({ kind: z.literal('island'), island, what: z.enum(['pause', 'resume', 'drain']) }),
   /** The same for its site file, as `heliotrope provide --mode`. */
-  z.strictObject({ kind: z.literal('mode'), island, mode }),
+  z.strictObject({ kind: z.literal('mode'), island, mode: z.enum([...mode.options, 'sun', 'sun-and-battery']) }),
 ]);
 export type RunCommand = z.output<typeof commandSchema>;
 

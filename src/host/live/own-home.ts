@@ -1,6 +1,6 @@
 import { accessSync, constants, readFileSync } from 'node:fs';
 import type { Override } from '../../energy/policy/index.ts';
-import { PLAIN_MODES, type PlainMode } from '../../energy/site/mode.ts';
+import { modeOf, PLAIN_MODES, type PlainMode } from '../../energy/site/mode.ts';
 import { parseSite } from '../../energy/site/site-file.ts';
 import { HelioError } from '../../errors.ts';
 import { readOverride, writeOverride } from '../../island/node/owner/control-file.ts';
@@ -49,7 +49,7 @@ export class OwnHome {
         'On its own: `heliotrope pause`, `heliotrope resume` or `heliotrope provide --mode`.',
       );
     if (command.kind === 'island') return writeOverride(this.#folder, wordOf(command.what));
-    if (standing.siteFile !== null) changeMode(standing.siteFile, PLAIN_MODES[command.mode]);
+    if (standing.siteFile !== null) changeMode(standing.siteFile, modeOf(command.mode)!);
   }
 
   #standingOf(island: string): HomeStanding | undefined {

@@ -1,5 +1,7 @@
 import { expect, it } from 'vitest';
 import { parseMode } from '../../../src/cli/provide/parse-mode.ts';
+import { policySchema } from '../../../src/energy/policy/policy-schema.ts';
+import { commandSchema } from '../../../src/host/api/schema.ts';
 
 it.each([
   ['off', 'off'],
@@ -14,3 +16,8 @@ it.each([
 it.each(['green', '', 'toString', 'sun only'])('%j is no mode, and the four are named', (text) =>
   expect(() => parseMode('--mode', text)).toThrow(/is no mode\. Give one of: off, sun, sun-and-battery, always\./),
 );
+
+it.each(['sun', 'sun-only', 'sun-and-battery', 'sun-battery'])('the site file and the API accept %s too', (mode) => {
+  expect(policySchema.parse({ mode }).mode).toBe(parseMode('--mode', mode));
+  expect(commandSchema.safeParse({ kind: 'mode', island: 'attic', mode }).success).toBe(true);
+});

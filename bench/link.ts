@@ -1,5 +1,6 @@
-import { type Figure, publish } from './figures.ts';
+import { type Figure, median, publish } from './figures.ts';
 import { computingShare, realRun, smallRun } from './real-run.ts';
+import { chosen } from './sections.ts';
 import { type Link, WINDOW_MS } from './throttle.ts';
 
 /**
@@ -21,6 +22,8 @@ export const overlapped = {
   downCodec: 'int4',
 };
 const SETUPS = [
+  // What a run file without `outer` gets: for 240 steps, int2 in rounds of 5 steps.
+  { id: 'default', steps: 240, outer: {} },
   { id: 'decoupled', steps: 240, outer: { ...overlapped, quorum: 2, graceS: 5 } },
   {
     id: 'streaming',
@@ -48,16 +51,21 @@ const SETUPS = [
 export async function link({
   short,
   json,
+  only,
 }: {
   readonly short: boolean;
   readonly json: string | undefined;
+  /** Ids of setups; all when empty. */
+  readonly only: readonly string[];
 }): Promise<boolean> {
+  const setups = chosen(SETUPS, only);
+  if (setups === undefined) return false;
   const startedAt = new Date();
   const figures: Figure[] = [];
-  for (const setup of SETUPS) {
+  for (const setup of setups) {
     const steps = short ? Math.max(8, setup.steps / 3) : setup.steps;
     console.error(`${setup.id}: ${steps} steps on ${ISLANDS} islands …`);
-    const { share, up, summary } = await measure({ ...setup, steps });
+    const { share, stepMs, up, summary } = await measure({ ...setup, steps });
     const target = ['every-step', 'rounds'].includes(setup.id) ? null : 0.97;
     const seconds = (up.length * WINDOW_MS) / 1000;
     const total = up.reduce((sum, bytes) => sum + bytes, 0);
@@ -70,7 +78,15 @@ export async function link({
         unit: 'of the time',
         target: target === null ? null : `≥ ${target}`,
         met: target === null ? null : share >= target,
-        note: `20 Mbit/s, 80 ms, 1 % loss; validation loss ${summary.validationLoss.after?.toFixed(3)}`,
+        note: `${(summary.parameters / 1e6).toFixed(2)} M parameters, ${steps} steps, ${summary.merges} merges; 20 Mbit/s, 80 ms, 1 % packet loss; validation loss ${summary.validationLoss.after?.toFixed(3)}`,
+      },
+      {
+        id: `${id}.step`,
+        value: stepMs,
+        unit: 'ms',
+        target: null,
+        met: null,
+        note: 'median; a slower CPU raises the share of time computing',
       },
       { id: `${id}.mean-up`, value: megabits(total, seconds), unit: 'Mbit/s', target: null, met: null, note: '' },
       {
@@ -92,5 +108,9 @@ async function measure({ steps, outer }: { readonly steps: number; readonly oute
     smallRun(steps, outer),
     Array.from({ length: ISLANDS }, () => LINK),
   );
-  return { share: Math.min(...islands.map(({ spans }) => computingShare(spans))), up: islands[0]!.up, summary };
+  const stepMs = median(
+    islands.flatMap(({ spans }) => spans.flatMap(({ name, tookMs }) => (name === 'step' ? tookMs : []))),
+  );
+  const share = Math.min(...islands.map(({ spans }) => computingShare(spans)));
+  return { share, stepMs, up: islands[0]!.up, summary };
 }

@@ -50,7 +50,7 @@ const benches: Readonly<Record<string, () => Promise<boolean>>> = {
       : federated({ ...common, only: values.only }),
   finetune: () => finetune(common),
   hospital: () => hospital({ ...common, only: values.only }),
-  link: () => link(common),
+  link: () => link({ ...common, only: values.only }),
   market: () => market(common),
   planet: () => planet({ ...common, only: values.only }),
   quality: () =>
@@ -69,7 +69,7 @@ if (bench === undefined) {
     `Usage: npm run bench NAME -- [--short] [--json FILE]; NAME is one of ${Object.keys(benches).join(', ')}.`,
   );
   console.error(
-    'For engine also: --profile (where the time goes); --only MODEL, for quality, energy and planet --only SECTION, for coordinator and torch --only PART, for hospital --only DEAL, for federated --only peers, iid, shards, skew, stragglers, clients or epsilon, for sizes --only ROAD (may be repeated); for energy --data FOLDER with real traces; for quality --row PATTERN, rows whose name has it, --one-seed, the first seed of each, and --rule NAME, one rule beside the default.',
+    'For engine also: --profile (where the time goes); --only MODEL, for quality, energy, link and planet --only SECTION, for coordinator and torch --only PART, for hospital --only DEAL, for federated --only peers, iid, shards, skew, stragglers, clients or epsilon, for sizes --only ROAD (may be repeated); for energy --data FOLDER with real traces; for quality --row PATTERN, rows whose name has it, --one-seed, the first seed of each, and --rule NAME, one rule beside the default.',
   );
   process.exitCode = 2;
 } else process.exitCode = (await bench()) ? 0 : 1;

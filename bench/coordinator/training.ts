@@ -76,7 +76,7 @@ async function wholeRound(islands: number, rounds: number): Promise<readonly Fig
         unit: 's of a core',
         target: '≤ 5 s',
         met: cpuS <= 5,
-        note: `all threads: due, asked, ${fewest} contributions checked and merged, sent; ${((1000 * cpuS) / islands).toFixed(2)} ms an island`,
+        note: `protocol overhead only, with a model of six numbers: ${fewest} updates requested, checked, merged and sent; ${((1000 * cpuS) / islands).toFixed(2)} ms an island`,
       },
       {
         id: `coordinator.round-${islands}.stall`,

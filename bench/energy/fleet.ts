@@ -41,7 +41,7 @@ export const fleet: Section = {
     return [
       {
         ...plain(`energy.fleet${data}.energy`, (job.tokens / TOKENS_PER_WH / job.tokens) * 1e6, 'kWh'),
-        note: `of 10⁹ tokens, by every strategy; ${homes.homes.length} homes, ${homes.zones.length} zones, seed ${SEED}`,
+        note: `of 10⁹ tokens, by every strategy; ${homes.homes.length} simulated homes, ${homes.zones.length} zones, seed ${SEED}`,
       },
       ...strategies,
       ...targets(`energy.fleet${data}`, homes, job, outcomes),
@@ -63,12 +63,13 @@ const heldOut = ({ households }: RealTraces): Pick<RealTraces, 'households'> =>
   households === undefined ? {} : { households: households.filter((_, i) => i % 2 === 1) };
 
 const WORDS = {
-  'always-on': 'all machines, every hour',
-  greedy: 'each hour the half of the machines whose next kWh is cleanest',
-  'sun-only': 'the default policy, mode sun, battery first',
-  fedzero: 'after FedZero: rounds of an hour on excess sun, half of the homes at most',
-  ours: 'plan and policy by what an hour of training would cause in the home, and emits by source',
+  'always-on': 'the baseline: every machine trains every hour, on sun, battery or grid',
+  greedy: 'each hour, the half of the machines whose next kWh is cleanest',
+  'sun-only': 'the default policy of real islands (mode sun, battery first)',
+  fedzero: 'after FedZero: one-hour rounds on surplus solar power, at most half of the homes',
+  ours: 'the leastCaused controller, which only this benchmark runs; real runs with a deadline use planRun',
 } as const;
+type Outcomes = Readonly<Record<keyof typeof WORDS, FleetOutcome>>;
 
 const plain = (id: string, value: number, unit: string): Figure => ({
   id,
@@ -97,68 +98,77 @@ function figuresOf(id: string, { books, days, balance }: FleetOutcome, { tokens 
   ];
 }
 
-function targets(
-  id: string,
-  homes: Fleet,
-  { tokens }: FleetJob,
-  {
-    'always-on': always,
-    greedy,
-    ours,
-  }: { readonly 'always-on': FleetOutcome; readonly greedy: FleetOutcome; readonly ours: FleetOutcome },
-): readonly Figure[] {
-  const { zones } = homes;
-  const zonesMeanG = zones.reduce((sum, { averageG }) => sum + mean(averageG), 0) / zones.length;
-  const fromGridG = (always.computeWh / 1000) * zonesMeanG;
+/** Marginal emissions of the extra import, plus those of the power plants that replace the lost export. */
+const withLostExportG = ({ books }: FleetOutcome): number => books.counterfactualMarginalG + books.lostExportMarginalG;
+
+const percentLess = (value: number, baseline: number): number => 100 * (1 - value / baseline);
+
+/** Savings against the same homes training continuously. Real traces have no marginal intensity, which gives NaN. */
+export function savingsOf(outcome: FleetOutcome, always: FleetOutcome) {
+  return {
+    counterfactual: percentLess(outcome.books.counterfactualG, always.books.counterfactualG),
+    attributional: percentLess(outcome.books.attributionalG, always.books.attributionalG),
+    withLostExport: percentLess(withLostExportG(outcome), withLostExportG(always)),
+    time: outcome.days / always.days,
+  };
+}
+
+function targets(id: string, homes: Fleet, { tokens }: FleetJob, outcomes: Outcomes): readonly Figure[] {
+  const { 'always-on': always, 'sun-only': sun, greedy, ours } = outcomes;
+  const zonesMeanG = homes.zones.reduce((sum, { averageG }) => sum + mean(averageG), 0) / homes.zones.length;
+  const gridOnlyG = (always.computeWh / 1000) * zonesMeanG;
+  const noted = (name: string, value: number, unit: string, note: string): Figure => ({
+    ...plain(`${id}.${name}`, value, unit),
+    note,
+  });
   const atLeast = (name: string, value: number, note: string): Figure => ({
-    id: `${id}.${name}`,
-    value,
-    unit: '%',
+    ...noted(name, value, '%', note),
     target: 'at least 95 %',
     met: value >= 95,
-    note,
   });
-  const atMost = (name: string, value: number, most: number, note: string): Figure => ({
-    id: `${id}.${name}`,
-    value,
-    unit: '×',
-    target: `at most ${most} ×`,
-    met: value <= most,
-    note,
+  const atMost = (name: string, value: number, max: number, note: string): Figure => ({
+    ...noted(name, value, '×', note),
+    target: `at most ${max} ×`,
+    met: value <= max,
   });
-  const marginal = ({ books }: FleetOutcome): number => books.counterfactualMarginalG + books.lostExportMarginalG;
-  const perBillion = BILLION / tokens;
+  const [planned, byDefault] = [savingsOf(ours, always), savingsOf(sun, always)];
+  const baseline = 'against the same homes always on';
+  const lostExport = 'marginal intensity, lost export included';
+  const [benchOnly, real] = ['leastCaused (benchmark only)', 'default policy of real islands'];
+  const overGreedy = `${benchOnly} over greedy`;
   return [
-    atLeast(
-      'less.counterfactual',
-      100 * (1 - ours.books.counterfactualG / fromGridG),
-      `ours, below always-on from the grid at the zones' mean of ${zonesMeanG.toFixed(0)} g/kWh`,
+    noted('sun-only.less.counterfactual', byDefault.counterfactual, '%', `${real}, ${baseline}: extra grid import`),
+    noted('sun-only.less.attributional', byDefault.attributional, '%', 'the same, by source'),
+    noted('sun-only.less.with-lost-export', byDefault.withLostExport, '%', `the same, ${lostExport}`),
+    noted('sun-only.time', byDefault.time, '×', `${real} over always on`),
+    atLeast('less.counterfactual', planned.counterfactual, `${benchOnly}, ${baseline}: extra grid import`),
+    noted(
+      'less.possible',
+      percentLess(leastPossibleG(homes, 1 / SLOWER), always.books.counterfactualG),
+      '%',
+      `upper bound within a year with perfect foresight, ${baseline}`,
     ),
-    {
-      ...plain(`${id}.less.possible`, 100 * (1 - leastPossibleG(homes, 1 / SLOWER) / fromGridG), '%'),
-      note: 'the most that is possible in these homes in a year, had all of it been known beforehand',
-    },
-    atLeast(
-      'less.attributional',
-      100 * (1 - ours.books.attributionalG / fromGridG),
-      `the same by source; panels alone are ${((100 * 41) / zonesMeanG).toFixed(1)} % of that mean`,
+    atLeast('less.attributional', planned.attributional, `${benchOnly}, ${baseline}: by source`),
+    noted('less.with-lost-export', planned.withLostExport, '%', `the same, ${lostExport}`),
+    atMost('time', planned.time, SLOWER, `${benchOnly} over always on`),
+    atMost('over-greedy.counterfactual', ours.books.counterfactualG / greedy.books.counterfactualG, 1, overGreedy),
+    atMost('over-greedy.attributional', ours.books.attributionalG / greedy.books.attributionalG, 1, overGreedy),
+    atMost('over-greedy.time', ours.days / greedy.days, 1, overGreedy),
+    noted(
+      'less-than-grid-only.counterfactual',
+      percentLess(ours.books.counterfactualG, gridOnlyG),
+      '%',
+      `not like for like: ${benchOnly} against machines without panels, at ${zonesMeanG.toFixed(0)} g/kWh`,
     ),
-    atMost('time', ours.days / always.days, SLOWER, 'ours over always-on'),
-    atMost(
-      'over-greedy.counterfactual',
-      ours.books.counterfactualG / greedy.books.counterfactualG,
-      1,
-      'ours over greedy',
+    ...(['always-on', 'sun-only', 'ours'] as const).map((name) =>
+      noted(
+        `${name}.with-lost-export`,
+        (withLostExportG(outcomes[name]) * BILLION) / tokens,
+        'g',
+        `per 10⁹ tokens; ${lostExport}`,
+      ),
     ),
-    atMost('over-greedy.attributional', ours.books.attributionalG / greedy.books.attributionalG, 1, 'ours over greedy'),
-    atMost('over-greedy.time', ours.days / greedy.days, 1, 'ours over greedy'),
-    ...[always, ours]
-      .map((outcome, i) => ({
-        ...plain(`${id}.${['always-on', 'ours'][i]}.with-lost-export`, marginal(outcome) * perBillion, 'g'),
-        note: 'of 10⁹ tokens by marginal intensity, and what other plants made for the lost export',
-      }))
-      .filter(({ value }) => !Number.isNaN(value)),
-  ];
+  ].filter(({ value }) => !Number.isNaN(value));
 }
 
 const mean = (values: Float64Array): number => values.reduce((sum, value) => sum + value, 0) / values.length;

@@ -82,7 +82,12 @@ function comparedOf({ outcome: sun }: Simulated, { outcome: always }: Simulated)
   const less = 100 * (1 - gramsPerMillion(sun).caused / gramsPerMillion(always).caused);
   return [
     {
-      ...plain('less.caused', less, '%', 'less gCO2e a token than always-on, in the same homes'),
+      ...plain(
+        'less.caused',
+        less,
+        '%',
+        'simulated: less gCO2e per token from extra grid import than the same homes always on; lost export is not counted',
+      ),
       target: '≥ 90 %',
       met: less >= 90,
     },

@@ -37,14 +37,14 @@ function oneWorker(shape: Shape): Unseeded {
 }
 
 /** Data-parallel ends with its last step, though it could take a mean as well: in these rows nobody has one. */
-function lastMergeRows(shape: Shape, trial: Unseeded): readonly Row[] {
+function lastMergeRows(shape: Shape, trial: Unseeded, target: Pick<Row, 'target'>): readonly Row[] {
   const alone = (name: string, own: Unseeded) => ({
     name: `${name}, last merge alone`,
     beside: `data-parallel, ${trial.islands}`,
     trial: changed(own, { tailAverage: 0 }),
   });
   const worker = alone(`one-worker MuLoCo, ${trial.islands}`, oneWorker(shape));
-  return [worker, { ...alone(`${trial.islands} islands`, trial), alsoBeside: worker.name }];
+  return [worker, { ...alone(`${trial.islands} islands`, trial), alsoBeside: worker.name, ...target }];
 }
 
 /** @param targets largest gaps in per cent, by the number of islands */
@@ -56,8 +56,10 @@ function gapRows(
   return counts.flatMap((islands): readonly Row[] => {
     const shape: Shape = batch === undefined ? [model, steps, islands] : [model, steps, islands, batch];
     const [beside, alsoBeside] = [`data-parallel, ${islands}`, `one-worker MuLoCo, ${islands}`];
-    const target = targets[islands];
+    const target = targets[islands] === undefined ? {} : { target: targets[islands] };
     const trial = byDefault(model, steps, islands, batch === undefined ? {} : { batch });
+    // A target is judged like for like, so on a row without the weight averaging that the baseline lacks.
+    const isAveraged = trial.outer.tailAverage !== 0;
     return [
       { name: beside, x: islands, line: 'data-parallel', trial: parallel(shape) },
       { name: alsoBeside, x: islands, line: 'one worker', beside, trial: oneWorker(shape) },
@@ -66,10 +68,10 @@ function gapRows(
         x: islands,
         line: 'islands',
         alsoBeside,
-        ...(target === undefined ? {} : { target }),
+        ...(isAveraged ? {} : target),
         trial,
       },
-      ...(trial.outer.tailAverage === 0 ? [] : lastMergeRows(shape, trial)),
+      ...(isAveraged ? lastMergeRows(shape, trial, target) : []),
     ];
   });
 }

@@ -5,7 +5,7 @@ import type { Figure } from '../figures.ts';
 import { lineChart, type Series } from './chart.ts';
 import type { Results } from './pool.ts';
 import type { Row, Section } from './section.ts';
-import type { TrialResult } from './trial.ts';
+import type { Trial, TrialResult } from './trial.ts';
 
 /** Tables, plots and figures of the quality benchmark. Losses are those on the half of the text that nothing was chosen by, unless a section says otherwise. */
 
@@ -120,11 +120,35 @@ export function figuresOf(sections: readonly Section[], results: Results, page: 
         unit: '%',
         target: shown,
         met,
-        note: `against ${beside.row.name}`,
+        note: `${(found[0]!.parameters / 1e6).toFixed(2)} M parameters, against ${beside.row.name}${
+          isAveraged(row.trial) && !isAveraged(beside.row.trial) ? `; ${ONE_SIDED}` : ''
+        }`,
       };
-      return [loss, against];
+      return [loss, against, ...byteFigures(id, row.trial, found)];
     });
   });
+}
+
+const ONE_SIDED = 'not like for like: only this side averages its last weights';
+const isAveraged = ({ outer }: Pick<Trial, 'outer'>): boolean => (outer.tailAverage ?? 0) > 0;
+
+/** How many times fewer bytes an island transfers than one that exchanges gradients, up and down, in every step. */
+export function byteFigures(
+  id: string,
+  trial: Pick<Trial, 'outer' | 'steps'>,
+  results: readonly Pick<TrialResult, 'parameters' | 'bytesPerIsland'>[],
+): readonly Figure[] {
+  const { parameters } = results[0]!;
+  // The averaged model is downloaded once, in float32.
+  const bytes = mean(results.map(({ bytesPerIsland }) => bytesPerIsland)) + (isAveraged(trial) ? 4 * parameters : 0);
+  return Object.entries({ float32: 4, bf16: 2 }).map(([type, size]) => ({
+    id: `${id}.fewer-bytes.${type}`,
+    value: (2 * size * parameters * trial.steps) / bytes,
+    unit: '×',
+    target: null,
+    met: null,
+    note: `against ${type} gradients in every step${isAveraged(trial) ? '; includes the final averaged model' : ''}`,
+  }));
 }
 
 /** What the issue asks of a row: within 0.5 % of data-parallel, at short lengths at most 2.8 %. */
@@ -165,8 +189,11 @@ context 128, vocabulary 1,024, 1.14 M. Inner optimizer Muon with three Newton–
 int4 with error feedback, Muon's momentum 0.8, AdamW at 0.8 of the rate for the rest. That is where a run starts from whose file names a codec, η or a rule of averaging.
 
 *Bytes* are
-payload sent and received by an island in its rounds (a run that ends with a mean sends that once more, 4 bytes a weight, to those who measure it), *fewer* is against float32 gradients up and down in every step. *One-worker MuLoCo, M* is
+payload sent and received by an island in its rounds (a run that ends with a mean sends that once more, 4 bytes a weight, to those who measure it), *fewer* is against float32 gradients up and down in every step; against bf16 it is half. *One-worker MuLoCo, M* is
 data-parallel of M with an outer optimizer on top, a second baseline; its bytes are those of the outer step alone.
+
+**Weight averaging.** From 1,600 steps on, the default rule ends with an average of its last merges, and data-parallel does not. The rows named
+*last merge alone* are the like-for-like comparison, and targets are judged on them.
 `;
 
 function sectionText(

@@ -1,11 +1,22 @@
 import { bytes, count, gramsCO2e, integer, percent, severalOf, watthours } from '../host/words/format.ts';
-import { type FoundPlan, islandsIn, type Obstacle, type Question, type Verdict } from '../plan/index.ts';
+import {
+  FITTED,
+  type FoundPlan,
+  islandsIn,
+  type LossRange,
+  lossRangeOf,
+  type Obstacle,
+  type Question,
+  type Verdict,
+} from '../plan/index.ts';
 import { dollars } from './dollars.ts';
 
 /** The answer of `heliotrope plan`: the verdict first, and what the time has to do with the loss. */
 export function answerLines(question: Question, plan: FoundPlan, verdict: Verdict): readonly string[] {
   const { gap } = plan;
   const islands = islandsIn(plan.islands);
+  const range = lossRangeOf(question.model, plan.tokens);
+  const warning = lossWarning(range);
   return [
     verdictLine(question, plan, verdict),
     ...verdict.obstacles.flatMap((obstacle) => {
@@ -28,13 +39,24 @@ export function answerLines(question: Question, plan: FoundPlan, verdict: Verdic
     fact('batch', `${large(plan.batchTokens)} tokens a step and island, ${integer(plan.steps)} steps`),
     fact(
       'loss',
-      `about ${plan.loss.toFixed(2)}${islands === 1 ? '' : `: ${signed(gap.likely)} over one cluster (${signed(gap.least)} to ${signed(gap.most)})`}`,
+      `${range === 'unusable' ? 'not predicted' : `about ${plan.loss.toFixed(2)}`}${islands === 1 ? '' : `${range === 'unusable' ? ';' : ':'} ${signed(gap.likely)} over one cluster (${signed(gap.least)} to ${signed(gap.most)})`}`,
     ),
+    ...(warning === undefined ? [] : [fact('', warning)]),
     fact('cost', `${dollars(plan.cost)}, ${watthours(plan.energyWh)}, ${gramsCO2e(plan.gCO2e)}`),
     'Why:',
     ...reasons(question, plan, verdict).map((reason) => `  · ${reason}`),
     'By formulas and published figures, not by a trial: see docs/guides/plan.md for what is measured.',
   ];
+}
+
+export const FITTED_RANGE = `models of ${FITTED.parameters.map(large).join(' to ')} parameters on ${FITTED.tokens.map(large).join(' to ')} tokens`;
+
+/** @returns undefined within the range that the scaling law was fitted to */
+export function lossWarning(range: LossRange): string | undefined {
+  if (range === 'fitted') return undefined;
+  return range === 'extrapolated'
+    ? `Extrapolated: the scaling law was fitted to ${FITTED_RANGE}.`
+    : `This run is far outside the scaling law's range (${FITTED_RANGE}). All comparisons of loss above are extrapolated: measure them with a short run.`;
 }
 
 const fact = (name: string, text: string): string => `  ${name.padEnd(14)}${text}`;
@@ -187,7 +209,11 @@ function hostReason({ times, plan }: NonNullable<Verdict['fasterHost']>, sooner:
   return `The coordinator holds them up. Were it and its link ${times} times as fast ${HOST_OPTIONS}, ${count(islandsIn(plan.islands), 'island')} would take ${days(plan.calendarS)}${lossWords(plan)}${inPlaceOf}.`;
 }
 
-function obstacleWords(obstacle: Obstacle, { groups, deadlineS }: Question, plan: FoundPlan): string | undefined {
+function obstacleWords(
+  obstacle: Obstacle,
+  { model, groups, deadlineS }: Question,
+  plan: FoundPlan,
+): string | undefined {
   switch (obstacle.kind) {
     case 'memory': {
       const has = groups.find(({ name }) => name === obstacle.island)!.device.memoryBytes;
@@ -199,6 +225,8 @@ function obstacleWords(obstacle: Obstacle, { groups, deadlineS }: Question, plan
     case 'waiting':
       return `Only ${percent(obstacle.share)} of what islands compute would count: faster links, a faster coordinator or fewer islands.`;
     case 'alone':
+      if (lossRangeOf(model, plan.tokens) === 'unusable')
+        return `In ${days(plan.calendarS)} one island alone would probably reach a lower loss.`;
       return `In ${days(plan.calendarS)} one island alone would end lower: at ${obstacle.loss.toFixed(2)}, and ${count(islandsIn(plan.islands), 'island')} at ${plan.loss.toFixed(2)}.`;
     case 'host-memory':
       return `The coordinator would need ${bytes(obstacle.bytes)} of memory, more than one machine has.`;

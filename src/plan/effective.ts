@@ -1,11 +1,14 @@
 import { chooseSettings, type OuterSettings } from '../outer/settings.ts';
 import { clusterLoss, gapOf, isKnownCodec, tokensFor } from './loss.ts';
+import { lossRangeOf } from './loss-range.ts';
 
 /** Tokens that one synchronous cluster would have needed for the loss at which islands end. */
 export interface EffectiveTokens {
   readonly least: number;
   readonly likely: number;
   readonly most: number;
+  /** Present where the model or the tokens are outside the range that the scaling law was fitted to. */
+  readonly extrapolated?: true;
 }
 
 /** Nothing is published of more islands that are merged at once. */
@@ -32,5 +35,6 @@ export function effectiveTokens(
   const loss = clusterLoss(parameters, tokens);
   // Islands are no better than a cluster, whatever a fit says.
   const worth = (share: number): number => Math.min(tokens, tokensFor(parameters, loss * (1 + Math.max(0, share))));
-  return { least: worth(gap.most), likely: worth(gap.likely), most: worth(gap.least) };
+  const range = lossRangeOf({ parameters }, tokens) === 'fitted' ? {} : ({ extrapolated: true } as const);
+  return { least: worth(gap.most), likely: worth(gap.likely), most: worth(gap.least), ...range };
 }

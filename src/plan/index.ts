@@ -2,6 +2,7 @@ export { findPlan } from './choose.ts';
 export { DEVICE_NAMES } from './devices.ts';
 export { type EffectiveTokens, effectiveTokens } from './effective.ts';
 export { type DescribedIslands, groupOf, parseIslands } from './islands-file.ts';
+export { FITTED, isTooSmallForLaw, type LossRange, lossRangeOf } from './loss-range.ts';
 export type { ModelSize } from './model-size.ts';
 export type { Obstacle } from './obstacles.ts';
 export {

@@ -1,6 +1,8 @@
 /** What of a model decides how long it trains and where it fits. */
 export interface ModelSize {
   readonly parameters: number;
+  /** Known where the model comes from a config.json. */
+  readonly vocabularySize?: number;
   /** For attention's part of the work, which grows with the context; left out where only the size is known. */
   readonly attention?: { readonly layers: number; readonly width: number; readonly context: number };
 }

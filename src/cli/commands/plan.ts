@@ -9,7 +9,9 @@ import {
   findPlan,
   type Goal,
   groupOf,
+  isTooSmallForLaw,
   judge,
+  lossRangeOf,
   MEASURED_NUMBERS_PER_S,
   type ModelSize,
   parseIslands,
@@ -17,7 +19,7 @@ import {
 } from '../../plan/index.ts';
 import { AMOUNT, amount } from '../arguments.ts';
 import { type CommandContext, print, printJson, tell } from '../context.ts';
-import { answerLines } from '../plan-answer.ts';
+import { answerLines, FITTED_RANGE, lossWarning } from '../plan-answer.ts';
 
 export interface PlanOptions {
   /** A number, or a file. */
@@ -52,6 +54,12 @@ export async function plan(model: string, options: PlanOptions, context: Command
       'Give one of them: how long a loss takes is what `plan` answers.',
     );
   const size = sizeOf(model);
+  if (options.loss !== undefined && isTooSmallForLaw(size.parameters))
+    throw new HelioError(
+      'HELIO-1006',
+      `--loss ${options.loss}: the scaling law cannot predict the loss of so small a model. It was fitted to ${FITTED_RANGE}.`,
+      'Give --tokens instead, or measure the loss with a short run.',
+    );
   const question: Question = {
     model: size,
     // 20 tokens a parameter: the most that a given amount of computing teaches (Chinchilla, arXiv 2203.15556).
@@ -69,10 +77,21 @@ export async function plan(model: string, options: PlanOptions, context: Command
       'Ask for a higher loss, or take a larger model.',
     );
   const verdict = judge(question, found);
-  if (context.json) printJson({ question, plan: found, verdict });
+  const range = lossRangeOf(size, found.tokens);
+  const answer = { plan: found, verdict };
+  if (context.json)
+    printJson({
+      question,
+      ...(range === 'unusable' ? withoutLosses(answer) : answer),
+      lossEstimate: { range, warning: lossWarning(range) ?? null },
+    });
   else for (const line of answerLines(question, found, verdict)) print(line);
   return 0;
 }
+
+/** A copy in which every predicted loss is null. */
+const withoutLosses = (answer: object): object =>
+  JSON.parse(JSON.stringify(answer, (key, value: unknown) => (key === 'loss' ? null : value)));
 
 /** `--islands 20`, or a file that describes them. Options hold for all that the file does not say. */
 function groupsOf({ islands, ...options }: PlanOptions): Question['groups'] {
@@ -131,6 +150,6 @@ function sizeOf(model: string): ModelSize {
       'See how long it takes by a trial: heliotrope train RUN.yaml --dry-run; or with many islands: heliotrope simulate RUN.yaml.',
     );
   const parameters = parametersOf(config).reduce((sum, { shape }) => sum + shape.reduce((a, b) => a * b, 1), 0);
-  const { layers, width, contextLength: context } = config;
-  return { parameters, attention: { layers, width, context } };
+  const { layers, width, contextLength: context, vocabularySize } = config;
+  return { parameters, vocabularySize, attention: { layers, width, context } };
 }

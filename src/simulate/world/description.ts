@@ -104,7 +104,12 @@ export interface WorldOutcome {
   /** Of whole models: a fragment counts for its part. */
   readonly mergedTokens: number;
   /** What they are worth in one synchronous cluster, where somebody has measured that (`plan/`). */
-  readonly effectiveTokens?: { readonly least: number; readonly likely: number; readonly most: number };
+  readonly effectiveTokens?: {
+    readonly least: number;
+    readonly likely: number;
+    readonly most: number;
+    readonly extrapolated?: true;
+  };
   /** All that the coordinator was sent, and has sent. */
   readonly hostBytes: { readonly received: number; readonly sent: number };
   /** What crossed the link of each relay, and for how long something was on its way there. */

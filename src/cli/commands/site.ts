@@ -3,6 +3,7 @@ import path from 'node:path';
 import { explainSystemError, HelioError } from '../../errors.ts';
 import { writeWhole } from '../../files.ts';
 import { keptIdentity } from '../../host/folder/identity-file.ts';
+import { csvRow } from '../../host/words/csv.ts';
 import { bytes, count } from '../../host/words/format.ts';
 import { json, sanitized } from '../../host/words/terminal-text.ts';
 import { type Contract, contractSchema, contractText } from '../../island/contract.ts';
@@ -102,4 +103,4 @@ export async function audit(
 }
 
 const csvLine = ({ atS, sent, bytes: sentBytes, sha256 = '' }: AuditEntry): string =>
-  [new Date(1000 * atS).toISOString(), sent.kind, sentBytes, sha256, `"${json(sent).replaceAll('"', '""')}"`].join(',');
+  csvRow([new Date(1000 * atS).toISOString(), sent.kind, sentBytes, sha256, json(sent)]);

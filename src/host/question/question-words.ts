@@ -2,6 +2,7 @@ import type { Answer, CategoriesAnswer, Estimate, NumbersAnswer } from '../../pr
 import { measuresOf, noiseOf, siteDeviation } from '../../privacy/question/measures.ts';
 import type { Asking } from '../../protocol/question.ts';
 import type { RunLine } from '../api/schema.ts';
+import { csvRow } from '../words/csv.ts';
 import { count, integer } from '../words/format.ts';
 
 /** What a question promises, and what it costs: told before the first site answers, a sentence each. */
@@ -137,15 +138,7 @@ export function answerCsv({ columns }: Answer): string {
       lines.push([column.column, `quantile ${at}`, from, to, value, null]);
     for (const { from, to, count: rows } of column.histogram ?? []) add('bin', rows, from, to);
   }
-  return lines.map((line) => `${line.map(cell).join(',')}\n`).join('');
-}
-
-/** Quoted where it has to be. A spreadsheet would compute what begins like a formula. */
-function cell(value: string | number | null): string {
-  if (value === null) return '';
-  if (typeof value === 'number') return String(value);
-  const text = /^[=+\-@\t\r]/.test(value) ? `'${value}` : value;
-  return /[",\n\r]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
+  return lines.map((line) => `${csvRow(line)}\n`).join('');
 }
 
 /** What a question's run does, for its page. */

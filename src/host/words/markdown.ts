@@ -1,0 +1,19 @@
+import { plain } from './terminal-text.ts';
+
+/** Users' text inside a line of Markdown (CommonMark 0.31 with GitHub's tables). */
+
+const oneLine = (text: string): string => plain(text).replace(/[\n\t]/g, ' ');
+
+/** Escapes what would start markup or HTML. An underscore inside a word starts none. */
+export const markdownText = (text: string): string =>
+  oneLine(text).replace(/[\\`*[\]<>&|~$]|(?<![a-z0-9])_|_(?![a-z0-9])/gi, '\\$&');
+
+/** A code span whose delimiter is longer than any run of backticks in the text (CommonMark, section 6.1). */
+export function markdownCode(text: string): string {
+  const line = oneLine(text);
+  const longest = (line.match(/`+/g) ?? []).reduce((max, run) => Math.max(max, run.length), 0);
+  const delimiter = '`'.repeat(longest + 1);
+  // A renderer strips one space from each end.
+  const padding = /^[` ]|[` ]$/.test(line) ? ' ' : '';
+  return `${delimiter}${padding}${line}${padding}${delimiter}`;
+}

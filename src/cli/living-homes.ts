@@ -3,12 +3,14 @@ import { totalOf } from '../energy/accounting/index.ts';
 import { writeWhole } from '../files.ts';
 import { readHomes, totalsOfHomes } from '../host/folder/homes.ts';
 import { keepHomes } from '../host/homes/kept-homes.ts';
+import { byProduct } from '../host/report/by-product.ts';
 import { writeReport } from '../host/report/write-report.ts';
 import type { Summary } from '../host/run/records.ts';
+import { simulatedHomes, simulationNotice } from '../host/simulated/simulation.ts';
 import { watthours } from '../host/words/format.ts';
 import type { HomeTotals } from '../simulate/home-records.ts';
 import { parseSpeed, type SiteClock, siteMs, writeClock } from '../simulate/site-clock.ts';
-import { type CommandContext, colorful } from './context.ts';
+import { type CommandContext, colorful, tell } from './context.ts';
 import { HomesView } from './live/homes-view.ts';
 
 /** Homes train one at a time as the sun goes around: each has the whole machine when it is its turn, or shares it with few. */
@@ -31,6 +33,7 @@ export function livingHomes(
   return {
     islands: homes.homes.length,
     threads: THREADS,
+    notice: simulationNotice(simulatedHomes(clock.speed)),
     homes: homes.homes.map(({ name }) => ({
       name,
       joinArguments: ['--simulated-home', `${file}#${name}`, '--site-clock', writeClock(clock)],
@@ -41,7 +44,7 @@ export function livingHomes(
       keepHomes(of, clock, homes);
     },
     /** Adds the homes to the run's summary and report. */
-    async summarized(summary: Summary, of: string): Promise<Summary> {
+    async summarized(summary: Summary, of: string, warn: (sentence: string) => void = tell): Promise<Summary> {
       const totals = totalsOfHomes(of, homes);
       const sum = (of: (home: HomeTotals) => number): number => totals.reduce((total, each) => total + of(each), 0);
       const wh = sum(({ computeWh }) => totalOf(computeWh));
@@ -50,6 +53,7 @@ export function livingHomes(
       const { energy: _, ...rest } = summary;
       const whole: Summary = {
         ...rest,
+        simulation: simulatedHomes(clock.speed),
         homes: totals,
         energyWh: wh,
         energyMethod: `simulated homes: ${watthours(wh)} in ${((siteMs(clock, Date.now()) - clock.siteStartMs) / 3_600_000).toFixed(0)} hours of their clock; this machine itself: ${summary.energyMethod}`,
@@ -57,8 +61,10 @@ export function livingHomes(
         gCO2e: sum(({ attributionalG }) => attributionalG),
         carbonMethod: `each watt-hour by its source, in simulated homes; counterfactual ${sum(({ counterfactualG }) => counterfactualG).toFixed(0)} g${still} (docs/guides/follow-the-sun.md)`,
       };
-      writeWhole(path.join(of, 'summary.json'), `${JSON.stringify(whole, null, 2)}\n`);
-      await writeReport(of);
+      await byProduct("the homes' totals in summary.json", warn, () =>
+        writeWhole(path.join(of, 'summary.json'), `${JSON.stringify(whole, null, 2)}\n`),
+      );
+      await byProduct('the report', warn, () => writeReport(of));
       return whole;
     },
   };

@@ -5,6 +5,7 @@ import { createInterface } from 'node:readline';
 import { type ErrorCode, HelioError } from '../errors.ts';
 import { makeFolder } from '../files.ts';
 import { secretFile } from '../host/folder/run-secrets.ts';
+import { byProduct } from '../host/report/by-product.ts';
 import { LogFile } from '../host/run/log-file.ts';
 import type { LiveRecord, ServeLine, Summary } from '../host/run/records.ts';
 import { joinTraces } from '../island/node/trace-file.ts';
@@ -75,7 +76,7 @@ export async function runLocally(options: LocalRunOptions): Promise<LocalRun> {
   const traces = result.summary.islandDetails.map(({ island }) =>
     path.join(result.folder, 'islands', island, 'trace.json'),
   );
-  joinTraces(traces, path.join(result.folder, 'trace.json'));
+  await byProduct('the trace', options.onNotice, () => joinTraces(traces, path.join(result.folder, 'trace.json')));
   return result;
 }
 
@@ -155,6 +156,9 @@ class CoordinatorKeeper {
           if (line.record.kind === 'phase' && ['finished', 'interrupted', 'failed'].includes(line.record.phase))
             this.#islands.noMoreRestarts();
           this.#options.onRecord(line.record);
+          break;
+        case 'notice':
+          this.#options.onNotice(line.sentence);
           break;
         case 'result':
           summary = line.summary;

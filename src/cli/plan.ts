@@ -71,6 +71,7 @@ export async function planRun(
   islands: number | undefined,
   options: Omit<RehearsalOptions, 'threads'>,
 ): Promise<Plan | undefined> {
+  options.onStage?.('loading the model and preparing the data');
   const { job: read, folder } = await readRunFileAndBase(file, islands);
   const prepared = await prepareRun(read, folder);
   const { job, model, trainedCount, parameterCount, targets } = prepared;

@@ -5,6 +5,7 @@ import { writePieces, writeWhole } from '../files.ts';
 import { writeRunFile } from '../host/folder/run-file.ts';
 import { placeOfModel } from '../host/hub-model.ts';
 import type { OwnRun } from '../host/run/prepare-run.ts';
+import type { LiveRecord } from '../host/run/records.ts';
 import { trustedFiles } from '../island/node/data-files.ts';
 import { corpusOf } from '../island/node/job-data.ts';
 import { stateFolder } from '../island/node/state-folder.ts';
@@ -35,6 +36,8 @@ export interface RehearsalOptions {
   readonly device: string;
   readonly environment: NodeJS.ProcessEnv;
   readonly signal: AbortSignal;
+  /** Called with a short description whenever the work reaches a new stage. */
+  readonly onStage?: (stage: string) => void;
 }
 
 /** So often every fragment is merged: memory grows over the first few merges, until what they let go is used again. */
@@ -68,14 +71,18 @@ export async function rehearse(prepared: OwnRun, options: RehearsalOptions): Pro
 async function play(file: string, job: Job, options: RehearsalOptions): Promise<Rehearsed | undefined> {
   const rates: number[] = [];
   let validated = 0;
+  const { onStage = () => {} } = options;
+  onStage('starting a coordinator');
   const { summary, folder } = await runLocally({
     serveArguments: [file, '--runs', path.join(path.dirname(file), 'runs')],
     device: options.device,
     threads: options.threads,
-    onServing: () => {},
+    onServing: () => onStage('starting one island and sending it the model'),
     onRecord: (record) => {
       if (record.kind === 'progress' && record.progress.tokensPerS > 0) rates.push(record.progress.tokensPerS);
       if (record.kind === 'evaluation') validated += record.tokens;
+      const stage = stageAfter(record, job.stop.steps);
+      if (stage !== undefined) onStage(stage);
     },
     onNotice: () => {},
     signal: options.signal,
@@ -100,6 +107,17 @@ async function play(file: string, job: Job, options: RehearsalOptions): Promise<
     coordinatorCheckpointBytes: bytesIn(path.join(folder, 'blobs')),
     modelBytes: bytesIn(folder, /\.safetensors$/),
   };
+}
+
+function stageAfter(record: LiveRecord, steps: number): string | undefined {
+  if (record.kind === 'merge') return `trained and merged step ${record.runStep} of ${steps}`;
+  if (record.kind !== 'phase') return undefined;
+  const stages: Partial<Record<typeof record.phase, string>> = {
+    measuring: 'timing a validation',
+    training: `timing ${steps} training steps`,
+    concluding: 'saving a checkpoint and the model, to measure their size',
+  };
+  return stages[record.phase];
 }
 
 /** The first step is slower: the engine makes its plans. */

@@ -1,8 +1,10 @@
+import { statSync } from 'node:fs';
 import path from 'node:path';
 import pc from 'picocolors';
 import { answerLines } from '../host/question/question-words.ts';
 import { headlineOf, qualityOf, risenSince } from '../host/report/quality.ts';
 import type { Summary } from '../host/run/records.ts';
+import { simulationIn, simulationNotice } from '../host/simulated/simulation.ts';
 import { bookLines } from '../host/words/energy-words.ts';
 import { bytes, compact, count, duration, gramsCO2e, integer, percent, watthours } from '../host/words/format.ts';
 import { siteLines } from '../host/words/site-words.ts';
@@ -20,6 +22,11 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
   const { unit, second } = qualityOf(s);
   const headline = headlineOf(s);
   const risen = risenSince(s);
+  const simulation = simulationIn(s);
+  // A run of simulated homes that was resumed without them reports this machine's energy.
+  const isEnergySimulated = s.homes !== undefined || simulation?.kind === 'world';
+  const energyQuality = isEnergySimulated ? 'simulated' : s.energyQuality;
+  const report = path.join(folder, 'report.html');
   if (s.answer !== undefined)
     return [
       '',
@@ -41,6 +48,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
       dim(
         ` · ${count(s.islands, 'island')} · ${compact(s.parameters)} parameters · ${integer(s.steps)} steps · ${compact(s.tokens)} ${unit} · ${duration(s.wallS)}`,
       ),
+    ...(simulation === undefined ? [] : [simulationNotice(simulation)]),
     '',
     fact(
       headline.name,
@@ -80,17 +88,17 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
     ),
     fact(
       'energy',
-      `${bold(watthours(s.energyWh))}, ${gramsCO2e(s.gCO2e)}${s.energyQuality === undefined ? '' : `, ${s.energyQuality}`}`,
+      `${bold(watthours(s.energyWh))}, ${gramsCO2e(s.gCO2e)}${energyQuality === undefined ? '' : `, ${energyQuality}`}`,
     ),
     fact('', dim(sanitized(s.energyMethod))),
     ...(s.energy === undefined ? [] : bookLines(s.energy).map((line) => fact('', line))),
-    ...(s.homes ?? []).map((home, i) => fact(i === 0 ? 'homes' : '', homeLine(home))),
+    ...(s.homes ?? []).map((home, i) => fact(i === 0 ? 'simulated homes' : '', homeLine(home))),
     ...(s.samples === null
       ? []
       : ['', fact('before', quote(s.samples.before)), fact('after', green(quote(s.samples.after)))]),
     '',
     fact('model, report', `${folder}${path.sep}`),
-    fact('look at it', path.join(folder, 'report.html')),
+    ...(statSync(report, { throwIfNoEntry: false })?.isFile() === true ? [fact('look at it', report)] : []),
     s.personal === undefined
       ? fact('try it', `heliotrope ${commandFor(s)} ${path.basename(folder)}`)
       : fact('its last layer', 'is as it was at first: each island has trained one of its own, and has a whole model'),

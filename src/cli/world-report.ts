@@ -1,4 +1,5 @@
 import { sumOfTotals } from '../energy/accounting/index.ts';
+import { SIMULATED_WORLD, simulationNotice } from '../host/simulated/simulation.ts';
 import { bytes, count, duration, gramsCO2e, integer, percent, watthours } from '../host/words/format.ts';
 import { bitRate } from '../protocol/link-quality.ts';
 import type { WorldOutcome } from '../simulate/world/description.ts';
@@ -15,6 +16,7 @@ export function worldLines(world: WorldFile | LearningWorld, outcome: WorldOutco
   return [
     `${status}: ${count(islands.length, 'island')} merged ${integer(mergedTokens)} ${unit} in ${duration(seconds)}, ${integer(mergedTokens / seconds)} a second, with ${count(merges, 'merge')}`,
     ...(status === 'finished' ? [] : [`${reason}: islands may be too slow, or too few of them train at the same time`]),
+    simulationNotice(SIMULATED_WORLD),
     ...summaryLines(world, outcome),
     '',
     ...world.islands.flatMap((group) => {
@@ -51,7 +53,7 @@ function summaryLines(world: WorldFile | LearningWorld, outcome: WorldOutcome): 
       : [
           fact(
             'worth',
-            `${percent(worth.likely / mergedTokens)} of that in one cluster, by its loss (${percent(worth.least / mergedTokens)} to ${percent(worth.most / mergedTokens)})`,
+            `${percent(worth.likely / mergedTokens)} of that in one cluster, by its loss (${percent(worth.least / mergedTokens)} to ${percent(worth.most / mergedTokens)})${worth.extrapolated === true ? "; extrapolated beyond the scaling law's range" : ''}`,
           ),
         ]),
     fact(

@@ -3,6 +3,7 @@ import { parse } from 'yaml';
 import { modelCard } from '../../src/host/report/model-card.ts';
 import type { Summary } from '../../src/host/run/records.ts';
 import { hardwareOf } from '../../src/host/run/summarize.ts';
+import { simulatedHomes } from '../../src/host/simulated/simulation.ts';
 import { energySummary } from '../../src/host/words/energy-words.ts';
 import type { ModelConfig } from '../../src/ml/models/model.ts';
 import type { Job } from '../../src/protocol/run-file.ts';
@@ -110,4 +111,23 @@ it('machines that are alike are named once', () => {
   expect(hardwareOf([cpu, { host: 'tab', device: 'webgpu', threads: 1 }, cpu])).toBe(
     '2 × cpu with 4 threads, 1 × webgpu with 1 thread in a browser tab',
   );
+});
+
+it("users' text stays text, in the body and in the front matter", () => {
+  const location = 'a\n---\ntags: [x]\u0085\u007f';
+  const job = { ...jobOf({ base: 'b`ase' }), data: { table: ['a`<b>.csv', 'c\n# d.csv'], heldOut: 0.2 } } as Job;
+  const card = modelCard(job, MODEL, { ...SUMMARY, name: '_a_', location, trainedParameters: 8 });
+  expect(card).toContain('- Data: ``a`<b>.csv``, `c # d.csv`; 20 % held out.');
+  expect(card).toContain('on the base ``b`ase``;');
+  expect(card).toContain('\n# \\_a\\_\n');
+  expect(frontMatterOf(card).co2_eq_emissions).toMatchObject({ geographical_location: location });
+  // YAML 1.1, which the Hub's Python library reads, forbids DEL and takes NEL for a line break.
+  expect(card).not.toMatch(/[\u0085\u007f]/);
+});
+
+it('a model that was trained in simulated homes says so', () => {
+  const card = modelCard(jobOf({}), MODEL, { ...SUMMARY, simulation: simulatedHomes(1440) });
+  expect(card).toMatch(/Trained in simulated homes.*simulated machines in accelerated time/s);
+  expect(frontMatterOf(card)).toMatchObject({ tags: expect.arrayContaining(['simulated-homes']) });
+  expect(modelCard(jobOf({}), MODEL, SUMMARY)).not.toContain('simulated');
 });

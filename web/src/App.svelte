@@ -8,6 +8,7 @@
   import { theme } from './data/theme.svelte.ts';
   import Icon from './design/Icon.svelte';
   import Connection from './design/Connection.svelte';
+  import SimulatedBanner from './design/SimulatedBanner.svelte';
   import Daylight from './charts/Daylight.svelte';
 
   type Page = Component<{ run: string; island: string }>;
@@ -116,6 +117,7 @@
 </header>
 
 <main id="main" tabindex="-1" class:old={['stale', 'reconnecting', 'refused'].includes(live.state)} bind:this={main}>
+  <SimulatedBanner />
   {#await PAGES[page]!() then module}
     {@const Shown = module.default as unknown as Page}
     {#key `${page} ${run} ${address.parts[3]}`}<Shown run={run ?? ''} island={address.parts[3] ?? ''} />{/key}

@@ -1,6 +1,7 @@
 import path from 'node:path';
 import { latestRun, listRuns, readJson } from '../../host/folder/run-folder.ts';
 import type { Summary } from '../../host/run/records.ts';
+import { simulationOf } from '../../host/simulated/folder-simulation.ts';
 import { bytes, duration } from '../../host/words/format.ts';
 import { sanitized } from '../../host/words/terminal-text.ts';
 import { type CommandContext, print, printJson } from '../context.ts';
@@ -10,7 +11,14 @@ export async function runs(context: CommandContext): Promise<number> {
   const latest = latestRun(context.runs);
   const rows = listRuns(context.runs).map((name) => {
     const summary = readJson<Summary>(path.join(context.runs, name, 'summary.json'));
-    return { name, latest: name === latest, status: sanitized(summary?.status ?? 'unfinished', 12), summary };
+    const simulation = simulationOf({ folder: path.join(context.runs, name) }) ?? null;
+    return {
+      name,
+      latest: name === latest,
+      status: sanitized(summary?.status ?? 'unfinished', 12),
+      summary,
+      simulation,
+    };
   });
   if (context.json) printJson(rows);
   else if (rows.length === 0) print(`No runs in ${context.runs}. Train one: heliotrope train RUN.yaml`);
@@ -26,7 +34,7 @@ export async function runs(context: CommandContext): Promise<number> {
         'time'.padStart(14),
       ].join(''),
     );
-    for (const { name, latest: newest, status, summary: s } of rows) {
+    for (const { name, latest: newest, status, summary: s, simulation } of rows) {
       const loss = s?.validationLoss.after?.toFixed(4) ?? '–';
       const rest =
         s === undefined
@@ -41,6 +49,7 @@ export async function runs(context: CommandContext): Promise<number> {
           rest[1]!.padStart(8),
           rest[2]!.padStart(11),
           rest[3]!.padStart(14),
+          simulation === null ? '' : `  ${simulation.label}`,
         ].join(''),
       );
     }

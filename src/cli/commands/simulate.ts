@@ -1,10 +1,13 @@
+import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { parseDocument } from 'yaml';
 import { HelioError } from '../../errors.ts';
 import { parseRunFile, resolveJob } from '../../host/folder/run-file.ts';
 import { readSource } from '../../host/folder/source-file.ts';
+import { byProduct } from '../../host/report/by-product.ts';
 import { writeReport } from '../../host/report/write-report.ts';
 import { checkOuter } from '../../host/run/outer-checks.ts';
+import { SIMULATED_WORLD } from '../../host/simulated/simulation.ts';
 import { WorldFolder } from '../../host/simulated/world-folder.ts';
 import { bytes, duration, integer, percent, roughly } from '../../host/words/format.ts';
 import { wantedOf } from '../../outer/sampling.ts';
@@ -53,15 +56,15 @@ export async function simulate(file: string, options: SimulateOptions, context: 
   const seconds = (performance.now() - startedMs) / 1_000;
   if (shown !== undefined) {
     shown.conclude(outcome);
-    await writeReport(options.out!);
+    await byProduct('the report', tell, () => writeReport(options.out!));
   }
-  if (context.json) printJson(outcome);
+  if (context.json) printJson({ ...outcome, simulation: SIMULATED_WORLD });
   else {
     for (const line of worldLines(world, outcome)) print(line);
     const { events, islands } = outcome;
     const each = islands.length < MANY ? '' : `, ${bytes(process.memoryUsage().rss / islands.length)} an island`;
-    if (shown !== undefined)
-      tell(`to see it happen again, open ${path.join(options.out!, 'report.html')} in a browser`);
+    const report = shown === undefined ? undefined : path.join(options.out!, 'report.html');
+    if (report !== undefined && existsSync(report)) tell(`to replay the simulated run, open ${report} in a browser`);
     tell(`simulated in ${seconds.toFixed(1)} s: ${integer(events / seconds)} events a second${each}`);
   }
   return outcome.status === 'finished' ? 0 : 1;

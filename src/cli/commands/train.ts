@@ -12,6 +12,7 @@ import { type CommandContext, colorful, print, printJson, stopSignal, tell } fro
 import { exitStatusOf, leftPaused } from '../exit-status.ts';
 import { late } from '../late.ts';
 import { NOTHING_YET, ProgressDisplay } from '../live/progress-display.ts';
+import { withStages } from '../live/stages.ts';
 import { type LocalRun, runLocally } from '../local-run.ts';
 import type { OnMarket } from '../market/train.ts';
 import { findPython } from '../own-python.ts';
@@ -130,6 +131,7 @@ export async function trainLocally(
         );
         if (line.dashboard !== null) display.say(`to watch it in a browser: ${line.dashboard}`);
         for (const notice of line.notices) display.say(notice);
+        if (living !== undefined) display.say(living.notice);
       },
       onRecord: (record) => display.take(record),
       onNotice: (sentence) => display.say(sentence),
@@ -137,7 +139,7 @@ export async function trainLocally(
     const { summary, folder } = done;
     return living === undefined || summary === undefined
       ? done
-      : { folder, summary: await living.summarized(summary, folder) };
+      : { folder, summary: await living.summarized(summary, folder, (sentence) => display.say(sentence)) };
   } finally {
     signal.removeEventListener('abort', stopping);
     display.finish();
@@ -146,8 +148,10 @@ export async function trainLocally(
 
 async function dryRun(file: string, { islands, device }: TrainOptions, context: CommandContext): Promise<number> {
   const { environment } = context;
-  tell('a few steps are trained to measure them; with a large model that takes minutes');
-  const plan = await planRun(file, islands, { device: device ?? 'cpu', environment, signal: stopSignal() });
+  tell('the dry run trains a few steps to measure them; with a large model that takes minutes');
+  const plan = await withStages(tell, (onStage) =>
+    planRun(file, islands, { device: device ?? 'cpu', environment, signal: stopSignal(), onStage }),
+  );
   if (plan === undefined) return 130;
   if (context.json) printJson(plan);
   else for (const line of await planLines(plan, duration)) print(line);

@@ -30,7 +30,7 @@ export class HomesView {
     const date = new Date(nowMs).toISOString().slice(0, 16).replace('T', ' ');
     return [
       '',
-      `${bold('the sun')} ${dim(`${date} UTC, ${this.#clock.speed} × real time`)}`,
+      `${bold('simulated homes')} ${dim(`${date} UTC, ${this.#clock.speed} × real time`)}`,
       this.#globe(nowMs),
       ...this.#homes(nowMs),
     ];
@@ -45,7 +45,7 @@ export class HomesView {
       const is = now.state === 'training' ? 'trains' : `does not train (${now.reason})`;
       if (this.#said.get(home.name) === is) return [];
       this.#said.set(home.name, is);
-      return [`${home.name}, ${clockTime(nowMs, home.location.timeZone)}: ${is}. ${now.what}`];
+      return [`${home.name} (simulated), ${clockTime(nowMs, home.location.timeZone)}: ${is}. ${now.what}`];
     });
   }
 

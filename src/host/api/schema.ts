@@ -5,6 +5,7 @@ import { PLAIN_MODES, type PlainMode } from '../../energy/site/mode.ts';
 import { linkQualitySchema } from '../../protocol/link-quality.ts';
 import { placeSchema } from '../../protocol/place.ts';
 import { standingSchema } from '../../protocol/standing.ts';
+import { simulationSchema } from '../simulated/simulation.ts';
 
 /**
  * What a host answers: the one declaration of the dashboard's types, of the answers' validation and of /v1/openapi.json. Runs that are under way and runs
@@ -87,6 +88,8 @@ export const runLineSchema = z.object({
   gCO2e: known,
   /** The newest forty validation losses, for a sparkline. */
   losses: z.array(amount),
+  /** Set if energy and emissions come from a simulation; null for a real run. Hosts of earlier versions omit it. */
+  simulation: simulationSchema.nullish(),
 });
 export type RunLine = z.output<typeof runLineSchema>;
 
@@ -113,7 +116,7 @@ export const runSchema = runLineSchema.extend({
     dataParallelPerIsland: amount,
   }),
   energy: runEnergySchema.nullable(),
-  /** What the same tokens would have emitted on islands that always train from their grid; null where nobody keeps books. */
+  /** Emissions of the same energy bought entirely from the grid (not of the same homes always on); null without energy logs. */
   alwaysOnG: known,
   joinRequests: z.array(z.object({ island: z.string(), key: z.string(), address: z.string() })),
   /** A link that an island joins with; null for who may not invite, and of a run that is over. */

@@ -8,6 +8,8 @@ import { hubNameOf, nameOfModel } from '../hub-model.ts';
 import type { Summary } from '../run/records.ts';
 import { bookLines } from '../words/energy-words.ts';
 import { bytes, count, duration, gramsCO2e, integer, watthours } from '../words/format.ts';
+import { markdownCode, markdownText } from '../words/markdown.ts';
+import { json } from '../words/terminal-text.ts';
 import { headlineOf, qualityOf, risenSince } from './quality.ts';
 
 /** `README.md` of a model folder, with the front matter that Hugging Face reads. */
@@ -21,15 +23,15 @@ export function modelCard(job: Job, model: ModelConfig | null, s: Summary): stri
 ${base === undefined ? '' : `base_model: ${base}\n`}${model === null ? 'library_name: pytorch' : `library_name: transformers\npipeline_tag: ${isLanguage(model) ? 'text-generation' : TASKS[model.architecture]}`}
 tags:
 - heliotrope
-${model === null ? '' : `- ${model.architecture}\n`}- decentralized-training
+${model === null ? '' : `- ${model.architecture}\n`}- decentralized-training${s.simulation === undefined ? '' : '\n- simulated-homes'}
 co2_eq_emissions:
   emissions: ${s.gCO2e.toPrecision(4)}
-  source: ${JSON.stringify(`Heliotrope, ${s.energyMethod}; ${s.carbonMethod}`)}
-${model === null ? '' : `  training_type: ${job.model.base === undefined ? 'pre-training' : 'fine-tuning'}\n`}${s.location === undefined ? '' : `  geographical_location: ${JSON.stringify(s.location)}\n`}${s.hardware === undefined || s.hardware === '' ? '' : `  hardware_used: ${JSON.stringify(s.hardware)}\n`}---
-# ${s.name}
+  source: ${json(`Heliotrope, ${s.energyMethod}; ${s.carbonMethod}`)}
+${model === null ? '' : `  training_type: ${job.model.base === undefined ? 'pre-training' : 'fine-tuning'}\n`}${s.location === undefined ? '' : `  geographical_location: ${json(s.location)}\n`}${s.hardware === undefined || s.hardware === '' ? '' : `  hardware_used: ${json(s.hardware)}\n`}---
+# ${markdownText(s.name)}
 
 ${sentence(job, model, s)}
-
+${s.simulation === undefined ? '' : `\n${IN_SIMULATED_HOMES}\n`}
 | | before | after |
 | --- | --- | --- |
 | ${headline.name}, ${headline.of} | ${loss(headline.before)} | ${loss(headline.after)} |
@@ -41,7 +43,7 @@ ${
   s.energy === undefined
     ? ''
     : bookLines(s.energy)
-        .map((line) => `  - ${line}\n`)
+        .map((line) => `  - ${markdownText(line)}\n`)
         .join('')
 }${carbonRate(s, unit)}- Data: ${dataOf(job)}.
 
@@ -61,6 +63,11 @@ function carbonRate({ gCO2e, tokens, energy }: Summary, unit: string): string {
   return `- Software Carbon Intensity (ISO/IEC 21031): ${(gPerUnit * 1e9).toPrecision(3)} gCO2e for 10⁹ training ${unit} of this run; ${made}.\n`;
 }
 
+/** The card is written by the coordinator, whose energy figures are never those of the simulated machines. */
+const IN_SIMULATED_HOMES = `**Trained in simulated homes.** The training is real; the homes, their weather and their clock were simulated.
+Energy and emissions on this card are estimates for the computer that ran the training. The kWh that the report and
+\`summary.json\` give for the homes are those of simulated machines in accelerated time.`;
+
 const TASKS = { mlp: 'tabular-classification', cnn: 'image-classification' } as const;
 
 const IN_TRANSFORMERS = `\`\`\`python
@@ -79,7 +86,7 @@ model.load_state_dict(load_file("model.safetensors"), strict=False)  # tied weig
 
 function sentence({ model: { base }, context, outer, inner }: Job, model: ModelConfig | null, s: Summary): string {
   const [first, last] = [outer.innerSteps, innerStepsAt(outer, s.steps)];
-  const exchange = `exchanged parameters every ${last > first ? `${first} to ${last}` : first} steps (${outer.strategy}, outer rate ${outer.rate}, momentum ${outer.momentum}`;
+  const exchange = `exchanged parameters every ${last > first ? `${first} to ${last}` : first} steps (${markdownText(outer.strategy)}, outer rate ${outer.rate}, momentum ${outer.momentum}`;
   if (model === null)
     return `A model of ${integer(s.parameters)} parameters, trained in PyTorch by ${count(s.islands, 'island')} of compute that ${exchange}).`;
   const sizes = isLanguage(model)
@@ -89,13 +96,13 @@ function sentence({ model: { base }, context, outer, inner }: Job, model: ModelC
     return `The common part of a ${titleOf(model)} of ${integer(s.parameters)} parameters, trained by ${count(s.islands, 'island')} of compute that ${exchange}; inner optimizer ${inner.optimizer}). **Its last layer is as it was at first:** each island has trained one of its own, which never left it, and has a whole model. The figures below are theirs.`;
   const adapted =
     s.trainedParameters < s.parameters
-      ? ` Only low-rank adapters of ${integer(s.trainedParameters)} parameters were trained, on the base \`${nameOfModel(base ?? '')}\`; they are folded in here, and by themselves in \`adapter/\`.`
+      ? ` Only low-rank adapters of ${integer(s.trainedParameters)} parameters were trained, on the base ${markdownCode(nameOfModel(base ?? ''))}; they are folded in here, and by themselves in \`adapter/\`.`
       : '';
   return `A ${titleOf(model)} of ${integer(s.parameters)} parameters${sizes}, trained by ${count(s.islands, 'island')} of compute that ${exchange}; inner optimizer ${inner.optimizer}).${adapted}`;
 }
 
 function dataOf(job: Job): string {
-  const named = namedData(job).map((place) => `\`${place}\``);
+  const named = namedData(job).map(markdownCode);
   return named.length === 0
     ? "each island's own"
     : `${named.join(', ')}; ${(100 * heldOutShare(job)).toFixed(0)} % held out`;

@@ -4,9 +4,11 @@ import { writeWhole } from '../../files.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { isQuestion } from '../../protocol/question.ts';
 import { concludeQuestion } from '../question/conclude-question.ts';
+import { byProduct } from '../report/by-product.ts';
 import { readValidation } from '../report/metrics.ts';
 import { modelCard } from '../report/model-card.ts';
 import { writeReport } from '../report/write-report.ts';
+import { simulationOf } from '../simulated/folder-simulation.ts';
 import type { CostCounter } from './costs.ts';
 import type { OpenedRun } from './open-run.ts';
 import { withTrained } from './prepare-run.ts';
@@ -25,22 +27,28 @@ export async function conclude(
 ): Promise<Summary> {
   const parameters = withTrained(prepared, trained);
   if (isQuestion(prepared.job)) {
-    const answer = concludeQuestion(folder, prepared.job, parameters);
+    const answer = concludeQuestion(folder, prepared.job, parameters, say);
     const summary = summarize(prepared, server, ending, null, costs.now(), []);
     const answered = { ...summary, ...(answer === undefined ? {} : { answer }) };
     writeWhole(path.join(folder, 'summary.json'), `${JSON.stringify(answered, null, 2)}\n`);
     return answered;
   }
   saveTrained(folder, prepared, parameters);
-  const samples = ending.status === 'finished' ? await sampleBoth(prepared, parameters) : null;
-  const summary = summarize(prepared, server, ending, samples, costs.now(), await readValidation(folder));
+  // The model is saved. From here on only summary.json, which marks the run as ended, may fail it.
+  const samples =
+    ending.status === 'finished'
+      ? await byProduct('the text samples', say, () => sampleBoth(prepared, parameters))
+      : null;
+  const validation = await byProduct('the lowest validation loss', say, () => readValidation(folder));
+  const simulation = simulationOf({ folder });
+  const summary: Summary = {
+    ...summarize(prepared, server, ending, samples ?? null, costs.now(), validation ?? []),
+    ...(simulation === undefined ? {} : { simulation }),
+  };
   writeWhole(path.join(folder, 'summary.json'), `${JSON.stringify(summary, null, 2)}\n`);
-  writeWhole(path.join(folder, 'README.md'), modelCard(prepared.job, prepared.model, summary));
-  // The model is saved: a page that cannot be written makes no run fail.
-  await writeReport(folder).catch((error: unknown) => {
-    say(
-      `the run is saved, and its report could not be written: ${error instanceof Error ? error.message : String(error)}`,
-    );
-  });
+  await byProduct('the model card', say, () =>
+    writeWhole(path.join(folder, 'README.md'), modelCard(prepared.job, prepared.model, summary)),
+  );
+  await byProduct('the report', say, () => writeReport(folder));
   return summary;
 }

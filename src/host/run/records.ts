@@ -6,6 +6,7 @@ import type { Answer } from '../../privacy/question/answer.ts';
 import type { Unit } from '../../protocol/job.ts';
 import type { HomeTotals } from '../../simulate/home-records.ts';
 import type { CodeTried } from '../lan/opaque-server.ts';
+import type { Simulation } from '../simulated/simulation.ts';
 
 /** A record as it is written to metrics.jsonl and told to whoever watches: when, and with the bytes so far. */
 export type LiveRecord = RunRecord & {
@@ -71,6 +72,8 @@ export interface Summary {
   readonly startedAt: string;
   /** Of a simulated run: when it ended, by the clock of its world. It has no model. */
   readonly simulated?: { readonly endedAt: string };
+  /** Present if the run used simulated homes or was simulated entirely. Summaries of earlier versions have none. */
+  readonly simulation?: Simulation;
   readonly islands: number;
   readonly parameters: number;
   /** Of them, those that were trained together: with adapters, few. */

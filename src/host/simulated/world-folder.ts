@@ -16,6 +16,7 @@ import { writeRunFile } from '../folder/run-file.ts';
 import { keepHomes } from '../homes/kept-homes.ts';
 import { energyOf } from '../homes/with-homes.ts';
 import type { LiveRecord, Summary } from '../run/records.ts';
+import { SIMULATED_WORLD } from './simulation.ts';
 
 /** Of lines that are not written yet. */
 const MOST_WAITING = 2 ** 22;
@@ -58,7 +59,7 @@ export class WorldFolder implements Witness {
     writeWhole(path.join(folder, 'run.yaml'), writeRunFile(job));
     writeWhole(
       path.join(folder, 'costs.json'),
-      `${JSON.stringify({ startedAt: new Date(startMs).toISOString(), machines })}\n`,
+      `${JSON.stringify({ startedAt: new Date(startMs).toISOString(), machines, simulation: SIMULATED_WORLD })}\n`,
     );
     if (homes.length > 0)
       keepHomes(folder, { realStartMs: startMs, siteStartMs: startMs, speed: 1 }, { fromMs: startMs, homes });
@@ -149,6 +150,7 @@ function summaryOf(
     reason,
     startedAt: new Date(startMs).toISOString(),
     simulated: { endedAt: new Date(startMs + endedMs).toISOString() },
+    simulation: SIMULATED_WORLD,
     islands: islands.length,
     parameters,
     trainedParameters: parameters,

@@ -1,5 +1,6 @@
 <script lang="ts">
   import type { Snippet } from 'svelte';
+  import { simulated } from '../data/simulated.svelte.ts';
   import Icon from '../design/Icon.svelte';
   import Scroll from '../design/Scroll.svelte';
   import { type Column, csvOf, type Key, pictureOf, save } from './export.ts';
@@ -31,7 +32,7 @@
   const ROWS = 24;
   let figure: HTMLElement;
   let open = $state(false);
-  const file = $derived(title.toLowerCase().replaceAll(/[^a-z0-9]+/g, '-'));
+  const file = $derived(title.toLowerCase().replaceAll(/[^a-z0-9]+/g, '-') + (simulated.any ? '-simulated' : ''));
   const length = $derived(Math.max(0, ...columns.map(({ values }) => values.length)));
   const rows = $derived(
     length <= ROWS
@@ -41,7 +42,7 @@
 
   async function picture() {
     const canvas = figure.querySelector('canvas');
-    if (canvas !== null) save(`${file}.png`, await pictureOf(canvas, title, keys));
+    if (canvas !== null) save(`${file}.png`, await pictureOf(canvas, title, keys, simulated.notices));
   }
 
   const shown = ({ values, format }: Column, i: number): string => {
@@ -56,7 +57,7 @@
     {#if heading === undefined}<h2>{title}</h2>{:else}{@render heading()}{/if}
     <div class="tools">
       <button type="button" class="quiet" aria-expanded={open} onclick={() => (open = !open)}><Icon name="table" /><span>Table</span></button>
-      <button type="button" class="quiet" onclick={() => save(`${file}.csv`, new Blob([csvOf(columns)], { type: 'text/csv' }))}>
+      <button type="button" class="quiet" onclick={() => save(`${file}.csv`, new Blob([csvOf(columns, simulated.notices)], { type: 'text/csv' }))}>
         <Icon name="download" /><span>CSV</span></button
       >
       <button type="button" class="quiet" onclick={picture}><Icon name="image" /><span>PNG</span></button>

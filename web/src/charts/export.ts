@@ -1,3 +1,4 @@
+import { csvRow } from '../../../src/host/words/csv.ts';
 import { color } from '../data/theme.svelte.ts';
 
 /** A column of a chart's table: what it shows, as numbers and words. */
@@ -14,16 +15,13 @@ export interface Key {
   readonly shape?: 'line' | 'dots' | 'dashed' | 'area' | 'faint' | 'glow' | 'mark' | undefined;
 }
 
-const cell = (value: number | string | null | undefined): string => {
-  if (value === null || value === undefined) return '';
-  const text = String(value);
-  return /[",\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
-};
-
-export function csvOf(columns: readonly Column[]): string {
-  const rows = Math.max(0, ...columns.map(({ values }) => values.length));
-  const lines = [columns.map(({ name }) => cell(name)).join(',')];
-  for (let i = 0; i < rows; i++) lines.push(columns.map(({ values }) => cell(values[i])).join(','));
+/** @param notices of simulated runs; they fill a last column, so that they stay with every row that is copied */
+export function csvOf(own: readonly Column[], notices: readonly string[] = []): string {
+  const rows = Math.max(0, ...own.map(({ values }) => values.length));
+  const label = { name: 'Simulated', values: Array<string>(rows).fill(notices.join(' ')) };
+  const columns = notices.length === 0 ? own : [...own, label];
+  const lines = [csvRow(columns.map(({ name }) => name))];
+  for (let i = 0; i < rows; i++) lines.push(csvRow(columns.map(({ values }) => values[i])));
   return `${lines.join('\n')}\n`;
 }
 
@@ -36,19 +34,29 @@ export function save(name: string, content: Blob): void {
 }
 
 /** The chart as a picture with its title and its key, at the resolution of the screen, at least twice. */
-export async function pictureOf(canvas: HTMLCanvasElement, title: string, keys: readonly Key[]): Promise<Blob> {
+export async function pictureOf(
+  canvas: HTMLCanvasElement,
+  title: string,
+  keys: readonly Key[],
+  notices: readonly string[] = [],
+): Promise<Blob> {
   const scale = canvas.width / canvas.clientWidth;
   const [margin, top] = [20 * scale, (keys.length === 0 ? 56 : 80) * scale];
   const picture = document.createElement('canvas');
   picture.width = canvas.width + 2 * margin;
-  picture.height = canvas.height + top + margin;
   const context = picture.getContext('2d')!;
+  const smallFont = `400 ${12.5 * scale}px "Hanken Grotesk", sans-serif`;
+  context.font = smallFont;
+  const footer = notices.flatMap((notice) => wrapped(context, notice, canvas.width));
+  const lineHeight = 18 * scale;
+  picture.height = canvas.height + top + margin + footer.length * lineHeight;
   context.fillStyle = color('page');
   context.fillRect(0, 0, picture.width, picture.height);
   context.fillStyle = color('ink');
   context.font = `600 ${17 * scale}px "Hanken Grotesk", sans-serif`;
-  context.fillText(title, margin, 34 * scale);
-  context.font = `400 ${12.5 * scale}px "Hanken Grotesk", sans-serif`;
+  context.fillText(notices.length === 0 ? title : `${title} (simulated)`, margin, 34 * scale, canvas.width);
+  context.font = smallFont;
+  for (const [i, line] of footer.entries()) context.fillText(line, margin, top + canvas.height + (i + 1) * lineHeight);
   let x = margin;
   for (const key of keys) {
     context.fillStyle = color(key.color);
@@ -63,4 +71,15 @@ export async function pictureOf(canvas: HTMLCanvasElement, title: string, keys: 
   return new Promise((resolve, reject) => {
     picture.toBlob((blob) => (blob === null ? reject(new Error('The picture could not be made.')) : resolve(blob)));
   });
+}
+
+/** Breaks a text at spaces into lines that fit the width in the context's font. */
+function wrapped(context: CanvasRenderingContext2D, text: string, width: number): readonly string[] {
+  const lines: string[] = [];
+  for (const word of text.split(' ')) {
+    const longer = `${lines.at(-1)} ${word}`;
+    if (lines.length > 0 && context.measureText(longer).width <= width) lines[lines.length - 1] = longer;
+    else lines.push(word);
+  }
+  return lines;
 }

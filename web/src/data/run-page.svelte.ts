@@ -3,6 +3,7 @@ import { isOver } from '../design/states.ts';
 import { runPath } from './api.ts';
 import { live } from './live.svelte.ts';
 import { Resource } from './resource.svelte.ts';
+import { simulated } from './simulated.svelte.ts';
 
 /** While a run is alive its curves are asked for this often. */
 const EVERY_MS = 5_000;
@@ -26,6 +27,7 @@ export class RunPage {
 
   constructor(name: () => string) {
     this.#name = name;
+    simulated.follow(() => (this.run === undefined ? [] : [this.run]));
     $effect(() => {
       // Another state allows other commands; after a silence everything may have changed.
       void [live.returns, live.refused, this.#state];

@@ -1,17 +1,19 @@
 <script lang="ts">
   import type { Quality } from '../../../src/energy/figure.ts';
+  import { simulated } from '../data/simulated.svelte.ts';
   import { QUALITY } from './quality.ts';
 
-  /** How well a figure is known: a full, a half and an empty disc. */
+  /** How well a figure is known: a full, a half and an empty disc. No figure of a simulated run counts as known. */
   const { quality }: { quality: Quality } = $props();
+  const shown = $derived(simulated.any ? 'simulated' : quality);
 </script>
 
-<span class="known" title={QUALITY[quality]}>
+<span class="known" title={shown === 'simulated' ? 'from a simulation, not from a real machine' : QUALITY[shown]}>
   <svg width="10" height="10" viewBox="0 0 10 10" aria-hidden="true">
     <circle cx="5" cy="5" r="4" />
-    {#if quality === 'measured'}<circle class="full" cx="5" cy="5" r="4" />{/if}
-    {#if quality === 'modelled'}<path class="full" d="M5 1a4 4 0 0 1 0 8z" />{/if}
-  </svg>{quality}</span
+    {#if shown === 'measured'}<circle class="full" cx="5" cy="5" r="4" />{/if}
+    {#if shown === 'modelled'}<path class="full" d="M5 1a4 4 0 0 1 0 8z" />{/if}
+  </svg>{shown}</span
 >
 
 <style>

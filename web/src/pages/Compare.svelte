@@ -5,6 +5,7 @@
   import Lines, { type Line } from '../charts/Lines.svelte';
   import { address } from '../data/address.svelte.ts';
   import { ApiError, get, getText, type Problem, queryOf, runPath } from '../data/api.ts';
+  import { simulated } from '../data/simulated.svelte.ts';
   import Choice from '../design/Choice.svelte';
   import Scroll from '../design/Scroll.svelte';
   import Sentence from '../design/Sentence.svelte';
@@ -30,6 +31,7 @@
   const names = $derived((address.query.get('runs') ?? '').split(',').filter(Boolean).slice(0, MOST));
   let compared = $state.raw<readonly Compared[]>();
   let problem = $state<Problem>();
+  simulated.follow(() => (compared ?? []).map(({ run }) => run));
 
   $effect(() => {
     const asked = names;
@@ -81,6 +83,8 @@
   const sentence = $derived.by(() => {
     const [a, b] = compared ?? [];
     if (a === undefined || b === undefined) return 'Choose two runs or more.';
+    if (['energy', 'carbon', 'cost'].includes(against) && !a.run.simulation !== !b.run.simulation)
+      return `${(a.run.simulation ? a : b).run.run} is simulated, so its ${effort.name.toLowerCase()} cannot be compared with that of a real run.`;
     const best = ({ curve }: Compared) => Math.min(...curve.validationLoss.filter((loss) => loss !== null));
     const loss = Math.max(best(a), best(b));
     const [first, second] = [a, b].map(({ curve }) => effortAt(curve.validationLoss, effort.values(curve), loss));
@@ -92,6 +96,7 @@
     return `${better.run.run} reached a loss of ${loss.toFixed(3)} with ${Math.round(100 * (1 - share))} % ${word} than ${other.run.run}.`;
   });
 
+  const marked = (run: Run, value: string) => (run.simulation ? `${value} (simulated)` : value);
   const FIGURES: readonly [string, (run: Run) => string][] = [
     ['Loss on held-out data', (run) => run.validationLoss?.toFixed(4) ?? '–'],
     ['Steps', (run) => integer(run.runStep)],
@@ -99,8 +104,8 @@
     ['Islands', (run) => integer(Object.values(run.islands).reduce((sum, number) => sum + number, 0))],
     ['Time', (run) => duration(run.wallS)],
     ['Exchanged by each island', (run) => bytes(run.bytes.sentPerIsland)],
-    ['Energy', (run) => (run.energyWh === null ? 'not known' : watthours(run.energyWh))],
-    ['Emissions', (run) => (run.gCO2e === null ? 'not known' : gramsCO2e(run.gCO2e))],
+    ['Energy', (run) => (run.energyWh === null ? 'not known' : marked(run, watthours(run.energyWh)))],
+    ['Emissions', (run) => (run.gCO2e === null ? 'not known' : marked(run, gramsCO2e(run.gCO2e)))],
   ];
   const settings = $derived(differences((compared ?? []).map((one) => one.settings)));
   const formatX = $derived((value: number) => effort.format(value, compared![0]!.curve));

@@ -22,10 +22,13 @@
   const sentence = $derived.by(() => {
     if (energy === null) return 'Nobody has written down the energy of this run.';
     const own = energy.computeWh.pv + energy.computeWh.battery;
-    const used = `${page.over ? 'This run used' : 'So far, this run has used'} ${watthours(energy.totalWh)}`;
+    const [over, soFar] = run?.simulation
+      ? ['The simulated machines used', 'So far, the simulated machines have used']
+      : ['This run used', 'So far, this run has used'];
+    const used = `${page.over ? over : soFar} ${watthours(energy.totalWh)}`;
     if (energy.totalWh === 0) return 'It has not used any energy yet.';
     if (energy.withBooks === 0) return `${used}. No island measures its energy, so this is an estimate.`;
-    return `${used}, ${percent(own / energy.totalWh)} of it from its own sun and batteries.`;
+    return `${used}, ${percent(own / energy.totalWh)} of it from solar panels and batteries.`;
   });
 
   const x = $derived(curve.data === undefined ? [] : [curve.data.startS, ...curve.data.atS]);

@@ -31,8 +31,8 @@
   const rental = following<Rental | null>(page, () => runPath(name, 'rental'));
 
   const hasLoss = $derived(curve.data !== undefined && curve.data.loss.filter((loss) => loss !== null).length > 1);
-  /** One that finished without a model to use was simulated, and learned nothing. */
-  const isSimulated = $derived(run?.state === 'finished' && run.standing.fix === null);
+  /** A run of `heliotrope simulate` trains no model. */
+  const isSimulated = $derived(run?.simulation?.kind === 'world');
 
   const figures = $derived.by(() => {
     if (run === undefined) return [];
@@ -54,7 +54,7 @@
                     : undefined,
           },
       { name: UNITS[run.unit], value: compact(run.tokens), note: run.tokensPerS === null ? undefined : `${compact(run.tokensPerS)} a second` },
-      { name: 'Time', value: duration(run.wallS), note: run.merges === 1 ? '1 merge' : `${integer(run.merges)} merges` },
+      { name: isSimulated ? 'Simulated time' : 'Time', value: duration(run.wallS), note: run.merges === 1 ? '1 merge' : `${integer(run.merges)} merges` },
       { name: 'Energy', value: energy === null ? '–' : watthours(energy.totalWh), note: energy === null ? 'not known' : undefined, quality },
       { name: 'Emissions', value: energy === null ? '–' : gramsCO2e(energy.attributionalG), note: energy === null ? 'not known' : undefined, quality },
     ];

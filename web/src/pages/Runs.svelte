@@ -30,7 +30,7 @@
   {#if asked.problem !== undefined}<Trouble main problem={asked.problem} />{/if}
 {:else if runs.length === 0}
   <div>
-    <Sentence text="No run yet. The first one takes three minutes." />
+    <Sentence text="No run yet. The first one takes a few minutes." />
     <p class="lead">It trains a small model on six novels, across four islands on this machine. Start it in a terminal, and watch it here.</p>
     <Command text="heliotrope quickstart" />
   </div>
@@ -69,6 +69,7 @@
           <a href="/runs/{encodeURIComponent(run.run)}">{run.run}</a>
           <div class="meta">
             <State state={run.state} />
+            {#if run.simulation}<b title={run.simulation.note} data-simulated>{run.simulation.label}</b>{/if}
             {#if run.startedAtS !== null}<time title={utcOf(run.startedAtS)}>{dateOf(run.startedAtS)}</time>{/if}
           </div>
           {#if run.state !== 'finished' && run.standing.next !== null}<p class="small muted">{asSentence(run.standing.next.what)}</p>{/if}
@@ -78,8 +79,8 @@
           <div><dt>Loss</dt><dd>{(run.validationLoss ?? run.trainingLoss)?.toFixed(3) ?? '–'}</dd></div>
           <div><dt>Steps</dt><dd>{integer(run.runStep)}{#if !isOver(run.state) && !isEndless(run.steps)}{' '}<span class="muted">of {integer(run.steps)}</span>{/if}</dd></div>
           <div><dt>{UNITS[run.unit]}</dt><dd>{compact(run.tokens)}</dd></div>
-          <div><dt>Energy</dt><dd>{run.energyWh === null ? '–' : watthours(run.energyWh)}</dd></div>
-          <div><dt>Emissions</dt><dd>{run.gCO2e === null ? '–' : gramsCO2e(run.gCO2e)}</dd></div>
+          <div><dt>Energy{run.simulation ? ', simulated' : ''}</dt><dd>{run.energyWh === null ? '–' : watthours(run.energyWh)}</dd></div>
+          <div><dt>Emissions{run.simulation ? ', simulated' : ''}</dt><dd>{run.gCO2e === null ? '–' : gramsCO2e(run.gCO2e)}</dd></div>
         </dl>
         <Icon name="next" />
       </li>

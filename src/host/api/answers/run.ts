@@ -5,6 +5,7 @@ import { isQuestion } from '../../../protocol/question.ts';
 import { nameOfModel } from '../../hub-model.ts';
 import { questionSentence } from '../../question/question-words.ts';
 import type { RunSource } from '../../run-source.ts';
+import { simulationOf } from '../../simulated/folder-simulation.ts';
 import { duration, integer, roughly, watthours } from '../../words/format.ts';
 import { lastKnown } from '../remember.ts';
 import type { Run, RunLine } from '../schema.ts';
@@ -35,6 +36,7 @@ export async function lineOf(source: RunSource): Promise<RunLine> {
     energyWh: energy?.totalWh ?? null,
     gCO2e: energy?.attributionalG ?? null,
     losses: [...losses],
+    simulation: simulationOf(source) ?? null,
   };
 }
 
@@ -113,10 +115,19 @@ function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null): s
     case 'suspended':
       return `It ${standing.reason === 'paused-by-operator' ? 'is paused' : 'rests'} at ${at}${loss}. ${reason}`.trim();
     case 'finished':
-      return `${standing.fix === null ? 'It is over' : 'The model is trained'}${loss.replace(/^, (validation )?/, ': ')}, after ${duration(source.now().wallS)}${line.energyWh === null ? '' : ` and ${watthours(line.energyWh)}`}.`;
+      return finishedSentence(line, loss.replace(/^, (validation )?/, ': '), duration(source.now().wallS));
     case 'interrupted':
       return `It was stopped at ${at}${loss}.`;
     case 'failed':
       return `It failed at ${at}${loss}: ${reason}.`;
   }
+}
+
+function finishedSentence({ standing, energyWh, simulation }: RunLine, loss: string, time: string): string {
+  const energy = energyWh === null ? null : watthours(energyWh);
+  if (simulation?.kind === 'world')
+    return `The simulated run is over, after ${time}${energy === null ? '' : ` and ${energy}`}.`;
+  const result = `${standing.fix === null ? 'It is over' : 'The model is trained'}${loss}, after ${time}`;
+  if (energy === null) return `${result}.`;
+  return simulation == null ? `${result} and ${energy}.` : `${result}. Its simulated homes used ${energy}.`;
 }

@@ -5,12 +5,12 @@
   import { gramsCO2e } from '../../charts/curves.ts';
   import Known from '../../design/Known.svelte';
 
-  /** Both ways of counting, and what always-on training would have emitted: as bars on one scale. */
+  /** Both ways of counting, and what grid power alone would have emitted: as bars on one scale. */
   const { run, energy }: { run: Run; energy: RunEnergy } = $props();
   const bars = $derived([
     { name: 'By source', detail: 'each watt-hour with the emissions of what made it', g: energy.attributionalG, look: 'ours' },
     { name: 'Caused', detail: 'what would not have been emitted without this run', g: energy.counterfactualG, look: 'ours' },
-    { name: 'Always on', detail: 'the same work on islands that train from the grid day and night', g: run.alwaysOnG, look: 'usual' },
+    { name: 'Grid only', detail: 'the same energy bought entirely from the grid, for comparison', g: run.alwaysOnG, look: 'usual' },
   ]);
   const most = $derived(Math.max(...bars.map(({ g }) => g ?? 0), 1e-9));
 </script>
@@ -21,7 +21,7 @@
     {#each bars as { name, detail, g, look } (name)}
       <div>
         <dt><b>{name}</b> <span class="muted small">{detail}</span></dt>
-        <dd data-emissions={name}>{g === null ? 'not known' : gramsCO2e(g)}{#if g !== null}<Known quality={name === 'Always on' ? 'modelled' : qualityOfTotal(energy.qualityWh)} />{/if}</dd>
+        <dd data-emissions={name}>{g === null ? 'not known' : gramsCO2e(g)}{#if g !== null}<Known quality={name === 'Grid only' ? 'modelled' : qualityOfTotal(energy.qualityWh)} />{/if}</dd>
         {#if g !== null}<dd class="bar {look}" aria-hidden="true" style:width="{(100 * Math.max(0, g ?? 0)) / most}%"></dd>{/if}
       </div>
     {/each}

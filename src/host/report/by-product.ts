@@ -1,0 +1,19 @@
+/** Outputs that a run can do without: report, model card, samples, trace. Their failure is a warning. */
+
+/** @param what names the output, such as "report.html" */
+export const byProductWarning = (what: string, error: unknown): string =>
+  `warning: ${what} could not be written; the result of the run is not affected. ${error instanceof Error ? error.message : String(error)}`;
+
+/** Runs `make`, and turns its failure into a warning. @returns its result, or undefined after a failure */
+export async function byProduct<T>(
+  what: string,
+  warn: (sentence: string) => void,
+  make: () => T | Promise<T>,
+): Promise<T | undefined> {
+  try {
+    return await make();
+  } catch (error) {
+    warn(byProductWarning(what, error));
+    return undefined;
+  }
+}

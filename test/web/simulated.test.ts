@@ -1,0 +1,47 @@
+import { readFileSync } from 'node:fs';
+import path from 'node:path';
+import { parse } from 'csv-parse/sync';
+import { expect, it, onTestFinished } from 'vitest';
+import { findChromium } from '../../scripts/chromium.mjs';
+import { openDashboard } from '../../scripts/open-dashboard.mjs';
+import { describe as describeWorld, shownIn } from '../../src/cli/commands/simulate.ts';
+import { simulateWorld } from '../../src/simulate/world/world.ts';
+import { parseWorld, type WorldFile } from '../../src/simulate/world-file.ts';
+import { scratch } from '../e2e/command.ts';
+
+const WORLD = `run: { parameters: 1000000, steps: 20, tokensPerStep: 180 }
+islands: [{ name: lab, tokensPerS: 1, powerW: 500 }]`;
+
+it.skipIf(findChromium() === undefined)(
+  'every page and download of a simulated run says so',
+  { timeout: 240_000 },
+  async () => {
+    const runs = scratch();
+    const world = parseWorld(WORLD, 'lab.yaml') as WorldFile;
+    for (const name of ['one', 'two']) {
+      const shown = shownIn(path.join(runs, name), world, 'lab.yaml');
+      shown.conclude(simulateWorld(describeWorld(world, 'lab.yaml'), { witness: shown }));
+    }
+    const dashboard = await openDashboard(runs);
+    onTestFinished(() => dashboard.close());
+    const page = await dashboard.open({ reducedMotion: 'reduce' });
+    page.setDefaultTimeout(120_000);
+    const ofRun = ['/islands', '/islands/lab', '/energy', '/events', ''].map((part) => `/runs/one${part}`);
+    for (const at of ['/', '/compare?runs=one,two', ...ofRun]) {
+      await page.goto(dashboard.origin + at);
+      expect(await page.locator('[data-simulated]').first().textContent(), at).toContain('simulated run');
+    }
+    const chart = page.getByRole('figure').last();
+    const download = async (name: string) =>
+      (await Promise.all([page.waitForEvent('download'), chart.getByRole('button', { name }).click()]))[0];
+    const rows = parse(readFileSync(await (await download('CSV')).path()), { columns: true }) as {
+      Simulated: string;
+    }[];
+    expect(rows.at(-1)!.Simulated).toContain('simulated machines in accelerated time');
+    expect((await download('PNG')).suggestedFilename()).toMatch(/-simulated\.png$/);
+    // The label belongs to the run: it goes when another page is shown without a reload.
+    await page.getByRole('link', { name: 'Heliotrope: all runs' }).click();
+    await page.getByRole('heading', { name: 'Runs', exact: true }).waitFor();
+    expect(await page.getByRole('note').count()).toBe(0);
+  },
+);

@@ -1,19 +1,33 @@
+import { readFileSync } from 'node:fs';
+import { availableParallelism, tmpdir } from 'node:os';
 import path from 'node:path';
+import { parse, stringify } from 'yaml';
 import { HelioError } from '../../errors.ts';
+import { writeWhole } from '../../files.ts';
+import { byProduct } from '../../host/report/by-product.ts';
 import { qualityOf } from '../../host/report/quality.ts';
 import { writeReport } from '../../host/report/write-report.ts';
 import type { Summary } from '../../host/run/records.ts';
+import { count, roughly } from '../../host/words/format.ts';
+import { requireProvider } from '../../ml/engine/node-runtime.ts';
 import { PACKAGE_FOLDER } from '../../package.ts';
+import { measureMachine } from '../benchmark.ts';
 import { type CommandContext, colorful, print, printJson, stopSignal, tell } from '../context.ts';
 import { exitStatusOf, leftPaused } from '../exit-status.ts';
+import { secondsPerStep, stepsThatFit } from '../quickstart-length.ts';
 import { reportLines } from '../report-terminal.ts';
+import { scratchFolder } from '../scratch-folder.ts';
 import { trainLocally } from './train.ts';
 
-/** Runs that `--compare` has beside the quickstart, and what they are called. */
-const BESIDE = [
+/** The baselines of `--compare`. */
+const BASELINES = [
   { file: 'quickstart-alone.yaml', title: 'one island alone' },
   { file: 'quickstart-synchronous.yaml', title: 'synchronous data-parallel' },
 ];
+/** The baselines train a quarter and all of the quickstart's tokens, on one process that scales less well. */
+const COMPARE_TIME_FACTOR = 2.5;
+/** Of the five homes of examples/homes.yaml, about three have power at a time. */
+const HOMES_TRAINING = 3;
 
 interface Compared {
   readonly title: string;
@@ -24,47 +38,79 @@ interface Compared {
 export interface QuickstartOptions {
   readonly compare?: boolean;
   readonly sun?: boolean;
+  /** A fixed length, for results that can be compared between machines. By default it depends on this machine's speed. */
+  readonly steps?: number;
 }
 
-/** Trains the example model on six novels across four islands; with `compare`, two others beside it. */
+/** Trains the example model on six novels across four islands; with `compare`, two baselines of the same length too. */
 export async function quickstart(options: QuickstartOptions, context: CommandContext): Promise<number> {
-  const example = (file: string): string => path.join(PACKAGE_FOLDER, 'examples', file);
   const signal = stopSignal();
   const show = (folder: string): string => path.relative('', folder) || '.';
   if (options.sun === true && options.compare === true)
     throw new HelioError('HELIO-1006', '--sun and --compare are both given.', 'Give one of them.');
-  const { summary, folder } =
-    options.sun === true
-      ? await trainLocally(example('quickstart-sun.yaml'), { homes: example('homes.yaml') }, context, signal)
-      : await trainLocally(example('quickstart.yaml'), {}, context, signal);
+  const main = options.sun === true ? 'quickstart-sun.yaml' : 'quickstart.yaml';
+  const steps = options.steps ?? (await stepsForThisMachine(readExample(main), options));
+  const homes = options.sun === true ? { homes: example('homes.yaml') } : {};
+  const { summary, folder } = await trainLocally(exampleWithSteps(main, steps), homes, context, signal);
   if (summary === undefined) return leftPaused(folder);
   const runs: Compared[] = [{ title: 'quickstart', summary, folder }];
   if (!context.json) for (const line of reportLines(summary, show(folder), colorful(context.environment))) print(line);
-  for (const { file, title } of options.compare === true ? BESIDE : []) {
+  for (const { file, title } of options.compare === true ? BASELINES : []) {
     if (signal.aborted || summary.status !== 'finished') break;
-    tell(`\nBeside it: ${title}`);
-    const other = await trainLocally(example(file), {}, context, signal);
+    tell(`\nBaseline: ${title}`);
+    const other = await trainLocally(exampleWithSteps(file, steps), {}, context, signal);
     if (other.summary === undefined) return leftPaused(other.folder);
     runs.push({ title, summary: other.summary, folder: other.folder });
   }
-  if (runs.length > 1)
-    await writeReport(
-      folder,
-      runs.slice(1).map((run) => run.folder),
-    );
+  const baselines = runs.slice(1).map((run) => run.folder);
+  if (baselines.length > 0) await byProduct('the comparison report', tell, () => writeReport(folder, baselines));
   if (context.json)
     printJson(runs.length === 1 ? { ...summary, folder } : runs.map((r) => ({ title: r.title, ...r.summary })));
   else if (runs.length > 1) printComparison(runs, show(folder));
   return exitStatusOf(summary);
 }
 
+interface Example {
+  readonly data: string;
+  readonly islands: number;
+  readonly stop: { readonly steps: number };
+}
+
+const example = (file: string): string => path.join(PACKAGE_FOLDER, 'examples', file);
+const readExample = (file: string): Example => parse(readFileSync(example(file), 'utf8')) as Example;
+
+/** The path of an example run file, or of a temporary copy of it with another length. */
+export function exampleWithSteps(file: string, steps: number): string {
+  const run = readExample(file);
+  if (run.stop.steps === steps) return example(file);
+  const copy = path.join(scratchFolder(tmpdir(), `heliotrope-${path.parse(file).name}`), file);
+  writeWhole(copy, stringify({ ...run, data: example(run.data), stop: { steps } }));
+  return copy;
+}
+
+/** Times a few training steps, and tells the user the length that follows from them. */
+async function stepsForThisMachine({ islands, stop }: Example, { sun, compare }: QuickstartOptions): Promise<number> {
+  requireProvider('cpu');
+  const cores = availableParallelism();
+  const threads = sun === true ? 1 : Math.max(1, Math.floor(cores / islands));
+  const tokensPerS = await measureMachine(threads);
+  const stepS = secondsPerStep({ cores, tokensPerS }, sun === true ? HOMES_TRAINING : islands);
+  const steps = stepsThatFit(stepS, stop.steps);
+  const time = roughly(steps * stepS * (compare === true ? COMPARE_TIME_FACTOR : 1));
+  const full = steps < stop.steps ? `; --steps ${stop.steps} trains the full length` : '';
+  tell(
+    `training ${steps} steps${compare === true ? ' three times' : ''}: about ${time} on this machine's ${count(cores, 'core')}${full}`,
+  );
+  return steps;
+}
+
 function printComparison(runs: readonly Compared[], folder: string): void {
-  print('\nBeside each other, at the same number of steps:');
+  print('\nComparison:');
   for (const { title, summary } of runs) {
-    const { validationLoss: loss, tokens } = summary;
+    const { validationLoss: loss, steps, tokens } = summary;
     print(
-      `  ${title.padEnd(28)}validation loss ${loss.after?.toFixed(4)}  perplexity ${qualityOf(summary).second?.after}  ${tokens.toLocaleString('en-US')} tokens`,
+      `  ${title.padEnd(28)}validation loss ${loss.after?.toFixed(4)}  perplexity ${qualityOf(summary).second?.after}  ${count(steps, 'step')}  ${count(tokens, 'token')}`,
     );
   }
-  print(`  drawn in ${path.join(folder, 'report.html')}`);
+  print(`  curves: ${path.join(folder, 'report.html')}`);
 }

@@ -1,34 +1,33 @@
 #!/usr/bin/env node
-/** `heliotrope`: runs the built program, or the source where nothing is built, on Node 24. */
+/** `heliotrope`: runs the program on Node 24. An installed package runs `dist/`; a clone runs its sources. */
 import { existsSync } from 'node:fs';
-import { createRequire } from 'node:module';
-import { homedir } from 'node:os';
 import path from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { become } from './become.mjs';
+import { CACHE_FOLDER, findNode, installNode, installOnnxRuntime, ROOT } from './runtime.mjs';
 
-const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..');
-const built = path.join(root, 'dist', 'cli', 'main.js');
-const entry = existsSync(built) ? built : path.join(root, 'src', 'cli', 'main.ts');
-
-function node24() {
-  if (Number(process.versions.node.split('.')[0]) >= 24) return process.execPath;
-  try {
-    const folder = path.dirname(createRequire(import.meta.url).resolve('node/package.json'));
-    const binary = path.join(folder, 'bin', process.platform === 'win32' ? 'node.exe' : 'node');
-    if (existsSync(binary)) return binary;
-  } catch {
-    // Said below.
-  }
-  process.stderr.write(
-    'error: Node 24 is needed. Install the package `node@24` beside heliotrope, or Node 24 itself.\n',
-  );
+function fail(message) {
+  process.stderr.write(`error: ${message}\n`);
   process.exit(1);
 }
 
-/** A run is several processes, each of which would compile the same files. In a folder of this user's: what lies there is run. */
-const compiled = path.join(process.env.XDG_CACHE_HOME || path.join(homedir(), '.cache'), 'heliotrope', 'node');
-become(node24(), ['--disable-warning=ExperimentalWarning', entry, ...process.argv.slice(2)], {
+// In a clone `dist/` is left over from the last `npm pack` and may be stale. Packages have no `web/`.
+const isClone = existsSync(path.join(ROOT, 'web'));
+const entry = path.join(ROOT, isClone ? 'src/cli/main.ts' : 'dist/cli/main.js');
+if (isClone && !existsSync(path.join(ROOT, 'node_modules')))
+  fail(`the dependencies of ${ROOT} are not installed. Run \`npm ci\` in that folder.`);
+if (!existsSync(entry))
+  fail(
+    `${ROOT} was installed without its build, because npm did not run the package's \`prepare\` script.\n` +
+      'Install it again without --ignore-scripts, or from a tarball that `npm pack` made in a clone.',
+  );
+
+// Both are present, unless install scripts were disabled or Node has been downgraded since.
+await installNode({ retry: false }).catch((error) => fail(error.message));
+// Many commands work without it. The others report that it is missing.
+await installOnnxRuntime({ retry: false }).catch((error) => process.stderr.write(`warning: ${error.message}\n`));
+
+become(findNode(), ['--disable-warning=ExperimentalWarning', entry, ...process.argv.slice(2)], {
   ...process.env,
-  NODE_COMPILE_CACHE: process.env.NODE_COMPILE_CACHE ?? compiled,
+  // A run is several processes, each of which would compile the same files.
+  NODE_COMPILE_CACHE: process.env.NODE_COMPILE_CACHE ?? path.join(CACHE_FOLDER, 'node'),
 });

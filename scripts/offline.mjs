@@ -21,17 +21,10 @@ import { pipeline } from 'node:stream/promises';
 
 const root = path.resolve(import.meta.dirname, '..');
 const target = path.resolve(process.argv[2] ?? '.');
-const { version, files } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8'));
+const { version } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8'));
 const name = `heliotrope-${version}-${process.platform}-${process.arch}`;
 const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-offline-'));
 const folder = path.join(scratch, name);
-
-/** Installed packages that run it, as the lock file has them; not those that build and test it. */
-function packages() {
-  const arguments_ = ['ls', '--omit=dev', '--all', '--parseable', '--workspaces=false'];
-  const listed = execFileSync('npm', arguments_, { cwd: root, encoding: 'utf8', stdio: ['ignore', 'pipe', 'ignore'] });
-  return listed.split('\n').filter((line) => line.startsWith(path.join(root, 'node_modules')));
-}
 
 const START = `#!/bin/sh
 here=$(CDPATH= cd -- "$(dirname -- "$0")" && pwd)
@@ -39,15 +32,14 @@ exec "$here/node_modules/node/bin/node" --disable-warning=ExperimentalWarning "$
 `;
 
 try {
-  execFileSync('npm', ['run', '--silent', 'web'], { cwd: root, stdio: 'inherit' });
+  execFileSync('npm', ['pack', '--loglevel=error', '--pack-destination', scratch], {
+    cwd: root,
+    stdio: ['ignore', 2, 2],
+  });
   mkdirSync(folder);
-  for (const file of ['package.json', ...files])
-    cpSync(path.join(root, file), path.join(folder, file), { recursive: true });
-  const dist = path.join(folder, 'dist');
-  execFileSync('npx', ['tsc', '--project', 'tsconfig.build.json', '--outDir', dist], { cwd: root, stdio: 'inherit' });
-  // A package within another comes with that.
-  for (const place of packages())
-    cpSync(place, path.join(folder, path.relative(root, place)), { recursive: true, dereference: false });
+  execFileSync('tar', ['-xzf', path.join(scratch, `heliotrope-${version}.tgz`), '--strip-components=1', '-C', folder]);
+  execFileSync(process.execPath, [path.join(folder, 'bin/postinstall.mjs')], { stdio: 'inherit' });
+  cpSync(process.execPath, path.join(folder, 'node_modules/node/bin/node'));
   writeFileSync(path.join(folder, 'heliotrope'), START);
   chmodSync(path.join(folder, 'heliotrope'), 0o755);
   mkdirSync(target, { recursive: true });

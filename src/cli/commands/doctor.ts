@@ -1,15 +1,17 @@
 import { accessSync, constants, existsSync, statfsSync, statSync } from 'node:fs';
 import { arch, availableParallelism, cpus, freemem, platform, totalmem } from 'node:os';
 import path from 'node:path';
-import { listSupportedBackends } from 'onnxruntime-node';
 import { bytes, integer } from '../../host/words/format.ts';
 import { siteFolder } from '../../island/node/state-folder.ts';
+import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
+import { nodeProviders } from '../../ml/engine/node-runtime.ts';
 import { VERSION } from '../../package.ts';
 import { measureMachine } from '../benchmark.ts';
 import { type CommandContext, ENTRY, print, printJson } from '../context.ts';
 import { energyFindings } from '../energy-findings.ts';
 import type { Finding } from '../finding.ts';
 import { linkFinding } from '../link-finding.ts';
+import { PIP_INSTALL } from '../package-files.ts';
 
 /** Says what this machine has for training, what is missing, and the command that brings it. */
 export async function doctor({ site }: { readonly site?: string }, context: CommandContext): Promise<number> {
@@ -42,7 +44,7 @@ export async function doctor({ site }: { readonly site?: string }, context: Comm
 
 function node(): Finding {
   const major = Number(process.versions.node.split('.')[0]);
-  const fix = major >= 24 ? {} : { fix: 'npm install   (brings Node 24 as a package)' };
+  const fix = major >= 24 ? {} : { fix: 'Install Node 24, or start the `heliotrope` command, which downloads it.' };
   return { name: 'Node', ok: major >= 24, found: process.versions.node, ...fix };
 }
 
@@ -85,27 +87,23 @@ function disk(runs: string): Finding {
 
 /** Execution providers of ONNX Runtime, as `--device` takes them; what a GPU here would need. */
 function providers(): readonly Finding[] {
-  const found = listSupportedBackends().map(
-    ({ name, bundled }) => `${name}${bundled ? '' : ' (libraries not installed)'}`,
-  );
-  const gpu =
-    existsSync('/dev/nvidia0') && !listSupportedBackends().some(({ name, bundled }) => name === 'cuda' && bundled);
+  const error = onnxRuntimeError();
+  if (error !== undefined) return [{ name: 'ONNX Runtime', ok: false, found: error.what, fix: error.remedy }];
+  const found = nodeProviders();
+  const gpu = {
+    name: 'NVIDIA GPU',
+    ok: true,
+    found: 'present; only PyTorch islands use it',
+    fix: `In a virtual environment: ${PIP_INSTALL}`,
+  };
   return [
-    { name: 'ONNX Runtime', ok: found.some((f) => f.startsWith('cpu')), found: found.join(', ') },
-    ...(gpu
-      ? [
-          {
-            name: 'NVIDIA GPU',
-            ok: true,
-            found: 'present; its libraries are not installed, so islands compute on the CPU',
-            fix: 'CUDA libraries: ONNXRUNTIME_NODE_INSTALL=cuda npm rebuild onnxruntime-node',
-          },
-        ]
-      : []),
+    { name: 'ONNX Runtime', ok: found.includes('cpu'), found: found.join(', ') },
+    ...(existsSync('/dev/nvidia0') && !found.includes('cuda') ? [gpu] : []),
   ];
 }
 
 async function speed(): Promise<readonly Finding[]> {
+  if (onnxRuntimeError() !== undefined) return [];
   const counts = [...new Set([1, availableParallelism()])];
   const findings: Finding[] = [];
   for (const threads of counts) {

@@ -7,6 +7,7 @@ import { spentEpsilon } from '../../coordinator/secure-sum.ts';
 import type { Machine } from '../../coordinator/server/peer.ts';
 import type { Ending } from '../../coordinator/server/server.ts';
 import type { RunState } from '../../coordinator/state.ts';
+import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
 import { isLanguage } from '../../ml/models/model.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
@@ -23,6 +24,8 @@ import type { IslandDetail, Summary } from './records.ts';
 export async function sampleBoth(prepared: PreparedRun, after: ParameterArrays): Promise<Summary['samples']> {
   const { model, tokenizer, job } = prepared;
   if (model === null || !isLanguage(model) || tokenizer === undefined) return null;
+  // A host without ONNX Runtime, such as an Intel Mac, still finishes the run that other machines trained.
+  if (onnxRuntimeError() !== undefined) return null;
   const runtime = nodeRuntime();
   const options = { ...job.sample, prompt: job.sample.prompt ?? '', seed: job.seed, threads: 1 };
   return {

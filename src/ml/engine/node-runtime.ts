@@ -1,7 +1,7 @@
-import { InferenceSession, listSupportedBackends, Tensor as NodeTensor } from 'onnxruntime-node';
 import { HelioError } from '../../errors.ts';
 import type { Graph } from './graph.ts';
 import type { Dialect } from './ir.ts';
+import { onnxRuntime } from './native-library.ts';
 import { toOnnx } from './onnx.ts';
 import { type CompileOptions, floatsOf, type Provider, type Runtime, type Session, type Tensor } from './session.ts';
 
@@ -34,7 +34,9 @@ function keepToItself(): void {
 
 /** Providers that come with this installation; the CPU's is always among them. */
 export function nodeProviders(): readonly Provider[] {
-  return listSupportedBackends().flatMap(({ name, bundled }) => (bundled ? [name as Provider] : []));
+  return onnxRuntime()
+    .listSupportedBackends()
+    .flatMap(({ name, bundled }) => (bundled ? [name as Provider] : []));
 }
 
 /** @throws HelioError HELIO-2003 when this machine's ONNX Runtime has no such provider */
@@ -45,7 +47,7 @@ export function requireProvider(provider: Provider): void {
     'HELIO-2003',
     `device ${provider} is not installed here: ONNX Runtime has ${installed.join(', ')}.`,
     provider === 'cuda'
-      ? 'Install its libraries with `ONNXRUNTIME_NODE_INSTALL=cuda npm rebuild onnxruntime-node`, or choose device cpu.'
+      ? 'NVIDIA GPUs train through PyTorch islands (docs/pytorch.md). Use one of those, or choose device cpu.'
       : `Choose one of ${installed.join(', ')}.`,
   );
 }
@@ -59,6 +61,7 @@ const dialectOf = (provider: Provider, threads: number): Dialect => ({
 });
 
 async function compile(provider: Provider, graph: Graph, name: string, options: CompileOptions): Promise<Session> {
+  const { InferenceSession, Tensor: NodeTensor } = onnxRuntime();
   try {
     const session = await InferenceSession.create(toOnnx(graph, name, dialectOf(provider, options.threads)), {
       executionProviders: provider === 'cpu' ? ['cpu'] : [provider, 'cpu'],
@@ -77,8 +80,8 @@ async function compile(provider: Provider, graph: Graph, name: string, options: 
       },
     });
     // onnxruntime-node writes only into tensors of its own class; these share their memory with ours.
-    const places = new WeakMap<Tensor, NodeTensor>();
-    const placeOf = (tensor: Tensor): NodeTensor => {
+    const places = new WeakMap<Tensor, Tensor>();
+    const placeOf = (tensor: Tensor): Tensor => {
       const known = places.get(tensor) ?? new NodeTensor('float32', floatsOf(tensor), tensor.dims);
       places.set(tensor, known);
       return known;

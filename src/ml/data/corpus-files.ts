@@ -37,7 +37,8 @@ export function filesOf(
   none: 'is an error' | 'may be none' = 'is an error',
 ): readonly string[] {
   const absolute = path.resolve(base, pattern);
-  const found = GLOB.test(pattern) ? globSync(pattern, { cwd: base }).sort() : [pattern];
+  // A file such as `notes [draft].txt` is named by itself.
+  const found = GLOB.test(pattern) && !existsSync(absolute) ? globSync(pattern, { cwd: base }).sort() : [pattern];
   const files = found.flatMap((name) => {
     const file = path.resolve(base, name);
     const stat = statSync(file, { throwIfNoEntry: false });

@@ -1,0 +1,114 @@
+import { existsSync, lstatSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { HelioError } from '../../errors.ts';
+import { resolveRunFile } from '../../host/folder/run-file.ts';
+import { prepareRun } from '../../host/run/prepare-run.ts';
+import { bytes, count } from '../../host/words/format.ts';
+import type { DataKind } from '../choices.ts';
+import { type CommandContext, print, printJson } from '../context.ts';
+import { type DataSet, type FoundData, findData } from '../init/find-data.ts';
+import { draftRunFile, quoted } from '../init/run-file-text.ts';
+import { shellWord } from '../package-files.ts';
+
+export interface InitOptions {
+  readonly out: string;
+  readonly kind?: DataKind;
+  readonly target?: string;
+}
+
+/** Checking text trains a tokenizer, which is too slow for more. */
+const MAX_CHECKED_TEXT_BYTES = 2 ** 21;
+const MAX_SHOWN = 8;
+
+/**
+ * Finds the data in a folder and writes a run file for them. It never replaces a file.
+ *
+ * @throws HelioError HELIO-1006 when the run file exists; HELIO-1003 when there are no data that can be trained on
+ */
+export async function init(named: string | undefined, options: InitOptions, context: CommandContext): Promise<number> {
+  const place = path.resolve(named ?? '.');
+  const file = path.resolve(options.out);
+  if (lstatSync(file, { throwIfNoEntry: false }) !== undefined)
+    throw new HelioError('HELIO-1006', `${options.out} already exists.`, 'Choose another name with --out FILE.');
+  if (!existsSync(place))
+    throw new HelioError('HELIO-1003', `${named} does not exist.`, 'Name the folder or the file with your data.');
+  const found = await findData(place, context.runs);
+  const set = chooseSet(found, place, options);
+  const others = found.sets.filter((other) => other !== set);
+  const { text, notes } = await checkedDraft(set, others, file, runName(place), options.target);
+  writeFileSync(file, text, { flag: 'wx' });
+  if (context.json) {
+    printJson({ file, data: set, notes, otherData: others, skipped: found.skipped });
+    return 0;
+  }
+  const runFile = shellWord(options.out.startsWith('-') ? `./${options.out}` : options.out);
+  for (const line of [
+    `Wrote ${options.out} for ${describeSet(set)}.`,
+    ...notes,
+    ...listed('Other data, not used (choose with --kind, or name a file or folder):', others.map(describeSet)),
+    ...listed('Skipped:', describeSkipped(found)),
+    '',
+    `  heliotrope train ${runFile} --dry-run   # estimate time and memory`,
+    `  heliotrope train ${runFile}`,
+  ])
+    print(line);
+  return 0;
+}
+
+/** The largest data set that the options allow. */
+function chooseSet(found: FoundData, place: string, { kind, target }: InitOptions): DataSet {
+  if (target !== undefined && (kind ?? 'table') !== 'table')
+    throw new HelioError('HELIO-1006', `--target is given with --kind ${kind}.`, 'Only a table has a target column.');
+  const wanted = target === undefined ? kind : 'table';
+  const set = found.sets.find((each) => wanted === undefined || each.kind === wanted);
+  if (set !== undefined) return set;
+  const seen = [...found.sets.map((each) => `found ${describeSet(each)}`), ...describeSkipped(found)];
+  throw new HelioError(
+    'HELIO-1003',
+    `${place} has no ${wanted ?? 'training data'}${seen.length === 0 ? '' : `: ${shortened(seen).join('; ')}`}.`,
+    'Add text (.txt, .md, .jsonl), conversations (.jsonl), a table (.csv, .tsv, .parquet) or IDX images with labels. To try the included data, run `heliotrope quickstart`.',
+  );
+}
+
+/** The draft, after the checks that `train` makes before it starts. */
+async function checkedDraft(set: DataSet, others: readonly DataSet[], file: string, name: string, target?: string) {
+  try {
+    const draft = await draftRunFile(set, file, name, target);
+    const job = resolveRunFile(draft.text, file, path.dirname(file));
+    // Checking conversations would download the base model.
+    const isCheckable = set.kind !== 'conversations' && (set.kind !== 'text' || set.bytes <= MAX_CHECKED_TEXT_BYTES);
+    if (isCheckable) await prepareRun(job, path.dirname(file));
+    return draft;
+  } catch (error) {
+    if (!(error instanceof HelioError)) throw error;
+    const alternative =
+      others.length === 0 ? '' : ` For other data, such as ${describeSet(others[0]!)}, name their file or folder.`;
+    throw new HelioError(error.code, error.what, `${error.remedy} No run file was written.${alternative}`, {
+      cause: error,
+    });
+  }
+}
+
+/** The name of the data's folder or file, in the characters that a run's name may have. */
+function runName(place: string): string {
+  const ascii = path.parse(place).name.normalize('NFKD').replace(/\p{M}/gu, '');
+  const name = (ascii.match(/[A-Za-z0-9]+/g) ?? []).join('-').slice(0, 48);
+  // `latest` is the link to the newest run.
+  return name === '' || name === 'latest' ? 'my-run' : name;
+}
+
+const shownPath = (file: string): string => quoted(path.relative('', file));
+
+function describeSet({ kind, files, bytes: size }: DataSet): string {
+  const more = files.length === 1 ? '' : ` and ${count(files.length - 1, 'more file')}`;
+  return `the ${kind} in ${shownPath(files[0]!)}${more} (${bytes(size)})`;
+}
+
+const describeSkipped = ({ skipped }: FoundData): readonly string[] =>
+  skipped.map(({ file, reason }) => `${shownPath(file)} ${reason}`);
+
+const shortened = (items: readonly string[]): readonly string[] =>
+  items.length <= MAX_SHOWN ? items : [...items.slice(0, MAX_SHOWN), `and ${items.length - MAX_SHOWN} more`];
+
+const listed = (title: string, items: readonly string[]): readonly string[] =>
+  items.length === 0 ? [] : [title, ...shortened(items).map((item) => `  ${item}`)];

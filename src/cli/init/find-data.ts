@@ -1,0 +1,115 @@
+/** Searches a folder for training data, and groups the files into data sets that one run can read. */
+import { type Dirent, existsSync, readdirSync, statSync } from 'node:fs';
+import path from 'node:path';
+import { HelioError } from '../../errors.ts';
+import { editDistance } from '../../yaml-document.ts';
+import type { DataKind } from '../choices.ts';
+import { type FileContent, inspectFile } from './inspect-file.ts';
+
+export interface DataSet {
+  readonly kind: DataKind;
+  /** Absolute paths. Of images: the images, then their labels. */
+  readonly files: readonly string[];
+  readonly bytes: number;
+  /** The field of JSON Lines or Parquet that is read, where it is not the default. */
+  readonly field?: string | undefined;
+  /** Of images: count, optionally channels, height and width. */
+  readonly shape?: readonly number[];
+}
+
+export interface SkippedFile {
+  readonly file: string;
+  /** Continues a sentence that begins with the file's name. */
+  readonly reason: string;
+}
+
+export interface FoundData {
+  /** The largest first. */
+  readonly sets: readonly DataSet[];
+  readonly skipped: readonly SkippedFile[];
+}
+
+interface DataFile {
+  readonly file: string;
+  readonly bytes: number;
+  readonly content: FileContent;
+}
+
+const MAX_FILES = 100_000;
+/** Files that describe a project or its data. */
+const PROJECT_FILE = /^(readme|licen[sc]e|copying|changelog|contributing|requirements|package(-lock)?)\.\w+$/i;
+/** A folder with one of these is a run, a model or a Python environment. */
+const FOLDER_MARKERS = ['run.id', 'run.sqlite', 'model.safetensors', 'pyvenv.cfg'];
+
+/**
+ * @param place a folder or a single file
+ * @param runs the folder of runs, which is not searched
+ * @throws HelioError HELIO-1003 when the folder has too many files
+ */
+export async function findData(place: string, runs: string): Promise<FoundData> {
+  const skipped: SkippedFile[] = [];
+  const names: string[] = [];
+  for (const file of statSync(place).isDirectory() ? listFiles(place, runs, skipped) : [place])
+    if (names.push(file) > MAX_FILES)
+      throw new HelioError(
+        'HELIO-1003',
+        `${place} has more than ${MAX_FILES.toLocaleString('en-US')} files.`,
+        'Name the folder that holds the data: `heliotrope init FOLDER`.',
+      );
+  const files: DataFile[] = [];
+  for (const file of names) {
+    const content = await inspectFile(file);
+    if (content === undefined) continue;
+    if (file !== place && PROJECT_FILE.test(path.basename(file))) skipped.push({ file, reason: 'is a project file' });
+    else if (content.kind === 'unusable') skipped.push({ file, reason: content.reason });
+    else files.push({ file, bytes: statSync(file).size, content });
+  }
+  const sets = [...groupFiles(files), ...pairImages(files, skipped)];
+  return { sets: sets.sort((a, b) => b.bytes - a.bytes), skipped };
+}
+
+/** Regular files and links to them, sorted by name. Links to folders are not followed, since they may form a cycle. */
+function* listFiles(folder: string, runs: string, skipped: SkippedFile[]): Generator<string> {
+  for (const entry of readdirSync(folder, { withFileTypes: true }).sort((a, b) => (a.name < b.name ? -1 : 1))) {
+    const file = path.join(folder, entry.name);
+    if (entry.name.startsWith('.') || entry.name === 'node_modules' || file === runs) continue;
+    try {
+      const stat = statSync(file);
+      if (stat.isFile()) yield file;
+      else if (stat.isDirectory() && entry.isSymbolicLink()) skipped.push({ file, reason: 'is a link to a folder' });
+      else if (isDataFolder(entry, file)) yield* listFiles(file, runs, skipped);
+    } catch (error) {
+      skipped.push({ file, reason: `cannot be read (${(error as NodeJS.ErrnoException).code})` });
+    }
+  }
+}
+
+const isDataFolder = (entry: Dirent, folder: string): boolean =>
+  entry.isDirectory() && !FOLDER_MARKERS.some((name) => existsSync(path.join(folder, name)));
+
+const bytesOf = (files: readonly DataFile[]): number => files.reduce((sum, { bytes }) => sum + bytes, 0);
+
+/** Text and conversations belong together when the same field is read, tables when they have the same header. */
+function groupFiles(files: readonly DataFile[]): readonly DataSet[] {
+  return [...Map.groupBy(files, ({ content }) => JSON.stringify(content)).values()].flatMap((group) => {
+    const { content } = group[0]!;
+    if (content.kind !== 'text' && content.kind !== 'conversations' && content.kind !== 'table') return [];
+    const field = content.kind === 'table' ? undefined : content.field;
+    return [{ kind: content.kind, files: group.map(({ file }) => file), bytes: bytesOf(group), field }];
+  });
+}
+
+/** Each file of images gets the labels of the same count whose path is most similar. */
+function pairImages(files: readonly DataFile[], skipped: SkippedFile[]): readonly DataSet[] {
+  return files.flatMap((images) => {
+    if (images.content.kind !== 'images') return [];
+    const { shape } = images.content;
+    const [labels] = files
+      .filter(({ content }) => content.kind === 'labels' && content.count === shape[0])
+      .sort((a, b) => editDistance(a.file, images.file) - editDistance(b.file, images.file));
+    if (labels !== undefined)
+      return [{ kind: 'images' as const, files: [images.file, labels.file], bytes: bytesOf([images, labels]), shape }];
+    skipped.push({ file: images.file, reason: `has ${shape[0]} images, and no IDX file has as many labels` });
+    return [];
+  });
+}

@@ -1,0 +1,114 @@
+/** Tells what kind of training data a file holds, from its name and its first bytes. */
+import { createReadStream } from 'node:fs';
+import { pipeline, type Readable } from 'node:stream';
+import { createGunzip, createZstdDecompress } from 'node:zlib';
+import { asyncBufferFromFile, parquetMetadataAsync, parquetSchema } from 'hyparquet';
+import { encodingOf } from '../../ml/data/encoding.ts';
+
+export type FileContent =
+  /** `field` is set where the text is not in a field that is read by default. */
+  | { readonly kind: 'text' | 'conversations'; readonly field?: string }
+  /** Files with the same `header` are parts of one table. */
+  | { readonly kind: 'table'; readonly header: string }
+  | { readonly kind: 'images'; readonly shape: readonly number[] }
+  | { readonly kind: 'labels'; readonly count: number }
+  | { readonly kind: 'unusable'; readonly reason: string };
+
+const HEAD_BYTES = 2 ** 14;
+const MAX_LINE_BYTES = 2 ** 24;
+/** A shorter string in a record is more likely a name or an identifier than the text. */
+const MIN_TEXT_LENGTH = 40;
+
+const unusable = (reason: string): FileContent => ({ kind: 'unusable', reason });
+
+/** @returns undefined for a file whose name is not that of training data */
+export async function inspectFile(file: string): Promise<FileContent | undefined> {
+  const name = file.toLowerCase().replace(/\.(gz|zst)$/, '');
+  const isCompressed = name.length < file.toLowerCase().length;
+  try {
+    if (/\.(txt|md|rst)$/.test(name)) return inspectText(await readHead(file));
+    if (/\.(jsonl|ndjson|json)$/.test(name)) return inspectRecord(await readFirstLine(file));
+    if (/\.(csv|tsv|parquet)$/.test(name) && isCompressed) return unusable('is compressed; unpack it');
+    if (/\.(csv|tsv)$/.test(name)) return inspectHeader(await readFirstLine(file));
+    if (name.endsWith('.parquet')) return await inspectParquet(file);
+    if (/[.-](idx\d?|ubyte)$/.test(name)) return inspectIdx(await readHead(file));
+    if (/\.(png|jpe?g|webp|gif|bmp|tiff?)$/.test(name)) return unusable('is a picture; images are read as IDX files');
+    if (/\.(xlsx?|ods)$/.test(name)) return unusable('is a spreadsheet; save it as CSV');
+    if (/\.(pdf|docx?|odt|epub)$/.test(name)) return unusable('is a document; save it as plain text');
+    return undefined;
+  } catch (error) {
+    const { code, message } = error as NodeJS.ErrnoException;
+    return unusable(`cannot be read (${code ?? message})`);
+  }
+}
+
+/** The first bytes of a file, decompressed, until `isEnough` accepts them. */
+async function readHead(file: string, isEnough = (head: Buffer) => head.length >= HEAD_BYTES): Promise<Buffer> {
+  const source = createReadStream(file);
+  const decompress = /\.gz$/i.test(file) ? createGunzip() : /\.zst$/i.test(file) ? createZstdDecompress() : undefined;
+  // An error of either stream ends the loop below.
+  const stream: Readable = decompress === undefined ? source : pipeline(source, decompress, () => {});
+  let head = Buffer.alloc(0);
+  for await (const chunk of stream) {
+    head = Buffer.concat([head, chunk as Buffer]);
+    if (isEnough(head)) break;
+  }
+  return head;
+}
+
+/** The first line that is not blank. */
+async function readFirstLine(file: string): Promise<string> {
+  const text = (head: Buffer): string => head.toString().trimStart();
+  const head = await readHead(file, (bytes) => bytes.length >= MAX_LINE_BYTES || text(bytes).includes('\n'));
+  return text(head).split('\n', 1)[0]!.trim();
+}
+
+function inspectText(head: Buffer): FileContent {
+  const encoding = encodingOf(head.subarray(0, HEAD_BYTES), head.length >= HEAD_BYTES);
+  if (encoding !== undefined) return unusable(`is not UTF-8 (it looks like ${encoding})`);
+  return head.length < HEAD_BYTES && head.toString().trim() === '' ? unusable('is empty') : { kind: 'text' };
+}
+
+const inspectHeader = (header: string): FileContent =>
+  header === '' ? unusable('is empty') : { kind: 'table', header };
+
+function inspectRecord(line: string): FileContent {
+  if (line === '') return unusable('is empty');
+  if (line.startsWith('[')) return unusable("is a JSON array; convert it with jq -c '.[]'");
+  let record: Readonly<Record<string, unknown>>;
+  try {
+    record = Object(JSON.parse(line));
+  } catch {
+    return unusable('does not have one JSON object per line');
+  }
+  const fields = Object.entries(record);
+  if (typeof record.text === 'string' || record.text === null) return { kind: 'text' };
+  if (Array.isArray(record.messages)) return { kind: 'conversations' };
+  if (typeof record.prompt === 'string' && typeof record.completion === 'string') return { kind: 'text' };
+  const chat = fields.find(([, value]) => Array.isArray(value) && typeof value[0]?.role === 'string');
+  if (chat !== undefined) return { kind: 'conversations', field: chat[0] };
+  const strings = fields.flatMap(([field, value]) => (typeof value === 'string' ? [{ field, value }] : []));
+  const [longest] = strings.sort((a, b) => b.value.length - a.value.length);
+  if (longest !== undefined && (fields.length === 1 || longest.value.length >= MIN_TEXT_LENGTH))
+    return { kind: 'text', field: longest.field };
+  return unusable('has no field with text or messages');
+}
+
+async function inspectParquet(file: string): Promise<FileContent> {
+  const metadata = await parquetMetadataAsync(await asyncBufferFromFile(file));
+  const columns = parquetSchema(metadata).children.map(({ element }) => element.name);
+  if (columns.includes('text')) return { kind: 'text' };
+  if (columns.includes('messages')) return { kind: 'conversations' };
+  if (columns.includes('prompt') && columns.includes('completion')) return { kind: 'text' };
+  if (columns.includes('content')) return { kind: 'text', field: 'content' };
+  return { kind: 'table', header: columns.join(',') };
+}
+
+/** The header is two zero bytes, the type (8: unsigned bytes), the rank, and a big-endian size per dimension. */
+function inspectIdx(head: Buffer): FileContent {
+  const rank = head[3] ?? 0;
+  if (head.length < 4 + 4 * rank || head.readUInt16BE(0) !== 0 || head[2] !== 8 || ![1, 3, 4].includes(rank))
+    return unusable('is not an IDX file of images or labels');
+  const shape = Array.from({ length: rank }, (_, i) => head.readUInt32BE(4 + 4 * i));
+  return rank === 1 ? { kind: 'labels', count: shape[0]! } : { kind: 'images', shape };
+}

@@ -1,0 +1,227 @@
+/** Writes the text of a commented run file for a data set, with settings that suit its size. */
+import path from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { HelioError } from '../../errors.ts';
+import { bytes, count } from '../../host/words/format.ts';
+import { filesOf, GLOB } from '../../ml/data/corpus-files.ts';
+import { isBlank, numberOf, type Row, readRows } from '../../ml/data/table.ts';
+import { PACKAGE_FOLDER } from '../../package.ts';
+import type { DataSet } from './find-data.ts';
+
+export interface RunFileDraft {
+  readonly text: string;
+  /** Guesses and conditions that the user should check. */
+  readonly notes: readonly string[];
+}
+
+interface Section {
+  readonly lines: readonly string[];
+  readonly notes: readonly string[];
+}
+
+const CHAT_MODEL = 'HuggingFaceTB/SmolLM2-135M-Instruct';
+/** More text files than this are named by patterns where that is exact. */
+const MAX_LISTED_FILES = 12;
+/** The limit of `data.paths` and `data.table`. */
+const MAX_PATHS = 10_000;
+/** A target with more distinct numbers than this is a quantity. */
+const MAX_NUMERIC_CLASSES = 10;
+const TARGET_NAMES = /^(target|label|class|outcome|y)$/i;
+
+/** A YAML string on one line. Names of files and columns may hold any character. */
+export const quoted = (text: string): string =>
+  JSON.stringify(text).replace(/[\p{Cc}\u2028\u2029\ufeff]/gu, (character) => {
+    return `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`;
+  });
+
+const clamp = (value: number, min: number, max: number): number => Math.max(min, Math.min(max, Math.round(value)));
+
+/**
+ * @param file the run file's absolute path; paths in it are relative to its folder
+ * @param target the column of a table to predict; guessed when undefined
+ * @throws HelioError HELIO-1003 when a table cannot be read
+ */
+export async function draftRunFile(set: DataSet, file: string, name: string, target?: string): Promise<RunFileDraft> {
+  const folder = path.dirname(file);
+  const { lines, notes } =
+    set.kind === 'table'
+      ? await tableSection(set, folder, target)
+      : { text: textSection, conversations: conversationSection, images: imageSection }[set.kind](set, folder);
+  const header = [
+    `# yaml-language-server: $schema=${pathToFileURL(path.join(PACKAGE_FOLDER, 'schema/run.schema.json'))}`,
+    '# Written by `heliotrope init`. Keys that are left out have defaults; the schema above describes them all.',
+    '',
+    '# The result is saved in a folder of this name under runs/.',
+    `name: ${quoted(name)}`,
+    '',
+    `# ${count(set.files.length, 'file')}, ${bytes(set.bytes)}. Paths are relative to this file.`,
+  ];
+  return { text: `${[...header, ...lines].join('\n')}\n`, notes };
+}
+
+/** With a leading dot, so that no name is read as a URL. */
+function relativePath(folder: string, file: string): string {
+  const relative = path.relative(folder, file).split(path.sep).join('/');
+  return path.isAbsolute(relative) || relative.startsWith('../') ? relative : `./${relative}`;
+}
+
+function pathList(key: string, paths: readonly string[]): readonly string[] {
+  if (paths.length > MAX_PATHS)
+    throw new HelioError(
+      'HELIO-1003',
+      `The data are ${paths.length} files that no pattern selects, and a run file lists at most ${MAX_PATHS}.`,
+      'Move them into a folder of their own, or join them into fewer files.',
+    );
+  return [`  ${key}:`, ...paths.map((each) => `    - ${quoted(each)}`)];
+}
+
+/** A pattern per folder and extension, where it matches no other file; otherwise the files themselves. */
+function textPaths(files: readonly string[], folder: string): readonly string[] {
+  if (files.length <= MAX_LISTED_FILES) return files.map((file) => relativePath(folder, file));
+  const extensionOf = (file: string): string => /\.\w+(\.(gz|zst))?$/i.exec(file)?.[0] ?? '';
+  const groups = Map.groupBy(files, (file) => relativePath(folder, path.join(file, '..', `*${extensionOf(file)}`)));
+  return [...groups].flatMap(([pattern, group]) => {
+    const matches = new Set(GLOB.test(path.dirname(pattern)) ? [] : filesOf(pattern, folder, 'may be none'));
+    const isExact = matches.size === group.length && group.every((file) => matches.has(file));
+    return isExact ? [pattern] : group.map((file) => relativePath(folder, file));
+  });
+}
+
+const corpusLines = ({ files, field }: DataSet, folder: string): readonly string[] => [
+  'data:',
+  ...pathList('paths', textPaths(files, folder)),
+  ...(field === undefined ? [] : [`  field: ${quoted(field)} # the field of each record that is read`]),
+  '  heldOut: 0.1 # the share that is used for validation, not for training',
+];
+
+const fieldNotes = ({ field }: DataSet): readonly string[] =>
+  field === undefined ? [] : [`Only the field ${quoted(field)} is read. To read another, change data.field.`];
+
+const scheduleLines = (islands: number, steps: number): readonly string[] => [
+  '',
+  '# Each island is a process that trains on its own shard of the data.',
+  `islands: ${islands}`,
+  '# Steps per island. Other limits: minutes, tokens, loss, and patience for early stopping.',
+  `stop: { steps: ${steps} }`,
+];
+
+function textSection(set: DataSet, folder: string): Section {
+  // The held-out tenth must fill one context, even at 20 bytes per token in repetitive text.
+  const context = [128, 64, 32, 16].find((tokens) => set.bytes / 10 / 20 > tokens) ?? 8;
+  const islands = set.bytes > 100_000 ? 2 : 1;
+  // About ten epochs of a short text, at 3 bytes per token and the default batch of 8.
+  const steps = clamp((10 * set.bytes) / 3 / (8 * context * islands), 50, 400);
+  return {
+    lines: [
+      ...corpusLines(set, folder),
+      '',
+      '# A small Llama, trained from scratch with a tokenizer of its own. Set layers, width and heads to resize it.',
+      '# To fine-tune a pretrained model instead: model: { base: HuggingFaceTB/SmolLM2-135M, lora: { rank: 8 } }',
+      'model: { architecture: llama }',
+      `context: ${context} # tokens per training sequence`,
+      ...scheduleLines(islands, steps),
+    ],
+    notes: fieldNotes(set),
+  };
+}
+
+function conversationSection(set: DataSet, folder: string): Section {
+  return {
+    lines: [
+      ...corpusLines(set, folder),
+      '  packing: false # one conversation per sequence',
+      '',
+      '# Conversations need a pretrained model with a chat template: a name on the Hugging Face Hub, or a folder.',
+      'model:',
+      `  base: ${CHAT_MODEL}`,
+      '  lora: { rank: 8, alpha: 16 } # remove this line to train all weights',
+      'context: 256 # tokens per conversation; the rest is cut off',
+      'batch: 2 # conversations per step',
+      ...scheduleLines(1, 100),
+    ],
+    notes: [...fieldNotes(set), `Training downloads ${CHAT_MODEL} (270 MB) from the Hugging Face Hub.`],
+  };
+}
+
+/** Settings for a table or images, with about twenty epochs. */
+function exampleLines(examples: number): readonly string[] {
+  const islands = examples >= 1_000 ? 2 : 1;
+  const batch = clamp(examples / 8, 2, 32);
+  return [
+    `batch: ${batch} # examples per step`,
+    'inner: { optimizer: adamw, rate: 0.005 } # rate is the peak learning rate',
+    ...scheduleLines(islands, clamp((20 * examples) / (batch * islands), 100, 1_000)),
+  ];
+}
+
+const heldOutLine = (examples: number): string =>
+  `  heldOut: ${examples < 5 ? 0.5 : examples < 1_000 ? 0.2 : 0.1} # the share that is used for validation, not for training`;
+
+async function tableSection(set: DataSet, folder: string, named: string | undefined): Promise<Section> {
+  const rows = await readRows(set.files);
+  const columns = Object.keys(rows[0]!);
+  const target = named ?? columns.find((column) => TARGET_NAMES.test(column)) ?? columns.at(-1)!;
+  const task = isQuantity(rows, target) ? 'regression' : 'classification';
+  const identifiers = columns.filter((column) => column !== target && isIdentifier(rows, column));
+  return {
+    lines: [
+      'data:',
+      ...pathList(
+        'table',
+        set.files.map((file) => relativePath(folder, file)),
+      ),
+      `  target: ${quoted(target)} # the column to predict; all other columns are inputs`,
+      heldOutLine(rows.length),
+      '',
+      '# A multilayer perceptron. The task is classification for categories, and regression for quantities.',
+      `model: { architecture: mlp, hidden: [64, 64], task: ${task} }`,
+      ...exampleLines(rows.length),
+    ],
+    notes: [
+      `The model predicts the column ${quoted(target)} (${task}).${
+        named === undefined ? ' That is a guess: for another column, change data.target and model.task.' : ''
+      }`,
+      ...identifiers.map(
+        (column) => `The column ${quoted(column)} looks like an identifier. Remove it from the table.`,
+      ),
+    ],
+  };
+}
+
+function isQuantity(rows: readonly Row[], column: string): boolean {
+  const values = rows.map((row) => row[column]).filter((value) => !isBlank(value));
+  const numbers = values.map(numberOf).filter(Number.isFinite);
+  if (numbers.length <= values.length / 2) return false;
+  return new Set(numbers).size > MAX_NUMERIC_CLASSES || !numbers.every(Number.isInteger);
+}
+
+/** A column with another value in every row, which is text or is named like a key. */
+const isIdentifier = (rows: readonly Row[], column: string): boolean =>
+  (/^$|(^|[_ ])id$/i.test(column) || Number.isNaN(numberOf(rows[0]![column]))) &&
+  new Set(rows.map((row) => row[column])).size === rows.length;
+
+function imageSection({ files, shape = [] }: DataSet, folder: string): Section {
+  const examples = shape[0]!;
+  // Each stage halves both sides.
+  const stages = [16, 32].filter((_, stage) => shape.slice(-2).every((side) => side % 2 ** (stage + 1) === 0));
+  return {
+    lines: [
+      'data:',
+      `  images: ${quoted(relativePath(folder, files[0]!))}`,
+      `  labels: ${quoted(relativePath(folder, files[1]!))}`,
+      heldOutLine(examples),
+      '',
+      ...(stages.length === 0
+        ? [
+            '# A multilayer perceptron, because a convolutional network needs even sides.',
+            'model: { architecture: mlp }',
+          ]
+        : [
+            '# A convolutional network. Each stage has this many channels and halves the image.',
+            `model: { architecture: cnn, stages: [${stages.join(', ')}] }`,
+          ]),
+      ...exampleLines(examples),
+    ],
+    notes: [],
+  };
+}

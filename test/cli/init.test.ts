@@ -1,0 +1,169 @@
+import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { gzipSync } from 'node:zlib';
+import { parquetWriteBuffer } from 'hyparquet-writer';
+import { afterAll, afterEach, describe, expect, it, vi } from 'vitest';
+import { type InitOptions, init } from '../../src/cli/commands/init.ts';
+import { readRunFile } from '../../src/host/folder/run-file.ts';
+import { trustedFiles } from '../../src/island/node/data-files.ts';
+import { corpusOf } from '../../src/island/node/job-data.ts';
+
+const DATA = path.resolve(import.meta.dirname, '../../data');
+const NOVEL = readFileSync(path.join(DATA, 'austen/persuasion.txt'), 'utf8');
+const IRIS = readFileSync(path.join(DATA, 'iris/iris.csv'), 'utf8');
+const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-init-'));
+vi.stubEnv('HELIOTROPE_HOME', path.join(scratch, 'home'));
+afterEach(() => vi.restoreAllMocks());
+afterAll(() => rmSync(scratch, { recursive: true, force: true }));
+
+const passage = (index: number, length = 600): string => NOVEL.slice(index * length, (index + 1) * length);
+const jsonLines = (record: (index: number) => object): string =>
+  Array.from({ length: 20 }, (_, index) => `${JSON.stringify(record(index))}\n`).join('');
+
+function folderWith(files: Readonly<Record<string, string | Uint8Array>>): string {
+  const folder = mkdtempSync(path.join(scratch, 'data [é] '));
+  for (const [name, content] of Object.entries(files)) {
+    mkdirSync(path.dirname(path.join(folder, name)), { recursive: true });
+    writeFileSync(path.join(folder, name), content);
+  }
+  return folder;
+}
+
+/** Runs `init` on a folder, and reads the run file as `train` does. */
+async function initIn(folder: string, options: Partial<InitOptions> = {}) {
+  const out = path.join(folder, 'run.yaml');
+  const write = vi.spyOn(process.stdout, 'write').mockImplementation(() => true);
+  await init(folder, { out, ...options }, { json: false, runs: path.join(folder, 'runs'), environment: {} });
+  const printed = write.mock.calls.map(([text]) => text).join('');
+  const { job } = readRunFile(out);
+  const files = trustedFiles(job, folder);
+  return { job, printed, files, names: files.map((file) => path.relative(folder, file)).sort() };
+}
+
+/** An IDX file of unsigned bytes, as yann.lecun.com/exdb/mnist describes it. */
+function idx(shape: readonly number[], value: (index: number) => number): Buffer {
+  const header = Buffer.alloc(4 + 4 * shape.length);
+  header.set([0, 0, 8, shape.length]);
+  for (const [axis, size] of shape.entries()) header.writeUInt32BE(size, 4 + 4 * axis);
+  const length = shape.reduce((product, size) => product * size);
+  return Buffer.concat([header, Uint8Array.from({ length }, (_, index) => value(index))]);
+}
+
+describe('init on text', () => {
+  it('names exactly the text files, whatever their names are', async () => {
+    const names = ['a b.txt', 'notes [draft].txt', '{a,b}.md', 'what?*.TXT', '#1: "é"\n.txt', '-x/\u2028.txt'];
+    const folder = folderWith({
+      ...Object.fromEntries(names.map((name, index) => [name, passage(index)])),
+      'packed.txt.gz': gzipSync(passage(9)),
+      'README.md': passage(10),
+      'empty.txt': '',
+      'latin.txt': Buffer.from(`café ${passage(11).replace(/[^ -~]/g, '')}`, 'latin1'),
+      'runs/old/notes.txt': passage(12),
+      '.git/notes.txt': passage(13),
+    });
+    symlinkSync(folder, path.join(folder, 'loop'));
+    const result = await initIn(folder);
+    expect(result.names).toEqual([...names, 'packed.txt.gz'].sort());
+    expect(result.printed).toMatch(/README\.md" is a project file.*empty\.txt" is empty.*latin\.txt" is not UTF-8/s);
+  });
+
+  it('uses a pattern for many files, but not one that also matches a skipped file', async () => {
+    const many = (folder: string) => Array.from({ length: 8 }, (_, i) => [`${folder}/${i}.txt`, passage(i)]);
+    const files = Object.fromEntries([...many('clean'), ...many('mixed'), ...many('odd[1]')]);
+    const { job, names } = await initIn(folderWith({ ...files, 'mixed/empty.txt': '' }));
+    expect(names).toEqual(Object.keys(files).sort());
+    expect(job.data).toMatchObject({ paths: expect.arrayContaining(['./clean/*.txt', './mixed/0.txt']) });
+  });
+
+  it('finds the field that holds the text, and says so', async () => {
+    const posts = jsonLines((index) => ({ id: `post-${index}`, body: passage(index) }));
+    const { job, printed } = await initIn(folderWith({ 'posts.jsonl': posts }));
+    expect(job.data).toMatchObject({ field: 'body' });
+    expect(printed).toContain('Only the field "body" is read');
+  });
+
+  it('fine-tunes a chat model on conversations', async () => {
+    const chats = jsonLines((index) => ({
+      messages: [
+        { role: 'user', content: `Passage ${index}?` },
+        { role: 'assistant', content: passage(index) },
+      ],
+    }));
+    const { job, files, printed } = await initIn(folderWith({ 'chats.jsonl': chats }));
+    expect(job.model).toMatchObject({ base: expect.stringContaining('Instruct'), lora: { rank: 8 } });
+    expect([...(await corpusOf(job, files)).training.documents()][0]!.conversation).toBeDefined();
+    expect(printed).toContain('downloads');
+  });
+});
+
+describe('init on tables and images', () => {
+  it('joins tables with the same header, and says which column it guessed', async () => {
+    const { job, names, printed } = await initIn(folderWith({ 'a.csv': IRIS, 'b.csv': IRIS, 'c.csv': 'x,y\n1,2\n' }));
+    expect(names).toEqual(['a.csv', 'b.csv']);
+    expect([job.data, job.model]).toMatchObject([{ target: ['species'] }, { task: 'classification' }]);
+    expect(printed).toMatch(/"species" \(classification\)\. That is a guess.*not used.*c\.csv/s);
+  });
+
+  it('makes a regression of a column of quantities, also in Parquet', async () => {
+    const column = (name: string, scale: number) => ({
+      name,
+      data: Array.from({ length: 40 }, (_, row) => row * scale),
+    });
+    const table = parquetWriteBuffer({ columnData: [column('id', 1), column('price: €', 1.5), column('rooms', 2)] });
+    const folder = folderWith({ 'homes.parquet': new Uint8Array(table) });
+    const { job, printed } = await initIn(folder, { target: 'price: €' });
+    expect([job.data, job.model]).toMatchObject([{ target: ['price: €'] }, { task: 'regression' }]);
+    expect(printed).toContain('"id" looks like an identifier');
+  });
+
+  it('takes the largest data of a mixed folder, or the kind that is asked for', async () => {
+    const mixed = () => {
+      const folder = folderWith({ 'iris.csv': IRIS, 'notes.txt': passage(0, 2_000) });
+      cpSync(path.join(DATA, 'digits'), folder, { recursive: true });
+      return folder;
+    };
+    expect((await initIn(mixed())).job.model.architecture).toBe('cnn');
+    expect((await initIn(mixed(), { kind: 'table' })).names).toEqual(['iris.csv']);
+    expect((await initIn(mixed(), { kind: 'text' })).names).toEqual(['notes.txt']);
+  });
+
+  it('pairs images with their labels, and uses a perceptron where sides are odd', async () => {
+    const { job, names } = await initIn(
+      folderWith({
+        'train-images-idx3-ubyte': idx([30, 5, 5], (index) => index % 251),
+        'train-labels-idx1-ubyte': idx([30], (index) => index % 3),
+        't10k-images-idx3-ubyte': idx([10, 5, 5], (index) => index % 251),
+        't10k-labels-idx1-ubyte': idx([10], (index) => index % 3),
+      }),
+    );
+    expect([job.model.architecture, names]).toEqual(['mlp', ['train-images-idx3-ubyte', 'train-labels-idx1-ubyte']]);
+  });
+});
+
+describe('init writes nothing', () => {
+  it.each<[string, Record<string, string | Uint8Array>, Partial<InitOptions>, RegExp]>([
+    ['in an empty folder', {}, {}, /has no training data\./],
+    ['for pictures', { 'cat.jpg': 'x' }, {}, /cat\.jpg" is a picture/],
+    ['for a JSON array', { 'a.json': '[{"text": "a"}]' }, {}, /is a JSON array/],
+    ['for a damaged archive', { 'a.txt.gz': 'no gzip' }, {}, /cannot be read/],
+    ['for images without labels', { 'a.idx': idx([4, 2, 2], () => 1) }, {}, /no IDX file has as many labels/],
+    ['for too little text', { 'a.txt': 'Hello.' }, {}, /tokens/],
+    ['for a table with a gap', { 'a.csv': `${IRIS}1,,1,1,setosa\n` }, {}, /row 151.*missing/],
+    ['for an unknown column', { 'a.csv': IRIS }, { target: 'colour' }, /no column colour/],
+    ['for a kind that is absent', { 'a.csv': IRIS }, { kind: 'images' }, /has no images: found the table/],
+  ])('%s', async (_, files, options, message) => {
+    const folder = folderWith(files);
+    await expect(initIn(folder, options)).rejects.toMatchObject({
+      code: 'HELIO-1003',
+      what: expect.stringMatching(message),
+    });
+    expect(existsSync(path.join(folder, 'run.yaml'))).toBe(false);
+  });
+
+  it('over an existing run file', async () => {
+    const folder = folderWith({ 'a.csv': IRIS, 'run.yaml': 'mine' });
+    await expect(initIn(folder)).rejects.toMatchObject({ remedy: expect.stringContaining('--out') });
+    expect(readFileSync(path.join(folder, 'run.yaml'), 'utf8')).toBe('mine');
+  });
+});

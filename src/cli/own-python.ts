@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { HelioError } from '../errors.ts';
 import { PACKAGE_FOLDER } from '../package.ts';
+import { PIP_INSTALL } from './package-files.ts';
 
 /**
  * The Python of this machine that can be an island: HELIOTROPE_PYTHON, or what `npm run pytorch` has installed, or `python3`.
@@ -18,6 +19,6 @@ export function findPython(environment: NodeJS.ProcessEnv): string {
   throw new HelioError(
     'HELIO-2003',
     `${program} has no PyTorch islands.`,
-    'Run `npm run pytorch`, or name a Python that has `heliotrope[torch]` in HELIOTROPE_PYTHON.',
+    `In a virtual environment, run \`${PIP_INSTALL}\` (in a clone: \`npm run pytorch\`). HELIOTROPE_PYTHON selects another Python.`,
   );
 }

@@ -9,7 +9,7 @@ export const isExternal = ({ model }: Pick<Job, 'model'>): boolean => model.arch
 export const MODEL_AWAITED = 'HELIO-4010';
 
 /** How to take part in such a run. */
-const WITH_PYTORCH = 'Join it from a PyTorch training loop: `pip install heliotrope[torch]`, docs/pytorch.md.';
+const WITH_PYTORCH = 'Join it from a PyTorch training loop. docs/pytorch.md says how to install the Python package.';
 
 /** For an island of this package, before anything is sent to it. */
 export const onlyPyTorch = (): HelioError =>

@@ -23,6 +23,6 @@ def __getattr__(name: str) -> Any:
         if error.name != "torch":
             raise
         raise HelioError(
-            "HELIO-2003", "PyTorch is not installed here.", "Install it: pip install 'heliotrope[torch]'"
+            "HELIO-2003", "PyTorch is not installed here.", "Install it: pip install torch safetensors"
         ) from None
     return getattr(island, name)

@@ -90,7 +90,7 @@ def _join(arguments: argparse.Namespace) -> int:
         raise HelioError(
             "HELIO-2003",
             f"{error.name} is not installed here.",
-            "Install it: pip install 'heliotrope[torch]'",
+            "Install it: pip install torch safetensors",
         ) from None
     ending = run_island(
         Request(

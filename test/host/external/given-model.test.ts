@@ -244,7 +244,7 @@ describe('a run whose first island gives its model', () => {
         traceFile: undefined,
         signal: new AbortController().signal,
       });
-    const told = { code: 'HELIO-4006', remedy: expect.stringContaining('pip install heliotrope[torch]') };
+    const told = { code: 'HELIO-4006', remedy: expect.stringContaining('how to install the Python package') };
     await expect(join()).rejects.toMatchObject(told);
     await give(link);
     await expect.poll(async () => (await state()).state).toBe('gathering');

@@ -295,7 +295,8 @@ function conclude(step: Step): void {
     lastLoss: loss,
     lastAccuracy: accuracy,
     lastLossMerges: merges,
-    lowest: lowestAfter(step.state.lowest, loss),
+    // The extra validation of an interrupted run does not count for early stopping: a resumed run ends at the same merge.
+    ...(step.state.checkpoint?.thenStop === true ? {} : { lowest: lowestAfter(step.state.lowest, loss) }),
     ...(label === 'before' ? { firstLoss: loss, firstAccuracy: accuracy } : {}),
   });
   const sites = noteSites(step, parts, label);

@@ -19,7 +19,15 @@ import { clipMeasured, pullFor, withoutOpened } from './secure-sum.ts';
 import { downlinkIs, mayBeSlow } from './slow-downlinks.ts';
 import type { Phase, RunSettings, RunState } from './state.ts';
 import { NEVER_MS, Step } from './step.ts';
-import { isMerging, isStopping, isUnsettled, settle, whyComplete } from './stop-rules.ts';
+import {
+  isMerging,
+  isStopping,
+  isUnsettled,
+  settle,
+  validateBeforeStop,
+  waitsForValidation,
+  whyComplete,
+} from './stop-rules.ts';
 import { linkMeasured, relayMeasured } from './thin-links.ts';
 
 /**
@@ -395,13 +403,15 @@ function interrupt(step: Step): void {
     enter(step, 'interrupted', 'stopped before training began');
     return end(step, 'interrupted', 'stopped before training began');
   }
-  if (checkpoint === null) beginCheckpoint(step, true);
+  if (checkpoint !== null) return;
+  beginCheckpoint(step, true);
+  validateBeforeStop(step);
 }
 
 function finishCheckpoint(step: Step): void {
   const { checkpoint } = step.state;
   if (checkpoint === null || isOver(step.state.phase)) return;
-  if (waitsForIslands(step, checkpoint)) return;
+  if (waitsForIslands(step, checkpoint) || waitsForValidation(step, checkpoint)) return;
   const { id, merges } = checkpoint;
   const missing = keysOf(checkpoint.waiting);
   step.update({ checkpoint: null, committed: { id, merges, missing } });

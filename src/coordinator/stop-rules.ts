@@ -2,6 +2,7 @@ import { isEndless } from '../protocol/endless.ts';
 import { countTraining } from './due.ts';
 import { beginEvaluation } from './evaluation.ts';
 import { isEpsilonSpent } from './secure-sum.ts';
+import type { PendingCheckpoint } from './state.ts';
 import type { Step } from './step.ts';
 
 /** When a run is over, and what it then ends with. */
@@ -34,6 +35,23 @@ export const isStopping = ({ state, settings }: Step): boolean =>
   state.phase !== 'gathering' &&
   state.merges > 0 &&
   countTraining(state) > 0;
+
+/**
+ * Validates the newest merge of an interrupted run while its last checkpoint is written. Without this the summary would
+ * report the loss of an older model, or none.
+ */
+export function validateBeforeStop(step: Step): void {
+  const { merges, lastLossMerges, evaluation } = step.state;
+  const isCovered = lastLossMerges === merges || evaluation?.merges === merges;
+  if (!isCovered && countTraining(step.state) > 0) beginEvaluation(step, 'during');
+}
+
+/** A stop waits for that validation for one heartbeat timeout at most, and only while an island can answer. */
+export const waitsForValidation = ({ state, settings, nowMs }: Step, checkpoint: PendingCheckpoint): boolean =>
+  checkpoint.thenStop &&
+  state.evaluation !== null &&
+  countTraining(state) > 0 &&
+  nowMs - checkpoint.sinceMs < settings.leaseMs;
 
 /** Whether something was handed in that would be lost. */
 export const isMerging = ({ state: { fragments } }: Step): boolean => fragments.some(({ stage }) => 'arrived' in stage);

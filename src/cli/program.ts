@@ -45,6 +45,7 @@ import type { TrainOptions } from './commands/train.ts';
 import { configure } from './config.ts';
 import type { CommandContext } from './context.ts';
 import { addDeployCommands } from './deploy/program.ts';
+import { groupCommands } from './help-groups.ts';
 import { late } from './late.ts';
 import { addLedgerCommands, addMarketCommands } from './market/program.ts';
 
@@ -643,5 +644,6 @@ export function buildProgram(finish: (status: number) => void): Command {
     'print a completion script for bash, zsh, fish or powershell',
     '  heliotrope completion bash >> ~/.bashrc',
   ).action((shell: string) => finish(completion(shell, program)));
+  groupCommands(program);
   return program;
 }

@@ -1,0 +1,58 @@
+import { CommanderError } from 'commander';
+import pc from 'picocolors';
+import { explainSystemError, HelioError } from '../errors.ts';
+import { asTyped } from '../host/words/as-typed.ts';
+import { json, plain } from '../host/words/terminal-text.ts';
+import { buildProgram } from './program.ts';
+
+/** What is wrong with a file is the same whichever command meets it. */
+const OF_A_FILE = /^(ENOENT|EISDIR|ENOTDIR|EACCES|EPERM|EROFS|ENOSPC|EDQUOT|ELOOP|ENAMETOOLONG)$/;
+
+function foreseen(error: unknown): HelioError | undefined {
+  if (error instanceof HelioError) return error;
+  const { code = '', path } = (error ?? {}) as NodeJS.ErrnoException;
+  return OF_A_FILE.test(code) ? explainSystemError(error, `use ${path ?? 'a file that was named'}`) : undefined;
+}
+
+/** Says an error once, in three parts, and returns the exit status that goes with it. */
+function explain(error: unknown, argv: readonly string[]): number {
+  if (error instanceof CommanderError) return error.exitCode === 0 ? 0 : 2;
+  const known = foreseen(error);
+  if (argv.includes('--jsonl') || argv.includes('--json')) {
+    const body = known?.toJSON() ?? {
+      code: 'HELIO-0000',
+      what: String(error),
+      remedy: 'Report this with the command that led to it.',
+    };
+    process.stdout.write(`${json({ kind: 'error', ...body })}\n`);
+  } else if (known !== undefined) {
+    const { red, dim } = pc.createColors(process.stderr.isTTY && !process.env.NO_COLOR);
+    process.stderr.write(
+      `${red('error')} ${dim(known.code)} ${plain(asTyped(known.what))}\n      ${plain(asTyped(known.remedy))}\n`,
+    );
+  }
+  if (known === undefined)
+    process.stderr.write(
+      `error HELIO-0000 ${plain(String(error instanceof Error ? error.stack : error))}\n      Report this with the command that led to it.\n`,
+    );
+  return known?.exitCode ?? 1;
+}
+
+/**
+ * Runs one command line and prints its error, if any.
+ *
+ * @param argv as `process.argv`: the executable, the script, then the arguments
+ * @returns the exit status
+ */
+export async function runCommand(argv: readonly string[]): Promise<number> {
+  let status = 0;
+  const program = buildProgram((result) => {
+    status = result;
+  });
+  try {
+    await program.parseAsync(argv);
+    return status;
+  } catch (error) {
+    return explain(error, argv);
+  }
+}

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { has } from '../../src/coordinator/persistent-map.ts';
 import { seededRandom } from '../../src/ml/tensor/random.ts';
+import { seeds } from '../soak.ts';
 import { LIES, type LieName } from './liars.ts';
 import { type Chances, settingsFor, World } from './world.ts';
 
@@ -8,8 +9,6 @@ import { type Chances, settingsFor, World } from './world.ts';
  * Runs of five islands of which one lies, each from one seed, and of ten of which two do; `HELIOTROPE_SEED=123` runs one seed alone. While a world goes on it
  * asserts that no step of an honest island is merged twice, and that a coordinator that was killed comes back with every merge (`world.ts`).
  */
-const ONE = process.env.HELIOTROPE_SEED;
-const seeds = (count: number): readonly number[] => (ONE === undefined ? [...Array(count).keys()] : [Number(ONE)]);
 
 const rest = {
   expectedIslands: 5,

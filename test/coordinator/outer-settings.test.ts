@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
 import { checkOuter } from '../../src/host/run/outer-checks.ts';
 import { seededRandom } from '../../src/ml/tensor/random.ts';
+import { cases, ONE_SEED, seeds } from '../soak.ts';
 import { ISLANDS, validJob, worldOf } from './random-worlds.ts';
 import type { Chances } from './world.ts';
 
@@ -11,8 +12,6 @@ import type { Chances } from './world.ts';
  * killed comes back with the same bits, and that a validation loss is that of the model which the run would save then.
  * One seed alone: `HELIOTROPE_SEED=123 npx vitest run test/coordinator/outer-settings.test.ts`.
  */
-const ONE = process.env.HELIOTROPE_SEED;
-const seeds = (count: number): readonly number[] => (ONE === undefined ? [...Array(count).keys()] : [Number(ONE)]);
 
 /** Each was wrong once. */
 it.each([
@@ -44,7 +43,7 @@ it.each([
     expect([seed, world.end?.status]).toEqual([seed, 'finished']);
     if (world.state.lastLossMerges === world.state.merges) measured++;
   }
-  if (ONE === undefined) expect(measured).toBeGreaterThan(35);
+  if (ONE_SEED === undefined) expect(measured).toBeGreaterThan((7 / 8) * cases(40));
 });
 
 const TROUBLE: Readonly<Record<string, Partial<Chances>>> = {

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { workMergesOf } from '../../src/coordinator/run-totals.ts';
 import { seededRandom } from '../../src/ml/tensor/random.ts';
+import { cases, ONE_SEED, seeds } from '../soak.ts';
 import { type Chances, settingsFor, World } from './world.ts';
 
 /**
@@ -8,8 +9,6 @@ import { type Chances, settingsFor, World } from './world.ts';
  * `HELIOTROPE_SEED=123 npx vitest run test/coordinator/seeds.test.ts`. While a world goes on it asserts that no step of an island is
  * merged twice, and that a coordinator that was killed comes back with every merge that it has committed (`world.ts`).
  */
-const ONE = process.env.HELIOTROPE_SEED;
-const seeds = (count: number): readonly number[] => (ONE === undefined ? [...Array(count).keys()] : [Number(ONE)]);
 
 const TROUBLE: Readonly<Record<string, Partial<Chances>>> = {
   'islands crash': { crash: 0.01 },
@@ -63,7 +62,7 @@ describe.each(Object.entries(TROUBLE))('when %s', (_, chances) => {
           expect.toSatisfy(within(settings.outer.graceS * 1000 + 300)),
         ]);
     }
-    if (ONE === undefined && chances.kill !== undefined) expect(kills).toBeGreaterThan(50);
+    if (ONE_SEED === undefined && chances.kill !== undefined) expect(kills).toBeGreaterThan(cases(200) / 4);
   });
 });
 
@@ -83,7 +82,7 @@ it.each(Object.entries(SETTINGS))(
         if (record.kind === 'merge') for (const name of record.missing) lost.add(name);
     }
     expect([...ways].toSorted()).toEqual(['island-3', 'relay:lisbon']);
-    if (ONE === undefined) expect(lost.size).toBeGreaterThan(0);
+    if (ONE_SEED === undefined) expect(lost.size).toBeGreaterThan(0);
   },
 );
 
@@ -101,7 +100,7 @@ it('a run whose islands exchange directly ends, and its books are right, also wh
     for (const { lost } of world.reductions) partly += lost?.length ?? 0;
     expect([seed, world.reductions.length > 0]).toEqual([seed, true]);
   }
-  if (ONE === undefined) expect([failed > 50, partly > 20]).toEqual([true, true]);
+  if (ONE_SEED === undefined) expect([failed > cases(100) / 2, partly > cases(100) / 5]).toEqual([true, true]);
 });
 
 /** `constructor` is a legal name, and every object has something under it; the others are as near to such as names can be. */

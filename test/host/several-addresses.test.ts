@@ -1,15 +1,19 @@
 import { mkdtempSync, rmSync } from 'node:fs';
-import { networkInterfaces, tmpdir } from 'node:os';
+import { syncBuiltinESMExports } from 'node:module';
+import os, { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { HostPort } from '../../src/host/network/port.ts';
 
-vi.mock('node:os', { spy: true });
-
 it('a link names each host before the second address of one, however many interfaces it has', async () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-port-'));
   const own = Array.from({ length: 12 }, (_, i) => ({ address: `172.17.${i}.1`, family: 'IPv4', internal: false }));
-  vi.mocked(networkInterfaces).mockReturnValue({ bridges: own } as never);
+  const interfaces = vi.spyOn(os, 'networkInterfaces').mockReturnValue({ bridges: own } as never);
+  syncBuiltinESMExports();
+  onTestFinished(() => {
+    interfaces.mockRestore();
+    syncBuiltinESMExports();
+  });
   const port = await HostPort.open({
     host: '0.0.0.0',
     port: 0,

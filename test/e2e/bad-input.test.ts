@@ -14,7 +14,7 @@ import { createServer } from 'node:net';
 import path from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
 import { beforeAll, describe, expect, it } from 'vitest';
-import { run, scratch, start, tinyRun } from './command.ts';
+import { LEARNING, run, scratch, start, tinyRun } from './command.ts';
 
 const asRoot = process.getuid?.() === 0;
 const mayMount =
@@ -183,7 +183,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
 
   it.skipIf(!mayMount)('a full disk', async () => {
     await onDisk('size=500k', async (disk) => {
-      const file = tinyRun(folder, 'full', { islands: 1, stop: { steps: 20 } });
+      const file = tinyRun(folder, 'full', { model: LEARNING.model, islands: 1, stop: { steps: 20 } });
       const outcome = await run(['train', file, '--runs', path.join(disk, 'runs')], folder);
       expect([outcome.status, outcome.stderr]).toEqual([
         1,
@@ -228,7 +228,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
     let base = '';
     beforeAll(async () => {
       base = scratch();
-      const training = start(['train', tinyRun(base, 'stopped', { islands: 2, stop: { steps: 1_000 } })], base);
+      const training = start(['train', tinyRun(base, 'stopped', { islands: 1, stop: { steps: 1_000 } })], base);
       await training.said(/step +[4-9]\d/);
       training.child.kill('SIGINT');
       expect((await training.done).status).toBe(130);
@@ -268,7 +268,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
         (made) =>
           writeFileSync(
             path.join(made, 'run.yaml'),
-            readFileSync(path.join(made, 'run.yaml'), 'utf8').replace('width: 64', 'width: 32'),
+            readFileSync(path.join(made, 'run.yaml'), 'utf8').replace('width: 32', 'width: 16'),
           ),
         /HELIO-3001.*elements where/,
       ],

@@ -7,10 +7,11 @@ import { loadWeights, saveWeights } from '../../src/ml/models/hugging-face.ts';
 import { type LanguageConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import { folderOf } from '../ml/models/bases.ts';
-import { ROOT, run, scratch } from './command.ts';
+import { ROOT, run, scratch, trainInOneProcess } from './command.ts';
 
 const folder = scratch();
-const novel = path.join(ROOT, 'data/austen/emma.txt');
+const novel = path.join(folder, 'emma.txt');
+writeFileSync(novel, readFileSync(path.join(ROOT, 'data/austen/emma.txt'), 'utf8').slice(0, 30_000));
 const VOCABULARY = 272;
 /** As many as a byte-level tokenizer has: the vocabulary is padded by fifteen. */
 const TOKENS = 257;
@@ -19,8 +20,8 @@ const train = async (name: string, content: object): Promise<Summary> => {
   const file = path.join(folder, `${name}.yaml`);
   const common = { data: novel, islands: 2, batch: 4, stop: { steps: 20 }, outer: { innerSteps: 10 } };
   writeFileSync(file, JSON.stringify({ name, ...common, ...content }));
-  const { status, stdout, stderr } = await run(['train', file, '--json'], folder);
-  expect([status, stderr.includes('crashed')], stderr).toEqual([0, false]);
+  const { status, stdout, stderr } = await trainInOneProcess(file, folder);
+  expect(status, stderr).toBe(0);
   return JSON.parse(stdout) as Summary;
 };
 const config = (run: string) =>

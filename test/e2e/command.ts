@@ -1,15 +1,16 @@
-import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
+import { type ChildProcess, fork, spawn, spawnSync } from 'node:child_process';
 import { existsSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { Saved } from '../../src/host/report/write-report.ts';
+import type { CommandRequest, Task } from './command-server.ts';
 
 /** Runs the real command in processes of its own, as a user would. */
 
 export const ROOT = path.resolve(import.meta.dirname, '../..');
-/** Where the data of {@link tinyRun} are. */
-const TINY_DATA = path.join(ROOT, 'data/austen');
-const MAIN = path.join(ROOT, 'src/cli/main.ts');
+/** The CLI under test: the bundle that `npm test` builds (scripts/bundle-cli.ts), or else the source. */
+export const MAIN = process.env.TEST_CLI ?? path.join(ROOT, 'src/cli/main.ts');
+const NODE_FLAGS = ['--disable-warning=ExperimentalWarning'];
 
 export interface Outcome {
   readonly status: number | null;
@@ -34,16 +35,17 @@ process.once('exit', () => {
   for (const child of running) child.kill('SIGKILL');
 });
 
+const environmentIn = (cwd: string): NodeJS.ProcessEnv => ({
+  ...process.env,
+  npm_lifecycle_event: '',
+  NO_COLOR: '1',
+  HELIOTROPE_HOME: path.join(cwd, 'home'),
+});
+
 export function start(args: readonly string[], cwd: string, env: NodeJS.ProcessEnv = {}): Running {
-  const child = spawn(process.execPath, ['--disable-warning=ExperimentalWarning', MAIN, ...args], {
+  const child = spawn(process.execPath, [...NODE_FLAGS, MAIN, ...args], {
     cwd,
-    env: {
-      ...process.env,
-      npm_lifecycle_event: '',
-      NO_COLOR: '1',
-      HELIOTROPE_HOME: path.join(cwd, 'home'),
-      ...env,
-    },
+    env: { ...environmentIn(cwd), ...env },
     stdio: ['ignore', 'pipe', 'pipe'],
   });
   running.add(child);
@@ -79,8 +81,43 @@ export function start(args: readonly string[], cwd: string, env: NodeJS.ProcessE
   return { child, done, said, stderr: () => stderr };
 }
 
-export const run = (args: readonly string[], cwd: string, env?: NodeJS.ProcessEnv): Promise<Outcome> =>
-  start(args, cwd, env).done;
+/** Commands that end by themselves and do not rely on the end of their process to release a port, a lock or a child. */
+const SHORT_COMMAND =
+  /^(status|runs|run|sample|export|receipts|invite|admit|token|pause|resume|drain|plan|ledger|deploy|meters|completion|site (audit|approve|revoke)|market (?!serve|order|provide))/;
+
+/** Processes of command-server.ts that wait for a task. */
+const idleServers: ChildProcess[] = [];
+
+function inServer(task: Task, cwd: string, env: NodeJS.ProcessEnv): Promise<Outcome> {
+  const server =
+    idleServers.pop() ??
+    fork(path.join(import.meta.dirname, 'command-server.ts'), [MAIN], {
+      execArgv: NODE_FLAGS,
+      env: environmentIn(cwd),
+      stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
+    });
+  return new Promise((resolve, reject) => {
+    const crashed = (status: number | null): void => reject(new Error(`${JSON.stringify(task)} exited with ${status}`));
+    server.once('exit', crashed).once('message', (outcome: Outcome) => {
+      idleServers.push(server.off('exit', crashed));
+      resolve(outcome);
+    });
+    server.send({ ...task, cwd, env: { ...environmentIn(cwd), ...env } } satisfies CommandRequest);
+  });
+}
+
+/** Runs a command to its end: a short one in a process that is reused, any other in its own. */
+export function run(args: readonly string[], cwd: string, env: NodeJS.ProcessEnv = {}): Promise<Outcome> {
+  // Other variables may be read when the program loads.
+  const isShort = SHORT_COMMAND.test(args.join(' ')) && Object.keys(env).every((name) => name === 'HELIOTROPE_HOME');
+  return isShort ? inServer({ args }, cwd, env) : start(args, cwd, env).done;
+}
+
+/**
+ * Like `train FILE --json`, with the host and all islands in one reused process. It costs less than half as much. Use it
+ * to test what a run learns and writes, and `run(['train', …])` to test processes, signals and terminal output.
+ */
+export const trainInOneProcess = (runFile: string, cwd: string): Promise<Outcome> => inServer({ runFile }, cwd, {});
 
 export const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-e2e-'));
 
@@ -90,20 +127,40 @@ export function reportIn(folder: string): Readonly<Record<string, unknown>> {
   return (JSON.parse(saved!) as Saved).answers;
 }
 
-/** Writes a run file for a tiny model on one novel; `more` replaces or adds top-level keys. */
+export const NOVEL = path.join(ROOT, 'data/austen/persuasion.txt');
+
+/** Settings for {@link tinyRun} in tests that assert how well a model learns: a whole novel and a wider model. */
+export const LEARNING = {
+  data: NOVEL,
+  model: { layers: 2, width: 64, heads: 4 },
+  tokenizer: { vocabularySize: 512 },
+  evaluation: { tokens: 8192 },
+} as const;
+
+let excerpt: string | undefined;
+/** The first chapters of the novel. The host and every island tokenize the whole corpus when they start. */
+function excerptFile(): string {
+  if (excerpt === undefined) {
+    excerpt = path.join(scratch(), 'persuasion.txt');
+    writeFileSync(excerpt, readFileSync(NOVEL, 'utf8').slice(0, 60_000));
+  }
+  return excerpt;
+}
+
+/** Writes the run file of the cheapest run that still learns; `more` replaces or adds top-level keys. */
 export function tinyRun(folder: string, name: string, more: Readonly<Record<string, unknown>> = {}): string {
   const file = path.join(folder, `${name}.yaml`);
   const tiny = {
-    data: path.join(TINY_DATA, 'persuasion.txt'),
-    model: { layers: 2, width: 64, heads: 4 },
-    tokenizer: { vocabularySize: 512 },
+    data: excerptFile(),
+    model: { layers: 1, width: 32, heads: 2 },
+    tokenizer: { vocabularySize: 300 },
     inner: { rate: 0.03 },
     context: 64,
     batch: 4,
     islands: 4,
     outer: { innerSteps: 10 },
     stop: { steps: 100 },
-    evaluation: { tokens: 8192 },
+    evaluation: { tokens: 1024 },
     ...more,
   };
   writeFileSync(file, JSON.stringify(tiny));

@@ -11,6 +11,7 @@ describe('commands beside training', { timeout: 120_000 }, () => {
   it('train --dry-run says what would happen, and makes nothing', async () => {
     const file = tinyRun(folder, 'plan', {
       model: { architecture: 'gpt2', layers: 2, width: 64, heads: 4 },
+      tokenizer: { vocabularySize: 512 },
       stop: { steps: 105 },
       islands: 9,
     });

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest';
 import { type Plan, plannedSteps } from '../../src/cli/plan.ts';
 import type { Summary } from '../../src/host/run/records.ts';
 import { ENDLESS_STEPS } from '../../src/protocol/endless.ts';
-import { run, scratch, tinyRun } from './command.ts';
+import { LEARNING, run, scratch, tinyRun } from './command.ts';
 
 describe('train --dry-run', { timeout: 240_000 }, () => {
   it('fits merges and validations into stop.minutes, beside the steps', () => {
@@ -35,7 +35,9 @@ describe('train --dry-run', { timeout: 240_000 }, () => {
   ])('tells the memory of an island within 10 %: %s', async (_, more, vocabularySize) => {
     const folder = scratch();
     const file = tinyRun(folder, 'memory', {
+      ...LEARNING,
       ...more,
+      evaluation: { tokens: 2048 },
       tokenizer: { vocabularySize },
       context: 128,
       islands: 2,

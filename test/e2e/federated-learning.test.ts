@@ -2,7 +2,7 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/host/run/records.ts';
-import { run, scratch, start } from './command.ts';
+import { run, scratch, start, trainInOneProcess } from './command.ts';
 
 describe('sites that do not agree', { timeout: 120_000 }, () => {
   const records = (label: (x: number, y: number) => boolean): string => {
@@ -74,7 +74,7 @@ describe('sites that do not agree', { timeout: 120_000 }, () => {
       ...{ batch: 32, inner: { rate: 0.5 } },
     };
     writeFileSync(file, JSON.stringify(job));
-    const { status, stdout, stderr } = await run(['train', file, '--json'], folder);
+    const { status, stdout, stderr } = await trainInOneProcess(file, folder);
     expect(status, stderr).toBe(0);
     const { validationLoss, steps } = JSON.parse(stdout) as Summary;
     expect(steps).toBe(100);

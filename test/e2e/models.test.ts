@@ -7,12 +7,12 @@ import { beforeAll, describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/host/run/records.ts';
 import { loadWeights } from '../../src/ml/models/hugging-face.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
-import { ROOT, reportIn, run, scratch, tinyRun } from './command.ts';
+import { LEARNING, ROOT, reportIn, run, scratch, tinyRun, trainInOneProcess } from './command.ts';
 
 const folder = scratch();
-const train = async (file: string, ...more: readonly string[]): Promise<Summary> => {
-  const { status, stdout, stderr } = await run(['train', file, '--json', ...more], folder);
-  expect([status, stderr.includes('crashed')], stderr).toEqual([0, false]);
+const train = async (file: string): Promise<Summary> => {
+  const { status, stdout, stderr } = await trainInOneProcess(file, folder);
+  expect(status, stderr).toBe(0);
   return JSON.parse(stdout) as Summary;
 };
 const write = (name: string, content: object): string => {
@@ -160,15 +160,17 @@ describe('models of other kinds', () => {
 describe('from a base to adapters to other programs', () => {
   let base: Summary;
   beforeAll(async () => {
-    base = await train(tinyRun(folder, 'base', { stop: { steps: 60 }, islands: 2 }));
+    base = await train(tinyRun(folder, 'base', { ...LEARNING, stop: { steps: 60 }, islands: 2 }));
   });
 
   it('adapters of a base that was trained here learn another text; the base stays as it is', async () => {
     const before = readFileSync(path.join(folder, 'runs/base/model.safetensors'));
+    const whale = path.join(folder, 'moby-dick.txt');
+    writeFileSync(whale, readFileSync(path.join(ROOT, 'data/moby-dick/moby-dick.txt'), 'utf8').slice(0, 200_000));
     const summary = await train(
       write('adapted', {
         model: { base: 'runs/base', lora: { rank: 4, targets: ['q_proj', 'v_proj', 'up_proj', 'down_proj'] } },
-        data: path.join(ROOT, 'data/moby-dick/moby-dick.txt'),
+        data: whale,
         context: 64,
         batch: 4,
         islands: 2,

@@ -2,9 +2,9 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/host/run/records.ts';
-import { ROOT, type Running, run, scratch, start, tinyRun } from './command.ts';
+import { ROOT, type Running, run, scratch, start, tinyRun, trainInOneProcess } from './command.ts';
 
-describe('secure aggregation in real processes', { timeout: 120_000 }, () => {
+describe('secure aggregation between real islands', { timeout: 120_000 }, () => {
   const folder = scratch();
 
   const trained = async (name: string, outer: object, steps: number) => {
@@ -13,7 +13,7 @@ describe('secure aggregation in real processes', { timeout: 120_000 }, () => {
       outer: { strategy: 'fedavg', innerSteps: 10, ...outer },
       stop: { steps },
     });
-    const { status, stdout, stderr } = await run(['train', file, '--json'], folder);
+    const { status, stdout, stderr } = await trainInOneProcess(file, folder);
     expect(status, stderr).toBe(0);
     return { summary: JSON.parse(stdout) as Summary, parameters: numbersOf(path.join(folder, 'runs', name)) };
   };
@@ -50,7 +50,7 @@ it('a run with differential privacy ends before it says more than its ε', { tim
     outer,
   };
   writeFileSync(file, JSON.stringify(job));
-  const { status, stdout, stderr } = await run(['train', file, '--json'], folder);
+  const { status, stdout, stderr } = await trainInOneProcess(file, folder);
   expect(status, stderr).toBe(0);
   const { merges, privacy, steps } = JSON.parse(stdout) as Summary;
   // Four sums of noise 2 are ε 4.73 (the same as one of noise 1); a fifth would be 5.37.
@@ -76,7 +76,7 @@ it('where some sites train each round, ε counts the rounds of the one that was 
     },
   };
   writeFileSync(path.join(folder, 'sampled.yaml'), JSON.stringify(job));
-  const { status, stdout, stderr } = await run(['train', 'sampled.yaml', '--json'], folder);
+  const { status, stdout, stderr } = await trainInOneProcess('sampled.yaml', folder);
   expect(status, stderr).toBe(0);
   const { merges, privacy } = JSON.parse(stdout) as Summary;
   // Three of five in each of six merges: no one can be in fewer than four of them, where it is in most.

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/host/run/records.ts';
-import { run, scratch, tinyRun } from './command.ts';
+import { run, scratch, tinyRun, trainInOneProcess } from './command.ts';
 
 describe('every strategy and rule trains a real model', { timeout: 120_000 }, () => {
   const folder = scratch();
@@ -36,10 +36,9 @@ describe('every strategy and rule trains a real model', { timeout: 120_000 }, ()
     ['median', { averaging: 'median', innerSteps: 10 }],
     ['multi-krum', { averaging: 'multi-krum', innerSteps: 10 }],
   ])('%s', async (name, outer) => {
-    const { status, stdout, stderr } = await run(
-      ['train', tinyRun(folder, name, { outer, stop: { steps: 60 } }), '--json'],
-      folder,
-    );
+    // Robust averaging needs enough islands to leave one out.
+    const file = tinyRun(folder, name, { outer, islands: 'averaging' in outer ? 4 : 2, stop: { steps: 60 } });
+    const { status, stdout, stderr } = await trainInOneProcess(file, folder);
     expect(status, stderr).toBe(0);
     const { validationLoss, steps } = JSON.parse(stdout) as Summary;
     expect(steps).toBe(60);
@@ -49,7 +48,7 @@ describe('every strategy and rule trains a real model', { timeout: 120_000 }, ()
   it('islands that are merged one by one measure the model that is saved, whatever comes back', async () => {
     const outer = { strategy: 'async', innerSteps: 10, momentum: 0.5, downCodec: 'int8' };
     const file = tinyRun(folder, 'one-by-one', { outer, stop: { steps: 60 } });
-    const { status, stdout, stderr } = await run(['train', file, '--json'], folder);
+    const { status, stdout, stderr } = await trainInOneProcess(file, folder);
     expect(status, stderr).toBe(0);
     const { validationLoss } = JSON.parse(stdout) as Summary;
     const { loss } = JSON.parse((await run(['eval', 'one-by-one', '--json'], folder)).stdout) as { loss: number };

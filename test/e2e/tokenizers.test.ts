@@ -7,7 +7,7 @@ import { loadWeights, saveWeights } from '../../src/ml/models/hugging-face.ts';
 import { type LanguageConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
-import { ROOT, run, scratch } from './command.ts';
+import { ROOT, run, scratch, trainInOneProcess } from './command.ts';
 
 /** Bases as users bring them: with a tokenizer of their own, and more rows in the embedding than it has tokens. */
 
@@ -54,7 +54,7 @@ async function train(name: string, content: object): Promise<Summary> {
       ...content,
     }),
   );
-  const { status, stdout, stderr } = await run(['train', file, '--json'], folder);
+  const { status, stdout, stderr } = await trainInOneProcess(file, folder);
   expect(status, stderr).toBe(0);
   return JSON.parse(stdout) as Summary;
 }

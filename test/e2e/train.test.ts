@@ -4,7 +4,17 @@ import { describe, expect, it } from 'vitest';
 import type { Curve } from '../../src/host/api/schema.ts';
 import type { LiveRecord, Summary } from '../../src/host/run/records.ts';
 import { decodeSafetensors } from '../../src/ml/tensor/safetensors.ts';
-import { processesWith, ROOT, reportIn, run, scratch, start, tinyRun } from './command.ts';
+import {
+  LEARNING,
+  NOVEL,
+  processesWith,
+  reportIn,
+  run,
+  scratch,
+  start,
+  tinyRun,
+  trainInOneProcess,
+} from './command.ts';
 
 /**
  * Validation loss after 100 steps. Measured over seeds 1 and 2: four islands that merge 3.85 and 3.85; one island
@@ -30,14 +40,14 @@ function mergesSoFar(folder: string): readonly (LiveRecord & { readonly kind: 'm
 describe('heliotrope train', { timeout: 300_000 }, () => {
   it('brings four islands below a loss that one alone does not reach, and leaves a complete folder', async () => {
     const folder = scratch();
-    const { status, stdout } = await run(['train', tinyRun(folder, 'four'), '--json'], folder);
+    const { status, stdout } = await run(['train', tinyRun(folder, 'four', LEARNING), '--json'], folder);
     expect(status).toBe(0);
     const summary = JSON.parse(stdout) as Summary;
     expect(summary).toMatchObject({ status: 'finished', islands: 4, steps: 100, tokens: 4 * 100 * 4 * 64 });
     expect(summary.validationLoss.before).toBeGreaterThan(6);
     expect(summary.validationLoss.after).toBeLessThan(BOUND);
-    const alone = await run(
-      ['train', tinyRun(folder, 'alone', { islands: 1, outer: { strategy: 'fedavg', innerSteps: 50 } }), '--json'],
+    const alone = await trainInOneProcess(
+      tinyRun(folder, 'alone', { ...LEARNING, islands: 1, outer: { strategy: 'fedavg', innerSteps: 50 } }),
       folder,
     );
     expect((JSON.parse(alone.stdout) as Summary).validationLoss.after).toBeGreaterThan(BOUND);
@@ -201,7 +211,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
   it('keeps an earlier run of the same name under a number', async () => {
     const folder = scratch();
     const file = tinyRun(folder, 'again', { islands: 1, stop: { steps: 10 } });
-    for (let i = 0; i < 3; i++) expect((await run(['train', file], folder)).status).toBe(0);
+    for (let i = 0; i < 3; i++) expect((await trainInOneProcess(file, folder)).status).toBe(0);
     const made = readdirSync(path.join(folder, 'runs')).filter((name) => !name.startsWith('.'));
     expect(made.sort()).toEqual(['again', 'again-1', 'again-2', 'latest']);
     expect(readlinkSync(path.join(folder, 'runs/latest'))).toBe('again');
@@ -247,7 +257,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
   it('loses nothing measurable with four bits a number, for a fifth of the bytes', async () => {
     const folder = scratch();
     const outer = { innerSteps: 10, upCodec: 'int4', downCodec: 'int4' };
-    const { stdout } = await run(['train', tinyRun(folder, 'bits', { outer }), '--json'], folder);
+    const { stdout } = await trainInOneProcess(tinyRun(folder, 'bits', { ...LEARNING, outer }), folder);
     const summary = JSON.parse(stdout) as Summary;
     expect(summary.validationLoss.after).toBeLessThan(BOUND);
     expect(summary.bytesPerIsland).toBeLessThan(summary.bytesPerIslandDataParallel / 45);
@@ -263,7 +273,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
       upCodec: 'e3m0',
       downCodec: 'int8',
     };
-    const { status, stdout } = await run(['train', tinyRun(folder, 'fragments', { outer }), '--json'], folder);
+    const { status, stdout } = await trainInOneProcess(tinyRun(folder, 'fragments', { ...LEARNING, outer }), folder);
     const summary = JSON.parse(stdout) as Summary;
     expect([status, summary.steps]).toEqual([0, 100]);
     expect(summary.validationLoss.after).toBeLessThan(BOUND);
@@ -275,13 +285,15 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
 
   it('trains on JSON Lines with a tokenizer that another run has made', async () => {
     const folder = scratch();
-    const novel = readFileSync(path.join(ROOT, 'data/austen/persuasion.txt'), 'utf8');
+    const novel = readFileSync(NOVEL, 'utf8').slice(0, 60_000);
     const lines = novel.split('\n\n').map((text) => JSON.stringify({ text }));
     writeFileSync(path.join(folder, 'paragraphs.jsonl'), `${lines.join('\n')}\n`);
     const short = { islands: 1, stop: { steps: 20 }, data: 'paragraphs.jsonl' };
-    expect((await run(['train', tinyRun(folder, 'first', short)], folder)).status).toBe(0);
+    expect(
+      (await trainInOneProcess(tinyRun(folder, 'first', { ...short, tokenizer: LEARNING.tokenizer }), folder)).status,
+    ).toBe(0);
     const tokenizer = { path: 'runs/first/tokenizer.json' };
-    const { stdout } = await run(['train', tinyRun(folder, 'second', { ...short, tokenizer }), '--json'], folder);
+    const { stdout } = await trainInOneProcess(tinyRun(folder, 'second', { ...short, tokenizer }), folder);
     expect(JSON.parse(stdout) as Summary).toMatchObject({ status: 'finished', vocabularySize: 512, steps: 20 });
   });
 

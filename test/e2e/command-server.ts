@@ -1,0 +1,67 @@
+/**
+ * A process that runs CLI commands one after another, so that each does not pay for starting Node and loading the
+ * program. Its argument is the CLI's `main` file; `command.ts` decides which commands come here.
+ */
+import path from 'node:path';
+import { pathToFileURL } from 'node:url';
+import type { ServeLine } from '../../src/host/run/records.ts';
+import type { Outcome } from './command.ts';
+
+export type Task = { readonly args: readonly string[] } | { readonly runFile: string };
+export type CommandRequest = Task & { readonly cwd: string; readonly env: NodeJS.ProcessEnv };
+
+const main = process.argv[2]!;
+const program = path.join(path.dirname(main), `run-command${path.extname(main)}`);
+const { runCommand } = await import(pathToFileURL(program).href);
+const heliotrope = (...args: readonly string[]): Promise<number> => runCommand([process.execPath, main, ...args]);
+
+const output = { stdout: '', stderr: '' };
+let onOutput = (): void => {};
+for (const name of ['stdout', 'stderr'] as const)
+  process[name].write = (chunk: string | Uint8Array, ...rest: unknown[]) => {
+    output[name] += Buffer.from(chunk).toString();
+    onOutput();
+    (rest.find((each) => typeof each === 'function') as (() => void) | undefined)?.();
+    return true;
+  };
+
+const serveLines = (): readonly ServeLine[] =>
+  output.stdout
+    .split('\n')
+    .slice(0, -1)
+    .map((line) => JSON.parse(line) as ServeLine);
+
+/** `serve` and one `join` for each island, with the arguments that `train` gives them. Stdout is the summary. */
+async function train(runFile: string): Promise<Outcome> {
+  const serving = Promise.withResolvers<ServeLine & { readonly kind: 'serving' }>();
+  onOutput = () => {
+    const line = serveLines().find((each) => each.kind === 'serving');
+    if (line !== undefined) serving.resolve(line);
+  };
+  const host = heliotrope('serve', runFile, '--host', '127.0.0.1', '--port', '0', '--jsonl');
+  const served = await Promise.race([serving.promise, host]);
+  onOutput = () => {};
+  if (typeof served === 'number') return { status: served, ...output };
+  const { invitation, folder } = served;
+  const islands = Array.from({ length: served.islands }, (_, i) => {
+    const name = `island-${i + 1}`;
+    const places = ['--state', path.join(folder, 'islands', name), '--run-folder', folder];
+    return heliotrope('join', invitation, '--name', name, '--threads', '1', '--quiet', ...places);
+  });
+  const statuses = await Promise.all([host, ...islands]);
+  const summary = serveLines().find((each) => each.kind === 'result')?.summary;
+  return { status: Math.max(...statuses), stdout: JSON.stringify(summary ?? null), stderr: output.stderr };
+}
+
+// Some commands listen for signals until their process ends.
+process.setMaxListeners(0);
+process.on('disconnect', () => process.exit());
+process.on('message', async (request: CommandRequest) => {
+  process.chdir(request.cwd);
+  for (const name of Object.keys(process.env)) delete process.env[name];
+  Object.assign(process.env, request.env);
+  Object.assign(output, { stdout: '', stderr: '' });
+  process.send!(
+    'runFile' in request ? await train(request.runFile) : { status: await heliotrope(...request.args), ...output },
+  );
+});

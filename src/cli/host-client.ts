@@ -1,8 +1,9 @@
 import { randomUUID } from 'node:crypto';
-import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { HelioError } from '../errors.ts';
 import { Grants } from '../host/access/grants.ts';
+import { readAdminToken } from '../host/folder/admin-token.ts';
+import { findSecrets, missingSecrets } from '../host/folder/run-secrets.ts';
 import { marketFolder } from '../host/market/market-host.ts';
 import { lastServed, readServed } from '../host/network/addresses.ts';
 import { type Address, addressOfUrl, ask as askAt, type Question } from '../host/network/ask.ts';
@@ -30,7 +31,7 @@ const TOKEN_S = 3_600;
  */
 export async function askCoordinator<T>(folder: string, method: Method, at: string, body?: unknown): Promise<T> {
   const served = readServed(folder);
-  const token = readFileSync(path.join(folder, 'run.admin'), 'utf8').trim();
+  const token = tokenOf(folder);
   const remedy = `Start it: \`heliotrope serve --resume ${path.basename(folder)}\`.`;
   const own = served.name === undefined ? at : at.replace(/^\/v1/, `/v1/runs/${served.name}/coordinator`);
   return ask<T>({ ...here(served), token, remedy }, method, own, body);
@@ -39,8 +40,15 @@ export async function askCoordinator<T>(folder: string, method: Method, at: stri
 /** What its host says of a run on this machine, also of one that has no coordinator yet. @throws HelioError as {@link askCoordinator} */
 export async function askAboutRun<T>(folder: string): Promise<T> {
   const served = readServed(folder);
-  const token = readFileSync(path.join(folder, 'run.admin'), 'utf8').trim();
+  const token = tokenOf(folder);
   return ask<T>({ ...here(served), token, remedy: '' }, 'GET', `/v1/runs/${path.basename(folder)}`, undefined);
+}
+
+/** @throws HelioError HELIO-4002 for a folder that came without its secrets: no coordinator here can be serving it */
+function tokenOf(folder: string): string {
+  if (findSecrets(folder) !== undefined) return readAdminToken(folder);
+  const { what, remedy } = missingSecrets(folder);
+  throw new HelioError('HELIO-4002', what, remedy);
 }
 
 /** Who hosts a run of this folder: the process that served it last, or the host of many. */

@@ -1,17 +1,16 @@
-import path from 'node:path';
 import type { SignedReceipt } from '../coordinator/store/receipts.ts';
 import { HelioError } from '../errors.ts';
 import type { ReceiptOfFile } from '../host/archive/receipt-lines.ts';
-import { keptIdentity } from '../host/folder/identity-file.ts';
 import { keptJobOf } from '../host/folder/run-file.ts';
 import { runIdentity } from '../host/folder/run-identity.ts';
+import { runPublicKeyOf } from '../host/folder/run-key.ts';
 import { openStores } from '../host/folder/stores.ts';
 import { lastServed } from '../host/network/addresses.ts';
 import { askCoordinator } from './host-client.ts';
 
 /** What the host of a run on this machine has signed, the newest first: asked of it, or read where nobody serves it now. */
 export async function receiptsOf(folder: string, island?: string): Promise<readonly ReceiptOfFile[]> {
-  const { publicKey: host } = await keptIdentity(path.join(folder, 'run.key'));
+  const host = await runPublicKeyOf(folder);
   const query = island === undefined ? '' : `?island=${encodeURIComponent(island)}`;
   if (lastServed(folder) !== undefined) {
     try {

@@ -1,5 +1,5 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { existsSync, rmSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import path from 'node:path';
 import { getRequestListener } from '@hono/node-server';
@@ -27,6 +27,7 @@ import { Refused } from './external/receive-model.ts';
 import { type Hosting, readHosting, writeHosting } from './folder/hosting-file.ts';
 import { latestRun, listRuns } from './folder/run-folder.ts';
 import { lockFolder } from './folder/run-lock.ts';
+import { removeRunFolder } from './folder/run-secrets.ts';
 import { withHomes } from './homes/with-homes.ts';
 import { HostedRun, type HostedRunOptions, invitationOf, type Stage } from './hosted-run.ts';
 import { atRest, type ChangeAtRest, standingAtRest } from './live/at-rest.ts';
@@ -421,7 +422,7 @@ export class RunHost implements Runs {
     const unlock = lockFolder(folder);
     try {
       await this.#options.cluster?.remove(run);
-      rmSync(folder, { recursive: true, force: true });
+      removeRunFolder(folder);
       this.#runs.delete(run);
     } finally {
       unlock();

@@ -3,6 +3,7 @@ import path from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
 import { describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/host/run/records.ts';
+import { readSecret } from '../host/secrets.ts';
 import { run, scratch, start, tinyRun } from './command.ts';
 
 /** What whoever runs a coordinator for weeks does with it. */
@@ -100,7 +101,7 @@ describe('a coordinator as a service', { timeout: 300_000 }, () => {
     );
     for (const secret of [
       new URL(announced).hash.split('=')[1]!.slice(0, 60),
-      readFileSync(path.join(folder, 'runs/service/run.admin'), 'utf8'),
+      readSecret(path.join(folder, 'runs/service'), 'run.admin'),
     ])
       expect(stderr).not.toContain(secret);
     const again = await run(['serve', file, '--config', 'serve.yaml'], folder);

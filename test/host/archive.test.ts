@@ -22,6 +22,7 @@ import { initialState, react } from '../../src/coordinator/run.ts';
 import { unpackRun } from '../../src/host/archive/archive-file.ts';
 import { withoutKeys } from '../../src/host/archive/archive-history.ts';
 import { keptIdentity } from '../../src/host/folder/identity-file.ts';
+import { findSecrets, secretFile } from '../../src/host/folder/run-secrets.ts';
 import { openStores } from '../../src/host/folder/stores.ts';
 import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { settingsFor, World } from '../coordinator/world.ts';
@@ -111,7 +112,7 @@ describe('an archive of a run', () => {
     const { context, runs, printed } = place();
     expect(await importRun(archiveOf(entriesOf()), {}, context)).toBe(0);
     const folder = path.join(runs, 'taken');
-    expect(readdirSync(runs).toSorted()).toEqual(['latest', 'taken']);
+    expect(readdirSync(runs).toSorted()).toEqual(['.secrets', 'latest', 'taken']);
     expect(readFileSync(path.join(folder, 'blobs', hash))).toEqual(tensor);
     const { store } = await openStores({ store: undefined, blobs: undefined }, folder, 'taken-0123abcd');
     const history = await store.history();
@@ -147,16 +148,17 @@ describe('an archive of a run', () => {
     expect(readdirSync(folder).toSorted()).toEqual([
       'blobs',
       'config.json',
-      'run.admin',
       'run.id',
       'run.lock.sqlite',
       'run.sqlite',
       'run.yaml',
+      'secrets.json',
     ]);
+    expect(readdirSync(findSecrets(folder)!)).toEqual(['run.admin']);
     expect(readdirSync(path.join(folder, 'blobs'))).toEqual([hash]);
-    const token = readFileSync(path.join(folder, 'run.admin'), 'utf8');
+    const token = readFileSync(secretFile(folder, 'run.admin'), 'utf8');
     expect(token).toMatch(/^[\w-]{32}$/);
-    expect(statSync(path.join(folder, 'run.admin')).mode & 0o777).toBe(0o600);
+    expect(statSync(secretFile(folder, 'run.admin')).mode & 0o777).toBe(0o600);
     expect(printed.join('')).toMatch(/The host's keys in the file were not imported.*13 files that do not belong/s);
   });
 
@@ -165,9 +167,10 @@ describe('an archive of a run', () => {
     const keys = { 'run.key': text('the key'), 'tls.key.pem': text('tls'), 'run.admin': text('known') };
     expect(await importRun(archiveOf(entriesOf(keys)), { withKeys: true }, context)).toBe(0);
     const folder = path.join(runs, 'taken');
-    expect(readFileSync(path.join(folder, 'run.key'), 'utf8')).toBe('the key');
-    for (const name of ['run.key', 'tls.key.pem']) expect(statSync(path.join(folder, name)).mode & 0o777).toBe(0o600);
-    expect(readFileSync(path.join(folder, 'run.admin'), 'utf8')).not.toBe('known');
+    expect(readFileSync(secretFile(folder, 'run.key'), 'utf8')).toBe('the key');
+    for (const name of ['run.key', 'tls.key.pem'] as const)
+      expect(statSync(secretFile(folder, name)).mode & 0o777).toBe(0o600);
+    expect(readFileSync(secretFile(folder, 'run.admin'), 'utf8')).not.toBe('known');
   });
 
   it('that is written with keys is for nobody else to read, and its islands keep theirs', async () => {

@@ -3,6 +3,7 @@ import {
   closeSync,
   cpSync,
   createWriteStream,
+  existsSync,
   mkdirSync,
   mkdtempSync,
   openSync,
@@ -28,7 +29,9 @@ import { RECEIPTS_FILE } from '../../host/archive/receipt-lines.ts';
 import { keptJobOf } from '../../host/folder/run-file.ts';
 import { createRunFolder, findRun, readJson } from '../../host/folder/run-folder.ts';
 import { adminTokenOf, runIdentity } from '../../host/folder/run-identity.ts';
+import { runKeyOf } from '../../host/folder/run-key.ts';
 import { refuseIfHosted } from '../../host/folder/run-lock.ts';
+import { isRunSecret, secretFile } from '../../host/folder/run-secrets.ts';
 import { openStores } from '../../host/folder/stores.ts';
 import { hubNameOf } from '../../host/hub-model.ts';
 import type { Summary } from '../../host/run/records.ts';
@@ -66,6 +69,7 @@ export async function exportRun(run: string, options: ExportOptions, context: Co
         return name === '' || (name === 'adapter' && statSync(source).isDirectory()) || isOfRun(name, withKeys);
       },
     });
+    if (withKeys) await copyKeys(folder, scratch);
     const { store, blobs } = await openStores(
       { store: undefined, blobs: undefined },
       folder,
@@ -94,6 +98,15 @@ export async function exportRun(run: string, options: ExportOptions, context: Co
   if (context.json) printJson({ run: job.name, file: out });
   else print(`${job.name} is in ${path.relative('', out)}. Elsewhere: heliotrope runs import ${path.basename(out)}`);
   return 0;
+}
+
+/** @throws HelioError HELIO-3001 when the run's keys are missing: an archive must not silently lack them */
+async function copyKeys(folder: string, into: string): Promise<void> {
+  await runKeyOf(folder);
+  for (const name of ['run.key', 'tls.key.pem'] as const) {
+    const file = secretFile(folder, name);
+    if (existsSync(file)) cpSync(file, path.join(into, name));
+  }
 }
 
 /** Makes a run of this folder of what was exported; it is resumed as any other. Everything is looked at before anything of it is kept. */
@@ -149,7 +162,8 @@ interface Taken {
 
 async function takeOver(unpacked: string, folder: string, history: History, { run, asHost }: Taken): Promise<void> {
   for (const name of readdirSync(unpacked))
-    if (name !== HISTORY) renameSync(path.join(unpacked, name), path.join(folder, name));
+    if (name !== HISTORY)
+      renameSync(path.join(unpacked, name), isRunSecret(name) ? secretFile(folder, name) : path.join(folder, name));
   const { store } = await openStores({ store: undefined, blobs: undefined }, folder, runIdentity(run, folder));
   await store.load(history);
   if (asHost) await takeReceipts(folder, store);

@@ -1,9 +1,9 @@
 import path from 'node:path';
 import { HelioError } from '../../errors.ts';
-import { keptIdentity } from '../../host/folder/identity-file.ts';
 import { type Issued, issuedIn, noteIssued } from '../../host/folder/invitations-file.ts';
 import { openingCommand } from '../../host/folder/resume-command.ts';
 import { findRun, readJson } from '../../host/folder/run-folder.ts';
+import { runKeyOf } from '../../host/folder/run-key.ts';
 import { inviteTo, isOnlyHere, newInvitationId, readServed } from '../../host/network/addresses.ts';
 import type { Summary } from '../../host/run/records.ts';
 import { integer } from '../../host/words/format.ts';
@@ -55,7 +55,7 @@ export async function invite(run: string, options: InviteOptions, context: Comma
   const served = readServed(folder);
   const id = newInvitationId();
   const expiresAt = Math.floor(Date.now() / 1000 + expires);
-  const link = await inviteTo(served, await keptIdentity(path.join(folder, 'run.key')), {
+  const link = await inviteTo(served, await runKeyOf(folder), {
     id,
     uses,
     expiresAt,

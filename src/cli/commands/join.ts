@@ -79,7 +79,11 @@ export async function join(
   // What stands on a command line is seen by all users of a machine; the environment is not.
   const where = argument ?? context.environment.HELIOTROPE_INVITATION;
   if (where === undefined) return listRuns(context);
-  const identity = await keptIdentity(path.join(options.state ?? stateFolder(context.environment), 'island.key'));
+  // `train` sets HELIOTROPE_KEY_FILE: its islands keep their checkpoints in the run folder, but not their keys.
+  const identity = await keptIdentity(
+    context.environment.HELIOTROPE_KEY_FILE ||
+      path.join(options.state ?? stateFolder(context.environment), 'island.key'),
+  );
   const controller = new AbortController();
   stopSignal().addEventListener('abort', () => controller.abort());
   // With the parent gone nobody would start us again or read what we write: leave at once.

@@ -7,7 +7,7 @@ import type { RunSettings, RunState } from '../state.ts';
 import type { BlobStore } from '../store/blobs.ts';
 import type { RunStore } from '../store/run-store.ts';
 import type { DataSource } from './data-source.ts';
-import type { JoinRequest } from './http.ts';
+import type { HttpOptions, JoinRequest } from './http.ts';
 import type { JoinCodeServer } from './join-code-routes.ts';
 import type { Machine } from './peer.ts';
 import type { Traffic } from './traffic-counter.ts';
@@ -56,6 +56,7 @@ export interface ServerOptions {
   readonly sign: (text: string) => Promise<string>;
   /** The host's token for the HTTP API. */
   readonly adminToken: string;
+  readonly isAdminToken?: HttpOptions['isAdminToken'];
   readonly version: string;
   /** A clock that does not run backwards, and the time of day in seconds since 1970. */
   readonly nowMs: () => number;

@@ -175,6 +175,7 @@ export class RunServer {
       run,
       steps: settings.steps,
       adminToken,
+      isAdminToken: options.isAdminToken,
       state: () => this.#machine.state,
       machines: () => this.machines,
       links: () => this.links,

@@ -65,7 +65,8 @@ export function hostApi(options: ApiOptions): HostApi {
   app.openAPIRegistry.registerComponent('securitySchemes', 'token', {
     type: 'http',
     scheme: 'bearer',
-    description: 'Of `heliotrope token make`; for one run also the text of `run.admin` in its folder.',
+    description:
+      'Of `heliotrope token make`; for one run also the text of its `run.admin` (`heliotrope runs secrets RUN`).',
   });
   app.openAPIRegistry.registerComponent('securitySchemes', 'cookie', {
     type: 'apiKey',

@@ -1,4 +1,3 @@
-import path from 'node:path';
 import { HelioError } from '../../errors.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import { mergedCodec } from '../../outer/settings.ts';
@@ -7,8 +6,8 @@ import { isExternal, onlyPyTorch } from '../../protocol/external.ts';
 import { readInvitation } from '../../protocol/invitation.ts';
 import { unitOf } from '../../protocol/job.ts';
 import { isQuestion } from '../../protocol/question.ts';
-import { keptIdentity } from '../folder/identity-file.ts';
 import { runIdentity } from '../folder/run-identity.ts';
+import { runPublicKeyOf } from '../folder/run-key.ts';
 import type { RunSource } from '../run-source.ts';
 import type { Offer } from './schema.ts';
 
@@ -28,7 +27,7 @@ export async function offerOf(source: RunSource, invitation: string | undefined,
       'Ask the host for one, and open the whole link.',
     );
   const { run, folder, job, parameters } = source;
-  const { publicKey } = await keptIdentity(path.join(folder, 'run.key'));
+  const publicKey = await runPublicKeyOf(folder);
   await readInvitation(invitation, publicKey, runIdentity(job.name, folder), nowS);
   const { state, islands, tokens } = source.now();
   const closed = CLOSED[state];

@@ -1,15 +1,14 @@
-import { timingSafeEqual } from 'node:crypto';
-import { readFileSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import path from 'node:path';
 import type { Context } from 'hono';
 import { getCookie, setCookie } from 'hono/cookie';
 import type { Grants } from '../access/grants.ts';
 import type { Visitor } from '../access/visitor.ts';
+import { isAdminToken } from '../folder/admin-token.ts';
 import { listRuns } from '../folder/run-folder.ts';
 import { type Guard, incomingOf } from './guard.ts';
 
-/** Who asks: a browser by its cookie, a program by its token, the command line by what is in the run's folder. */
+/** Who asks: a browser by its cookie, a program by its token, the command line by the run's operator token. */
 
 const SESSION_S = 30 * 86_400;
 
@@ -50,24 +49,13 @@ export function visitorOf(c: Context, options: SignInOptions, guard: Guard): Vis
 
 function byToken(c: Context, token: string, { grants, folder }: SignInOptions): Visitor | undefined {
   const [, run] = /^\/v1\/runs\/([A-Za-z0-9][A-Za-z0-9._-]{0,95})(?:\/|$)/.exec(c.req.path) ?? [];
-  if (run !== undefined && isAdmin(path.join(folder, run), token))
+  if (run !== undefined && isAdminToken(path.join(folder, run), token, incomingOf(c)))
     return { role: 'operator', run, island: null, name: 'run.admin' };
   const found = grants.find(token, 'token');
   if (found !== undefined || c.req.path !== '/metrics') return found;
   // Whoever watches one run has its metrics with the token of that run.
-  const own = listRuns(folder).find((each) => isAdmin(path.join(folder, each), token));
+  const own = listRuns(folder).find((each) => isAdminToken(path.join(folder, each), token, incomingOf(c)));
   return own === undefined ? undefined : { role: 'operator', run: own, island: null, name: 'run.admin' };
-}
-
-/** The token that a run has in its folder is for that run alone. */
-function isAdmin(folder: string, token: string): boolean {
-  try {
-    const [given, admin] = [Buffer.from(token), readFileSync(path.join(folder, 'run.admin'))];
-    const known = Buffer.from(admin.toString().trim());
-    return known.length >= 32 && given.length === known.length && timingSafeEqual(given, known);
-  } catch {
-    return false;
-  }
 }
 
 /** Turns a link that was never used into a cookie. */

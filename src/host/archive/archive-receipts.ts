@@ -5,14 +5,14 @@ import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { writeWhole } from '../../files.ts';
 import { isGenuine } from '../../protocol/receipts.ts';
-import { keptIdentity } from '../folder/identity-file.ts';
+import { runPublicKeyOf } from '../folder/run-key.ts';
 import { RECEIPTS_FILE, readReceipts, receiptLine } from './receipt-lines.ts';
 
 /** Receipts are part of an archive, so that they can be checked wherever the run is. */
 
 /** For an archive. */
 export async function receiptsOf(store: RunStore, folder: string): Promise<Readable> {
-  const { publicKey } = await keptIdentity(path.join(folder, 'run.key'));
+  const publicKey = await runPublicKeyOf(folder);
   return Readable.from(
     (async function* () {
       for await (const page of store.allReceipts())
@@ -25,7 +25,7 @@ export async function receiptsOf(store: RunStore, folder: string): Promise<Reada
 export async function takeReceipts(folder: string, store: RunStore): Promise<void> {
   const file = path.join(folder, RECEIPTS_FILE);
   if (!existsSync(file)) return;
-  const { publicKey } = await keptIdentity(path.join(folder, 'run.key'));
+  const publicKey = await runPublicKeyOf(folder);
   const others: string[] = [];
   let page: SignedReceipt[] = [];
   for await (const { receipt, signature, host } of readReceipts(file, () => {})) {

@@ -21,6 +21,7 @@ import { isOfModel } from '../folder/model-files.ts';
 import { readRunFile, writeRunFile } from '../folder/run-file.ts';
 import { moveAside } from '../folder/run-folder.ts';
 import { lockFolder, refuseIfHosted } from '../folder/run-lock.ts';
+import { findSecrets, isRunSecret, secretFile, separateSecrets } from '../folder/run-secrets.ts';
 import { movePaths } from '../run/open-run.ts';
 import type { SharedRun } from './tables.ts';
 
@@ -35,7 +36,8 @@ const SMALL_BYTES = 2 ** 15;
 const isLog = (file: string): boolean => /\.(jsonl|log)$/.test(file) && file !== 'invitations.jsonl';
 
 const BESIDE = /^(run\.admin|invitations\.jsonl|(members|checks|homes|rental)\.json)$/;
-const SECRET = /^(run\.(key|admin)|tls\.key\.pem|invitations\.jsonl|members\.json)$/;
+const placeOf = (folder: string, file: string): string =>
+  isRunSecret(file) ? secretFile(folder, file) : path.join(folder, file);
 const isCopied = (file: string): boolean =>
   !/^(history\.json|blobs\/.*)$/.test(file) && (isOfModel(file) || isOfRun(file, true) || BESIDE.test(file));
 
@@ -71,7 +73,7 @@ export class FolderCopy {
   constructor(folder: string, target: CopyTarget, restored: Restored = new Map()) {
     this.#target = target;
     this.#copied = new Map(
-      [...restored].map(([file, content]) => [file, { ...markOf(path.join(folder, file))!, content }]),
+      [...restored].map(([file, content]) => [file, { ...markOf(placeOf(folder, file))!, content }]),
     );
   }
 
@@ -94,7 +96,7 @@ export class FolderCopy {
   }
 
   async #copy(folder: string, file: string): Promise<void> {
-    const place = path.join(folder, file);
+    const place = placeOf(folder, file);
     const now = markOf(place);
     const before = this.#copied.get(file);
     // It may have been renamed since it was listed.
@@ -103,7 +105,7 @@ export class FolderCopy {
     const content =
       file === 'run.yaml'
         ? textOf(new TextEncoder().encode(portableRunFile(folder)))
-        : await this.#store(place, SECRET.test(file), known);
+        : await this.#store(place, isRunSecret(file), known);
     if (!(await this.#target.write(file, JSON.stringify(content)))) return;
     this.#copied.set(file, { ...now, content });
     if (before === undefined) return;
@@ -151,7 +153,9 @@ function readAt(descriptor: number, at: number, length: number): Uint8Array {
 function filesIn(folder: string): readonly string[] {
   const names = readdirSync(folder);
   const adapter = names.includes('adapter') ? readdirSync(path.join(folder, 'adapter')) : [];
-  return [...names, ...adapter.map((name) => `adapter/${name}`)];
+  const secrets = readdirSync(findSecrets(folder) ?? folder).filter(isRunSecret);
+  // Secrets first: a copy that has run.yaml counts as whole.
+  return [...new Set([...secrets, ...names, ...adapter.map((name) => `adapter/${name}`)])];
 }
 
 /** With paths that hold wherever the folder is. */
@@ -180,7 +184,7 @@ export async function restoreFolder(
     );
   const before = existsSync(folder) ? readHosting(folder) : undefined;
   if (existsSync(folder)) refuseIfHosted(folder);
-  if (before?.copy === copy && before.host === host) return new Map();
+  if (before?.copy === copy && before.host === host && findSecrets(folder) !== undefined) return new Map();
   if (existsSync(folder) && before?.copy !== copy) moveAside(folder);
   return writeFiles(folder, files, blobs);
 }
@@ -217,18 +221,24 @@ export const mostBytesOf = (files: ReadonlyMap<string, string>): number =>
 
 async function writeFiles(folder: string, files: ReadonlyMap<string, string>, blobs: BlobStore): Promise<Restored> {
   const restored = new Map<string, Content>();
+  try {
+    makeFolder(folder);
+  } catch (error) {
+    throw explainSystemError(error, `write ${folder}`);
+  }
+  separateSecrets(folder, 'recreate');
   // That it is finished is said last: whoever reads that finds its model.
   const inOrder = [...files].toSorted(([a], [b]) => Number(a === 'summary.json') - Number(b === 'summary.json'));
   for (const [file, text] of inOrder) {
     // Whoever may write into the database names no file outside of the folder.
     if (!isCopied(file)) continue;
     const content = contentSchema.parse(JSON.parse(text));
-    const place = path.join(folder, file);
+    const place = placeOf(folder, file);
     const part = `${place}.part`;
     try {
       makeFolder(path.dirname(place));
       rmSync(part, { force: true });
-      const mode = SECRET.test(file) ? 0o600 : 0o666;
+      const mode = isRunSecret(file) ? 0o600 : 0o666;
       appendFileSync(part, 'text' in content ? Buffer.from(content.text, 'base64') : '', { mode });
       for (const hash of piecesOf(content)) appendFileSync(part, await blobs.get(hash));
       renameSync(part, place);

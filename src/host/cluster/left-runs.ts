@@ -1,8 +1,8 @@
-import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { readHosting } from '../folder/hosting-file.ts';
 import { listRuns } from '../folder/run-folder.ts';
 import { lockFolder } from '../folder/run-lock.ts';
+import { removeRunFolder } from '../folder/run-secrets.ts';
 import type { Cluster } from './cluster.ts';
 import type { Look } from './presence.ts';
 import { removedOf } from './tables.ts';
@@ -77,7 +77,7 @@ export class LeftRuns {
       if (held.has(name) || readHosting(folder)?.copy !== copy) continue;
       try {
         const unlock = lockFolder(folder);
-        rmSync(folder, { recursive: true, force: true });
+        removeRunFolder(folder);
         unlock();
         options.say(`${name} was removed at another host: it is gone here, too`);
       } catch (error) {

@@ -5,8 +5,9 @@ import { HelioError } from '../../errors.ts';
 import { MODEL_AWAITED } from '../../protocol/external.ts';
 import { readInvitation } from '../../protocol/invitation.ts';
 import { RefusedForNow } from '../../protocol/refusal.ts';
-import { keptIdentity } from '../folder/identity-file.ts';
+import { removeLocalToken, writeLocalToken } from '../folder/admin-token.ts';
 import { adminTokenOf, runIdentity } from '../folder/run-identity.ts';
+import { runKeyOf } from '../folder/run-key.ts';
 import { standingLink } from '../network/addresses.ts';
 import type { HostPort } from '../network/port.ts';
 import type { AwaitedRun } from '../run/open-run.ts';
@@ -46,9 +47,11 @@ export class AwaitedModel {
   static async begin(opened: AwaitedRun, port: HostPort, waitS: number): Promise<AwaitedModel> {
     const { folder, awaits } = opened;
     const run = runIdentity(awaits.name, folder);
-    const identity = await keptIdentity(path.join(folder, 'run.key'));
+    const identity = await runKeyOf(folder);
     // Commands on this machine ask for the run with it.
     adminTokenOf(folder);
+    if (port.isAnnounced) removeLocalToken(folder);
+    else writeLocalToken(folder);
     // A process that was killed leaves what it had received.
     rmSync(partIn(folder), { force: true });
     const link = await standingLink(folder, port.served(run, path.basename(folder)), identity);
@@ -73,6 +76,7 @@ export class AwaitedModel {
   /** The wait is over here, and goes on where the run is resumed. */
   end(): void {
     clearTimeout(this.#timer);
+    removeLocalToken(this.#opened.folder);
     this.#given.resolve(undefined);
   }
 

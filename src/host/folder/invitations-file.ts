@@ -1,8 +1,8 @@
 import { appendFileSync, readFileSync } from 'node:fs';
-import path from 'node:path';
 import { z } from 'zod';
 import { explainSystemError } from '../../errors.ts';
 import type { Invitation } from '../../protocol/invitation.ts';
+import { secretFile } from './run-secrets.ts';
 
 /**
  * Invitations that were made here, so that they can be revoked even if nobody noted the ID. The coordinator knows only invitations with which an
@@ -26,7 +26,7 @@ const issuedSchema = z.object({
 
 /** @throws HelioError when it cannot be written */
 export function noteIssued(folder: string, { id, uses, expiresAt, by, checked }: Issued): void {
-  const file = path.join(folder, FILE);
+  const file = secretFile(folder, FILE);
   try {
     appendFileSync(file, `${JSON.stringify({ id, uses, expiresAt, by, checked })}\n`, { mode: 0o600 });
   } catch (error) {
@@ -38,7 +38,7 @@ export function noteIssued(folder: string, { id, uses, expiresAt, by, checked }:
 export function issuedIn(folder: string): ReadonlyMap<string, Issued> {
   let text: string;
   try {
-    text = readFileSync(path.join(folder, FILE), 'utf8');
+    text = readFileSync(secretFile(folder, FILE), 'utf8');
   } catch {
     return new Map();
   }

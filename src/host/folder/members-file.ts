@@ -1,11 +1,11 @@
 import { readFileSync } from 'node:fs';
-import path from 'node:path';
 import { z } from 'zod';
 import { HelioError } from '../../errors.ts';
 import { writeWhole } from '../../files.ts';
+import { secretFile } from './run-secrets.ts';
 
 /** From where islands of a run were let in: these come first when strangers use up the connections. Nobody else may read it. */
-const fileIn = (folder: string): string => path.join(folder, 'members.json');
+const fileIn = (folder: string): string => secretFile(folder, 'members.json');
 const schema = z.array(z.string().max(64)).max(20_000);
 
 /** What is damaged, or not there, counts as nothing: it only decides who comes first. */

@@ -13,6 +13,7 @@ import path from 'node:path';
 import { explainSystemError, HelioError } from '../../errors.ts';
 import { makeFolder } from '../../files.ts';
 import { lockFolder, lockRun } from './run-lock.ts';
+import { separateSecrets } from './run-secrets.ts';
 
 /** Runs live in `runs/`, one folder each; `runs/latest` points at the newest. */
 
@@ -38,6 +39,12 @@ export function createRunFolder(runs: string, name: string, keepAs?: string): Ne
     const keptAs = existsSync(folder) ? moveAside(folder, keepAs) : undefined;
     mkdirSync(folder);
     const unlock = lockRun(folder);
+    try {
+      separateSecrets(folder);
+    } catch (error) {
+      unlock();
+      throw error;
+    }
     pointLatest(runs, name);
     return { folder, keptAs, unlock };
   } catch (error) {

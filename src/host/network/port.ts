@@ -88,6 +88,11 @@ export class HostPort {
     return isLoopback(this.#options.host) && this.#options.announced.length === 0;
   }
 
+  /** Whether invitations name another address. A proxy on this machine may then make remote clients look local. */
+  get isAnnounced(): boolean {
+    return this.#options.announced.length > 0;
+  }
+
   /** Whether others on this network may reach it. */
   get isOnNetwork(): boolean {
     return !isLoopback(this.#options.host);

@@ -4,6 +4,7 @@ import path from 'node:path';
 import { createSecureContext } from 'node:tls';
 import { explainSystemError, HelioError } from '../../errors.ts';
 import { writeWhole } from '../../files.ts';
+import { secretFile } from '../folder/run-secrets.ts';
 
 export interface TlsOptions {
   /** `self-signed`, or nothing. */
@@ -35,7 +36,7 @@ const USES = [
 const TEN_YEARS_MS = 10 * 365 * 86_400_000;
 
 /**
- * The certificate to serve with: a given one, or one of our own that is kept in the run's folder, so that invitations stay good.
+ * The certificate to serve with: a given one, or one of our own that is kept with the run (its key among the run's secrets), so that invitations stay good.
  *
  * @throws HelioError HELIO-1006 when options do not fit together, HELIO-3001 when a file is no certificate
  */
@@ -48,7 +49,7 @@ export async function tlsOf({ tls, tlsCert, tlsKey }: TlsOptions, folder: string
     return { ...readPair(tlsCert, tlsKey), fingerprint: undefined };
   }
   if (tls === undefined) return undefined;
-  const [certFile, keyFile] = [path.join(folder, 'tls.cert.pem'), path.join(folder, 'tls.key.pem')];
+  const [certFile, keyFile] = [path.join(folder, 'tls.cert.pem'), secretFile(folder, 'tls.key.pem')];
   if (!existsSync(certFile) || !existsSync(keyFile)) {
     const notAfterDate = new Date(Date.now() + TEN_YEARS_MS);
     // Most hosts have one, or need none: it takes longer to load than all else here.

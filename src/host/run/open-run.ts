@@ -13,6 +13,7 @@ import { readRunFileAndBase } from '../folder/find-model.ts';
 import { readRunFile, writeRunFile } from '../folder/run-file.ts';
 import { createRunFolder, type NewRunFolder } from '../folder/run-folder.ts';
 import { lockRun } from '../folder/run-lock.ts';
+import { separateSecretsOnResume } from '../folder/run-secrets.ts';
 import { fetchHubModel, hubNameOf, placeOfModel } from '../hub-model.ts';
 import { prepareQuestion } from '../question/prepare-question.ts';
 import { hasCosts } from './costs.ts';
@@ -46,6 +47,8 @@ export interface OpenedRun extends NewRunFolder {
   readonly isResumed: boolean;
   /** So many are waited for, where that is another number than the run has: its data stay cut as they are. */
   readonly awaitedIslands?: number | undefined;
+  /** Says that its keys were moved out of its folder, or could not be. */
+  readonly secretsNotice?: string | undefined;
 }
 
 /**
@@ -98,7 +101,13 @@ async function prepare(job: Job, dataFolder: string, aside: boolean): Promise<Pr
 async function reopen(folder: string, awaitedIslands: number | undefined): Promise<OpenedRun | AwaitedRun> {
   const { job } = readRunFile(path.join(folder, 'run.yaml'));
   const opened = isExternal(job) ? reopenExternal(job, folder) : await reopenPrepared(job, folder);
-  return 'prepared' in opened ? { ...opened, awaitedIslands } : opened;
+  try {
+    const secretsNotice = separateSecretsOnResume(folder);
+    return 'prepared' in opened ? { ...opened, awaitedIslands, secretsNotice } : opened;
+  } catch (error) {
+    opened.unlock();
+    throw error;
+  }
 }
 
 async function reopenPrepared(job: Job, folder: string): Promise<OpenedRun> {

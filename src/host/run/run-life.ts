@@ -22,8 +22,9 @@ import type { LinkTurns } from '../../turns.ts';
 import { Checkpoints } from '../checkpoints/checkpoints.ts';
 import { type BegunChecks, beginChecks } from '../checks/begin-checks.ts';
 import { DeliveredShards } from '../data/delivered-shards.ts';
-import { keptIdentity } from '../folder/identity-file.ts';
+import { isAdminToken, removeLocalToken, writeLocalToken } from '../folder/admin-token.ts';
 import { adminTokenOf, runIdentity } from '../folder/run-identity.ts';
+import { runKeyOf } from '../folder/run-key.ts';
 import { openStores } from '../folder/stores.ts';
 import { lanHost } from '../lan/lan-host.ts';
 import { brokenLinks, lastServed, type Served, standingLink } from '../network/addresses.ts';
@@ -148,9 +149,10 @@ async function begin(
   const { prepared, folder, isResumed } = opened;
   const name = path.basename(folder);
   const run = runIdentity(prepared.job.name, folder);
-  const identity = await keptIdentity(path.join(folder, 'run.key'));
+  const identity = await runKeyOf(folder);
   const say = (sentence: string): void => options.emit({ kind: 'notice', sentence });
   const spent = hasCosts(folder) ? earlierCosts(folder, say) : await recoverCosts(folder);
+  if (opened.secretsNotice !== undefined) say(opened.secretsNotice);
   const patience = { forMs: options.storePatienceS * 1000, say, isWorthIt };
   const { store, blobs } = await openStores(options, folder, run, patience, options.given?.());
   const settings = { ...settingsOf(prepared, options), awaitedIslands: opened.awaitedIslands };
@@ -198,6 +200,7 @@ async function begin(
       hostKey: identity.publicKey,
       sign: identity.sign,
       adminToken: adminTokenOf(folder),
+      isAdminToken: (token, request) => isAdminToken(folder, token, request),
       version: VERSION,
       nowMs: () => performance.now(),
       nowS,
@@ -245,6 +248,8 @@ async function begin(
   }));
   const broken = brokenLinks(lastServed(folder), served, prepared.job.name);
   if (broken !== undefined) say(broken);
+  if (port.isAnnounced) removeLocalToken(folder);
+  else writeLocalToken(folder);
   const invitation = await standingLink(folder, served, identity, state.revoked);
   const hide = lan?.begin(served);
   options.emit({
@@ -331,6 +336,7 @@ async function live(parts: Parts, left: Promise<Leaving>): Promise<Summary | und
     await store.close().catch(() => {});
     throw error;
   } finally {
+    removeLocalToken(opened.folder);
     costs.close();
     await shards?.close(isOver);
     await checks?.close(isOver);

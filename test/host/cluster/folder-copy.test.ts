@@ -5,6 +5,8 @@ import { describe, expect, it } from 'vitest';
 import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
 import { FolderCopy, requireKnown, restoreFolder } from '../../../src/host/cluster/folder-copy.ts';
 import { writeHosting } from '../../../src/host/folder/hosting-file.ts';
+import { secretFile, secretsInFolder, separateSecrets } from '../../../src/host/folder/run-secrets.ts';
+import { readSecret } from '../secrets.ts';
 
 const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-copy-'));
 const LARGE = 5 * 2 ** 20;
@@ -17,6 +19,7 @@ function begun() {
   writeFileSync(path.join(folder, 'run.key'), 'secret', { mode: 0o600 });
   writeFileSync(path.join(folder, 'metrics.jsonl'), 'a'.repeat(LARGE));
   writeFileSync(path.join(folder, 'run.lock'), 'of this machine');
+  separateSecrets(folder);
   const files = new Map<string, string>();
   const blobs = new FileBlobs(path.join(scratch(), 'blobs'));
   let isOurs = true;
@@ -39,7 +42,8 @@ describe('the copy of a folder', () => {
     await restoreFolder(there, OF, files, blobs);
     expect(readFileSync(path.join(there, 'metrics.jsonl'), 'utf8')).toBe('a'.repeat(LARGE));
     expect(readFileSync(path.join(there, 'run.yaml'), 'utf8')).toContain(path.resolve(folder, '../../texts/novel.txt'));
-    expect(statSync(path.join(there, 'run.key')).mode & 0o777).toBe(0o600);
+    expect(statSync(secretFile(there, 'run.key')).mode & 0o777).toBe(0o600);
+    expect([readSecret(there, 'run.key'), secretsInFolder(there)]).toEqual(['secret', []]);
     expect(existsSync(path.join(there, 'run.lock'))).toBe(false);
   });
 

@@ -15,6 +15,7 @@ from heliotrope.connection import CoordinatorConnection, routes_of
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Options
 from heliotrope.island.leave_reason import leave_reason
+from heliotrope.island.naming import key_file
 from heliotrope.island.owner import Owner
 from heliotrope.island.rule_keeper import RuleKeeper
 from heliotrope.island.session import Session
@@ -38,7 +39,7 @@ async def run(pipe: Pipe, board: Board) -> None:
 
     try:
         link = read_link(options.link)
-        identity = kept_identity(options.state / "island.key")
+        identity = kept_identity(key_file(options.state))
         connection = CoordinatorConnection(routes_of(link), patience_s=options.patience_s, log=say)
     except HelioError as error:
         return over("failed", error)

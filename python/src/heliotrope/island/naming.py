@@ -42,7 +42,7 @@ class IslandName:
     def _first_free(self, state: Path) -> str:
         """Several islands may run at once: each holds a file of its name, until its process ends."""
         host = re.sub("[^a-z0-9]+", "-", socket.gethostname().lower()).strip("-")[:40]
-        key = kept_identity(state / "island.key").public_key
+        key = kept_identity(key_file(state)).public_key
         own = f"{host or 'island'}-{sha256(key.encode()).hexdigest()[:4]}"
         for number in count(1):
             name = own if number == 1 else f"{own}-{number}"
@@ -60,6 +60,11 @@ class IslandName:
             self._lock = lock
             return name
         raise AssertionError("there are always more numbers")
+
+
+def key_file(state: Path) -> Path:
+    """The island's private key. `heliotrope train` sets HELIOTROPE_KEY_FILE to keep it out of the run folder."""
+    return Path(os.environ.get("HELIOTROPE_KEY_FILE") or state / "island.key")
 
 
 def state_folder(given: str | Path | None) -> Path:

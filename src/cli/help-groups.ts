@@ -14,6 +14,7 @@ export const HELP_GROUPS: readonly HelpGroup[] = [
     example: 'heliotrope train examples/minimal.yaml',
     commands: {
       quickstart: 'train a small model across four islands on this machine',
+      init: 'write a run file for the data in a folder',
       train: 'train from a run file, on this machine or on rented islands',
     },
   },
@@ -83,6 +84,7 @@ export const HELP_GROUPS: readonly HelpGroup[] = [
     example: 'heliotrope doctor',
     commands: {
       doctor: 'check this machine and report what is missing',
+      path: 'print where the included examples and docs are',
       rules: "stream the energy policy's decisions to another program",
       completion: 'print a shell completion script',
       help: 'show the options and examples of a command',

@@ -20,12 +20,13 @@ import {
   withAddress,
   withConditions,
 } from './arguments.ts';
-import { EXPORT_FORMATS } from './choices.ts';
+import { DATA_KINDS, EXPORT_FORMATS } from './choices.ts';
 import type { ExportOptions as ArchiveOptions, ImportOptions } from './commands/archive.ts';
 import { completion } from './commands/completion.ts';
 import type { DashboardOptions } from './commands/dashboard.ts';
 import type { DryRunOptions } from './commands/dry-run.ts';
 import type { ExportOptions } from './commands/export.ts';
+import type { InitOptions } from './commands/init.ts';
 import type { InviteOptions } from './commands/invite.ts';
 import type { JoinOptions } from './commands/join.ts';
 import type { CheckOptions } from './commands/meters.ts';
@@ -48,6 +49,7 @@ import { addDeployCommands } from './deploy/program.ts';
 import { groupCommands } from './help-groups.ts';
 import { late } from './late.ts';
 import { addLedgerCommands, addMarketCommands } from './market/program.ts';
+import { printPackagePath, useIncludedExamples } from './package-files.ts';
 
 const { exportRun, importRun } = late(() => import('./commands/archive.ts'));
 const { dashboard } = late(() => import('./commands/dashboard.ts'));
@@ -55,6 +57,7 @@ const { doctor } = late(() => import('./commands/doctor.ts'));
 const { dryRun } = late(() => import('./commands/dry-run.ts'));
 const { evaluate } = late(() => import('./commands/eval.ts'));
 const { exportModel } = late(() => import('./commands/export.ts'));
+const { init } = late(() => import('./commands/init.ts'));
 const { invite } = late(() => import('./commands/invite.ts'));
 const { join } = late(() => import('./commands/join.ts'));
 const { checkMeter, listMeters } = late(() => import('./commands/meters.ts'));
@@ -115,6 +118,7 @@ export function buildProgram(finish: (status: number) => void): Command {
       visibleGlobalOptions: (self) => (self === program ? [] : program.options.filter(({ long }) => long !== '--json')),
     })
     .configureOutput({ writeOut: (text) => process.stdout.write(asTyped(text)) })
+    .hook('preAction', useIncludedExamples)
     .exitOverride();
   const context = (): CommandContext => {
     const { json, runs: folder } = program.opts<{ json?: boolean; runs: string }>();
@@ -145,6 +149,17 @@ export function buildProgram(finish: (status: number) => void): Command {
       whole(40, 100_000),
     )
     .action(async (options: QuickstartOptions) => finish(await quickstart(options, context())));
+  command(
+    'init [data]',
+    'write a commented run file for the data in a folder or file; default: the current folder',
+    '  heliotrope init\n  heliotrope init ./patients.csv --target diagnosis --out patients.yaml',
+  )
+    .option('--out <file>', 'the run file to write; an existing file is never replaced', 'run.yaml')
+    .addOption(
+      new Option('--kind <kind>', 'which data to use in a mixed folder; default: the largest').choices(DATA_KINDS),
+    )
+    .option('--target <column>', 'the column of a table to predict; default: a guess')
+    .action(async (data: string | undefined, options: InitOptions) => finish(await init(data, options, context())));
   const training = command(
     'train [run.yaml]',
     'train on this machine: a coordinator and its islands; or on rented islands',
@@ -155,7 +170,11 @@ export function buildProgram(finish: (status: number) => void): Command {
     .addOption(device())
     .option('--homes <file>', 'islands live in these simulated homes: they train when sun, battery and grid say so')
     .option('--speed <times>', 'with --homes: how much faster their clock is; default: 1440x, a day in a minute')
-    .option('--torch <n>', 'so many of the islands train with PyTorch (`npm run pytorch` installs it)', whole(1, 1_000))
+    .option(
+      '--torch <n>',
+      'so many of the islands train with PyTorch (docs/install.md says how to install it)',
+      whole(1, 1_000),
+    )
     .option('--dry-run', 'train nothing; print an estimate of memory, bytes, time and energy, with warnings')
     .action(async (file: string | undefined, options: TrainOptions) => finish(await train(file, options, context())))
     .optionsGroup('On rented islands:')
@@ -639,6 +658,11 @@ export function buildProgram(finish: (status: number) => void): Command {
   command('doctor', 'show what this machine has for training, and what is missing', '  heliotrope doctor')
     .option('--site <file>', "site file to look at; default: this home's")
     .action(async (options: { readonly site?: string }) => finish(await doctor(options, context())));
+  command(
+    'path [name]',
+    'print where the included examples, docs and Python package are',
+    '  heliotrope path examples\n  pip install "$(heliotrope path python)[torch]"',
+  ).action((name: string | undefined) => finish(printPackagePath(name, context())));
   command(
     'completion <shell>',
     'print a completion script for bash, zsh, fish or powershell',

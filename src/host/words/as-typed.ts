@@ -5,6 +5,7 @@ export const COMMAND = /^(heliotrope|quickstart)$/.test(process.env.npm_lifecycl
 /** All that this program can be told to do. */
 export const COMMANDS = [
   'quickstart',
+  'init',
   'train',
   'serve',
   'simulate',
@@ -33,6 +34,7 @@ export const COMMANDS = [
   'ledger',
   'meters',
   'doctor',
+  'path',
   'completion',
 ] as const;
 /** A command of ours within a sentence, as `heliotrope join LINK`; a folder of that name is none. */

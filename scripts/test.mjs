@@ -1,79 +1,132 @@
 /**
- * Every check of the project, one after the other, and one line at the end that counts them all:
- * `N passed, N failed`. A check that is no test runner (lint, types, rooms, schema) counts as one.
+ * Runs every check of the project and ends with one line that counts them all: `N passed, N failed`. A check that is
+ * not a test runner (lint, types, dependency rule, schema) counts as one test.
+ *
+ * Usage: node scripts/test.mjs [--soak | --real] [vitest's arguments]
+ *
+ * --soak   all seeds of the randomized tests, models above 2 GiB, and the chaos run
+ * --real   tests against third-party programs that take long to install
  */
-import { spawnSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { spawn } from 'node:child_process';
+import { globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { testPython } from './python-tests.mjs';
+import { BUNDLED_CLI } from './bundle-cli.ts';
 
-const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-test-'));
-const results = path.join(scratch, 'vitest.json');
+const words = process.argv.slice(2);
+const suite = ['--soak', '--real'].find((flag) => words.includes(flag));
+const vitestArguments = words.filter((word) => word !== suite);
 const total = { passed: 0, failed: 0, skipped: 0 };
+const env = { ...process.env, TEST_CLI: BUNDLED_CLI, ...(suite === '--soak' ? { HELIOTROPE_SOAK: '1' } : {}) };
 
-function run(title, command, args) {
-  process.stdout.write(`\n— ${title}\n`);
-  const { status, error } = spawnSync(command, args, {
-    stdio: ['ignore', 'inherit', 'inherit'],
-    shell: process.platform === 'win32',
-  });
-  if (error !== undefined) process.stdout.write(`${command} could not be started: ${error.message}\n`);
-  return status === 0;
+/**
+ * @param {string} title
+ * @param {readonly string[]} commandLine
+ * @param {{live?: boolean}} options `live`: show the output as it comes, not as one block at the end
+ * @returns {Promise<{isOk: boolean, output: string}>}
+ */
+function run(title, [command, ...args], { live = false } = {}) {
+  const startMs = performance.now();
+  if (live) process.stdout.write(`\n— ${title}\n`);
+  const to = live ? 'inherit' : 'pipe';
+  const child = spawn(command, args, { env, stdio: ['ignore', to, to], shell: process.platform === 'win32' });
+  let output = '';
+  const collect = (data) => {
+    output += data;
+  };
+  for (const stream of [child.stdout, child.stderr]) stream?.on('data', collect);
+  child.on('error', (error) => collect(`${command} could not be started: ${error.message}\n`));
+  return new Promise((resolve) =>
+    child.on('close', (status) => {
+      const seconds = Math.round((performance.now() - startMs) / 1000);
+      process.stdout.write(`\n— ${title}: ${status === 0 ? 'done' : 'FAILED'} in ${seconds} s\n${output}`);
+      resolve({ isOk: status === 0, output });
+    }),
+  );
 }
 
-function check(title, command, args) {
-  total[run(title, command, args) ? 'passed' : 'failed']++;
+/** @type {(title: string, commandLine: readonly string[]) => Promise<void>} */
+async function check(title, commandLine) {
+  total[(await run(title, commandLine)).isOk ? 'passed' : 'failed']++;
 }
 
-run('Chromium for the browser tests', 'node', ['scripts/chromium.mjs']);
-run('PostgreSQL for the tests of the store', 'node', ['scripts/postgres.mjs']);
-run('Servers for the tests of meters', 'node', ['scripts/meter-servers.mjs']);
-run('Prometheus for the test of metrics', 'node', ['scripts/prometheus.mjs']);
-run('kustomize and schemas for the test of the manifests', 'node', ['scripts/kubernetes.mjs']);
-check('lint and format (biome)', 'biome', ['check', '--error-on-warnings', '.']);
-check('types (tsc)', 'tsc', ['--noEmit']);
-check('types of the dashboard and its components (svelte-check)', 'npm', ['run', 'types', '--workspace', 'web']);
-check('dependency rule (dependency-cruiser)', 'depcruise', [
-  '--config',
-  '.dependency-cruiser.json',
-  '--output-type',
-  'err',
-  'src',
-]);
-check('the dashboard builds (vite)', 'node', ['scripts/build-web.mjs']);
-check('published schema is current', 'node', ['scripts/write-schema.ts', '--check']);
-check('compiled kernels are current', 'node', ['scripts/build-kernels.mjs', '--check']);
-// Fails when a merge was lost or doubled, or a process ended that should not; what it measures is printed, and no check.
-// This part has every fault at once. `npm run chaos` has the others, each by itself, and takes four times as long.
-check('chaos: processes killed, stopped, cut off and lied to (some two minutes)', 'node', [
+/** Tests that need a missing program are skipped, so a failed installation is not a failed test. */
+async function installPrograms() {
+  await run('Chromium for the browser tests', ['node', 'scripts/chromium.mjs']);
+  await run('PostgreSQL for the store tests', ['node', 'scripts/postgres.mjs']);
+  await run('Servers for the meter tests', ['node', 'scripts/meter-servers.mjs']);
+  await run('Prometheus for the metrics test', ['node', 'scripts/prometheus.mjs']);
+  await run('kustomize and schemas for the manifest tests', ['node', 'scripts/kubernetes.mjs']);
+}
+
+async function build() {
+  await check('the dashboard builds (vite)', ['node', 'scripts/build-web.mjs']);
+  await check('the CLI bundles (rolldown)', ['node', 'scripts/bundle-cli.ts']);
+}
+
+async function checkSource() {
+  await check('lint and format (biome)', ['biome', 'check', '--error-on-warnings', '.']);
+  await check('types (tsc)', ['tsc', '--noEmit']);
+  await check('types of the dashboard (svelte-check)', ['npm', 'run', 'types', '--workspace', 'web']);
+  const rules = ['--config', '.dependency-cruiser.json', '--output-type', 'err'];
+  await check('dependency rule (dependency-cruiser)', ['depcruise', ...rules, 'src']);
+  await check('published schemas are current', ['node', 'scripts/write-schema.ts', '--check']);
+  await check('compiled kernels are current', ['node', 'scripts/build-kernels.mjs', '--check']);
+}
+
+async function testPython() {
+  const { isOk, output } = await run('the Python package', ['node', 'scripts/python-tests.mjs']);
+  const [, passed = 0, failed = 0, skipped = 0] =
+    /^(\d+) passed, (\d+) failed(?:, (\d+) skipped)?$/m.exec(output) ?? [];
+  total.passed += Number(passed);
+  total.failed += Math.max(Number(failed), isOk ? 0 : 1);
+  total.skipped += Number(skipped);
+}
+
+/** @param {readonly string[]} selection projects and files, as arguments of vitest */
+async function testTypeScript(selection) {
+  const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-test-'));
+  const results = path.join(scratch, 'vitest.json');
+  const reporters = ['--reporter=default', '--reporter=json', `--outputFile.json=${results}`];
+  const { isOk } = await run('tests (vitest)', ['vitest', 'run', ...reporters, ...selection], { live: true });
+  try {
+    const counted = JSON.parse(readFileSync(results, 'utf8'));
+    total.passed += counted.numPassedTests;
+    total.failed += counted.numFailedTests;
+    total.skipped += counted.numPendingTests + (counted.numTodoTests ?? 0);
+    // A file that does not load fails without a failed test.
+    if (!isOk && counted.numFailedTests === 0) total.failed += Math.max(1, counted.numFailedTestSuites ?? 0);
+  } catch {
+    total.failed++;
+  }
+  rmSync(scratch, { recursive: true, force: true });
+}
+
+/** Files that try more cases in a soak, and those that run only there. */
+const soakFiles = () =>
+  globSync('test/**/*.test.ts').filter((file) => /\/soak\.ts';$/m.test(readFileSync(file, 'utf8')));
+
+const PROJECTS = ['--project=unit', '--project=system'];
+const CHAOS = [
   '--disable-warning=ExperimentalWarning',
   'bench/chaos/index.ts',
   '--minutes',
   '0.3',
   '--only',
   'hostile',
-]);
-const passed = run('tests (vitest)', 'vitest', [
-  'run',
-  '--reporter=default',
-  '--reporter=json',
-  `--outputFile.json=${results}`,
-  ...process.argv.slice(2),
-]);
-try {
-  const counted = JSON.parse(readFileSync(results, 'utf8'));
-  total.passed += counted.numPassedTests;
-  total.failed += counted.numFailedTests;
-  total.skipped += counted.numPendingTests + (counted.numTodoTests ?? 0);
-  // A file that does not load fails without a test to its name.
-  if (!passed && counted.numFailedTests === 0) total.failed += Math.max(1, counted.numFailedTestSuites ?? 0);
-} catch {
-  total.failed++;
+];
+
+await Promise.all([installPrograms(), build()]);
+if (suite === '--real') await testTypeScript(['--project=real', ...vitestArguments]);
+else if (vitestArguments.length > 0) await testTypeScript([...PROJECTS, ...vitestArguments]);
+else if (suite === '--soak') {
+  // Fails when a merge is lost or applied twice, or a process ends that should not. `npm run chaos` has each fault alone.
+  await check('chaos: killed, frozen, disconnected and Byzantine processes', ['node', ...CHAOS]);
+  await testTypeScript([...PROJECTS, ...soakFiles()]);
+} else {
+  // Many end-to-end tests wait for timers; the other checks use that time.
+  await Promise.all([testTypeScript(PROJECTS), checkSource().then(testPython)]);
 }
-rmSync(scratch, { recursive: true, force: true });
-// Whoever names tests names those of vitest.
-if (process.argv.length === 2) for (const [name, count] of Object.entries(testPython())) total[name] += count;
 process.stdout.write(
   `\n${total.passed} passed, ${total.failed} failed${total.skipped > 0 ? `, ${total.skipped} skipped` : ''}\n`,
 );

@@ -18,7 +18,9 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 NODE = ROOT / "node_modules/.bin/node"
-HELIOTROPE = (str(NODE), "--disable-warning=ExperimentalWarning", str(ROOT / "src/cli/main.ts"))
+# `npm test` names a bundle of the CLI, which starts faster than the source.
+MAIN = os.environ.get("TEST_CLI", str(ROOT / "src/cli/main.ts"))
+HELIOTROPE = (str(NODE), "--disable-warning=ExperimentalWarning", MAIN)
 
 needs_host = pytest.mark.skipif(
     not NODE.exists(), reason="this package stands alone: there is no host beside it"

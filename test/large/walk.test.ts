@@ -2,6 +2,7 @@ import { execFile } from 'node:child_process';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import { describe, expect, it } from 'vitest';
+import { IS_SOAK } from '../soak.ts';
 
 const run = promisify(execFile);
 const WALK = path.join(import.meta.dirname, 'walk.ts');
@@ -10,7 +11,7 @@ const WALK = path.join(import.meta.dirname, 'walk.ts');
 const LAYERS = '9';
 const MOST_BYTES = 2 ** 30;
 
-describe('a model whose states are larger than one array, read or write may be', () => {
+describe.runIf(IS_SOAK)('a model whose states are larger than one array, read or write may be', () => {
   it.each([
     ['is hashed as a base', 'hash'],
     ['travels as a base from file to file', 'travel'],

@@ -26,6 +26,7 @@ const MAX_LISTED_FILES = 12;
 const MAX_PATHS = 10_000;
 /** A target with more distinct numbers than this is a quantity. */
 const MAX_NUMERIC_CLASSES = 10;
+const SHORT_TEXT_BYTES = 100_000;
 const TARGET_NAMES = /^(target|label|class|outcome|y)$/i;
 
 /** A YAML string on one line. Names of files and columns may hold any character. */
@@ -108,9 +109,9 @@ const scheduleLines = (islands: number, steps: number): readonly string[] => [
 function textSection(set: DataSet, folder: string): Section {
   // The held-out tenth must fill one context, even at 20 bytes per token in repetitive text.
   const context = [128, 64, 32, 16].find((tokens) => set.bytes / 10 / 20 > tokens) ?? 8;
-  const islands = set.bytes > 100_000 ? 2 : 1;
-  // About ten epochs of a short text, at 3 bytes per token and the default batch of 8.
-  const steps = clamp((10 * set.bytes) / 3 / (8 * context * islands), 50, 400);
+  const islands = set.bytes > SHORT_TEXT_BYTES ? 2 : 1;
+  // A short text overfits after a few epochs. This gives two, at 3 bytes per token and the default batch of 8.
+  const steps = clamp((2 * set.bytes) / 3 / (8 * context * islands), 20, 400);
   return {
     lines: [
       ...corpusLines(set, folder),
@@ -121,7 +122,14 @@ function textSection(set: DataSet, folder: string): Section {
       `context: ${context} # tokens per training sequence`,
       ...scheduleLines(islands, steps),
     ],
-    notes: fieldNotes(set),
+    notes: [
+      ...fieldNotes(set),
+      ...(set.bytes > SHORT_TEXT_BYTES
+        ? []
+        : [
+            'A model trained from scratch learns little from so short a text. The run file shows how to fine-tune one.',
+          ]),
+    ],
   };
 }
 

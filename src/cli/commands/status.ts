@@ -10,6 +10,7 @@ import { keptJobOf } from '../../host/folder/run-file.ts';
 import { findRun, listRuns, readJson } from '../../host/folder/run-folder.ts';
 import type { Summary } from '../../host/run/records.ts';
 import { isExternalRun } from '../../host/run/trained-model.ts';
+import { simulationOf } from '../../host/simulated/folder-simulation.ts';
 import { qualityShares, sourceShares } from '../../host/words/energy-words.ts';
 import { count, duration, gramsCO2e, integer, severalOf, watthours } from '../../host/words/format.ts';
 import { linkWords } from '../../host/words/link-words.ts';
@@ -91,12 +92,14 @@ export async function status(named: string | undefined, context: CommandContext)
   if (now === undefined && summary === undefined) return awaiting(folder, context);
   if (now === undefined) return ended(summary!, folder, context);
   const joinRequests = await askCoordinator<readonly JoinRequest[]>(folder, 'GET', '/v1/join-requests');
-  if (context.json) printJson({ ...now, joinRequests });
+  const simulation = simulationOf({ folder });
+  if (context.json) printJson({ ...now, joinRequests, simulation });
   else {
     const loss = now.validationLoss === null ? '' : ` · validation loss ${now.validationLoss.toFixed(4)}`;
     print(
       `${path.basename(folder)}: ${now.phase} · ${stepText(now.runStep, now.steps)} · ${count(now.merges, 'merge')}${loss}`,
     );
+    if (simulation !== undefined) print(`  ${simulation.label}; the energy below is that of this computer`);
     if (now.checkpoint !== null && now.checkpointMissing.length > 0)
       print(`  checkpoint ${now.checkpoint} is without ${severalOf(now.checkpointMissing)}`);
     const plan = await askCoordinator<{ readonly message: string }>(folder, 'GET', '/v1/plan').catch(() => undefined);
@@ -145,7 +148,10 @@ const ofAnotherHost = async (run: string, context: CommandContext): Promise<numb
 
 function show(run: Run, context: CommandContext): number {
   if (context.json) printJson(run);
-  else print(`${run.run}: ${run.state} · ${sanitized(run.sentence)}`);
+  else
+    print(
+      `${run.run}: ${run.state}${run.simulation ? ` · ${sanitized(run.simulation.label)}` : ''} · ${sanitized(run.sentence)}`,
+    );
   return 0;
 }
 

@@ -209,6 +209,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     async close() {
       clearInterval(timer);
       clearInterval(remembering);
+      keepStanding(() => shown.end(Date.now()));
       keepBooks(() => books.flush());
       data.save();
       await cap?.release();

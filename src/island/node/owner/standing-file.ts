@@ -21,6 +21,8 @@ const shownSchema = z.object({
   powerW: z.number().min(0).max(1e9),
   /** How many quantities are measured. */
   meters: z.int().min(0).default(0),
+  /** The island's process has exited. One that was killed cannot say so. */
+  hasEnded: z.boolean().optional(),
   gridOperator: z.object({ isHeard: z.boolean(), problem: z.string().max(2_000).nullable() }).optional(),
 });
 export type HomeStanding = z.output<typeof shownSchema>;
@@ -67,6 +69,13 @@ export class StandingFile {
     writeWhole(memoryIn(this.#folder), `${JSON.stringify(memory)}\n`);
     this.#news = news;
     this.#wroteMs = nowMs;
+  }
+
+  /** Records that the island has exited, so that `status` does not report it as training. @throws HelioError as `write` */
+  end(nowMs: number): void {
+    const last = readStanding(this.#folder);
+    if (last !== undefined)
+      writeWhole(standingIn(this.#folder), `${JSON.stringify({ ...last, atMs: nowMs, hasEnded: true })}\n`);
   }
 }
 

@@ -1,5 +1,7 @@
+# Source: pyenphase (updaters/production.py). A current transformer that is not installed has activeCount 0 and
+# reports noise. PV then comes from the microinverters, which report every few minutes.
 name: Enphase Envoy
-about: IQ Gateway (Envoy) with consumption meters; firmware 7 and later
+about: IQ Gateway (Envoy) with or without meters; firmware 7 and later
 notes: The token is good for a year; Enphase's page "Accessing IQ Gateway local APIs" says how to get one.
 source: http
 settings:
@@ -10,6 +12,36 @@ selfSigned: true
 timeoutS: 15
 authorization: { kind: bearer, token: "{token}" }
 values:
-  - { quantity: pv-power, unit: W, from: { get: "/production.json?details=1", path: "production[measurementType=production].wNow" } }
-  - { quantity: grid-power, unit: W, from: { get: "/production.json?details=1", path: "consumption[measurementType=net-consumption].wNow" } }
-  - { quantity: pv-energy, unit: Wh, from: { get: "/production.json?details=1", path: "production[measurementType=production].whLifetime" } }
+  - quantity: pv-power
+    unit: W
+    from:
+      first:
+        - get: "/production.json?details=1"
+          path: production[measurementType=production].wNow
+          when:
+            - get: "/production.json?details=1"
+              path: production[measurementType=production].activeCount
+              optional: true
+        - { get: "/production.json?details=1", path: "production[type=inverters].wNow" }
+  - quantity: grid-power
+    unit: W
+    optional: true
+    from:
+      get: "/production.json?details=1"
+      path: consumption[measurementType=net-consumption].wNow
+      optional: true
+      when:
+        - get: "/production.json?details=1"
+          path: consumption[measurementType=net-consumption].activeCount
+          optional: true
+  - quantity: pv-energy
+    unit: Wh
+    from:
+      first:
+        - get: "/production.json?details=1"
+          path: production[measurementType=production].whLifetime
+          when:
+            - get: "/production.json?details=1"
+              path: production[measurementType=production].activeCount
+              optional: true
+        - { get: "/production.json?details=1", path: "production[type=inverters].whLifetime" }

@@ -14,13 +14,20 @@ url: "mqtt://{host}:{port}"
 user: "{user}"
 password: "{password}"
 values:
+  # Without a grid meter evcc publishes an estimate, which is not used.
   - quantity: grid-power
     unit: W
+    optional: true
     from:
       first:
-        - { topic: "{topic}/site/grid/power", optional: true }
-        - { topic: "{topic}/site/gridPower", optional: true }
-  - { quantity: pv-power, unit: W, from: { topic: "{topic}/site/pvPower" } }
+        - topic: "{topic}/site/grid/power"
+          optional: true
+          when: &metered
+            # The broker retains the last values of an evcc that has crashed, and sets its status to offline.
+            - &online { topic: "{topic}/status", is: online, isNot: offline, optional: true, otherwise: evcc is offline }
+            - { topic: "{topic}/site/gridConfigured", is: "true", isNot: "false", optional: true }
+        - { topic: "{topic}/site/gridPower", optional: true, when: *metered }
+  - { quantity: pv-power, unit: W, from: { topic: "{topic}/site/pvPower", when: [*online] } }
   - quantity: battery-power
     unit: W
     optional: true

@@ -16,9 +16,10 @@ password: "{password}"
 values:
   - quantity: compute-power
     unit: W
+    optional: true
     from:
       first:
-        - { variable: ups.realpower }
+        - { variable: ups.realpower, optional: true }
         - { product: [{ variable: ups.load }, { variable: ups.realpower.nominal }], scale: 0.01 }
-  - { quantity: backup-charge, unit: "%", from: { variable: battery.charge } }
+  - { quantity: backup-charge, unit: "%", optional: true, from: { variable: battery.charge, optional: true } }
   - { quantity: mains, unit: on/off, from: { variable: ups.status, is: OL, isNot: OB } }

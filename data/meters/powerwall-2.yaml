@@ -16,9 +16,17 @@ login:
   cookies: true
 values:
   - { quantity: grid-power, unit: W, from: { get: /api/meters/aggregates, path: site.instant_power } }
-  - { quantity: pv-power, unit: W, from: { get: /api/meters/aggregates, path: solar.instant_power } }
+  - quantity: pv-power
+    unit: W
+    optional: true
+    from: { get: /api/meters/aggregates, path: solar.instant_power, optional: true }
   - { quantity: battery-power, unit: W, from: { get: /api/meters/aggregates, path: battery.instant_power } }
   - { quantity: battery-charge, unit: "%", from: { get: /api/system_status/soe, path: percentage } }
   - quantity: mains
     unit: on/off
-    from: { get: /api/system_status/grid_status, path: grid_status, is: SystemGridConnected, isNot: SystemIslandedActive }
+    # States as in the library tesla-powerwall. During SystemTransitionToGrid the last known state holds.
+    from:
+      get: /api/system_status/grid_status
+      path: grid_status
+      is: SystemGridConnected
+      isNot: [SystemIslandedActive, SystemIslandedReady, SystemTransitionToIsland, SystemWaitForUser]

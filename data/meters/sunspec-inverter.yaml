@@ -1,4 +1,5 @@
-# SunSpec models 101 (one phase), 102 (split phase), 103 (three phases): github.com/sunspec/models.
+# Source: github.com/sunspec/models. Inverter models 101 to 103 (integer), 111 to 113 (float) and 701. The AC power
+# of a hybrid inverter includes its battery, so PV is then the sum of the strings in model 160.
 name: SunSpec inverter
 about: any inverter with SunSpec over Modbus TCP (Fronius, SolarEdge, SMA, Kostal, …)
 notes: Switch Modbus TCP with SunSpec on in the inverter's settings. SolarEdge has port 1502, SMA unit 126.
@@ -12,5 +13,21 @@ port: "{port}"
 unit: "{unit}"
 values:
   # An inverter that sleeps at night says "not implemented".
-  - { quantity: pv-power, unit: W, none: 0, from: { sunspec: [101, 102, 103], offset: 14, type: int16, scaleFactor: 15 } }
-  - { quantity: pv-energy, unit: Wh, from: { sunspec: [101, 102, 103], offset: 24, type: acc32, scaleFactor: 26 } }
+  - quantity: pv-power
+    unit: W
+    none: 0
+    from:
+      first:
+        - { sunspec: [101, 102, 103], offset: 14, type: int16, scaleFactor: 15, unlessHybrid: true }
+        - { sunspec: [111, 112, 113], offset: 22, type: float32, unlessHybrid: true }
+        - { sunspec: [701], offset: 10, type: int16, scaleFactor: 116, unlessHybrid: true }
+        - { sunspec: [160], modules: pv, offset: 11, type: uint16, scaleFactor: 4 }
+  - quantity: pv-energy
+    unit: Wh
+    optional: true
+    from:
+      first:
+        - { sunspec: [101, 102, 103], offset: 24, type: acc32, scaleFactor: 26, unlessHybrid: true }
+        - { sunspec: [111, 112, 113], offset: 32, type: float32, unlessHybrid: true }
+        - { sunspec: [701], offset: 19, type: uint64, scaleFactor: 120, unlessHybrid: true }
+        - { sunspec: [160], modules: pv, offset: 12, type: acc32, scaleFactor: 5 }

@@ -12,7 +12,5 @@ url: "http://{host}"
 values:
   - quantity: "{quantity}"
     unit: W
-    from:
-      first:
-        - { get: "/cm?user={user}&password={password}&cmnd=Status%208", path: "StatusSNS.ENERGY.Power[{channel}]" }
-        - { get: "/cm?user={user}&password={password}&cmnd=Status%208", path: StatusSNS.ENERGY.Power }
+    absolute: true
+    from: { get: "/cm?user={user}&password={password}&cmnd=Status%208", path: "StatusSNS.ENERGY.Power[{channel}]" }

@@ -9,6 +9,23 @@ settings:
   password: { about: "its password, where one is set", default: "", secret: true }
 url: "http://{host}"
 values:
-  - { quantity: grid-power, unit: W, from: { get: "/cm?user={user}&password={password}&cmnd=Status%208", path: StatusSNS.SML.Power_curr } }
-  - { quantity: import-energy, unit: kWh, from: { get: "/cm?user={user}&password={password}&cmnd=Status%208", path: StatusSNS.SML.Total_in } }
-  - { quantity: export-energy, unit: kWh, from: { get: "/cm?user={user}&password={password}&cmnd=Status%208", path: StatusSNS.SML.Total_out } }
+  - quantity: grid-power
+    unit: W
+    from:
+      first:
+        - { get: "/cm?user={user}&password={password}&cmnd=Status%208", path: StatusSNS.SML.Power_curr }
+        - { get: "/cm?user={user}&password={password}&cmnd=Status%208", path: StatusSNS.SML.power_curr }
+  - quantity: import-energy
+    unit: kWh
+    optional: true
+    from:
+      first:
+        - { get: "/cm?user={user}&password={password}&cmnd=Status%208", path: StatusSNS.SML.Total_in, optional: true }
+        - { get: "/cm?user={user}&password={password}&cmnd=Status%208", path: StatusSNS.SML.total_in }
+  - quantity: export-energy
+    unit: kWh
+    optional: true
+    from:
+      first:
+        - { get: "/cm?user={user}&password={password}&cmnd=Status%208", path: StatusSNS.SML.Total_out, optional: true }
+        - { get: "/cm?user={user}&password={password}&cmnd=Status%208", path: StatusSNS.SML.total_out }

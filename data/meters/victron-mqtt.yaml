@@ -16,13 +16,22 @@ keepAlive: { topic: "R/{portal}/keepalive", everyS: 30 }
 values:
   - quantity: grid-power
     unit: W
+    optional: true
     from:
       sum:
         - { topic: "N/{portal}/system/0/Ac/Grid/L1/Power", path: value }
         - { topic: "N/{portal}/system/0/Ac/Grid/L2/Power", path: value, optional: true }
         - { topic: "N/{portal}/system/0/Ac/Grid/L3/Power", path: value, optional: true }
-  - { quantity: battery-power, unit: W, sign: -1, from: { topic: "N/{portal}/system/0/Dc/Battery/Power", path: value } }
-  - { quantity: battery-charge, unit: "%", from: { topic: "N/{portal}/system/0/Dc/Battery/Soc", path: value } }
+  - quantity: battery-power
+    unit: W
+    sign: -1
+    optional: true
+    from: { topic: "N/{portal}/system/0/Dc/Battery/Power", path: value }
+  # Without a battery monitor the charge is null.
+  - quantity: battery-charge
+    unit: "%"
+    optional: true
+    from: { topic: "N/{portal}/system/0/Dc/Battery/Soc", path: value }
   # Inverters vanish at night, and are null then.
   - quantity: pv-power
     unit: W

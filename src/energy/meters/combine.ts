@@ -49,18 +49,35 @@ export function combined(held: readonly Held[], quantity: Quantity): Reading | u
   };
 }
 
-/** One sentence for each meter that is left out of a sum without the owner having said so. */
+/** Two meters of one plant differ by the inverter's losses and by the moment of reading. */
+const SAME_PLANT = { minW: 200, tolerance: 0.05 } as const;
+
+/** Names the meters that are left out of a sum, or may be counted twice, unless the owner has set `separate`. */
 export function overlapNotes(held: readonly Held[]): readonly string[] {
   return (['pv-power', 'battery-power'] as const).flatMap((quantity) => {
     const counted = countedParts(held, quantity);
+    const undecided = held.filter(
+      (each) => each.quantity === quantity && each.reading !== undefined && each.isSeparate === undefined,
+    );
     const total = counted.find(({ isAggregator }) => isAggregator === true);
-    if (total === undefined) return [];
-    return held
-      .filter((each) => each.quantity === quantity && each.state !== 'absent')
-      .filter((each) => each.isSeparate === undefined && !counted.includes(each))
-      .map(
-        ({ meter }) =>
-          `${total.meter} and ${meter} both report ${quantity}; only the total of ${total.meter} is used. If that total lacks this device, set separate: true on ${meter}.`,
-      );
+    if (total !== undefined)
+      return undecided
+        .filter((each) => !counted.includes(each))
+        .map(
+          ({ meter }) =>
+            `${total.meter} and ${meter} both report ${quantity}; only the total of ${total.meter} is used. If that total lacks this device, set separate: true on ${meter}.`,
+        );
+    return undecided.flatMap((first, i) =>
+      undecided
+        .slice(i + 1)
+        .filter((second) => areAlike(first.reading!.value, second.reading!.value))
+        .map(
+          ({ meter }) =>
+            `${first.meter} and ${meter} report almost the same ${quantity}, and both are added. Set separate: false on ${meter} if they measure the same device, otherwise separate: true.`,
+        ),
+    );
   });
 }
+
+const areAlike = (aW: number, bW: number): boolean =>
+  Math.abs(aW) > SAME_PLANT.minW && Math.abs(aW - bW) <= SAME_PLANT.tolerance * Math.abs(aW);

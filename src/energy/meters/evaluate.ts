@@ -49,6 +49,7 @@ export async function evaluate<T extends AnyTerm>(
     } catch (error) {
       // An unreachable device has no alternative either.
       if (!(error instanceof HelioError) || error.code !== 'HELIO-6102') throw error;
+      if (error instanceof ConditionError) throw error;
       if (error instanceof MissingValue) missing ??= error;
       else invalid ??= error;
     }
@@ -85,9 +86,13 @@ async function sumOf<T extends AnyTerm>(terms: readonly T[], read: ReadTerm<T>):
 /** The scaled value of a term; null if a condition fails, or if the term is optional and missing. */
 async function guarded<T extends AnyTerm>(term: T, read: ReadTerm<T>, device: string): Promise<number | null> {
   for (const condition of term.when ?? []) {
-    if (holds(condition, await unlessMissing(read(condition as T, true)))) continue;
+    if (holds(condition, await conditionValue(read(condition as T, true)))) continue;
     if (condition.otherwise === undefined) return null;
-    throw unusable(device, condition.otherwise, 'Check the device in its own app or web page.');
+    throw new ConditionError(
+      'HELIO-6102',
+      `${device}: ${condition.otherwise}.`,
+      'Check the device in its own app or web page.',
+    );
   }
   const value = await (term.optional === true ? unlessMissing(read(term)) : read(term));
   return value === null ? null : value * (term.scale ?? 1);
@@ -102,6 +107,14 @@ function holds({ optional, above, below, mask }: Condition, value: number | null
     (mask === undefined || (value & mask) !== 0)
   );
 }
+
+/** Conditions choose between alternatives, so after an unknown state no other alternative may be used instead. */
+class ConditionError extends HelioError {}
+
+const conditionValue = (value: Promise<number | null>): Promise<number | null> =>
+  unlessMissing(value).catch((error: unknown) => {
+    throw error instanceof HelioError ? new ConditionError(error.code, error.what, error.remedy) : error;
+  });
 
 const unlessMissing = (value: Promise<number | null>): Promise<number | null> =>
   value.catch((error: unknown) => {

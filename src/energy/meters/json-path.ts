@@ -40,13 +40,15 @@ export const matches = (document: unknown, steps: readonly Step[]): readonly unk
 
 function next(node: unknown, step: Step): readonly unknown[] {
   if (node === null) return step.kind === 'every' ? [] : [undefined];
+  // Some devices report one channel as a number, and several as a list.
+  if (typeof node === 'number' && step.kind === 'index' && step.index === 0) return [node];
   if (typeof node !== 'object') return [undefined];
   if (step.kind === 'every') return Object.values(node);
   if (step.kind === 'where') {
     const { field, value } = step;
     const has = (item: unknown): boolean =>
       typeof item === 'object' && item !== null && String(own(item, field)) === value;
-    return Array.isArray(node) ? node.filter(has) : [undefined];
+    return Array.isArray(node) ? node.filter(has) : [node].filter(has);
   }
   return [own(node, step.kind === 'index' ? String(step.index) : step.name)];
 }

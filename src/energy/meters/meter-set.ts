@@ -1,5 +1,5 @@
 import type { HelioError } from '../../errors.ts';
-import { combined } from './combine.ts';
+import { combined, overlapNotes } from './combine.ts';
 import type { Meter, Outcome, Quantity, Reading } from './reading.ts';
 import { type Doubt, stuck, type Trace, weigh } from './watch.ts';
 
@@ -30,10 +30,14 @@ export interface MeterSetOptions {
   readonly intervalMs?: number;
   /** A clock that is never set: ages are by it, so that a step of the wall clock makes no dead meter look alive. */
   readonly monotonicMs?: () => number;
+  /** Logs lasting failures, unknown states, settings without effect and overlapping meters. */
+  readonly say?: (sentence: string) => void;
   /** After each poll of a meter. */
   readonly onPoll?: (meter: string, outcomes: readonly Outcome[]) => void;
 }
 
+/** A failure is logged at this many polls in a row; single failures are common on Wi-Fi. */
+const LOGGED_FAILURES = 3;
 const INTERVAL_MS = 10_000;
 /** A meter that fails is asked ever more rarely, and at least this often. */
 const MOST_BACK_OFF_MS = 5 * 60_000;
@@ -44,6 +48,7 @@ interface Entry {
   believedAtMs?: number;
   doubt?: Doubt | undefined;
   isAbsent?: boolean;
+  wasStuck?: boolean;
   failures: number;
   problem?: HelioError | undefined;
 }
@@ -65,12 +70,15 @@ export class MeterSet {
   readonly #intervalMs: number;
   readonly #monotonicMs: () => number;
   readonly #onPoll: MeterSetOptions['onPoll'];
+  readonly #say: MeterSetOptions['say'];
+  readonly #loggedNotes = new Set<string>();
   #timer: NodeJS.Timeout | undefined;
 
   constructor(meters: readonly Meter[], options: MeterSetOptions = {}) {
     this.#intervalMs = options.intervalMs ?? INTERVAL_MS;
     this.#monotonicMs = options.monotonicMs ?? (() => performance.now());
     this.#onPoll = options.onPoll;
+    this.#say = options.say;
     const entries = (): Map<Quantity, Entry> => new Map();
     this.#polled = meters.map((meter) => ({
       meter,
@@ -147,7 +155,27 @@ export class MeterSet {
     this.#watchForStuck(polled, outcomes);
     polled.failures = outcomes.some(({ ok }) => ok) ? 0 : polled.failures + 1;
     polled.dueMs = nowMs + Math.min(this.#intervalMs * 2 ** Math.min(polled.failures, 20), MOST_BACK_OFF_MS);
+    this.#log(polled);
     this.#onPoll?.(meter.name, outcomes);
+  }
+
+  #log({ meter, entries }: Polled): void {
+    if (this.#say === undefined) return;
+    // An absent part is no failure, unless the device has no part at all.
+    const hasParts = [...entries.values()].some(({ believedAtMs }) => believedAtMs !== undefined);
+    const failures = [...entries.values()]
+      .filter(({ isAbsent, believedAtMs }) => !(hasParts && isAbsent === true && believedAtMs === undefined))
+      .flatMap(({ failures, problem }) => (failures === LOGGED_FAILURES ? (problem?.message ?? []) : []));
+    const doubts = [...entries.values()].flatMap(({ doubt, wasStuck }) =>
+      doubt?.kind === 'sticks' && wasStuck !== true ? [`${meter.name} seems frozen: ${doubt.what}.`] : [],
+    );
+    for (const entry of entries.values()) entry.wasStuck = entry.doubt?.kind === 'sticks';
+    const notes = [...(meter.notes ?? []).map((note) => `${meter.name}: ${note}`), ...overlapNotes(this.held())].filter(
+      (note) => !this.#loggedNotes.has(note),
+    );
+    for (const note of notes) this.#loggedNotes.add(note);
+    // Messages quote what devices send.
+    for (const sentence of new Set([...failures, ...doubts, ...notes])) this.#say(sentence.replaceAll(/\p{C}/gu, ' '));
   }
 
   #watchForStuck({ entries }: Polled, outcomes: readonly Outcome[]): void {

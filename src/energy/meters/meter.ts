@@ -56,7 +56,7 @@ function listed<T extends AnyTerm>(
   return meterOf(
     common,
     () => known,
-    () => [],
+    () => transport.notes ?? [],
     () => transport.poll(),
     () => transport.close(),
   );
@@ -148,7 +148,11 @@ function meterOf<T extends AnyTerm>(
 }
 
 const notInstalled = (name: string, quantity: Quantity): HelioError =>
-  unusable(name, `it reports no ${quantity}`, 'If the home has this part, check its connection to the device.');
+  unusable(
+    name,
+    `it says that it has no ${quantity}`,
+    'If the home has this part, check its connection to the device.',
+  );
 
 /** The device is not there: asking on would only wait. */
 const GONE: ReadonlySet<string> = new Set(['HELIO-6101', 'HELIO-6104', 'HELIO-6105']);

@@ -75,6 +75,8 @@ export interface Meter {
   readonly isAggregator?: boolean;
   /** The owner's setting `separate`: whether its panels and battery are in no other meter's values. */
   readonly isSeparate?: boolean | undefined;
+  /** What the owner should know about it; complete after the first read. */
+  readonly notes?: readonly string[];
   /** Never rejects for what the device does: a failure is an outcome of each quantity that it concerns. */
   read(): Promise<readonly Outcome[]>;
   close(): Promise<void>;

@@ -48,6 +48,7 @@ export function filledIn(template: MeterTemplate, settings: Settings): Filled {
       );
     values.set(name, value);
   }
+  checkHost(template, values.get('host'));
   const { settings: declared, ...rest } = template;
   const filled = fill(rest, values, template.name) as Record<string, unknown>;
   const checked = checkFilled(
@@ -55,6 +56,17 @@ export function filledIn(template: MeterTemplate, settings: Settings): Filled {
     template.name,
   );
   return { template: checked, isSeparate, ...signsFor(checked, signs) };
+}
+
+/** In `http://{host}`, the host `https://x` would connect to a machine named "https". */
+function checkHost(template: MeterTemplate, host: Setting | undefined): void {
+  const isBare = 'url' in template ? template.url.includes('//{host}') : template.host === '{host}';
+  if (isBare && String(host).includes('://'))
+    throw new HelioError(
+      'HELIO-6103',
+      `${template.name}: host is a URL (${String(host).split('://')[0]}://…), not a host name.`,
+      `Give only the name or IP address, such as 192.168.1.20${'port' in template.settings ? ', and the port as the setting port' : ' or 192.168.1.20:8080'}.`,
+    );
 }
 
 function takeSeparate(given: Map<string, Setting>, name: string): boolean | undefined {

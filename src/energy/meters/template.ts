@@ -72,6 +72,7 @@ const REGISTER = {
   type: register,
   lowWordFirst: z.boolean().optional(),
   noneBits: z.boolean().optional().describe('The device says "none" by the highest or lowest number of the type.'),
+  noneValue: z.int().optional().describe('The number by which this device says "none", such as 0x7fffffff.'),
   is,
   isNot,
   scale,
@@ -82,6 +83,11 @@ const POINT = {
   offset: offset.describe('Registers from the beginning of the model, its id and length counted.'),
   type: register,
   scaleFactor: offset.optional().describe('Offset of the register with the power of ten.'),
+  modules: z
+    .enum(['pv', 'charge', 'discharge'])
+    .optional()
+    .describe('For model 160 of a hybrid inverter: sums these modules. The offset then counts within a module.'),
+  unlessHybrid: z.boolean().optional().describe('No value on a hybrid inverter with model 160.'),
   is,
   isNot,
   scale,
@@ -198,6 +204,8 @@ const variants = {
     host: text(),
     port: port.default(502),
     unit: wholeNumber(0, 255).describe('Unit id (slave id).'),
+    connectDelayS: z.number().min(0).max(10).optional().describe('Wait after connecting, before the first request.'),
+    requestDelayS: z.number().min(0).max(1).optional().describe('Wait before each request.'),
     values: values(TERMS.modbus),
   }),
   mqtt: z.strictObject({

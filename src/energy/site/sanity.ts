@@ -43,6 +43,13 @@ export function sanityFindings(input: SanityInput): readonly Finding[] {
   return units.length > 0 ? units : [...plantFindings(input), ...batteryFindings(input), ...balanceFindings(input)];
 }
 
+/** Whether the household's own measurement confirms the other powers. */
+function isBalanced(readings: SanityInput['readings']): boolean {
+  const { 'pv-power': pv, 'grid-power': grid, 'battery-power': battery = 0, 'load-power': load } = readings;
+  if (pv === undefined || grid === undefined || load === undefined) return false;
+  return Math.abs(pv + grid + battery - load) <= SLACK_W;
+}
+
 /** Values that are a thousand times too small or too large. */
 function unitFindings({ readings, sunElevationDeg, peakW, batteryW }: SanityInput): readonly Finding[] {
   const findings: Finding[] = [];
@@ -90,6 +97,8 @@ function unitFindings({ readings, sunElevationDeg, peakW, batteryW }: SanityInpu
       const others = Object.entries(readings).some(
         ([other, w]) => other !== quantity && other.endsWith('-power') && Math.abs(w) > 1_000,
       );
+      // A battery regulates the grid power to a few watts.
+      if (quantity === 'grid-power' && (Math.abs(battery ?? 0) > SLACK_W || isBalanced(readings))) continue;
       if (others || (quantity === 'load-power' && Math.abs(value) < 10))
         findings.push(kilowatts(quantity, value, others ? ', while others are above 1,000 W' : ' for a whole home'));
     }
@@ -113,7 +122,7 @@ function plantFindings({ readings, sunElevationDeg, peakW }: SanityInput): reado
       quantity: 'pv-power',
       severity: 'wrong',
       what: `pv-power is ${watts(pv)}; panels give, and do not take.`,
-      remedy: 'Is it the meter of the panels? If it is, set scale: -1 in its template.',
+      remedy: 'Is it the meter of the panels? If it is, set sign.pv-power: -1 with this meter.',
     });
   if (peakW !== undefined && pv > 1.3 * peakW)
     findings.push({
@@ -152,7 +161,8 @@ function batteryFindings({ readings, batteryW }: SanityInput): readonly Finding[
       what: `battery-power is ${watts(power)}, more than the battery's ${watts(batteryW)}.`,
       remedy: 'Is it the meter of the battery? Check its unit, and the power that you typed.',
     });
-  if (power !== undefined && charge !== undefined) {
+  // Batteries keep charging for a while at 100 % to balance their cells.
+  if (power !== undefined && charge !== undefined && !isBalanced(readings)) {
     if (charge >= 99.5 && power < -2 * SLACK_W)
       findings.push(
         turned(
@@ -200,13 +210,14 @@ function balanceFindings({ readings, sunElevationDeg, averageLoadW = AVERAGE_W }
     const misses = (total: number): number => Math.min(Math.abs(total - load), Math.abs(total - load - compute));
     if (misses(implied) <= slackW) return [];
     const mended = signs.find(([, value, total]) => Math.abs(value) > SLACK_W && misses(total) <= slackW);
-    if (mended !== undefined)
-      return [
-        turned(
-          mended[0],
-          `${when}${seen}, which makes ${watts(implied)}, and load-power is ${watts(load)}; with ${mended[0]} turned it fits`,
-        ),
-      ];
+    if (mended !== undefined) {
+      const finding = turned(
+        mended[0],
+        `${when}${seen}, which makes ${watts(implied)}, and load-power is ${watts(load)}; with ${mended[0]} turned it fits`,
+      );
+      const caveat = ` If load-power leaves out a car or heat pump that now draws ${watts(implied - load)}, the sign is correct.`;
+      return [implied > load ? { ...finding, remedy: finding.remedy + caveat } : finding];
+    }
     return [
       {
         quantity: 'load-power',

@@ -38,6 +38,8 @@ const loadpointSchema = z.object({
   chargePower: z.number().min(-1e6).max(1e6).nullish(),
   /** A. */
   offeredCurrent: amount,
+  /** The name of offeredCurrent in older versions. */
+  chargeCurrent: amount,
   minCurrent: amount,
   maxCurrent: amount,
   effectiveMinCurrent: amount,
@@ -103,7 +105,7 @@ function waiting(point: Loadpoint, index: number): Vehicle | undefined {
   const takesW = charging === true ? Math.max(0, point.chargePower ?? 0) : 0;
   // It is offered power, and takes none: it is full.
   if (charging !== true && enabled === true) return undefined;
-  const offeredW = perAmpereW * (point.offeredCurrent ?? 0);
+  const offeredW = perAmpereW * (point.offeredCurrent ?? point.chargeCurrent ?? 0);
   if (charging === true && takesW < TAKES_ALL * offeredW) return undefined;
   if (takesW >= 0.95 * mostW) return undefined;
   return {

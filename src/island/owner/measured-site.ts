@@ -71,11 +71,19 @@ export class MeasuredSite implements SiteView {
     const evcc = this.#around.evcc?.(nowMs);
     const batteryPercent = measured('battery-charge');
     const pvW = measured('pv-power') ?? (has('pv-power') ? undefined : this.#around.pvW(nowMs));
+    const gridW = measured('grid-power');
+    // A battery whose power is not reported hides its discharge from the grid meter, so the balance estimates it.
+    const isOverlooked = this.#site.battery !== undefined && held.some(({ quantity }) => quantity === 'battery-power');
+    const isUnmetered = (batteryPercent !== undefined || isOverlooked) && !has('battery-power');
+    const batteryW =
+      isUnmetered && gridW !== undefined && pvW !== undefined
+        ? Math.max(0, (totalW ?? household.averageW + ownW) - pvW - gridW)
+        : measured('battery-power');
     return {
       power: {
         pvW,
-        gridW: measured('grid-power'),
-        batteryW: measured('battery-power'),
+        gridW,
+        batteryW,
         // The device counts this machine as part of the home.
         loadW: totalW === undefined ? (hasGridMeter ? undefined : household.averageW) : Math.max(0, totalW - ownW),
         computeW: ownW,
@@ -138,11 +146,14 @@ export class MeasuredSite implements SiteView {
    */
   #held(nowMs: number): readonly Held[] {
     const held = this.#meters.held();
-    // A device that rejects the password is awake.
-    const asleep = held.filter(
-      ({ quantity, state, problem }) =>
-        quantity === 'pv-power' && state !== 'fresh' && state !== 'absent' && problem?.code !== 'HELIO-6104',
-    );
+    const hasBattery = combined(held, 'battery-charge') !== undefined;
+    const asleep = held.filter(({ quantity, state, reading, problem }) => {
+      if (quantity !== 'pv-power' || state === 'absent') return false;
+      // Some inverters keep answering with 0 W, and only their grid meter sleeps.
+      if (state === 'fresh') return reading!.value === 0 && !hasBattery;
+      // A device that rejects the password is awake.
+      return problem?.code !== 'HELIO-6104';
+    });
     if (asleep.length === 0 || 90 - sunPosition(this.#site.location, nowMs).apparentZenithDeg >= SUN_DOWN_DEG)
       return held;
     return held.map((each): Held => {
@@ -153,7 +164,7 @@ export class MeasuredSite implements SiteView {
         return { ...each, state: 'fresh', reading: { quantity, value: 0, unit: 'W', atMs: nowMs, origin } };
       }
       const isBattery = quantity === 'battery-power' || quantity === 'battery-charge';
-      const isExpected = this.#site.battery !== undefined && combined(held, 'battery-charge') === undefined;
+      const isExpected = this.#site.battery !== undefined && !hasBattery;
       return isBattery && (reading !== undefined || isExpected) ? each : { ...each, state: 'absent' };
     });
   }

@@ -154,6 +154,7 @@ export class SiteBooks {
     // An inverter that is asleep measures nothing, and its 0 W leaves the split to the other meters.
     if (solar !== undefined && pvW !== 0 && (pvW === undefined || !has('pv-power'))) return undefined;
     if (battery !== undefined && (batteryW === undefined || !has('battery-power'))) return undefined;
+    if ((batteryW ?? 0) !== 0 && !has('battery-power')) return undefined;
     const wh = (w: number | undefined): number => Math.max(0, w ?? 0) * hours;
     return {
       pvWh: wh(pvW),

@@ -295,7 +295,7 @@ describe('Modbus templates, against modbus-serial’s server', () => {
     const storage = sunspec([{ id: 124, size: 26, points: { 8: wordsOf(4_700, 1), 22: wordsOf(-2, 1) } }]);
     expect(await serve(storage, 1, 'sunspec-battery')).toEqual({
       'battery-charge': 47,
-      'battery-power': 'HELIO-6102 SunSpec battery: it has no SunSpec model 802; it has 124.',
+      'battery-power': 'absent',
     });
   });
 
@@ -344,9 +344,7 @@ describe('Modbus templates, against modbus-serial’s server', () => {
 
   it('sma-hybrid: half of a sum is no sum', async () => {
     const words = registers({ 30865: wordsOf(-(2 ** 31), 2), 30867: wordsOf(640, 2) });
-    expect((await serve(words, 3, 'sma-hybrid'))['grid-power']).toBe(
-      'HELIO-6102 SMA hybrid inverter: it says that it has no grid-power.',
-    );
+    expect((await serve(words, 3, 'sma-hybrid'))['grid-power']).toBe('absent');
   });
 
   it('sma-hybrid takes export from import, and charge from discharge; one string may be missing', async () => {
@@ -383,6 +381,10 @@ const TESTED_ALONE = [
   'sunspec-inverter',
   'sunspec-meter',
   'victron-gx',
+  // In modbus-devices.test.ts:
+  'huawei-sun2000',
+  'sungrow-hybrid',
+  'sungrow-inverter',
   // In transports.test.ts:
   'evcc-mqtt',
   'home-assistant',

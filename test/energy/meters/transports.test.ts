@@ -116,6 +116,39 @@ describe.skipIf(findMosquitto() === undefined)('MQTT, against mosquitto', () => 
     });
   });
 
+  it('evcc-mqtt reads the topics of older versions, and adds the loadpoints to the consumption', async () => {
+    const { port, publish } = await broker();
+    await publish({
+      'evcc/status': 'online',
+      'evcc/site/gridPower': '2000',
+      'evcc/site/pvPower': '2500',
+      'evcc/site/batteryPower': '0',
+      'evcc/site/batterySoc': '100',
+      'evcc/site/homePower': '500',
+      'evcc/loadpoints/2/chargePower': '4000',
+    });
+    let nowMs = 0;
+    const meter = await meterOf('evcc-mqtt', { host: '127.0.0.1', port }, () => nowMs);
+    const values = { 'grid-power': 2000, 'pv-power': 2500, 'battery-power': 0, 'battery-charge': 100 };
+    expect(said(await meter.read())).toEqual({ ...values, 'load-power': 4500 });
+    // The status is published once, and does not age.
+    nowMs += 600_000;
+    await publish({ 'evcc/site/pvPower': '2400' });
+    await expect.poll(async () => said(await meter.read())['pv-power']).toBe(2400);
+    await publish({ 'evcc/status': 'offline' });
+    await expect.poll(async () => said(await meter.read())['pv-power']).toMatch(/evcc is offline/);
+  });
+
+  it('evcc-mqtt without battery topics has no battery', async () => {
+    const { port, publish } = await broker();
+    await publish(Object.fromEntries(Object.entries(SITE).filter(([topic]) => !topic.includes('battery'))));
+    expect(await read('evcc-mqtt', { host: '127.0.0.1', port })).toEqual({
+      ...VALUES,
+      'battery-power': 'absent',
+      'battery-charge': 'absent',
+    });
+  });
+
   it('a broker that wants a name refuses, in words', async () => {
     const { port } = await broker(['allow_anonymous false']);
     expect((await read('evcc-mqtt', { host: '127.0.0.1', port }))['grid-power']).toMatch(/^HELIO-6104 .*refused/);

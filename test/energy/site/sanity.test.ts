@@ -27,6 +27,22 @@ describe('meters that fit together', () => {
       { readings: { 'pv-power': 0, 'grid-power': 1_400, 'load-power': 800, 'compute-power': 600 } },
     ],
     ['a dark noon', { readings: { 'pv-power': 180, 'grid-power': 400 }, sunElevationDeg: 15, peakW: 8_000 }],
+    [
+      'a battery that holds the grid near 0 W',
+      { readings: { 'pv-power': 4_000, 'grid-power': 3.2, 'battery-power': -3_500 } },
+    ],
+    [
+      'a full battery that balances its cells',
+      {
+        readings: {
+          'pv-power': 4_000,
+          'grid-power': -3_000,
+          'battery-power': -500,
+          'battery-charge': 100,
+          'load-power': 500,
+        },
+      },
+    ],
     ['nothing known', { readings: {} }],
   ])('%s', (_, input) => {
     expect(shown(sanityFindings(input))).toBe('');

@@ -40,7 +40,8 @@ async function homeWith(devices: readonly Device[], startMs: number, file: Reado
     const address = device.template === 'evcc' ? { host, port } : { host: server.host };
     opened.push(await openMeter(readTemplate(device.template), { ...address, ...device.settings }, () => nowMs));
   }
-  const meters = new MeterSet(opened, { monotonicMs: () => nowMs });
+  const log: string[] = [];
+  const meters = new MeterSet(opened, { monotonicMs: () => nowMs, say: (line) => log.push(line) });
   const view = new MeasuredSite(site, meters, {
     pvW: () => 0,
     forecast: () => ({}),
@@ -65,7 +66,7 @@ async function homeWith(devices: readonly Device[], startMs: number, file: Reado
     for (let minute = 1; minute < 6; minute++) await step();
     return step();
   };
-  return { later, meters };
+  return { later, meters, log };
 }
 
 const evcc = (state: Readonly<Record<string, unknown>> = {}): Device => ({
@@ -110,6 +111,23 @@ describe('a home that lacks a part', () => {
   it('does not take a battery with unknown field names for an absent one', async () => {
     const home = await homeWith([evcc({ battery: { watts: 900, level: 50 } })], NOON);
     expect((await home.later()).reason).toBe('meter-silent');
+    expect(home.log).toContainEqual(expect.stringContaining('there is no battery.power in /api/state'));
+  });
+
+  it('logs nothing about an absent battery, and once that a sign has no effect', async () => {
+    const home = await homeWith([fronius(), plug(-420, { 'sign.grid-power': -1 })], NOON);
+    await home.later();
+    expect(home.log).toEqual([expect.stringContaining('sign.grid-power has no effect')]);
+  });
+
+  it('estimates the discharge of a battery that the site file has and the inverter does not report', async () => {
+    const home = await homeWith([fronius({ P_PV: 100, P_Grid: 0, P_Load: null })], NOON, { battery: BATTERY });
+    expect(await home.later()).toMatchObject({ reason: 'no-sun', batteryW: 300 });
+  });
+
+  it('does not take the discharge of a battery that reports only its charge for surplus', async () => {
+    const home = await homeWith([evcc({ battery: { power: null, soc: 50 }, pvPower: 100, grid: { power: 0 } })], NOON);
+    expect(await home.later()).toMatchObject({ reason: 'no-sun', batteryW: 400 });
   });
 });
 
@@ -133,6 +151,14 @@ describe('an inverter that is unreachable', () => {
     await home.later();
     device.reply = undefined;
     expect(await home.later()).toMatchObject({ reason: 'no-sun', pvW: 0, gridW: undefined });
+  });
+
+  it('means no sun at night if it answers, and only its grid meter sleeps', async () => {
+    const device = fronius({ P_PV: 30, P_Grid: 470 });
+    const home = await homeWith([device], NIGHT);
+    await home.later();
+    device.reply = froniusReply({ P_PV: null, P_Grid: null, P_Load: null });
+    expect((await home.later()).reason).toBe('no-sun');
   });
 
   it('is a silent meter at night if it has a battery', async () => {
@@ -159,6 +185,14 @@ describe('several meters', () => {
     const home = await homeWith(devices, NOON);
     expect((await home.later()).pvW).toBe(pvW);
     expect(overlapNotes(home.meters.held())).toEqual([]);
+  });
+
+  it('log once that two meters may be reading the same plant', async () => {
+    const home = await homeWith([fronius(), plug(-3_450)], NOON);
+    await home.later();
+    expect(home.log).toEqual([
+      expect.stringMatching(/^Fronius and Shelly .* almost the same pv-power.*separate: false/),
+    ]);
   });
 
   it('use the battery of an inverter that evcc does not know', async () => {

@@ -5,6 +5,7 @@ import { createHash } from 'node:crypto';
  *
  * @param challenge header `WWW-Authenticate`
  * @param nonceOfClient any text that was not used before
+ * @param nonceCount how many requests have used the server's nonce, this one included
  * @returns header `Authorization`; undefined when the challenge is of another kind
  */
 export function digestAnswer(
@@ -13,6 +14,7 @@ export function digestAnswer(
   method: string,
   path: string,
   nonceOfClient: string,
+  nonceCount = 1,
 ): string | undefined {
   if (!/^digest /i.test(challenge)) return undefined;
   const field = (name: string): string | undefined => {
@@ -25,7 +27,7 @@ export function digestAnswer(
   const name = { 'SHA-256': 'sha256', MD5: 'md5' }[algorithm.toUpperCase()];
   if (realm === undefined || nonce === undefined || name === undefined) return undefined;
   const hash = (text: string): string => createHash(name).update(text).digest('hex');
-  const count = '00000001';
+  const count = nonceCount.toString(16).padStart(8, '0');
   const secret = hash(`${credentials.user}:${realm}:${credentials.password}`);
   const response = hash(`${secret}:${nonce}:${count}:${nonceOfClient}:auth:${hash(`${method}:${path}`)}`);
   const opaque = field('opaque');

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { HelioError } from '../../../errors.ts';
 import { inText } from '../evaluate.ts';
-import { refused, unusable } from '../fault.ts';
+import { MissingValue, refused, unusable } from '../fault.ts';
 import { at, parsePath } from '../json-path.ts';
 import type { TemplateOf, TermOf } from '../template.ts';
 import { digestAnswer } from './digest.ts';
@@ -19,6 +19,8 @@ export function openHttp(template: Template): Transport<TermOf<'http'>> {
   const options = { timeoutMs: template.timeoutS * 1_000, selfSigned: String(template.selfSigned) === 'true' };
   /** Headers that a login has brought; undefined before it, and when they are no longer taken. */
   let session: Readonly<Record<string, string>> | undefined;
+  /** The last digest challenge is reused: Shelly firmware 2.0 keeps 32 nonces, and answers 429 when none is free. */
+  let digest: { readonly challenge: string; uses: number } | undefined;
 
   const logIn = async (): Promise<Readonly<Record<string, string>>> => {
     const { post, body, token, cookies } = login!;
@@ -51,17 +53,21 @@ export function openHttp(template: Template): Transport<TermOf<'http'>> {
       session ??= await logIn();
       Object.assign(headers, session);
     }
-    const answer = await request(name, url, { ...options, method: 'GET', headers });
-    if (answer.status !== 401 || authorization?.kind !== 'digest') return answer;
-    const reply = digestAnswer(
-      answer.headers['www-authenticate'] ?? '',
-      authorization,
-      'GET',
-      url.pathname + url.search,
-      randomBytes(12).toString('hex'),
-    );
-    if (reply === undefined) return answer;
-    return request(name, url, { ...options, method: 'GET', headers: { ...headers, authorization: reply } });
+    if (authorization?.kind !== 'digest') return request(name, url, { ...options, method: 'GET', headers });
+    const send = async (): Promise<Answer> => {
+      const target = url.pathname + url.search;
+      const reply =
+        digest &&
+        digestAnswer(digest.challenge, authorization, 'GET', target, randomBytes(12).toString('hex'), ++digest.uses);
+      const signed = reply === undefined ? headers : { ...headers, authorization: reply };
+      const answer = await request(name, url, { ...options, method: 'GET', headers: signed });
+      if (answer.status === 401) digest = { challenge: answer.headers['www-authenticate'] ?? '', uses: 0 };
+      // Replaying a rejected nonce would keep the device's brute-force throttle on.
+      else if (answer.status === 429) digest = undefined;
+      return answer;
+    };
+    const answer = await send();
+    return answer.status === 401 ? send() : answer;
   };
 
   const fetchBody = async (path: string): Promise<string> => {
@@ -85,6 +91,7 @@ export function openHttp(template: Template): Transport<TermOf<'http'>> {
         `${name} at ${base.host} says ${answer.status} to ${shown(path)}.`,
         'It may be busy: it is asked again, ever more rarely.',
       );
+    if (answer.status === 404) throw new MissingValue(name, `${shown(path)} says 404`);
     if (answer.status !== 200) throw unusable(name, `${shown(path)} says ${answer.status}`);
     return answer.body;
   };

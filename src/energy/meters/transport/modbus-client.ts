@@ -1,6 +1,7 @@
 import { connect, type Socket } from 'node:net';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { HelioError } from '../../../errors.ts';
-import { late, unreachable, unusable } from '../fault.ts';
+import { late, MissingValue, unreachable, unusable } from '../fault.ts';
 
 const HEADER_BYTES = 7;
 const MOST_FRAME_BYTES = 260;
@@ -19,7 +20,15 @@ const EXCEPTIONS: Readonly<Record<number, string>> = {
 /** Those that say that the device is not there, or cannot just now. */
 const AWAY = new Set([4, 6, 10, 11]);
 
+const ILLEGAL_DATA_ADDRESS = 2;
+
 export type RegisterKind = keyof typeof FUNCTIONS;
+
+/** Some devices, such as Huawei's SDongle, drop requests that come too early. */
+export interface Pacing {
+  readonly connectDelayMs?: number;
+  readonly requestDelayMs?: number;
+}
 
 /**
  * Reads registers by Modbus TCP (Messaging Implementation Guide 1.0b). One connection, which is opened when it is needed, and one request at a
@@ -30,11 +39,13 @@ export class ModbusClient {
   readonly #host: string;
   readonly #port: number;
   readonly #timeoutMs: number;
+  readonly #pacing: Pacing;
   #socket: Socket | undefined;
   #transaction = 0;
   #last: Promise<unknown> = Promise.resolve();
 
-  constructor(device: string, host: string, port: number, timeoutMs: number) {
+  constructor(device: string, host: string, port: number, timeoutMs: number, pacing: Pacing = {}) {
+    this.#pacing = pacing;
     this.#device = device;
     this.#host = host;
     this.#port = port;
@@ -62,7 +73,16 @@ export class ModbusClient {
 
   async #ask(unit: number, kind: RegisterKind, address: number, count: number): Promise<readonly number[]> {
     const what = `${kind} register ${address} of unit ${unit}`;
+    const { connectDelayMs = 0, requestDelayMs = 0 } = this.#pacing;
+    const delayMs = this.#socket === undefined ? connectDelayMs : requestDelayMs;
     const socket = this.#socket ?? (await this.#connect());
+    if (delayMs > 0) await sleep(delayMs);
+    if (socket.destroyed)
+      throw unreachable(
+        this.#device,
+        this.#address,
+        new Error('it closed the connection; it may accept only one client'),
+      );
     this.#transaction = (this.#transaction + 1) & 0xffff;
     const frame = Buffer.alloc(12);
     frame.writeUInt16BE(this.#transaction, 0);
@@ -80,17 +100,17 @@ export class ModbusClient {
         this.close();
         throw error;
       }
-      throw AWAY.has(error.exception)
-        ? new HelioError(
-            'HELIO-6101',
-            `${this.#device} at ${this.#address} refused ${what}: ${error.message}.`,
-            'Check its unit id, and that Modbus TCP is switched on.',
-          )
-        : unusable(
-            this.#device,
-            `at ${this.#address} it refused ${what}: ${error.message}`,
-            'Check model and firmware against the template.',
-          );
+      const refusal = `refused ${what}: ${error.message}`;
+      if (AWAY.has(error.exception))
+        throw new HelioError(
+          'HELIO-6101',
+          `${this.#device} at ${this.#address} ${refusal}.`,
+          'Check its unit id, and that Modbus TCP is switched on.',
+        );
+      const remedy = 'Check model and firmware against the template.';
+      throw error.exception === ILLEGAL_DATA_ADDRESS
+        ? new MissingValue(this.#device, `at ${this.#address} it ${refusal}`, remedy)
+        : unusable(this.#device, `at ${this.#address} it ${refusal}`, remedy);
     }
   }
 

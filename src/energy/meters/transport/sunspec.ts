@@ -1,6 +1,6 @@
 import { HelioError } from '../../../errors.ts';
 import { decodeRegisters, REGISTER_TYPES, type RegisterType } from '../decode.ts';
-import { unusable } from '../fault.ts';
+import { MissingValue, unusable } from '../fault.ts';
 
 /** Where a SunSpec map may begin (SunSpec Device Information Model Specification 1.1, §6.1). */
 const BASES = [40_000, 50_000, 0] as const;
@@ -34,7 +34,11 @@ export async function findModels(device: string, read: ReadHolding): Promise<rea
   const models: ModelPlace[] = [];
   let address = base + MARKER.length;
   while (models.length < MOST_MODELS && address + HEADER <= 0x1_0000) {
-    const [id, length] = (await read(address, HEADER)) as [number, number];
+    // Some devices end the chain without the marker.
+    const [id, length] = (await read(address, HEADER).catch((error: unknown) => {
+      if (error instanceof MissingValue && models.length > 0) return [END, 0];
+      throw error;
+    })) as [number, number];
     if (id === END) return models;
     models.push({ id, address, size: HEADER + length });
     address += HEADER + length;
@@ -93,4 +97,41 @@ export function pointOf(
     throw unusable(device, `the scale factor of its SunSpec model ${id} is ${power ?? 'not implemented'}`);
   // Dividing by 10ⁿ is exact where multiplying by 10⁻ⁿ is not: 501 × 0.1 is 50.1, 1234 × 0.01 is not 12.34.
   return power < 0 ? raw / 10 ** -power : raw * 10 ** power;
+}
+
+/** Model 160 (multiple MPPT) has a fixed block, then one module for each DC input. Sizes in registers. */
+export const MPPT_MODEL = 160;
+const MPPT_FIXED = 10;
+const MODULE_SIZE = 20;
+const LABEL = { from: 1, to: 9 } as const;
+
+export interface MpptModule {
+  /** Of the module within the model. */
+  readonly offset: number;
+  /** `battery`: a battery port whose direction the model does not report. */
+  readonly role: 'pv' | 'charge' | 'discharge' | 'battery';
+}
+
+/**
+ * What each DC input is connected to. SunSpec has no field for it: Fronius labels the battery's two directions
+ * "StCha" and "StDisCha". Of four modules without such labels on an inverter with a battery, the last two are these
+ * directions, as in evcc's template sunspec-hybrid.
+ *
+ * @param words all registers of model 160
+ */
+export function mpptModules(words: readonly number[], hasBattery: boolean): readonly MpptModule[] {
+  const modules = Array.from({ length: Math.floor((words.length - MPPT_FIXED) / MODULE_SIZE) }, (_, i): MpptModule => {
+    const offset = MPPT_FIXED + i * MODULE_SIZE;
+    const bytes = words.slice(offset + LABEL.from, offset + LABEL.to).flatMap((word) => [word >> 8, word & 0xff]);
+    return { offset, role: roleOf(String.fromCharCode(...bytes)) };
+  });
+  if (!hasBattery || modules.length !== 4 || modules.some(({ role }) => role !== 'pv')) return modules;
+  const roles = ['pv', 'pv', 'charge', 'discharge'] as const;
+  return modules.map(({ offset }, i) => ({ offset, role: roles[i]! }));
+}
+
+function roleOf(label: string): MpptModule['role'] {
+  if (/discha/i.test(label)) return 'discharge';
+  if (/stcha|charg/i.test(label)) return 'charge';
+  return /bat|storage/i.test(label) ? 'battery' : 'pv';
 }

@@ -22,5 +22,7 @@ export interface Transport<T> {
    * @throws HelioError HELIO-6101, 6104 or 6105 when the device cannot be asked at all
    */
   poll(): Promise<ReadWanted<T>>;
+  /** What the owner should know about this device; complete after the first poll. */
+  readonly notes?: readonly string[];
   close(): Promise<void>;
 }

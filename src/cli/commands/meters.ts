@@ -1,4 +1,3 @@
-import { readFileSync } from 'node:fs';
 import {
   MACHINE,
   type Outcome,
@@ -8,9 +7,10 @@ import {
   type Settings,
   templateNames,
 } from '../../energy/meters/index.ts';
+import { readSecretFile } from '../../energy/meters/secret-file.ts';
 import { type Finding, sanityFindings } from '../../energy/site/sanity.ts';
 import { sunPosition } from '../../energy/sun/index.ts';
-import { explainSystemError, HelioError } from '../../errors.ts';
+import { HelioError } from '../../errors.ts';
 import { sanitized } from '../../host/words/terminal-text.ts';
 import { type CommandContext, colorful, print, printJson } from '../context.ts';
 
@@ -145,16 +145,10 @@ function settingsOf(pairs: readonly string[]): Settings {
     const equals = pair.indexOf('=');
     if (equals < 1) throw new HelioError('HELIO-1006', `--set ${pair} sets nothing.`, 'Write it as --set key=value.');
     const text = pair.slice(equals + 1);
-    settings.set(pair.slice(0, equals), text.startsWith('@') ? secretOf(text.slice(1)) : text);
+    settings.set(
+      pair.slice(0, equals),
+      text.startsWith('@') ? readSecretFile(text.slice(1), `the setting ${pair.slice(0, equals)}`) : text,
+    );
   }
   return Object.fromEntries(settings);
-}
-
-/** A secret on a command line is seen by everybody on the machine: it may be in a file. */
-function secretOf(file: string): string {
-  try {
-    return readFileSync(file, 'utf8').trim();
-  } catch (error) {
-    throw explainSystemError(error, `read ${file}`);
-  }
 }

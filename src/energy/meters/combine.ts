@@ -1,8 +1,31 @@
+import type { HelioError } from '../../errors.ts';
 import { worstQuality } from '../figure.ts';
-import type { Held } from './meter-set.ts';
 import { QUANTITY_UNITS, type Quantity, type Reading } from './reading.ts';
+import type { Doubt } from './watch.ts';
 
 /** How the values of several meters become one value of the home. */
+
+/** What is known of one quantity of one meter. */
+export interface Held {
+  readonly meter: string;
+  /** Position of the meter in the set: two meters may have the same name. */
+  readonly index?: number;
+  readonly isAggregator?: boolean | undefined;
+  readonly isSeparate?: boolean | undefined;
+  readonly quantity: Quantity;
+  /**
+   * `never`: nothing came yet. `stale`: too old. `doubted`: it came, and cannot be. `absent`: the home has no such part.
+   * A part that once had a value is never absent: a battery that drops off its bus may still discharge.
+   */
+  readonly state: 'fresh' | 'stale' | 'never' | 'doubted' | 'absent';
+  /** The last one that was believed, whatever its age. */
+  readonly reading?: Reading;
+  readonly ageMs?: number;
+  /** Polls without a value, one after the other. */
+  readonly failures: number;
+  readonly problem?: HelioError;
+  readonly doubt?: Doubt;
+}
 
 /** Each inverter or battery contributes a part of these. */
 const ADDED: ReadonlySet<Quantity> = new Set<Quantity>(['pv-power', 'battery-power', 'pv-energy']);

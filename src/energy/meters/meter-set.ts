@@ -1,29 +1,9 @@
 import type { HelioError } from '../../errors.ts';
-import { combined, overlapNotes } from './combine.ts';
+import { combined, type Held, overlapNotes } from './combine.ts';
 import type { Meter, Outcome, Quantity, Reading } from './reading.ts';
 import { type Doubt, stuck, type Trace, weigh } from './watch.ts';
 
-/** What is known of one quantity of one meter. */
-export interface Held {
-  readonly meter: string;
-  /** Position of the meter in the set: two meters may have the same name. */
-  readonly index?: number;
-  readonly isAggregator?: boolean | undefined;
-  readonly isSeparate?: boolean | undefined;
-  readonly quantity: Quantity;
-  /**
-   * `never`: nothing came yet. `stale`: too old. `doubted`: it came, and cannot be. `absent`: the home has no such part.
-   * A part that once had a value is never absent: a battery that drops off its bus may still discharge.
-   */
-  readonly state: 'fresh' | 'stale' | 'never' | 'doubted' | 'absent';
-  /** The last one that was believed, whatever its age. */
-  readonly reading?: Reading;
-  readonly ageMs?: number;
-  /** Polls without a value, one after the other. */
-  readonly failures: number;
-  readonly problem?: HelioError;
-  readonly doubt?: Doubt;
-}
+export type { Held };
 
 export interface MeterSetOptions {
   /** Between polls of a meter that answers. */

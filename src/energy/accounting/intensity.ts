@@ -2,11 +2,16 @@ import { z } from 'zod';
 import { type Origin, QUALITIES } from '../figure.ts';
 
 const words = (most: number) => z.string().min(1).max(most);
+/** Cut, not refused: eight GPUs, or a long error message, must not make a record unreadable. */
+const description = z
+  .string()
+  .min(1)
+  .overwrite((text) => text.slice(0, 300));
 export const originSchema: z.ZodType<Origin> = z.strictObject({
   quality: z.enum(QUALITIES),
-  method: words(300),
+  method: description,
   vintage: words(60).exactOptional(),
-  insteadOf: words(300).exactOptional(),
+  insteadOf: description.exactOptional(),
 });
 
 /** Coal of the worst kind is below 1,500; more is g/MWh, lb/MWh or a mistake. Marginal intensity may be negative in theory, and is not here. */

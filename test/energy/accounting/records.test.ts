@@ -26,6 +26,13 @@ const refusal = (act: () => unknown): HelioError => {
   throw new Error('nothing was refused');
 };
 
+test('a record whose origin names eight GPUs is readable', () => {
+  const method = Array.from({ length: 8 }, (_, i) => `nvidia-smi GPU ${i} (NVIDIA H100 80GB HBM3)`).join(' + ');
+  const line = intervalLine({ ...FIRST!, energyOrigin: { quality: 'measured', method } });
+  expect(method.length).toBeGreaterThan(300);
+  expect(readInterval(line, 'line 1').energyOrigin.method).toBe(method.slice(0, 300));
+});
+
 test('an average does not go where a marginal belongs', () => {
   const marginal: MarginalIntensity = { kind: 'marginal', gPerKWh: 1, zone: 'XX', origin: GRID.origin };
   // @ts-expect-error the compiler keeps them apart

@@ -183,11 +183,86 @@ describe('a GPU', () => {
   });
 });
 
+describe('a sensor that misleads', () => {
+  /** A meter whose first poll is over, and a function that polls it `ms` later. */
+  async function started(changes: Partial<System> = {}): Promise<(ms: number) => Promise<Reading>> {
+    const machine = system(changes);
+    const meter = machineMeter(machine);
+    await meter.read();
+    return async (ms) => {
+      machine.pass(ms);
+      return readingOf(await meter.read());
+    };
+  }
+  const HALF_LOAD_W = 95 * 0.2125;
+
+  it('RAPL counters that stand still, or were reset, are no measurement', async () => {
+    zone('intel-rapl:0', 'package-0', 100_000_000_000);
+    const poll = await started();
+    const still = await poll(5_000);
+    expect([still.origin.quality, still.origin.insteadOf]).toEqual(['modelled', expect.stringMatching(/not advance/)]);
+    // Read as a wrap, this would be 32 kW.
+    zone('intel-rapl:0', 'package-0', 1_000_000);
+    const reset = await poll(5_000);
+    expect([reset.value, reset.origin.insteadOf]).toEqual([
+      expect.closeTo(HALF_LOAD_W),
+      expect.stringMatching(/reset/),
+    ]);
+  });
+
+  it('590 W of a laptop GPU is no reading; a short excess over the limit is one', () => {
+    const output =
+      '0, RTX 4090 Laptop GPU, 593.51, [N/A]\r\n1, RTX 4060, 590.01, 115.00\r\n2, RTX 3090, 390.20, 350.00\r\n';
+    expect(parseNvidia(output).map(({ powerW }) => powerW)).toEqual([undefined, undefined, 390.2]);
+  });
+
+  it('a GPU that nvidia-smi misses at first is named as missing, and found later', async () => {
+    files('proc/driver/nvidia/gpus/0000:01:00.0', { information: '' });
+    let output: string | undefined;
+    const poll = await started({ run: async () => output });
+    const { origin } = await poll(5_000);
+    expect([origin.quality, origin.method]).toEqual(['assumed', expect.stringContaining('without 1 GPU')]);
+    output = '0, A, 200, 300\n';
+    expect((await poll(60_000)).value).toBeCloseTo(HALF_LOAD_W + 200);
+  });
+
+  it('a discrete AMD GPU is added; an APU, whose figure includes the CPU, is not', async () => {
+    files('sys/class/hwmon/hwmon0', { name: 'amdgpu', in1_input: 900, power1_input: 35_000_000 });
+    files('sys/class/hwmon/hwmon1', { name: 'amdgpu', power1_average: 212_000_000 });
+    files('sys/class/hwmon/hwmon2', { name: 'amdgpu', power1_average: 9_000_000 });
+    files('sys/class/hwmon/hwmon2/device/power', { runtime_status: 'suspended' });
+    files('sys/class/hwmon/hwmon3', { name: 'nvme', power1_input: 5_000_000 });
+    expect((await (await started())(5_000)).value).toBeCloseTo(HALF_LOAD_W + 212);
+  });
+
+  it('a desktop with unused USB-C ports and an empty battery bay has no outage', () => {
+    files('sys/class/power_supply/ucsi-source-psy-USBC000:001', { type: 'USB', online: 0 });
+    files('sys/class/power_supply/BAT0', { type: 'Battery', present: 0, capacity: 0 });
+    expect(readPowerSupply(root)).toEqual({});
+  });
+
+  it('a battery that helps its charger, or reports 0 W, does not give the power of the machine', () => {
+    files('sys/class/power_supply/charger', { type: 'USB_PD', online: 1 });
+    files('sys/class/power_supply/BAT0', { type: 'Battery', status: 'Discharging', capacity: 103, power_now: 8e6 });
+    expect(readPowerSupply(root)).toEqual({ mains: true, chargePercent: 100 });
+    files('sys/class/power_supply/charger', { online: 0 });
+    files('sys/class/power_supply/BAT0', { power_now: 0 });
+    expect(readPowerSupply(root)).toEqual({ mains: false, chargePercent: 100 });
+  });
+
+  it('batteries count by their size, also without a capacity file', () => {
+    files('sys/class/power_supply/BAT0', { type: 'Battery', capacity: 100, energy_full: 24e6 });
+    files('sys/class/power_supply/BAT1', { type: 'Battery', energy_now: 14.4e6, energy_full: 72e6 });
+    expect(readPowerSupply(root).chargePercent).toBeCloseTo((100 * (24 + 14.4)) / 96);
+  });
+});
+
 describe('powermetrics', () => {
   // Lines of macOS 14 on Apple silicon and of macOS 12 on Intel.
   it.each([
     ['CPU Power: 2312 mW\nGPU Power: 415 mW\nANE Power: 0 mW\nCombined Power (CPU + GPU + ANE): 2727 mW\n', 2.727],
     ['CPU Power: 400 mW\nGPU Power: 100 mW\n', 0.5],
+    ['ANE Power: 0 mW\nDRAM Power: 300 mW\nCPU Power: 400 mW\nGPU Power: 100 mW\nPackage Power: 850 mW\n', 0.85],
     ['Intel energy model derived package power (CPUs+GT+SA): 4.25W\n', 4.25],
     ['sudo: a password is required\n', undefined],
   ])('%j', (output, watts) => {
@@ -201,7 +276,9 @@ describe('powermetrics', () => {
       value: 5.5,
       origin: { quality: 'measured', method: 'powermetrics' },
     });
-    expect(readingOf(await machineMeter(run(undefined)).read()).origin.insteadOf).toMatch(/sudoers/);
+    expect(readingOf(await machineMeter(run(undefined)).read()).origin.insteadOf).toMatch(
+      /NOPASSWD: \/usr\/bin\/powermetrics -n 1 -i 500 --samplers cpu_power".*sudoers/,
+    );
   });
 });
 

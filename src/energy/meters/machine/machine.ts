@@ -4,8 +4,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { HelioError } from '../../../errors.ts';
 import type { Origin } from '../../figure.ts';
 import { type Meter, type Outcome, QUANTITY_UNITS, type Quantity } from '../reading.ts';
+import { amdGpuPowers } from './amdgpu.ts';
 import { modelledPower, type RatedPower, ratedPower } from './load-model.ts';
-import { type Gpu, NVIDIA_QUERY, parseNvidia } from './nvidia.ts';
+import { NVIDIA_QUERY, nvidiaDriverGpus, parseNvidia } from './nvidia.ts';
 import { readPowerSupply } from './power-supply.ts';
 import { POWERMETRICS, POWERMETRICS_REMEDY, parsePowermetrics } from './powermetrics.ts';
 import { findZones, powerBetween, type RaplSample, sampleZones } from './rapl.ts';
@@ -15,6 +16,8 @@ const NAME = 'this machine';
 const STALE_MS = 60_000;
 /** The first poll has nothing before it: it waits this long for a second sample. */
 const FIRST_SAMPLE_MS = 500;
+/** A program that has never answered is tried again this often: a driver may load late, and sudo logs each refusal. */
+const RETRY_MS = 60_000;
 
 interface Power {
   readonly watts: number;
@@ -35,15 +38,22 @@ export function machineMeter(system: System = thisSystem): Meter {
   let sample: RaplSample | undefined;
   let load: Load | undefined;
   let rated: RatedPower | undefined;
-  let hasGpus: boolean | undefined;
+  /** The most GPUs that nvidia-smi has listed. */
+  let nvidiaGpus = 0;
+  const nvidiaSmi = retriedRarely(system, 'nvidia-smi', NVIDIA_QUERY);
+  const powermetrics = retriedRarely(system, 'sudo', POWERMETRICS);
 
-  const byRapl = async (): Promise<Power | undefined> => {
+  /** @returns the reason, when the counters give no figure */
+  const byRapl = async (): Promise<Power | string> => {
     const before = sample ?? sampleZones(zones, system.monotonicMs());
     if (sample === undefined) await sleep(FIRST_SAMPLE_MS);
     sample = sampleZones(zones, system.monotonicMs());
     const watts = powerBetween(zones, before, sample);
     const names = zones.map(({ name }) => name).join(', ');
-    return watts === undefined ? undefined : { watts, origin: { quality: 'measured', method: `RAPL ${names}` } };
+    if (watts === undefined) return 'RAPL, which was reset, or asked too rarely to be sure';
+    // Some virtual machines show counters that never move.
+    if (watts === 0) return 'RAPL, whose counters do not advance';
+    return { watts, origin: { quality: 'measured', method: `RAPL ${names}` } };
   };
 
   const byLoad = async (insteadOf: string | undefined): Promise<Power> => {
@@ -68,36 +78,33 @@ export function machineMeter(system: System = thisSystem): Meter {
     if (zones.length > 0) {
       try {
         const power = await byRapl();
-        if (power !== undefined) return power;
-        insteadOf = 'RAPL, which was asked too rarely to be sure';
+        if (typeof power !== 'string') return power;
+        insteadOf = power;
       } catch (error) {
         if (!(error instanceof HelioError)) throw error;
         insteadOf = `${error.what} ${error.remedy}`;
       }
     }
     if (system.platform === 'darwin') {
-      const watts = parsePowermetrics((await system.run('sudo', POWERMETRICS)) ?? '');
-      if (watts !== undefined) return { watts, origin: { quality: 'measured', method: 'powermetrics' } };
-      insteadOf = `powermetrics, which may be run by root alone. ${POWERMETRICS_REMEDY}`;
+      const output = await powermetrics();
+      const watts = parsePowermetrics(output ?? '');
+      if (watts !== undefined && watts > 0) return { watts, origin: { quality: 'measured', method: 'powermetrics' } };
+      insteadOf =
+        output === undefined
+          ? `powermetrics, which may be run by root alone. ${POWERMETRICS_REMEDY}`
+          : 'powermetrics, whose output has no power in a known format';
     }
     if (dischargeW !== undefined)
       return { watts: dischargeW, origin: { quality: 'measured', method: 'discharge of its battery' }, whole: true };
     return byLoad(insteadOf);
   };
 
-  const gpus = async (): Promise<readonly Gpu[]> => {
-    if (hasGpus === false) return [];
-    const found = parseNvidia((await system.run('nvidia-smi', NVIDIA_QUERY)) ?? '');
-    // A driver that hangs once has GPUs nevertheless.
-    hasGpus ??= found.length > 0;
-    return found;
-  };
-
   const computePower = async (dischargeW: number | undefined): Promise<Power> => {
     const processor = await processorPower(dischargeW);
     if (processor.whole === true) return processor;
-    const all = await gpus();
-    if (hasGpus === true && all.length === 0)
+    const all = parseNvidia((await nvidiaSmi()) ?? '');
+    nvidiaGpus = Math.max(nvidiaGpus, all.length);
+    if (nvidiaGpus > 0 && all.length === 0)
       throw new HelioError(
         'HELIO-6101',
         'nvidia-smi does not answer any more.',
@@ -111,11 +118,16 @@ export function machineMeter(system: System = thisSystem): Meter {
         ? `without GPU ${index} (${name}), which tells no power`
         : `limit of GPU ${index} (${name})`;
     });
-    const watts = all.reduce((sum, { powerW, limitW }) => sum + (powerW ?? limitW ?? 0), processor.watts);
+    const unlisted = Math.max(nvidiaGpus, nvidiaDriverGpus(system.root)) - all.length;
+    if (unlisted > 0) methods.push(`without ${unlisted} GPU that nvidia-smi does not list`);
+    const amd = amdGpuPowers(system.root);
+    methods.push(...amd.map((powerW, i) => (powerW === undefined ? `without AMD GPU ${i}` : `amdgpu GPU ${i}`)));
+    const gpuWatts = [...all.map(({ powerW, limitW }) => powerW ?? limitW), ...amd];
+    const watts = gpuWatts.reduce<number>((sum, each) => sum + (each ?? 0), processor.watts);
     return {
       watts,
       origin: {
-        quality: silent.length > 0 ? 'assumed' : quality,
+        quality: silent.length > 0 || unlisted > 0 || amd.includes(undefined) ? 'assumed' : quality,
         method: [method, ...methods].join(' + '),
         ...(insteadOf === undefined ? {} : { insteadOf }),
       },
@@ -167,6 +179,19 @@ export function machineMeter(system: System = thisSystem): Meter {
       return outcomes;
     },
     async close() {},
+  };
+}
+
+/** Runs a program on every call once it has answered; before that, at most once in {@link RETRY_MS}. */
+function retriedRarely(system: System, command: string, args: readonly string[]): () => Promise<string | undefined> {
+  let hasAnswered = false;
+  let triedMs = Number.NEGATIVE_INFINITY;
+  return async () => {
+    if (!hasAnswered && system.monotonicMs() - triedMs < RETRY_MS) return undefined;
+    triedMs = system.monotonicMs();
+    const output = await system.run(command, args);
+    hasAnswered ||= output !== undefined;
+    return output;
   };
 }
 

@@ -1,8 +1,11 @@
+import { readdirSync } from 'node:fs';
+import path from 'node:path';
+
 /** Power of NVIDIA GPUs as `nvidia-smi` tells it. */
 export interface Gpu {
   readonly index: number;
   readonly name: string;
-  /** W; undefined where this GPU does not say it. */
+  /** W; undefined where this GPU does not report it, or reports an impossible value. */
   readonly powerW: number | undefined;
   /** What it may take at most now, W. */
   readonly limitW: number | undefined;
@@ -14,6 +17,7 @@ export const NVIDIA_QUERY = [
 ] as const;
 
 const MOST_GPUS = 64;
+const MAX_LAPTOP_GPU_W = 300;
 
 /** Lines as `0, NVIDIA GeForce RTX 3090, 118.43, 350.00`; what it does not know is `[N/A]` or `[Not Supported]`. */
 export function parseNvidia(output: string): readonly Gpu[] {
@@ -22,9 +26,21 @@ export function parseNvidia(output: string): readonly Gpu[] {
     const match = /^\s*(\d+)\s*,\s*(.+?)\s*,\s*([^,]+?)\s*,\s*([^,]+?)\s*$/.exec(line);
     if (match === null) continue;
     const [, index, name, power, limit] = match;
-    gpus.push({ index: Number(index), name: name!, powerW: watts(power!), limitW: watts(limit!) });
+    const [powerW, limitW] = [watts(power!), watts(limit!)];
+    // Some laptop GPUs report about 590 W while they idle.
+    const maxW = limitW ? 2 * limitW : /Laptop/.test(name!) ? MAX_LAPTOP_GPU_W : Number.POSITIVE_INFINITY;
+    gpus.push({ index: Number(index), name: name!, powerW: (powerW ?? 0) > maxW ? undefined : powerW, limitW });
   }
   return gpus;
+}
+
+/** How many GPUs NVIDIA's Linux driver has bound; 0 on other systems. */
+export function nvidiaDriverGpus(root: string): number {
+  try {
+    return readdirSync(path.join(root, 'proc/driver/nvidia/gpus')).length;
+  } catch {
+    return 0;
+  }
 }
 
 const watts = (text: string): number | undefined => (/^\d+(\.\d+)?$/.test(text) ? Number(text) : undefined);

@@ -1,5 +1,4 @@
-import { readdirSync, readFileSync } from 'node:fs';
-import path from 'node:path';
+import { type SysfsDevice, sysfsDevices } from './sysfs.ts';
 
 /** What Linux says of a machine's mains and battery (kernel documentation, ABI/testing/sysfs-class-power). */
 export interface PowerSupply {
@@ -11,60 +10,51 @@ export interface PowerSupply {
   readonly dischargeW: number | undefined;
 }
 
-const MOST_SUPPLIES = 32;
-
 export function readPowerSupply(root: string): PowerSupply {
-  const folder = path.join(root, 'sys/class/power_supply');
-  let entries: readonly string[];
-  try {
-    entries = readdirSync(folder).slice(0, MOST_SUPPLIES);
-  } catch {
-    return { mains: undefined, chargePercent: undefined, dischargeW: undefined };
-  }
-  const read = (entry: string, name: string): string | undefined => {
-    try {
-      return readFileSync(path.join(folder, entry, name), 'utf8').trim();
-    } catch {
-      return undefined;
-    }
-  };
-  const number = (entry: string, name: string): number | undefined => {
-    const text = read(entry, name);
-    return text !== undefined && /^-?\d+$/.test(text) ? Number(text) : undefined;
-  };
+  // A mouse or a headset has a battery too, with the scope "Device".
+  const supplies = sysfsDevices(root, 'power_supply').filter(({ text }) => text('scope') !== 'Device');
+  const isBattery = ({ text }: SysfsDevice): boolean => ['Battery', 'UPS'].includes(text('type') ?? '');
+  const batteries = supplies.filter((each) => isBattery(each) && each.number('present') !== 0);
+  // Every other type is a charger: Mains, Wireless, USB, and USB_PD and its like in older kernels.
+  const chargers = supplies.filter((each) => !isBattery(each)).flatMap(({ number }) => number('online') ?? []);
+  const discharging = batteries.filter(({ text }) => text('status') === 'Discharging');
+
   let mains: boolean | undefined;
-  const charges: number[] = [];
-  let dischargeW: number | undefined;
-  let unknown = false;
-  for (const entry of entries) {
-    const type = read(entry, 'type');
-    // A mouse or a headset has a battery, too.
-    if (read(entry, 'scope') === 'Device') continue;
-    if (type === 'Mains' || type === 'USB') {
-      const online = number(entry, 'online');
-      if (online !== undefined) mains = (mains ?? false) || online > 0;
-    } else if (type === 'Battery' || type === 'UPS') {
-      const charge = number(entry, 'capacity');
-      if (charge !== undefined && charge >= 0 && charge <= 100) charges.push(charge);
-      if (read(entry, 'status') !== 'Discharging') continue;
-      const watts = batteryWatts((name) => number(entry, name));
-      if (watts === undefined) unknown = true;
-      else dischargeW = (dischargeW ?? 0) + watts;
-    }
-  }
+  if (chargers.some((online) => online > 0)) mains = true;
+  // A desktop lists its unused USB-C ports as chargers that are offline. Without a battery that says nothing.
+  else if (chargers.length > 0 && batteries.length > 0)
+    mains = discharging.length === 0 && batteries.some(({ text }) => text('status') === 'Charging');
+
+  const watts = discharging.map(batteryWatts);
+  // A battery that helps a weak charger gives only part of the machine's power, as does one battery of two.
+  const isWhole = mains !== true && watts.length > 0 && watts.every((each) => each > 0);
   return {
     mains,
-    chargePercent: charges.length === 0 ? undefined : charges.reduce((sum, c) => sum + c, 0) / charges.length,
-    // Half of what is known would be too little.
-    dischargeW: unknown ? undefined : dischargeW,
+    chargePercent: combinedCharge(batteries),
+    dischargeW: isWhole ? watts.reduce((sum, each) => sum + each, 0) : undefined,
   };
 }
 
-/** µW, or µA × µV; some say a discharge as negative. */
-function batteryWatts(number: (name: string) => number | undefined): number | undefined {
-  const power = number('power_now');
-  if (power !== undefined) return Math.abs(power) / 1e6;
-  const current = number('current_now');
-  const voltage = number('voltage_now');
-  return current === undefined || voltage === undefined ? undefined : (Math.abs(current) / 1e6) * (voltage / 1e6);
+/** From µW, or µA × µV; some drivers report a discharge as negative. 0 when it is not reported. */
+function batteryWatts({ number }: SysfsDevice): number {
+  const microwatts = number('power_now') || ((number('current_now') ?? 0) * (number('voltage_now') ?? 0)) / 1e6;
+  return Math.abs(microwatts) / 1e6;
+}
+
+/** In %, weighted by the batteries' sizes where all report one in the same unit. */
+function combinedCharge(batteries: readonly SysfsDevice[]): number | undefined {
+  const known = batteries.flatMap(({ number }) => {
+    const share = (kind: string): number =>
+      (number(`${kind}_now`) ?? Number.NaN) / (number(`${kind}_full`) || Number.NaN);
+    const percent = [number('capacity') ?? Number.NaN, 100 * share('energy'), 100 * share('charge')].find(
+      (each) => each >= 0,
+    );
+    // Some firmware reports a full battery as a little over 100 %.
+    return percent === undefined ? [] : [{ percent: Math.min(100, percent), number }];
+  });
+  if (known.length === 0) return undefined;
+  const size = ['energy_full', 'charge_full'].find((name) => known.every(({ number }) => (number(name) ?? 0) > 0));
+  const weights = known.map(({ number }) => (size === undefined ? 1 : number(size)!));
+  const total = weights.reduce((sum, weight) => sum + weight, 0);
+  return known.reduce((sum, { percent }, i) => sum + percent * weights[i]!, 0) / total;
 }

@@ -1,7 +1,7 @@
 /** Apple's `powermetrics`: one sample over half a second. It wants root; `-n` makes sudo say no instead of asking. */
 export const POWERMETRICS = ['-n', 'powermetrics', '-n', '1', '-i', '500', '--samplers', 'cpu_power'] as const;
-export const POWERMETRICS_REMEDY =
-  'Let it run without a password: echo "$USER ALL=(root) NOPASSWD: /usr/bin/powermetrics" | sudo tee /etc/sudoers.d/powermetrics.';
+/** The rule names the exact arguments: with any others, `powermetrics -o` could overwrite files as root. */
+export const POWERMETRICS_REMEDY = `Let it run without a password: echo "$USER ALL=(root) NOPASSWD: /usr/bin/${POWERMETRICS.slice(1).join(' ')}" | sudo tee /etc/sudoers.d/powermetrics.`;
 
 /**
  * @returns W of processor, graphics and neural engine together (of the last sample); undefined where it is not in the text. On Intel Macs it is that of
@@ -15,6 +15,8 @@ export function parsePowermetrics(output: string): number | undefined {
   };
   const combined =
     last(String.raw`Combined Power \(CPU \+ GPU(?: \+ ANE)?\)`) ??
+    // Apple silicon before macOS 13; it includes the memory.
+    last('Package Power') ??
     last(String.raw`Intel energy model derived package power \(CPUs\+GT\+SA\)`);
   if (combined !== undefined) return combined;
   const parts = [last('CPU Power'), last('GPU Power'), last('ANE Power')].filter((part) => part !== undefined);

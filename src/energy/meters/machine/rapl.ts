@@ -87,7 +87,7 @@ function explained(name: string, error: unknown): HelioError {
 /**
  * Mean power between two samples, each counter by itself over its end.
  *
- * @returns undefined when so much time has passed that a counter may have begun again more than once
+ * @returns undefined when so much time has passed that a counter may have wrapped more than once, or when one was reset
  */
 export function powerBetween(zones: readonly RaplZone[], before: RaplSample, after: RaplSample): number | undefined {
   const seconds = (after.atMs - before.atMs) / 1_000;
@@ -96,7 +96,10 @@ export function powerBetween(zones: readonly RaplZone[], before: RaplSample, aft
   for (const [i, { rangeUj }] of zones.entries()) {
     if (rangeUj / 1e6 < MOST_PACKAGE_W * seconds) return undefined;
     const rise = after.energyUj[i]! - before.energyUj[i]!;
-    joules += (rise < 0 ? rise + rangeUj : rise) / 1e6;
+    const zoneJoules = (rise < 0 ? rise + rangeUj : rise) / 1e6;
+    // A counter that was reset, as by a suspend, looks like one that has wrapped.
+    if (zoneJoules > MOST_PACKAGE_W * seconds) return undefined;
+    joules += zoneJoules;
   }
   return joules / seconds;
 }

@@ -85,7 +85,9 @@ export const HARD_RULES: readonly Rule[] = [
 /** Rules that the owner's `resume` lifts for a while. */
 export const SOFT_RULES: readonly Rule[] = [
   ({ site, policy, nowMs }) => {
-    const { idleSinceMs } = site;
+    const { idleSinceMs, idleProblem } = site;
+    if (policy.idleOnly && idleProblem !== undefined)
+      return { reason: 'owner-active', what: `The machine counts as in use: ${idleProblem}.`, untilMs: null };
     if (!policy.idleOnly || idleSinceMs === undefined) return null;
     const idleMs = 1000 * policy.idleAfterS;
     if (nowMs - idleSinceMs >= idleMs) return null;

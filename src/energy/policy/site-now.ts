@@ -32,6 +32,8 @@ export interface SiteNow {
   readonly temperatureC?: number | undefined;
   /** Since when nobody has used the machine, Unix ms; undefined where nobody can tell. */
   readonly idleSinceMs?: number | undefined;
+  /** Why the desktop's idle time is unknown. The owner then counts as present. */
+  readonly idleProblem?: string | undefined;
   readonly intensityGPerKWh?: number | undefined;
   readonly pricePerKWh?: number | undefined;
   /** Cars that come first. */

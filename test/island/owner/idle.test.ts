@@ -2,7 +2,6 @@ import { spawn } from 'node:child_process';
 import { mkdirSync, mkdtempSync, utimesSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it } from 'vitest';
 import { IdleWatch } from '../../../src/island/node/owner/idle.ts';
 
@@ -67,15 +66,28 @@ it('a real program at work on this machine is noticed within seconds', async () 
   }
 }, 20_000);
 
-it('what the desktop tells counts, and one that does not answer harms nothing', async () => {
-  let idleMs: number | undefined = 60_000;
-  const watch = new IdleWatch({ ...NOTHING, desktopIdleMs: async () => idleMs, nowMs: () => 1_000_000 });
-  watch.idleSinceMs();
-  await sleep(5);
+it('the idle time of the desktop counts; until it has answered, the owner is present', async () => {
+  const watch = new IdleWatch({ ...NOTHING, desktopIdleMs: async () => 60_000, nowMs: () => 1_000_000 });
+  expect(watch.idleSinceMs()).toBe(1_000_000);
+  await watch.ready();
   expect(watch.idleSinceMs()).toBe(940_000);
-  idleMs = undefined;
-  const silent = new IdleWatch({ ...NOTHING, desktopIdleMs: async () => Promise.reject(new Error('no display')) });
-  silent.idleSinceMs();
-  await sleep(5);
-  expect(silent.idleSinceMs()).toBeUndefined();
+});
+
+it('while the desktop does not answer, the owner is present, and that is said once', async () => {
+  const said: string[] = [];
+  let nowMs = 1_000_000;
+  let answer = (): Promise<number> => Promise.reject(new Error('no display'));
+  const watch = new IdleWatch({ ...NOTHING, desktopIdleMs: () => answer(), nowMs: () => nowMs }, (sentence) =>
+    said.push(sentence),
+  );
+  for (let i = 0; i < 3; i++) {
+    nowMs += 600_000;
+    await watch.ready();
+    expect([watch.idleSinceMs(), watch.problem]).toEqual([nowMs, 'no display']);
+  }
+  expect(said).toEqual([expect.stringContaining('counts as in use: no display')]);
+  answer = async () => 900_000;
+  nowMs += 5_000;
+  await watch.ready();
+  expect([watch.idleSinceMs(), said[1]]).toEqual([nowMs - 900_000, 'idle detection works again']);
 });

@@ -1,10 +1,10 @@
-import { execFile } from 'node:child_process';
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
+import { desktopIdleMs } from './desktop-idle.ts';
 
 /**
- * Since when nobody has used this machine: no key, no mouse, no terminal, and no other program at work. Each source that there is counts, and the latest use of
- * any; where there is none, nobody can tell.
+ * When this machine was last used: the latest input at a terminal or on the desktop, or CPU load from another
+ * program. While the desktop does not tell its idle time, the owner counts as present.
  */
 
 export interface IdleSources {
@@ -12,7 +12,7 @@ export interface IdleSources {
   readonly terminals: readonly string[];
   /** /proc, or a folder like it; undefined where there is none. */
   readonly proc: string | undefined;
-  /** Milliseconds since the last input, as the desktop tells it; undefined where it does not. */
+  /** Milliseconds since the last input; Infinity without a desktop. Rejects, or gives undefined, when it cannot tell. */
   readonly desktopIdleMs: (() => Promise<number | undefined>) | undefined;
   readonly nowMs: () => number;
   readonly ownPid: number;
@@ -26,11 +26,27 @@ const LOAD_EVERY_MS = 1_000;
 export class IdleWatch {
   readonly #sources: IdleSources;
   #usedMs: number | undefined;
-  #desktop: { atMs: number; pending: boolean } = { atMs: 0, pending: false };
+  readonly #say: (sentence: string) => void;
+  #askedMs = Number.NEGATIVE_INFINITY;
+  #pending: Promise<void> | undefined;
+  #hasAnswered = false;
+  #problem: string | undefined;
   #load: { readonly atMs: number; readonly others: number } | undefined;
 
-  constructor(sources: IdleSources = systemSources()) {
+  constructor(sources: IdleSources = systemSources(), say: (sentence: string) => void = () => {}) {
     this.#sources = sources;
+    this.#say = say;
+  }
+
+  /** Why the desktop's idle time is unknown; undefined while it is known. */
+  get problem(): string | undefined {
+    return this.#problem;
+  }
+
+  /** Waits for the desktop's answer, so that the first decision need not assume that the owner is present. */
+  async ready(): Promise<void> {
+    this.idleSinceMs();
+    await this.#pending;
   }
 
   /** Cheap: to be called each second. @returns Unix ms of the last use; undefined where nobody can tell */
@@ -40,7 +56,8 @@ export class IdleWatch {
     if (terminal !== undefined) this.#used(Math.min(nowMs, terminal));
     this.#lookAtLoad(nowMs);
     this.#lookAtDesktop(nowMs);
-    return this.#usedMs;
+    const isUnknown = this.#sources.desktopIdleMs !== undefined && (!this.#hasAnswered || this.#problem !== undefined);
+    return isUnknown ? nowMs : this.#usedMs;
   }
 
   #used(ms: number): void {
@@ -63,14 +80,32 @@ export class IdleWatch {
 
   #lookAtDesktop(nowMs: number): void {
     const { desktopIdleMs } = this.#sources;
-    if (desktopIdleMs === undefined || this.#desktop.pending || nowMs - this.#desktop.atMs < DESKTOP_EVERY_MS) return;
-    this.#desktop = { atMs: nowMs, pending: true };
-    void desktopIdleMs()
-      .catch(() => undefined)
-      .then((idleMs) => {
-        this.#desktop = { ...this.#desktop, pending: false };
-        if (idleMs !== undefined) this.#used(nowMs - idleMs);
+    if (desktopIdleMs === undefined || this.#pending !== undefined) return;
+    if (Math.abs(nowMs - this.#askedMs) < DESKTOP_EVERY_MS) return;
+    this.#askedMs = nowMs;
+    this.#pending = desktopIdleMs()
+      .then(
+        (idleMs) => {
+          if (idleMs === undefined) return this.#setProblem('the desktop reports no idle time');
+          this.#used(this.#sources.nowMs() - idleMs);
+          return this.#setProblem(undefined);
+        },
+        (error: unknown) => this.#setProblem(error instanceof Error ? error.message : String(error)),
+      )
+      .finally(() => {
+        this.#pending = undefined;
       });
+  }
+
+  #setProblem(problem: string | undefined): void {
+    this.#hasAnswered = true;
+    if (problem === this.#problem) return;
+    this.#problem = problem;
+    this.#say(
+      problem === undefined
+        ? 'idle detection works again'
+        : `idle detection does not work, so the machine counts as in use: ${problem}. To train anyway, set policy.idleOnly to false`,
+    );
   }
 }
 
@@ -98,7 +133,7 @@ function lastAccessMs(folders: readonly string[]): number | undefined {
 /** Clock ticks a second in /proc: USER_HZ, which is 100 on every Linux that there is. */
 const TICKS_PER_S = 100;
 
-/** CPU seconds of all, less those of this process, its finished children and its living ones. */
+/** CPU seconds of all processes, less this one and its finished children. Living children inherit its niceness. */
 function othersCpuS(proc: string, ownPid: number): number | undefined {
   try {
     const [, user, , system] = /^cpu\s+(\d+)\s+(\d+)\s+(\d+)/.exec(readFileSync(path.join(proc, 'stat'), 'utf8')) ?? [];
@@ -125,32 +160,8 @@ function systemSources(): IdleSources {
   return {
     terminals: platform === 'linux' ? ['/dev/pts', '/dev'] : [],
     proc: platform === 'linux' ? '/proc' : undefined,
-    desktopIdleMs: DESKTOPS[platform],
+    desktopIdleMs: () => desktopIdleMs(),
     nowMs: Date.now,
     ownPid: process.pid,
   };
 }
-
-const answer = (command: string, args: readonly string[]): Promise<string> =>
-  new Promise((resolve, reject) =>
-    execFile(command, args, { timeout: 3_000, maxBuffer: 2 ** 20 }, (error, stdout) =>
-      error === null ? resolve(stdout) : reject(error),
-    ),
-  );
-
-const milliseconds = (text: string | undefined): number | undefined => {
-  const value = Number(text);
-  return text === undefined || text.trim() === '' || !Number.isFinite(value) || value < 0 ? undefined : value;
-};
-
-const DESKTOPS: Partial<Record<NodeJS.Platform, () => Promise<number | undefined>>> = {
-  linux: async () => milliseconds(await answer('xprintidle', [])),
-  darwin: async () => {
-    const [, nanoseconds] = /"HIDIdleTime" = (\d+)/.exec(await answer('ioreg', ['-c', 'IOHIDSystem', '-d', '4'])) ?? [];
-    const value = milliseconds(nanoseconds);
-    return value === undefined ? undefined : value / 1e6;
-  },
-  win32: async () => milliseconds(await answer('powershell', ['-NoProfile', '-Command', LAST_INPUT])),
-};
-
-const LAST_INPUT = `Add-Type 'using System;using System.Runtime.InteropServices;public static class I{[StructLayout(LayoutKind.Sequential)]public struct L{public uint s;public uint t;}[DllImport("user32.dll")]static extern bool GetLastInputInfo(ref L l);public static uint Ms(){var l=new L();l.s=(uint)Marshal.SizeOf(l);GetLastInputInfo(ref l);return (uint)Environment.TickCount-l.t;}}';[I]::Ms()`;

@@ -76,7 +76,9 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
   const meters = new MeterSet(opened);
   meters.start();
   await meters.poll();
-  const idle = new IdleWatch();
+  let { policy } = site;
+  const idle = new IdleWatch(undefined, options.say);
+  if (policy.idleOnly) await idle.ready();
   const data = new DataMeter(folder, Date.now, options.say);
   let changed = (): void => {};
   const signals =
@@ -123,7 +125,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
       intensityGPerKWh: () => grid.intensityGPerKWh(Date.now()),
       pricePerKWh: () => grid.pricePerKWh(Date.now()),
       ...(evcc === undefined ? {} : { evcc: (nowMs) => ({ state: evcc.state(nowMs), heardMs: evcc.heardMs }) }),
-      idleSinceMs: () => idle.idleSinceMs(),
+      idleSinceMs: () => (policy.idleOnly ? idle.idleSinceMs() : undefined),
       signals: (nowMs, machine, drawsW) => [
         ...(signals?.signals(nowMs) ?? []),
         ...(operator?.signals(nowMs, machine, drawsW) ?? []),
@@ -144,7 +146,6 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
   const shown = new StandingFile(folder, { site: site.name, siteFile: options.siteFile ?? null });
   let part: HomeStanding['part'] = null;
   let said = '';
-  let { policy } = site;
   const follow = (): void => {
     const now = options.changed?.();
     if (now === undefined) return;

@@ -12,6 +12,7 @@ import { cheaters } from '../cheaters/index.ts';
 import { type Figure, median, publish } from '../figures.ts';
 import { allocation } from './allocation.ts';
 import { surviveCrashes } from './crashes.ts';
+import { earnings, throughput } from './earnings.ts';
 import { bidFor, keyOf, offerOf, orderFor } from './people.ts';
 
 /** A market of ten thousand providers and a thousand open orders: how long a tenant waits for its answer, and how much it does a second, each written to the disk. */
@@ -21,11 +22,23 @@ const NOW_S = 1_800_000_000;
 export async function market({
   short,
   json,
+  only = [],
 }: {
   readonly short: boolean;
   readonly json: string | undefined;
+  /** `earnings` or `throughput`: only that part, which the default run leaves out. */
+  readonly only?: readonly string[];
 }): Promise<boolean> {
   const startedAt = new Date();
+  if (only.length > 0) {
+    const figures = [
+      ...(only.includes('throughput') ? await throughput() : []),
+      ...(only.includes('earnings') ? await earnings(short) : []),
+    ];
+    if (figures.length === 0) console.error('--only is earnings or throughput.');
+    else publish('market', startedAt, figures, json);
+    return figures.length > 0;
+  }
   const providers = short ? 2_000 : 10_000;
   const orders = short ? 200 : 1_000;
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-market-'));

@@ -47,6 +47,7 @@ export async function measureSpeed(
   training: Omit<TrainerOptions, 'runtime' | 'threads'>,
   threads: number,
   steps = 5,
+  nowMs = (): number => performance.now(),
 ): Promise<number> {
   const { model, batchSize } = training;
   const parameters = initializeParameters(parametersOf(model), 1);
@@ -55,9 +56,9 @@ export async function measureSpeed(
   await trainer.step(batch);
   const seconds: number[] = [];
   for (let i = 0; i < steps; i++) {
-    const startMs = performance.now();
+    const startMs = nowMs();
     await trainer.step(batch);
-    seconds.push((performance.now() - startMs) / 1000);
+    seconds.push((nowMs() - startMs) / 1000);
   }
   await trainer.release();
   return batch.count / seconds.toSorted((a, b) => a - b)[Math.floor(steps / 2)]!;
@@ -74,9 +75,15 @@ const BENCHMARK = {
 } as const;
 export const BENCHMARK_PARAMETERS = 940_000;
 
+export const BENCHMARK_TRAINING = {
+  model: BENCHMARK,
+  optimizer: { kind: 'adamw', rate: 1e-3, betas: [0.9, 0.95], epsilon: 1e-8, weightDecay: 0.1 },
+  schedule: { warmUpSteps: 0, totalSteps: 1, finalShare: 1 },
+  batchSize: 8,
+  clipNorm: 1,
+} as const;
+
 /** @returns tokens a second in training {@link BENCHMARK_PARAMETERS} */
 export function measureMachine(threads: number): Promise<number> {
-  const optimizer = { kind: 'adamw', rate: 1e-3, betas: [0.9, 0.95], epsilon: 1e-8, weightDecay: 0.1 } as const;
-  const schedule = { warmUpSteps: 0, totalSteps: 1, finalShare: 1 };
-  return measureSpeed({ model: BENCHMARK, optimizer, schedule, batchSize: 8, clipNorm: 1 }, threads);
+  return measureSpeed(BENCHMARK_TRAINING, threads);
 }

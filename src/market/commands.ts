@@ -109,6 +109,8 @@ export const commandSchema = z.discriminatedUnion('kind', [
       .array(z.object({ receipt: receiptSchema, signature }))
       .min(1)
       .max(500),
+    /** Seconds in which an island did not train since the provider's last `work`. The hourly cap does not count them. */
+    idleS: z.number().min(0).max(1e9).optional(),
   }),
   /** The machine is needed: it trains on until the notice that was agreed has passed. */
   z.object({ kind: z.literal('reclaim'), lease: idSchema }),

@@ -12,6 +12,7 @@ import { LEASE } from './life/lease.ts';
 import { standingOf, type Told } from './life/life.ts';
 import { ORDER } from './life/order.ts';
 import { PAYMENT } from './life/payment.ts';
+import { perHourMicroOf } from './matching/bidding.ts';
 import type { Bid, Deployment, Group, Lease, Market, Order, Payment } from './state.ts';
 
 /** Where everything of the market stands, so that a person understands it: a word, the reason, what comes next and when, and the command that helps. */
@@ -24,11 +25,7 @@ export function lastsS(market: Market, deployment: string): number | null {
   const microPerS = market.leases
     .of(deployment)
     .filter((lease) => lease.life.state === 'active' && !isStalled(lease))
-    .reduce(
-      (sum, { price, tokensPerS, islands }) =>
-        sum + islands * ((price.perMTokensMicro * tokensPerS) / 1e6 + price.perHourMicro / 3_600),
-      0,
-    );
+    .reduce((sum, lease) => sum + (lease.islands * perHourMicroOf(lease)) / 3_600, 0);
   return microPerS === 0 ? null : Math.floor(availableMicro(market, escrowOf(deployment)) / microPerS);
 }
 

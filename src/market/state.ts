@@ -85,6 +85,8 @@ export interface Lease {
   readonly tokens: number;
   readonly confirmedTokens: number;
   readonly billedMicro: number;
+  /** Seconds in which its islands did not train, summed over them, as its provider reported. */
+  readonly idleS?: number | undefined;
   /** As its tenant last said. */
   readonly energy?: LeaseEnergy | undefined;
   readonly payments: number;

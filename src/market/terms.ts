@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { KEY_PATTERN } from '../protocol/identity.ts';
+import { sustainedTokensPerS } from './throughput.ts';
 
 /** What tenants ask for and providers offer, as it is sent. Units stand in the names; times are seconds since 1970. */
 
@@ -27,14 +28,33 @@ export const hoursSchema = z
 export type Hours = z.output<typeof hoursSchema>;
 
 /** What one million tokens cost, and what an hour of an island that is kept ready costs whether it is used or not. */
-export const priceSchema = z.object({ perMTokensMicro: micro, perHourMicro: micro });
+export const priceSchema = z.object({
+  perMTokensMicro: micro,
+  perHourMicro: micro,
+  /** The hourly cap: the tokens of one island cost no more than this for each hour in which it trains. */
+  maxPerHourMicro: micro.optional(),
+});
 export type Price = z.output<typeof priceSchema>;
+
+const flop = z.number().min(1).max(1e18);
+
+/** What a run costs an island beyond six operations per parameter and token. */
+export const workloadSchema = z.object({
+  /** Per paid token, with attention, the optimizer, validation and merges. */
+  flopPerToken: flop,
+  tokensPerRound: z.number().min(1).max(1e15),
+  /** Merges per round that an island waits for, and the bytes that it uploads for them; 0 where training overlaps them. */
+  blockingMerges: z.number().min(0).max(1e6),
+  blockingBytes: z.number().min(0).max(1e15),
+});
+export type Workload = z.output<typeof workloadSchema>;
 
 /** What a group of islands has to be. Whatever is left out is not asked for. */
 export const wantsSchema = z.object({
   islands,
   /** Floating-point operations that one token takes, forward and backward: with an island's speed it gives tokens a second. */
   flopPerToken: z.number().min(1).max(1e18),
+  workload: workloadSchema.optional(),
   tokensPerS: z.number().min(0).max(1e12).optional(),
   memoryGB: z.number().min(0).max(1e6).optional(),
   accelerator: word.optional(),
@@ -75,6 +95,12 @@ export const offerSchema = z.object({
   islands,
   /** Of one island, in training: operations a second. */
   flopPerS: z.number().min(1).max(1e18),
+  /** Measured at several model sizes (six operations per parameter), counting all operations as a workload does. */
+  speeds: z
+    .array(z.object({ flopPerToken: flop, flopPerS: flop }))
+    .min(1)
+    .max(16)
+    .optional(),
   memoryGB: z.number().min(0).max(1e6),
   accelerator: word.nullable(),
   uplinkMbitPerS: z.number().min(0).max(1e6).nullable(),
@@ -119,10 +145,7 @@ export const runSchema = z.object({ id: z.string().regex(/^[A-Za-z0-9._-]{1,80}$
 export type RunOfLease = z.output<typeof runSchema>;
 
 /** Tokens a second of one island for a run. */
-export const speedFor = (
-  { flopPerS }: Pick<OfferTerms, 'flopPerS'>,
-  { flopPerToken }: Pick<Wants, 'flopPerToken'>,
-): number => flopPerS / flopPerToken;
+export const speedFor = sustainedTokensPerS;
 
 /** What a million tokens cost all in all, when the islands are used as they can be. */
 export function perMTokensMicro({ price, tokensPerS }: Pick<BidTerms, 'price' | 'tokensPerS'>): number {

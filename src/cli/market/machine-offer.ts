@@ -18,6 +18,7 @@ const LEAST_SHARE = 0.5;
 export interface Machine {
   /** Of the benchmark's model. */
   readonly tokensPerS: number;
+  readonly speeds?: OfferTerms['speeds'];
   readonly accelerator: string | null;
   readonly prices: Prices;
   readonly region: string | null;
@@ -29,7 +30,7 @@ export interface Machine {
 /** @returns undefined where it is not expected to train in the days to come */
 export function offerOf(site: Site, machine: Machine, nowMs: number): OfferTerms | undefined {
   const ahead = rehearse(site, nowMs, nowMs + AHEAD_MS);
-  const { prices, accelerator, tokensPerS, region, uplinkMbitPerS, attributes } = machine;
+  const { prices, accelerator, tokensPerS, speeds, region, uplinkMbitPerS, attributes } = machine;
   const { gPerKWh, perHourMicro } = termsOf(site, prices, ahead.slots);
   const isAlways = site.policy.mode === 'always' && ahead.slots.every(({ trains }) => trains > LEAST_SHARE);
   const windows = isAlways ? [] : windowsOf(ahead, (slots) => termsOf(site, prices, slots));
@@ -38,6 +39,7 @@ export function offerOf(site: Site, machine: Machine, nowMs: number): OfferTerms
     name: site.name,
     islands: 1,
     flopPerS: Math.max(1, Math.round(tokensPerS * flopPerTokenOf(BENCHMARK_PARAMETERS))),
+    ...(speeds === undefined ? {} : { speeds }),
     memoryGB: Math.round(totalmem() / 1e9),
     accelerator,
     uplinkMbitPerS,

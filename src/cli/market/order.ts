@@ -10,6 +10,8 @@ import { prepareRun } from '../../host/run/prepare-run.ts';
 import type { Summary } from '../../host/run/records.ts';
 import { count, integer } from '../../host/words/format.ts';
 import { formatCredits, parseCredits } from '../../market/ledger/money.ts';
+import type { Wants } from '../../market/terms.ts';
+import type { Job } from '../../protocol/run-file.ts';
 import { type CommandContext, print, printJson, stopSignal, tell } from '../context.ts';
 import { askAboutRun } from '../host-client.ts';
 import { checkedLines } from './checked.ts';
@@ -18,8 +20,20 @@ import { type MarketOptions, openMarket } from './open.ts';
 import { folderOfRun, invitationTo, rentedLines, rentFor } from './rent.ts';
 import { type Conditions, requireRentable, wantsFor, withSdl } from './wants.ts';
 import { timeOf } from './windows.ts';
+import { workloadOf } from './workload.ts';
 
 /** What a tenant does beside `train --on market`: look before he orders, and rent islands for a run that is hosted already. */
+
+/** What a run would order, before it is hosted. */
+async function plannedWants(
+  job: Job,
+  folder: string,
+  options: Conditions & { readonly islands?: number },
+): Promise<Wants> {
+  const { islands = job.islands } = options;
+  const prepared = await prepareRun({ ...job, islands }, folder);
+  return { ...wantsFor(job, islands, prepared.parameterCount, options), workload: workloadOf(prepared) };
+}
 
 /** Which offers a run file would find, and what excluded the others. Nothing is ordered. */
 export async function plan(
@@ -31,8 +45,7 @@ export async function plan(
   const market = await openMarket(options, context);
   const { job, folder } = await readRunFileAndBase(file);
   requireRentable(job);
-  const { parameterCount } = await prepareRun(job, folder);
-  const found = await market.plan(wantsFor(job, options.islands ?? job.islands, parameterCount, options));
+  const found = await market.plan(await plannedWants(job, folder, options));
   if (context.json) printJson(found);
   else {
     for (const { name, islands, tokensPerS, perMTokensMicro, gPerKWh } of found.fit)
@@ -53,9 +66,9 @@ export async function quote(
 ): Promise<number> {
   const options = withSdl(asked);
   const market = await openMarket(options, context);
-  const { job, folder } = readRunFile(file);
-  const { parameterCount } = await prepareRun(job, folder);
-  const wants = wantsFor(job, options.islands ?? job.islands, parameterCount, options);
+  const { job, folder } = await readRunFileAndBase(file);
+  requireRentable(job);
+  const wants = await plannedWants(job, folder, options);
   const quoted = await market.quote({ ...wants, prefer: options.prefer ?? job.market?.prefer });
   if (context.json) printJson(quoted);
   else for (const line of quoteLines(quoted, wants.islands, isDepth)) print(line);

@@ -10,13 +10,13 @@ import { isRunning, readStanding } from '../../island/node/owner/standing-file.t
 import { siteFolder, stateFolder } from '../../island/node/state-folder.ts';
 import { formatCredits, MICRO } from '../../market/ledger/money.ts';
 import type { Reason } from '../../protocol/standing.ts';
-import { measureMachine } from '../benchmark.ts';
 import { type CommandContext, stopSignal, tell } from '../context.ts';
 import { spawnSelf } from '../local-run.ts';
 import { readSiteFile } from '../site-file.ts';
 import { earnings, offerOf } from './machine-offer.ts';
 import { openMarket } from './open.ts';
 import { priceAsker, pricesOf } from './prices.ts';
+import { measureSpeeds } from './workload.ts';
 
 export interface ProvideOnMarket {
   readonly market?: string;
@@ -56,8 +56,16 @@ export async function provideOnMarket(
   const prices = pricesOf(options);
   const client = await openMarket(options, context);
   tell('measuring this machine');
-  const tokensPerS = await measureMachine(threads);
-  const machine = { tokensPerS, accelerator: null, prices, region, uplinkMbitPerS: uplink, attributes: attribute };
+  const { tokensPerS, speeds } = await measureSpeeds(threads);
+  const machine = {
+    tokensPerS,
+    speeds,
+    accelerator: null,
+    prices,
+    region,
+    uplinkMbitPerS: uplink,
+    attributes: attribute,
+  };
   let known = { atMs: performance.now(), terms: offerOf(site, machine, Date.now()) };
   const offer = () => {
     if (performance.now() - known.atMs > OFFER_MS)
@@ -80,7 +88,7 @@ export async function provideOnMarket(
     rules: { noticeS: notice, validS: VALID_S },
     priceFor: priceAsker(prices, client),
     folder: path.join(stateFolder(context.environment), 'leases'),
-    startIsland: islandStarter(siteFile, threads),
+    startIsland: islandStarter(siteFile, threads, siteFolder(context.environment)),
     say: tell,
     signal: stopSignal(),
   });
@@ -137,7 +145,7 @@ export const offerWords = ({
 
 /** Islands live by the rules of this home, as if its owner had joined the run himself. */
 const islandStarter =
-  (siteFile: string, threads: number): StartIsland =>
+  (siteFile: string, threads: number, standingFolder: string): StartIsland =>
   ({ name, folder, invitation }) => {
     makeFolder(folder);
     const log = new LogFile(folder, 'island.log', LOG_BYTES, tell);
@@ -164,6 +172,7 @@ const islandStarter =
       trains,
       // Its folder may be deleted then: the last line is written before.
       ended: new Promise((settle) => child.once('close', (status) => void log.flush().then(() => settle(status)))),
+      isPaused: () => readStanding(standingFolder)?.standing.state === 'away',
       stop: () => void child.stdin!.end(),
     };
   };

@@ -1,6 +1,7 @@
 import path from 'node:path';
 import { HelioError } from '../../errors.ts';
 import { noteIssued } from '../../host/folder/invitations-file.ts';
+import { readRunFile } from '../../host/folder/run-file.ts';
 import { listRuns, readJson } from '../../host/folder/run-folder.ts';
 import { runKeyOf } from '../../host/folder/run-key.ts';
 import { energyByIsland, energyWords } from '../../host/market/lease-energy.ts';
@@ -22,6 +23,7 @@ import type { CommandContext } from '../context.ts';
 import { askCoordinator } from '../host-client.ts';
 import { receiptsOf } from '../run-receipts.ts';
 import { checkNotice, refutedIn } from './checked.ts';
+import { hostedWorkloadOf } from './workload.ts';
 
 /** How long an island may come with its link; coming back is free. */
 const LINK_S = 30 * 86_400;
@@ -45,7 +47,7 @@ export async function rentFor(
   if (notice !== undefined) options.say(notice);
   const tenant = new Tenant({
     ...options,
-    wants,
+    wants: { ...wants, workload: await hostedWorkloadOf(readRunFile(path.join(folder, 'run.yaml')).job, folder) },
     run: { id: readServed(folder).run, host: host.publicKey },
     refuted: () => refutedIn(folder),
     invite: (islands, reliability) => invitationTo(folder, islands, reliability),

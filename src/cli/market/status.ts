@@ -1,3 +1,4 @@
+import { priceOf } from '../../host/market/bid-words.ts';
 import type { Mine } from '../../host/market/schema.ts';
 import { count, duration, integer } from '../../host/words/format.ts';
 import { sanitized } from '../../host/words/terminal-text.ts';
@@ -29,10 +30,7 @@ function* statusLines(mine: Mine, nowS: number, all: boolean): Generator<string>
   for (const { id, run, standing } of alive(mine.deployments)) yield* lines('deployment', id, run.id, standing, nowS);
   for (const { id, wants, room, standing } of alive(mine.orders))
     yield* lines('order', id, `${count(wants.islands, 'island')}, ${room} missing`, standing, nowS);
-  for (const { id, name, islands, perMTokensMicro, gPerKWh, standing } of alive(mine.bids)) {
-    const price = `${formatCredits(Math.ceil(perMTokensMicro))} credits for a million tokens`;
-    yield* lines('bid', id, `${name}: ${islands} at ${price}, ${gPerKWh.toFixed(0)} g/kWh`, standing, nowS);
-  }
+  for (const bid of alive(mine.bids)) yield* lines('bid', bid.id, `${bid.name}: ${priceOf(bid)}`, bid.standing, nowS);
   for (const { id, run, islands, tokens, billedMicro, standing } of alive(mine.leases)) {
     const sum = `${integer(tokens)} tokens for ${formatCredits(billedMicro)} credits`;
     yield* lines('lease', id, `${islands} for ${run.id}: ${sum}`, standing, nowS);

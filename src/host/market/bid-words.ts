@@ -3,21 +3,28 @@ import type { BidView } from './schema.ts';
 
 /** What a bid comes to for its tenant, and what is done with it. */
 
-export const priceOf = ({
-  islands,
-  perMTokensMicro,
-  gPerKWh,
-}: Pick<BidView, 'islands' | 'perMTokensMicro' | 'gPerKWh'>): string =>
-  `${islands} island${islands === 1 ? '' : 's'} at ${formatCredits(Math.ceil(perMTokensMicro))} credits for a million tokens, ${Math.round(gPerKWh)} g/kWh`;
+type Priced = Pick<BidView, 'perMTokensMicro'> & Partial<Pick<BidView, 'price'>>;
+
+export function rateOf({ perMTokensMicro, price }: Priced): string {
+  const tokens = `${formatCredits(Math.ceil(perMTokensMicro))} credits for a million tokens`;
+  const cap = price?.maxPerHourMicro;
+  return cap === undefined ? tokens : `${formatCredits(cap)} credits an hour of training, at most ${tokens}`;
+}
+
+export const priceOf = (bid: Priced & Pick<BidView, 'islands' | 'gPerKWh'>): string =>
+  `${bid.islands} island${bid.islands === 1 ? '' : 's'} at ${rateOf(bid)}, ${Math.round(bid.gPerKWh)} g/kWh`;
 
 /** At a price that uses up the budget sooner, the tenant would owe more before the first receipts are there. */
 const LEAST_S = 300;
 
 /** Whether a budget lasts long enough with the islands of a bid. */
 export const isAffordable = (
-  { islands, perMTokensMicro, tokensPerS }: Pick<BidView, 'islands' | 'perMTokensMicro' | 'tokensPerS'>,
+  { islands, perMTokensMicro, tokensPerS, price }: Priced & Pick<BidView, 'islands' | 'tokensPerS'>,
   budgetMicro: number,
-): boolean => 1e6 * budgetMicro >= LEAST_S * islands * perMTokensMicro * tokensPerS;
+): boolean =>
+  price?.maxPerHourMicro === undefined
+    ? 1e6 * budgetMicro >= LEAST_S * islands * perMTokensMicro * tokensPerS
+    : 3_600 * budgetMicro >= LEAST_S * islands * (price.maxPerHourMicro + price.perHourMicro);
 
 /** Whether nothing is paid but work: whoever is paid by the hour may say that he is fast, and do nothing. */
 export const isPaidByWork = ({ price }: Pick<BidView, 'price'>): boolean => price.perHourMicro === 0;

@@ -13,6 +13,8 @@ export interface StartedIsland {
   readonly trains: Promise<void>;
   /** Its exit status; null: it was killed. */
   readonly ended: Promise<number | null>;
+  /** Whether its owner's policy pauses it now. */
+  isPaused?(): boolean;
   stop(): void;
 }
 
@@ -50,6 +52,11 @@ export class LeasedIsland {
   /** Its run is over for it. */
   #isDone = false;
   #isTraining = false;
+  /** The process that has begun to train, while it runs. */
+  #working: StartedIsland | undefined;
+  /** Time without training that the market has not been told of, counted up to `#countedMs`. */
+  #idleMs = 0;
+  #countedMs = performance.now();
 
   constructor(lease: LeaseView, place: IslandPlace, client: MarketClient, startIsland: StartIsland) {
     this.#lease = lease;
@@ -71,12 +78,22 @@ export class LeasedIsland {
     const started = this.#startIsland(this.#place);
     this.#started = started;
     void started.trains.then(() => {
+      this.#countIdle();
       this.#isTraining = true;
+      if (this.#started === started) this.#working = started;
     });
     void started.ended.then((status) => {
+      this.#countIdle();
       if (status === 0) this.#isDone = true;
-      this.#started = undefined;
+      this.#started = this.#working = undefined;
     });
+  }
+
+  /** Attributes the time since the last call to the island's present state. */
+  #countIdle(): void {
+    const nowMs = performance.now();
+    if (this.#working === undefined || this.#working.isPaused?.()) this.#idleMs += nowMs - this.#countedMs;
+    this.#countedMs = nowMs;
   }
 
   /**
@@ -86,6 +103,7 @@ export class LeasedIsland {
    */
   async report(): Promise<boolean> {
     const { id: lease, provider } = this.#lease;
+    this.#countIdle();
     if (!this.#isNamed && (await this.#wasNamed())) {
       this.#isNamed = true;
       this.#isBehind = true;
@@ -100,7 +118,9 @@ export class LeasedIsland {
     const isEarly = this.#started !== undefined && performance.now() - this.#paidMs < PAYMENT_MS;
     if (this.#waiting.length === 0 && !isEarly) this.#waiting = this.#receipts.next(MOST_RECEIPTS);
     if (this.#waiting.length === 0) return false;
-    await this.#client.send({ kind: 'work', lease, receipts: [...this.#waiting] });
+    const idleMs = this.#idleMs;
+    await this.#client.send({ kind: 'work', lease, receipts: [...this.#waiting], idleS: Math.round(idleMs) / 1000 });
+    this.#idleMs -= idleMs;
     // What did not fit in comes at once, and so does the first work after a restart.
     if (this.#waiting.length < MOST_RECEIPTS) {
       if (!this.#isBehind) this.#paidMs = performance.now();

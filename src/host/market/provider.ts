@@ -3,8 +3,10 @@ import path from 'node:path';
 import { setTimeout as wait } from 'node:timers/promises';
 import { HelioError } from '../../errors.ts';
 import { formatCredits } from '../../market/ledger/money.ts';
-import { type BiddingRules, bidsOn, perHourMicroOf, priceOfWork } from '../../market/matching/bidding.ts';
+import { type BiddingRules, bidsOn, HEADROOMS, perHourMicroOf, priceOfWork } from '../../market/matching/bidding.ts';
 import type { BidTerms, OfferTerms } from '../../market/terms.ts';
+import { integer } from '../words/format.ts';
+import { rateOf } from './bid-words.ts';
 import { LeasedIsland, type StartIsland } from './leased-islands.ts';
 import type { MarketClient } from './market-client.ts';
 import type { LeaseView, Mine, OrderView } from './schema.ts';
@@ -204,7 +206,10 @@ export class Provider {
   readonly #folderOf = (lease: string): string => path.join(this.#options.folder, lease);
 
   async #bid({ asked, bids, key }: Mine, leases: readonly LeaseView[]): Promise<void> {
-    const { client, offer, rules, say } = this.#options;
+    const { client, offer, say } = this.#options;
+    // A market of an earlier version would drop the cap, and bill the tenant for the headroom.
+    const headroom = client.about.features?.includes('hourly-cap') ? HEADROOMS[0] : undefined;
+    const rules = { ...this.#options.rules, headroom };
     const nowS = Math.floor(Date.now() / 1000);
     const own = bids.filter(({ provider, standing }) => provider === key && standing.state === 'open');
     const terms = offer();
@@ -219,32 +224,44 @@ export class Provider {
       if (usual.length === 0) continue;
       this.#bids.set(callOf(order), { atS: nowS, times: (this.#bids.get(callOf(order))?.times ?? 0) + 1 });
       for (const each of usual) {
-        const bid = await this.#priced(order, each);
+        const priced = await this.#priced(order, each, headroom);
+        const bid = priced && (await this.#submit(priced));
         if (bid === undefined) continue;
-        try {
-          await client.send({ kind: 'bid', bid });
-          taken.push({ islands: bid.islands, hours: bid.hours ?? order.wants.hours });
-          say(
-            `bid on an order of ${order.run.id}: ${formatCredits(bid.price.perMTokensMicro)} credits for a million tokens`,
-          );
-        } catch (error) {
-          // Somebody was faster, or it pays less.
-          if (!(error instanceof HelioError) || !error.code.startsWith('HELIO-7')) throw error;
-        }
+        taken.push({ islands: bid.islands, hours: bid.hours ?? order.wants.hours });
+        const rate = rateOf({ perMTokensMicro: bid.price.perMTokensMicro, price: bid.price });
+        say(`bid on an order of ${order.run.id}: ${rate} (estimated ${integer(bid.tokensPerS)} tokens/s)`);
       }
     }
     for (const id of this.#bids.keys()) if (!asked.some((order) => callOf(order) === id)) this.#bids.delete(id);
   }
 
+  /** Lowers the headroom until the order's price limit, which is secret, admits the bid. @returns the bid that the market took, if any */
+  async #submit(bid: BidTerms): Promise<BidTerms | undefined> {
+    const cap = bid.price.maxPerHourMicro;
+    const prices = cap === undefined ? [bid.price] : HEADROOMS.map((each) => priceOfWork(cap, bid.tokensPerS, each));
+    for (const price of prices)
+      try {
+        await this.#options.client.send({ kind: 'bid', bid: { ...bid, price } });
+        return { ...bid, price };
+      } catch (error) {
+        if (!(error instanceof HelioError) || !error.code.startsWith('HELIO-7')) throw error;
+        // Any other refusal means that the order was filled meanwhile.
+        if (error.code !== 'HELIO-7006') break;
+      }
+    return undefined;
+  }
+
   /** By the provider's own rules. One that cannot be asked gives no price, and so no bid. */
-  async #priced(order: OrderView, bid: BidTerms): Promise<BidTerms | undefined> {
+  async #priced(order: OrderView, bid: BidTerms, headroom: number | undefined): Promise<BidTerms | undefined> {
     const { priceFor, say } = this.#options;
     if (priceFor === undefined) return bid;
     try {
       const usualMicro = Math.round(perHourMicroOf(bid));
       const perHourMicro = await priceFor(order, usualMicro);
       if (perHourMicro === usualMicro) return bid;
-      return perHourMicro === undefined ? undefined : { ...bid, price: priceOfWork(perHourMicro, bid.tokensPerS) };
+      return perHourMicro === undefined
+        ? undefined
+        : { ...bid, price: priceOfWork(perHourMicro, bid.tokensPerS, headroom) };
     } catch (error) {
       if (!(error instanceof HelioError)) throw error;
       say(`no bid on an order of ${order.run.id}: ${error.what} ${error.remedy}`);

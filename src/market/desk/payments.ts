@@ -1,8 +1,8 @@
 import type { CommandOf } from '../commands.ts';
-import { costMicro } from '../ledger/money.ts';
 import { closed, moved } from '../life/life.ts';
 import { PAYMENT, type PaymentEnd } from '../life/payment.ts';
 import type { GenuineReceipt, LeasedIsland, Market, Objection, Payment } from '../state.ts';
+import { countedTokens, totalCostMicro } from './billing.ts';
 import { type Desk, impossible, note, ownRow } from './desk.ts';
 import { hold, release, returnRest } from './money.ts';
 import { count } from './reputation.ts';
@@ -11,11 +11,9 @@ import { count } from './reputation.ts';
 export const AFTERWARDS_S = 1_800;
 /** By how much the clocks of tenant, provider and market may differ. */
 export const SKEW_S = 300;
-/** An island is paid up to so many times the speed that was promised: whoever claims more gains nothing by it. */
-const MOST_SPEED = 2;
 
 /** Counts what receipts prove, whoever of the two hands them in, and holds what it costs. Those that were counted before count nothing. */
-export function work(desk: Desk, { lease: id }: CommandOf<'work'>, receipts: readonly GenuineReceipt[]): string {
+export function work(desk: Desk, { lease: id, idleS }: CommandOf<'work'>, receipts: readonly GenuineReceipt[]): string {
   const { market, nowS } = desk;
   const lease = ownRow(desk, market.leases, 'lease', id, ({ provider, tenant }) => [provider, tenant]);
   if (lease.life.state === 'closed' && lease.life.sinceS + AFTERWARDS_S < nowS)
@@ -37,11 +35,11 @@ export function work(desk: Desk, { lease: id }: CommandOf<'work'>, receipts: rea
       market.islands.set(islandId(id, island.key), withReceipt(island, receipt));
   }
   const trained = market.islands.of(id).reduce((sum, island) => sum + tokensOf(island), 0);
-  const seconds = Math.max(0, (lease.life.state === 'closed' ? lease.life.sinceS : nowS) - lease.beganS) + 60;
-  const most = Math.ceil(MOST_SPEED * lease.tokensPerS * lease.islands * seconds);
-  const tokens = Math.max(lease.tokens, Math.min(trained, most));
-  const dueMicro = costMicro(tokens, lease.price.perMTokensMicro, 1e6) - lease.billedMicro;
-  const counted = { ...lease, tokens };
+  const tokens = countedTokens(lease, trained, nowS);
+  // Idle time lowers the bill, so only the provider may report it.
+  const idle = idleS === undefined || desk.by !== lease.provider ? {} : { idleS: (lease.idleS ?? 0) + idleS };
+  const counted = { ...lease, ...idle, tokens };
+  const dueMicro = tokens > lease.tokens ? totalCostMicro(counted, nowS) - lease.billedMicro : 0;
   market.leases.set(id, counted);
   if (dueMicro > 0) hold(desk, counted, dueMicro, tokens);
   if (lease.rejected !== undefined) {

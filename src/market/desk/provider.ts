@@ -94,8 +94,11 @@ function requireFit(desk: Desk, { id, wants }: Order, terms: CommandOf<'bid'>['b
       'Bid on others.',
     );
   const price = Math.ceil(perMTokensMicro(terms));
+  // An island with an hourly cap is paid at any speed, so its cap counts, whatever speed it promises.
+  const { maxPerHourMicro: cap, perHourMicro: fixed } = terms.price;
+  const perHourMicro = cap === undefined ? Math.floor(perHourMicroOf(terms)) : cap + fixed;
   // What the order pays at most is its tenant's own matter.
-  if (!isCheap(wants, { perMTokensMicro: price, perHourMicro: Math.floor(perHourMicroOf(terms)) }))
+  if (!isCheap(wants, { perMTokensMicro: price, perHourMicro }))
     throw new HelioError(
       'HELIO-7006',
       `The bid comes to ${formatCredits(price)} credits for a million tokens, and the order pays less.`,

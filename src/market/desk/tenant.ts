@@ -285,5 +285,6 @@ const nothingBilled = (nowS: number) =>
     premiumMicro: null,
     soldFromS: undefined,
     health: undefined,
+    idleS: undefined,
     life: { state: 'active', sinceS: nowS },
   }) as const;

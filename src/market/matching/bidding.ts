@@ -18,7 +18,15 @@ export interface BiddingRules {
   readonly noticeS: number;
   /** How long a bid keeps his islands free. */
   readonly validS: number;
+  /** See {@link priceOfWork}. Left out: bids have no hourly cap. */
+  readonly headroom?: number | undefined;
 }
+
+/**
+ * No estimate foresees a slow link, a slower island that the run waits for, or other load. With the first of these factors a provider earns its hourly
+ * price down to half of the estimated throughput. The others are tried when the order's price limit refuses that.
+ */
+export const HEADROOMS = [2, 1.4, 1] as const;
 
 /** Less than this is not worth a lease: an island has to load the model and catch up. */
 export const SHORTEST_S = 300;
@@ -33,7 +41,7 @@ export function bidsOn(
   { id, wants, room }: { readonly id: string; readonly wants: Wants; readonly room: number },
   offer: OfferTerms,
   taken: readonly Block[],
-  { noticeS, validS }: BiddingRules,
+  { noticeS, validS, headroom }: BiddingRules,
   nowS: number,
 ): readonly BidTerms[] {
   const tokensPerS = speedFor(offer, wants);
@@ -46,7 +54,7 @@ export function bidsOn(
     .map(({ hours, islands, perHourMicro, gPerKWh, chance }) => ({
       order: id,
       islands: Math.min(room, islands),
-      price: priceOfWork(perHourMicro, tokensPerS),
+      price: priceOfWork(perHourMicro, tokensPerS, headroom),
       tokensPerS,
       gPerKWh,
       chance,
@@ -58,15 +66,23 @@ export function bidsOn(
     .slice(0, MOST_OWN_BIDS);
 }
 
-/** He is paid by work: what an hour has to bring is what its tokens bring. */
-export const priceOfWork = (perHourMicro: number, tokensPerS: number): Price => ({
-  perMTokensMicro: Math.ceil(perMTokensMicro({ price: { perMTokensMicro: 0, perHourMicro }, tokensPerS })),
+/**
+ * The price of tokens that earns an hourly price.
+ *
+ * @param headroom the tokens earn it already at the throughput divided by this; an hourly cap keeps a faster island from costing more
+ */
+export const priceOfWork = (perHourMicro: number, tokensPerS: number, headroom?: number): Price => ({
+  perMTokensMicro: Math.ceil(
+    perMTokensMicro({ price: { perMTokensMicro: 0, perHourMicro }, tokensPerS: tokensPerS / (headroom ?? 1) }),
+  ),
   perHourMicro: 0,
+  ...(headroom === undefined ? {} : { maxPerHourMicro: perHourMicro }),
 });
 
-/** The way back. */
+/** What an hour of one island costs at the throughput of a bid or lease. */
 export const perHourMicroOf = ({ price, tokensPerS }: Pick<BidTerms, 'price' | 'tokensPerS'>): number =>
-  price.perHourMicro + (price.perMTokensMicro * tokensPerS * 3_600) / 1e6;
+  price.perHourMicro +
+  Math.min((price.perMTokensMicro * tokensPerS * 3_600) / 1e6, price.maxPerHourMicro ?? Number.POSITIVE_INFINITY);
 
 type There = Pick<Window, 'islands' | 'perHourMicro' | 'gPerKWh' | 'chance'> & { readonly hours: Hours | undefined };
 

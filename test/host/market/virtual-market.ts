@@ -5,7 +5,7 @@ import { onTestFinished, vi } from 'vitest';
 import type { SeenIsland } from '../../../src/host/market/lease-monitor.ts';
 import type { MarketClient } from '../../../src/host/market/market-client.ts';
 import { Provider, type ProviderOptions } from '../../../src/host/market/provider.ts';
-import type { Mine } from '../../../src/host/market/schema.ts';
+import type { About, Mine } from '../../../src/host/market/schema.ts';
 import { Tenant } from '../../../src/host/market/tenant.ts';
 import { mineOf, planOf } from '../../../src/host/market/views.ts';
 import { Watchers } from '../../../src/host/market/watchers.ts';
@@ -27,6 +27,8 @@ export class VirtualMarket {
   readonly said: string[] = [];
   /** Commands that the market refuses by throwing. */
   refuse: (command: Command) => void = () => {};
+  /** Of the market, as it tells providers. */
+  features: string[] | undefined = ['hourly-cap'];
   readonly #watchers = new Watchers('test');
   readonly #killed = new Set<string>();
   readonly #islands = new Map<string, { readonly startedS: number; readonly script: Script }>();
@@ -115,6 +117,7 @@ export class VirtualMarket {
       return { version: this.#watchers.versionOf(key), ...this.mine(name) };
     };
     const client: Partial<MarketClient> = {
+      about: { features: this.features } as About,
       mine,
       news: mine,
       plan: async (wants) => planOf(this.world.market, wants, this.world.nowS),

@@ -1,0 +1,115 @@
+import path from 'node:path';
+import { readJson } from '../../host/folder/run-folder.ts';
+import { folderPreparation, type OwnRun, prepareRun } from '../../host/run/prepare-run.ts';
+import { trainingOf } from '../../island/layout.ts';
+import type { Preparation } from '../../island/node/job-data.ts';
+import { flopPerTokenOf } from '../../market/flop-per-token.ts';
+import type { OfferTerms, Workload } from '../../market/terms.ts';
+import { isLanguage, type ModelConfig, parametersOf } from '../../ml/models/model.ts';
+import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
+import type { TrainerOptions } from '../../ml/training/trainer.ts';
+import { codecFor } from '../../outer/codecs/index.ts';
+import { bytesPerRound } from '../../outer/shared-momentum.ts';
+import { isExternal } from '../../protocol/external.ts';
+import { isQuestion } from '../../protocol/question.ts';
+import type { Job } from '../../protocol/run-file.ts';
+import { BENCHMARK_PARAMETERS, BENCHMARK_TRAINING, measureSpeed } from '../benchmark.ts';
+
+/** One operation count for both sides of a bid: a tenant describes its run with it, and a provider measures its machine with it. */
+
+type Training = Pick<TrainerOptions, 'model' | 'optimizer' | 'batchSize' | 'microBatches' | 'recompute'>;
+
+/** Encoding an update and applying a merge, as operations per trained parameter. Assumed. */
+const MERGE_FLOP_PER_PARAMETER = 2_000;
+
+/** Forward pass of one token or example: two operations per weight and use, and attention (PaLM, arXiv 2204.02311, appendix B). */
+function forwardFlop(model: ModelConfig): number {
+  const weights = 2 * countParameters(parametersOf(model));
+  if (isLanguage(model)) return weights + 4 * model.layers * model.width * model.contextLength;
+  if (model.architecture !== 'cnn') return weights;
+  // A 3 × 3 kernel is used at every pixel, and each stage halves height and width.
+  const pixels = model.height * model.width;
+  return model.stages.reduce(
+    (sum, to, i) => sum + (2 * 9 * (model.stages[i - 1] ?? model.channels) * to * pixels) / 4 ** i,
+    weights,
+  );
+}
+
+/** Tokens or examples in a step, with prompts and padding. */
+const positionsPerStep = ({ model, batchSize, microBatches = 1 }: Training): number =>
+  batchSize * microBatches * (isLanguage(model) ? model.contextLength : 1);
+
+/** Floating-point operations of one training step. */
+export function flopPerStep(training: Training): number {
+  const { model, optimizer, recompute } = training;
+  const specs = parametersOf(model);
+  const trained = trainable(specs);
+  // The backward pass costs twice the forward pass, less the gradients of frozen weights.
+  const frozen = 2 * (countParameters(specs) - countParameters(trained));
+  const passes = ((recompute === true ? 4 : 3) * forwardFlop(model) - frozen) * positionsPerStep(training);
+  if (optimizer.kind !== 'muon') return passes;
+  // A Newton–Schulz iteration on an n × k matrix (n ≤ k) has two products of 2n²k operations and one of 2n³.
+  const iteration = trained
+    .filter(({ role }) => role === 'matrix')
+    .map(({ shape }) => [Math.min(...shape), Math.max(...shape)] as const)
+    .reduce((sum, [n, k]) => sum + 4 * n * n * k + 2 * n ** 3, 0);
+  return passes + (optimizer.newtonSchulzSteps ?? 3) * iteration;
+}
+
+/** What a paid token of a run costs an island. Only targets of the loss are paid: prompts, padding, validation and merges add to their cost. */
+export function workloadOf(run: OwnRun): Workload {
+  const { job, model, targets, fragments, trainedCount, heldOutTokens } = run;
+  const { outer, evaluation } = job;
+  const tokensPerRound = Math.max(1, targets.perStep * outer.innerSteps);
+  const validated = Math.min(heldOutTokens, evaluation.tokens) / (job.islands * evaluation.everyMerges);
+  const flopPerRound =
+    outer.innerSteps * flopPerStep(trainingOf(job, model)) +
+    validated * forwardFlop(model) +
+    MERGE_FLOP_PER_PARAMETER * trainedCount;
+  const isOverlapped = outer.overlapSteps > 0 || outer.oneStepDelay;
+  const uploadBytes = bytesPerRound(outer, fragments, (fragment) => codecFor(outer.upCodec, fragment).mostBytes);
+  return {
+    flopPerToken: Math.max(1, flopPerRound / tokensPerRound),
+    tokensPerRound,
+    blockingMerges: isOverlapped ? 0 : outer.fragments,
+    blockingBytes: isOverlapped ? 0 : uploadBytes,
+  };
+}
+
+/** The same for a run that is hosted in a folder. @returns undefined for a question, or a model that only PyTorch knows */
+export async function hostedWorkloadOf(job: Job, folder: string): Promise<Workload | undefined> {
+  if (isExternal(job) || isQuestion(job)) return undefined;
+  const preparation =
+    'paths' in job.data ? folderPreparation(folder) : readJson<Preparation>(path.join(folder, 'preparation.json'));
+  return workloadOf(await prepareRun(job, folder, preparation));
+}
+
+/** Models of 9 k and 137 k parameters. Above the benchmark's 0.94 M, efficiency changes little. */
+const SMALL_PROBES = [
+  { sizes: { vocabularySize: 300, contextLength: 32, width: 16, layers: 1 }, batchSize: 4 },
+  { sizes: { vocabularySize: 512, contextLength: 64, width: 64, layers: 2 }, batchSize: 4 },
+] as const;
+/** Their steps take milliseconds: more of them steady the median. */
+const SMALL_PROBE_STEPS = 15;
+
+export interface MachineSpeeds {
+  /** Of the benchmark's model. */
+  readonly tokensPerS: number;
+  readonly speeds: NonNullable<OfferTerms['speeds']>;
+}
+
+/** Trains a few steps of three model sizes. @param nowMs the clock; a benchmark passes CPU time */
+export async function measureSpeeds(threads: number, nowMs?: () => number): Promise<MachineSpeeds> {
+  const pointOf = (training: Training, parameters: number, tokensPerS: number) => ({
+    flopPerToken: flopPerTokenOf(parameters),
+    flopPerS: Math.max(1, Math.round((tokensPerS * flopPerStep(training)) / positionsPerStep(training))),
+  });
+  const speeds: MachineSpeeds['speeds'] = [];
+  for (const { sizes, batchSize } of SMALL_PROBES) {
+    const training = { ...BENCHMARK_TRAINING, model: { ...BENCHMARK_TRAINING.model, ...sizes }, batchSize };
+    const tokensPerS = await measureSpeed(training, threads, SMALL_PROBE_STEPS, nowMs);
+    speeds.push(pointOf(training, countParameters(parametersOf(training.model)), tokensPerS));
+  }
+  const tokensPerS = await measureSpeed(BENCHMARK_TRAINING, threads, undefined, nowMs);
+  return { tokensPerS, speeds: [...speeds, pointOf(BENCHMARK_TRAINING, BENCHMARK_PARAMETERS, tokensPerS)] };
+}

@@ -1,0 +1,70 @@
+import { appendFileSync, mkdtempSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { expect, it, vi } from 'vitest';
+import { keptIdentity } from '../../../src/host/folder/identity-file.ts';
+import { LeasedIsland } from '../../../src/host/market/leased-islands.ts';
+import type { MarketClient } from '../../../src/host/market/market-client.ts';
+import type { Command } from '../../../src/market/commands.ts';
+import { receiptOf } from '../../market/world.ts';
+import { VirtualMarket } from './virtual-market.ts';
+
+vi.mock('node:timers/promises', () => import('./virtual-timers.ts'));
+
+/** The provider asks 0.036 credits an hour, and estimates 1,000 tokens a second: 0.01 credits for a million. */
+async function leaseOn(market: VirtualMarket, maxPerMTokensMicro?: number) {
+  market.provide('A', () => undefined);
+  await market.pass(1);
+  market.rent({ maxPerMTokensMicro });
+  await market.pass(10);
+  return market.mine('T').leases[0]!;
+}
+
+it.each([
+  [undefined, 20_000],
+  [15_000, 14_000],
+  [10_001, 10_000],
+])('under a price limit of %s a provider bids %i, with its hourly price as the cap', async (limit, expected) => {
+  const market = new VirtualMarket();
+  const { price } = await leaseOn(market, limit);
+  expect(price.maxPerHourMicro).toBe(36_000);
+  // Prices are rounded up.
+  expect([expected, expected + 1]).toContain(price.perMTokensMicro);
+  expect(market.said.join('\n')).toMatch(/0\.036 credits an hour of training, at most 0\.0\d+ credits for a million/);
+});
+
+it('on a market without hourly caps a provider adds no headroom', async () => {
+  const market = new VirtualMarket();
+  market.features = undefined;
+  expect((await leaseOn(market)).price).toEqual({ perMTokensMicro: 10_000, perHourMicro: 0 });
+});
+
+it('a provider reports the time before the first step, and pauses, as idle', async () => {
+  const market = new VirtualMarket();
+  const lease = await leaseOn(market);
+  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-idle-'));
+  const { publicKey } = await keptIdentity(path.join(folder, 'island.key'));
+  const sent: Command[] = [];
+  const client = { send: async (command: Command) => void sent.push(command) } as unknown as MarketClient;
+  const trains = Promise.withResolvers<void>();
+  let isPaused = false;
+  const started = { trains: trains.promise, ended: new Promise<number>(() => {}), isPaused: () => isPaused, stop() {} };
+  const island = new LeasedIsland(lease, { name: 'attic', folder, invitation: '' }, client, () => started);
+  const merge = async (afterS: number, merged: number): Promise<void> => {
+    await market.pass(afterS);
+    const receipt = receiptOf('a-run', publicKey, merged, 20, market.world.nowS);
+    const line = { ...receipt, signature: 's'.repeat(86), host: publicKey };
+    appendFileSync(path.join(folder, 'receipts.jsonl'), `${JSON.stringify(line)}\n`);
+    await island.report();
+  };
+  island.run();
+  await market.pass(30);
+  trains.resolve();
+  await merge(10, 1);
+  isPaused = true;
+  await market.pass(20);
+  await island.report();
+  isPaused = false;
+  await merge(60, 2);
+  expect(sent.flatMap((command) => (command.kind === 'work' ? [command.idleS] : []))).toEqual([30, 20]);
+});

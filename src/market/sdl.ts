@@ -11,23 +11,31 @@ import type { Wants } from './terms.ts';
 export const BLOCKS_AN_HOUR = 590;
 
 const MOST_KEYS = 100;
+/** What an offer can name. */
+const WORD = /^[A-Za-z0-9][A-Za-z0-9 ._/-]{0,63}$/;
 const named = <T extends z.ZodType>(value: T) =>
   z
     .record(z.string().max(100), value)
     .refine((all) => Object.keys(all).length <= MOST_KEYS, `there are more than ${MOST_KEYS} keys`);
 const quantity = (units: string) =>
-  z.union([z.number().min(0), z.string().regex(new RegExp(`^\\d+(\\.\\d+)?(${units})?$`), 'is no quantity of SDL')]);
-const bytes = quantity('[kMGTPE]i?');
+  z.union([
+    z.number().min(0),
+    z.string().regex(new RegExp(`^\\d+(\\.\\d+)?(${units})?$`, 'i'), 'is no quantity of SDL'),
+  ]);
+const bytes = quantity('[kMGTPE][iB]?');
+const gpuModel = z.looseObject({
+  model: z.literal('*').or(z.string().regex(WORD, 'is no name of a GPU model')).optional(),
+  ram: z.string().max(64).optional(),
+  interface: z.string().max(64).optional(),
+});
 
 const resourcesSchema = z.looseObject({
   cpu: z.looseObject({ units: quantity('m') }),
   memory: z.looseObject({ size: bytes }),
   gpu: z
     .looseObject({
-      units: quantity(''),
-      attributes: z
-        .looseObject({ vendor: named(z.array(z.looseObject({ model: z.string().max(64).optional() })).nullable()) })
-        .optional(),
+      units: z.union([z.int().min(0), z.string().regex(/^\d+$/, 'is no whole number')]).optional(),
+      attributes: z.looseObject({ vendor: named(z.array(gpuModel).max(MOST_KEYS).nullable()).optional() }).optional(),
     })
     .optional(),
 });
@@ -41,7 +49,7 @@ const placementSchema = z.looseObject({
 export const sdlSchema = z
   .looseObject({
     version: z.enum(['2.0', '2.1']),
-    services: named(z.looseObject({ image: z.string().max(1_000) })),
+    services: named(z.looseObject({ image: z.string().max(1_000), params: z.looseObject({}).nullish() })),
     profiles: z.looseObject({
       compute: named(z.looseObject({ resources: resourcesSchema })),
       placement: named(placementSchema),
@@ -55,10 +63,10 @@ export const sdlSchema = z
       if (!Object.hasOwn(services, service)) wrong([], 'there is no such service');
       for (const [placement, { profile }] of Object.entries(placements)) {
         if (!Object.hasOwn(profiles.placement, placement)) wrong([placement], 'there is no such placement');
-        else if (!Object.hasOwn(profiles.placement[placement]!.pricing, service))
-          wrong([placement], 'its placement has no price for this service');
-        if (!Object.hasOwn(profiles.compute, profile))
+        else if (!Object.hasOwn(profiles.compute, profile))
           wrong([placement, 'profile'], 'there is no such compute profile');
+        else if (!Object.hasOwn(profiles.placement[placement]!.pricing, profile))
+          wrong([placement], `its placement has no price for the profile ${profile}`);
       }
     }
   });
@@ -75,56 +83,96 @@ export interface SdlGroup {
 
 /** Attributes by which providers of Akash say where they are; `host: akash` says that they are its own. */
 const REGIONS = new Set(['region', 'location-region']);
-const WORD = /^[A-Za-z0-9][A-Za-z0-9 ._/-]{0,63}$/;
+
+/** The highest price that an order can name. */
+const MAX_PRICE_MICRO = 1e12;
 
 /** One order for each service and placement. A credit is taken for an ACT. */
-export const groupsOf = ({ profiles, deployment }: Sdl): readonly SdlGroup[] =>
-  Object.entries(deployment).flatMap(([service, placements]) =>
+export const groupsOf = (sdl: Sdl): readonly SdlGroup[] =>
+  Object.entries(sdl.deployment).flatMap(([service, placements]) =>
     Object.entries(placements).map(([placement, { profile, count }]) => {
-      const { memory, gpu } = profiles.compute[profile]!.resources;
-      const { attributes, signedBy, pricing } = profiles.placement[placement]!;
-      const { denom, amount } = pricing[service]!;
-      const all = Object.entries(attributes ?? {}).map(([name, value]) => [name, String(value)] as const);
-      const regions = all.flatMap(([name, value]) => (REGIONS.has(name) ? [value] : []));
-      const isKnown = ([name, value]: readonly [string, string]): boolean =>
-        name !== 'host' && WORD.test(name) && WORD.test(value);
-      const others = all.filter(([name]) => !REGIONS.has(name));
+      const { cpu, memory, storage, gpu } = sdl.profiles.compute[profile]!.resources;
+      const place = placeOf(sdl.profiles.placement[placement]!);
+      const gpus = gpusOf(gpu);
+      const { denom, amount } = sdl.profiles.placement[placement]!.pricing[profile]!;
+      const maxPerHourMicro = Math.min(MAX_PRICE_MICRO, Math.round(Number(amount) * BLOCKS_AN_HOUR));
       const leftOut = [
-        ...others.filter((each) => !isKnown(each)).map(([name]) => `attributes.${name}`),
-        ...(signedBy === undefined || signedBy === null ? [] : ['signedBy']),
-        ...(denom === 'uact' ? [] : ['pricing in uakt']),
+        ...place.leftOut,
+        ...when(denom !== 'uact', 'pricing in uakt'),
+        ...gpus.leftOut,
+        `cpu.units ${cpu.units}`,
+        ...when(cpu.attributes != null, 'cpu.attributes'),
+        ...when(storage != null, 'storage'),
+        ...when(sdl.services[service]!.params?.tee != null, 'params.tee'),
+        ...when(sdl.reclamation != null, 'reclamation'),
+        ...when(sdl.include != null, 'include'),
       ];
-      const wanted = others.filter(isKnown);
-      return {
-        service,
-        placement,
-        leftOut,
-        wants: {
-          islands: count,
-          memoryGB: bytesOf(memory.size) / 1e9,
-          ...(gpu === undefined || Number(gpu.units) === 0 ? {} : { accelerator: acceleratorOf(gpu) }),
-          ...(regions.length === 0 ? {} : { regions }),
-          ...(wanted.length === 0 ? {} : { attributes: Object.fromEntries(wanted) }),
-          ...(denom === 'uact' ? { maxPerHourMicro: Math.round(Number(amount) * BLOCKS_AN_HOUR) } : {}),
-        },
+      const wants = {
+        islands: count,
+        memoryGB: bytesOf(memory.size) / 1e9,
+        ...gpus.wants,
+        ...place.wants,
+        ...(denom === 'uact' ? { maxPerHourMicro } : {}),
       };
+      return { service, placement, leftOut, wants };
     }),
   );
 
-type Gpu = NonNullable<z.output<typeof resourcesSchema>['gpu']>;
+const when = (condition: boolean, name: string): readonly string[] => (condition ? [name] : []);
 
-/** Its model where one is named, and its maker else. */
-function acceleratorOf({ attributes }: Gpu): string {
-  const [vendor = 'gpu', models] = Object.entries(attributes?.vendor ?? {})[0] ?? [];
-  return models?.[0]?.model ?? vendor;
+interface Translated {
+  readonly wants: Partial<SdlGroup['wants']>;
+  readonly leftOut: readonly string[];
 }
 
-const STEPS = ['', 'k', 'M', 'G', 'T', 'P', 'E'];
+function placeOf({ attributes, signedBy }: z.output<typeof placementSchema>): Translated {
+  const all = Object.entries(attributes ?? {}).map(([name, value]) => [name, String(value)] as const);
+  const kept = all.filter(([name, value]) => name !== 'host' && WORD.test(name) && WORD.test(value));
+  const regions = kept.flatMap(([name, value]) => (REGIONS.has(name) ? [value] : []));
+  const others = kept.filter(([name]) => !REGIONS.has(name));
+  return {
+    wants: {
+      ...(regions.length === 0 ? {} : { regions }),
+      ...(others.length === 0 ? {} : { attributes: Object.fromEntries(others) }),
+    },
+    leftOut: [
+      ...all.filter((each) => !kept.includes(each)).map(([name]) => `attributes.${name}`),
+      ...when(signedBy != null, 'signedBy'),
+    ],
+  };
+}
 
-/** `512Mi`, `16Gi`, `1G`. */
+/** Any one of the listed models will do, and `units` of it. A vendor without models stands for all of its models. */
+function gpusOf(gpu: z.output<typeof resourcesSchema>['gpu']): Translated {
+  const count = Number(gpu?.units ?? 0);
+  if (count === 0) return { wants: {}, leftOut: [] };
+  const [[vendor, listed] = ['gpu', null], ...otherVendors] = Object.entries(gpu?.attributes?.vendor ?? {});
+  const entries = listed ?? [];
+  const isAnyModel = entries.length === 0 || entries.some(({ model = '*' }) => model === '*');
+  const models = isAnyModel ? [vendor] : [...new Set(entries.map(({ model }) => model!))];
+  const details = entries.flatMap(({ model = vendor, ram, interface: bus }) => [
+    ...when(ram !== undefined, `gpu ram ${ram} of ${model}`),
+    ...when(bus !== undefined, `gpu interface ${bus} of ${model}`),
+  ]);
+  return {
+    wants: {
+      ...(models.length === 1 ? { accelerator: models[0]! } : { acceleratorModels: models }),
+      ...(count === 1 ? {} : { acceleratorCount: count }),
+    },
+    leftOut: [
+      ...new Set(details),
+      ...otherVendors.map(([name]) => `gpu vendor ${name}`),
+      ...when(gpu?.attributes?.interconnect != null, 'gpu interconnect'),
+    ],
+  };
+}
+
+const PREFIXES = ['', 'k', 'm', 'g', 't', 'p', 'e'];
+
+/** `512Mi`, `16Gi`, `1G`, `700GB`: Akash ignores the case of a unit. */
 function bytesOf(size: string | number): number {
-  const [, value, prefix = '', binary] = /^([\d.]+)([kMGTPE])?(i)?$/.exec(String(size)) ?? [];
-  return Number(value) * (binary === undefined ? 1_000 : 1_024) ** STEPS.indexOf(prefix);
+  const [, value, prefix = '', suffix] = /^([\d.]+)([kmgtpe])?([ib])?$/.exec(String(size).toLowerCase()) ?? [];
+  return Number(value) * (suffix === 'i' ? 1_024 : 1_000) ** PREFIXES.indexOf(prefix);
 }
 
 /** What Akash's price of an hour is in its own unit for a block. */

@@ -57,7 +57,12 @@ export const wantsSchema = z.object({
   workload: workloadSchema.optional(),
   tokensPerS: z.number().min(0).max(1e12).optional(),
   memoryGB: z.number().min(0).max(1e6).optional(),
+  /** A model, or a vendor. */
   accelerator: word.optional(),
+  /** Models, of which any one will do. */
+  acceleratorModels: z.array(word).min(1).max(100).optional(),
+  /** Of each island, at least. */
+  acceleratorCount: z.int().min(1).max(1_024).optional(),
   uplinkMbitPerS: z.number().min(0).max(1e6).optional(),
   regions: z.array(word).min(1).max(50).optional(),
   attributes: attributes.optional(),
@@ -103,6 +108,9 @@ export const offerSchema = z.object({
     .optional(),
   memoryGB: z.number().min(0).max(1e6),
   accelerator: word.nullable(),
+  acceleratorVendor: word.optional(),
+  /** Of each island. Left out: one, if it names an accelerator. */
+  acceleratorCount: z.int().min(1).max(1_024).optional(),
   uplinkMbitPerS: z.number().min(0).max(1e6).nullable(),
   region: word.nullable(),
   attributes,

@@ -1,5 +1,7 @@
 import { stringify } from 'yaml';
-import { uactOfHour } from '../../market/sdl.ts';
+import { HelioError } from '../../errors.ts';
+import { MICRO } from '../../market/ledger/money.ts';
+import { BLOCKS_AN_HOUR, uactOfHour } from '../../market/sdl.ts';
 import { type DeployedIsland, identity, torchrun } from './island.ts';
 import { forKubelet } from './kubernetes.ts';
 
@@ -9,9 +11,42 @@ import { forKubelet } from './kubernetes.ts';
 const DISK = '40Gi';
 const USUAL_MEMORY_GIB = 16;
 
-/** @param perHour the most that a lease may cost, in ACT */
+/**
+ * Akash's providers reject a manifest without a global port ("zero global services": chain-sdk, go/manifest/v2beta3/groups.go). An island only dials
+ * out, so the discard port (RFC 863) is exposed, on which nothing listens.
+ */
+const UNUSED_PORT = 9;
+/** NCCL and data loaders exchange tensors through /dev/shm, of which a container gets 64 MB. */
+const SHARED_MEMORY_MIB_PER_GPU = 2_048;
+
+/** Of one service, as the chain enforces them (chain-sdk, go/node/deployment/v1beta5/validation_config.go). */
+const LIMITS = {
+  '--gpus': 24,
+  '--cpus': 384,
+  '--memory': 2_048,
+  '--max-price': (1e7 * BLOCKS_AN_HOUR) / MICRO,
+} as const;
+
+function requireWithinLimits(values: Readonly<Record<keyof typeof LIMITS, number>>): void {
+  for (const [option, limit] of Object.entries(LIMITS)) {
+    const value = values[option as keyof typeof LIMITS];
+    if (value > limit)
+      throw new HelioError(
+        'HELIO-1006',
+        `${option} is ${value}, and Akash accepts at most ${limit} for one service.`,
+        `Give ${option} ${limit} or less.`,
+      );
+  }
+}
+
+/** @param perHour the most that a lease may cost, in ACT @throws HelioError HELIO-1006 for a size or price that Akash would reject */
 export function akashSdl(island: DeployedIsland, image: string, perHour: number): string {
   const { name, gpus, cpus, memoryGiB = USUAL_MEMORY_GIB } = island;
+  requireWithinLimits({ '--gpus': gpus, '--cpus': cpus, '--memory': memoryGiB, '--max-price': perHour });
+  // Only for several GPUs: fewer providers offer volumes in RAM.
+  const sharedMiB = Math.min(gpus * SHARED_MEMORY_MIB_PER_GPU, (1_024 * memoryGiB) / 2);
+  const shared =
+    gpus > 1 ? [{ name: 'shm', size: `${sharedMiB}Mi`, attributes: { class: 'ram', persistent: false } }] : [];
   const sdl = {
     version: '2.0',
     services: {
@@ -20,8 +55,9 @@ export function akashSdl(island: DeployedIsland, image: string, perHour: number)
         command: ['sh', '-euc'],
         // Its providers are Kubernetes clusters.
         args: [forKubelet(`${identity(name)}\nexec ${torchrun(island, [])}\n`)],
-        // It dials out: nothing is exposed.
         env: ['HELIOTROPE_INVITATION=', `HELIOTROPE_STATE=/var/lib/heliotrope/${name}`],
+        expose: [{ port: UNUSED_PORT, to: [{ global: true }] }],
+        ...(shared.length === 0 ? {} : { params: { storage: { shm: { mount: '/dev/shm' } } } }),
       },
     },
     profiles: {
@@ -31,7 +67,7 @@ export function akashSdl(island: DeployedIsland, image: string, perHour: number)
             cpu: { units: cpus },
             memory: { size: `${memoryGiB}Gi` },
             ...(gpus === 0 ? {} : { gpu: { units: gpus, attributes: { vendor: { nvidia: null } } } }),
-            storage: [{ size: DISK }],
+            storage: [{ size: DISK }, ...shared],
           },
         },
       },
@@ -41,5 +77,5 @@ export function akashSdl(island: DeployedIsland, image: string, perHour: number)
     },
     deployment: { [name]: { anywhere: { profile: name, count: 1 } } },
   };
-  return `# An island of a Heliotrope run, on Akash. Write its invitation behind HELIOTROPE_INVITATION= before you deploy it.\n${stringify(sdl, { lineWidth: 0 })}`;
+  return `# An island of a Heliotrope run, on Akash. Write its invitation behind HELIOTROPE_INVITATION= before you deploy it.\n# Akash requires a global port; nothing listens on the one that is exposed.\n${stringify(sdl, { lineWidth: 0 })}`;
 }

@@ -1,5 +1,6 @@
 import { HelioError } from '../../errors.ts';
 import { readSource } from '../../host/folder/source-file.ts';
+import { sanitized } from '../../host/words/terminal-text.ts';
 import { flopPerTokenOf } from '../../market/flop-per-token.ts';
 import { parseCredits } from '../../market/ledger/money.ts';
 import { groupsOf, type SdlGroup, sdlSchema } from '../../market/sdl.ts';
@@ -59,7 +60,9 @@ export function withSdl<T extends Asked>(options: T): T & Asked {
       'Keep the one in which islands train.',
     );
   if (group.leftOut.length > 0)
-    tell(`${file}: ${group.leftOut.join(', ')} mean nothing on this market, and are left out`);
+    tell(
+      `${file}: this market cannot match these conditions, and ignores them: ${sanitized(group.leftOut.join(', '))}`,
+    );
   return { ...options, islands: islands ?? group.wants.islands, machines: group.wants };
 }
 

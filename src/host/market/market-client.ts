@@ -32,8 +32,8 @@ export class MarketClient {
 
   /** @param url https://HOST:PORT#fingerprint=… @throws HelioError HELIO-1006, 4002 or 4003 when no market is there */
   static async open(url: string, identity: Identity): Promise<MarketClient> {
-    const address = await addressOfUrl(url, '--market');
-    const about = await ask<About>(address, { method: 'GET', at: '/v1/market', remedy: REMEDY });
+    const address = await addressOfUrl(url, '--market').catch(nameTheMarket);
+    const about = await ask<About>(address, { method: 'GET', at: '/v1/market', remedy: REMEDY }).catch(nameTheMarket);
     return new MarketClient(identity, about, address);
   }
 
@@ -49,6 +49,7 @@ export class MarketClient {
 
   /** @returns the id of what it made or changed @throws HelioError what the market refuses for, or HELIO-4002 when it does not answer */
   async send(command: Command): Promise<string> {
+    if (command.kind === 'deploy') for (const { wants } of command.groups) this.#requireSupported(wants);
     const nonce = randomBytes(16).toString('base64url');
     const atS = Math.floor(Date.now() / 1000);
     const body = await signMessage(this.identity, { market: this.about.key, nonce, atS, command });
@@ -99,11 +100,13 @@ export class MarketClient {
     return this.#ask({ method: 'GET', at: '/v1/market/windows' });
   }
 
-  plan(wants: Wants): Promise<MarketPlan> {
+  async plan(wants: Wants): Promise<MarketPlan> {
+    this.#requireSupported(wants);
     return this.#ask({ method: 'POST', at: '/v1/market/plan', body: wants });
   }
 
-  quote(asked: QuoteAsked): Promise<QuoteView> {
+  async quote(asked: QuoteAsked): Promise<QuoteView> {
+    this.#requireSupported(asked);
     return this.#ask({ method: 'POST', at: '/v1/market/quote', body: asked });
   }
 
@@ -114,6 +117,23 @@ export class MarketClient {
 
   /** A host closes connections of strangers that are old, or have sent much: each question has its own. */
   #ask<T>(question: Omit<Question, 'remedy' | 'alone'>): Promise<T> {
-    return ask<T>(this.#address, { ...question, alone: true, remedy: REMEDY });
+    return ask<T>(this.#address, { ...question, alone: true, remedy: REMEDY }).catch(nameTheMarket);
   }
+
+  /** A market of an earlier version would ignore these conditions, and rent out any machine. */
+  #requireSupported({ acceleratorModels, acceleratorCount }: Wants): void {
+    if (acceleratorModels === undefined && acceleratorCount === undefined) return;
+    if (this.about.features?.includes('accelerator-lists')) return;
+    throw new HelioError(
+      'HELIO-7001',
+      "The order asks for several GPUs or GPU models, which this market's version cannot match.",
+      'Ask for one GPU of one model, or ask the operator to upgrade the market.',
+    );
+  }
+}
+
+/** The shared HTTP client calls every server a coordinator. */
+function nameTheMarket(error: unknown): never {
+  if (!(error instanceof HelioError) || error.code !== 'HELIO-4002') throw error;
+  throw new HelioError(error.code, error.what.replace('No coordinator', 'No market'), REMEDY, { cause: error });
 }

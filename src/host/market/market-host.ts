@@ -185,7 +185,7 @@ export class MarketHost {
     return this.look((market) => ({
       key: this.key,
       feePermille: market.rules.feePermille,
-      features: ['hourly-cap'],
+      features: ['hourly-cap', 'accelerator-lists'],
       offers: market.offers.size,
       openOrders: market.orders.of('open').length,
       leases: market.leases.of('active').length,

@@ -27,7 +27,7 @@ export const aboutSchema = z.object({
   key: z.string(),
   /** Of a thousand micro-credits that are paid for work, it keeps so many. */
   feePermille: count,
-  /** `hourly-cap`: it honours `maxPerHourMicro` of a price. Markets of earlier versions do not say. */
+  /** `hourly-cap`: it honours `maxPerHourMicro` of a price; `accelerator-lists`: `acceleratorModels` and `acceleratorCount`. Markets of earlier versions do not say. */
   features: z.array(z.string()).optional(),
   offers: count,
   openOrders: count,

@@ -84,10 +84,19 @@ interface Asked {
 const atLeast = (has: number | null, wanted: number | undefined): boolean =>
   wanted === undefined || (has ?? 0) >= wanted;
 
+function hasAccelerators(offer: OfferTerms, { accelerator, acceleratorModels, acceleratorCount }: Wants): boolean {
+  const { accelerator: model, acceleratorVendor: vendor } = offer;
+  return (
+    (accelerator === undefined || accelerator === model || accelerator === vendor) &&
+    (acceleratorModels === undefined || acceleratorModels.some((each) => each === model)) &&
+    atLeast(model === null ? 0 : (offer.acceleratorCount ?? 1), acceleratorCount)
+  );
+}
+
 const HOLDS: Readonly<Record<Condition, (asked: Asked) => boolean>> = {
   speed: ({ expected, wants }) => atLeast(expected.tokensPerS, wants.tokensPerS),
   memory: ({ offer, wants }) => atLeast(offer.terms.memoryGB, wants.memoryGB),
-  accelerator: ({ offer, wants }) => wants.accelerator === undefined || offer.terms.accelerator === wants.accelerator,
+  accelerator: ({ offer, wants }) => hasAccelerators(offer.terms, wants),
   uplink: ({ offer, wants }) => atLeast(offer.terms.uplinkMbitPerS, wants.uplinkMbitPerS),
   region: ({ offer: { terms }, wants: { regions } }) =>
     regions === undefined || (terms.region !== null && regions.includes(terms.region)),
@@ -174,7 +183,8 @@ export function whoFits(market: Known & Pick<Market, 'offers'>, wants: Wants, no
 const ASKS: Readonly<Record<Condition, (wants: Wants) => string>> = {
   speed: ({ tokensPerS }) => `at least ${tokensPerS} tokens/s`,
   memory: ({ memoryGB }) => `at least ${memoryGB} GB of memory`,
-  accelerator: ({ accelerator }) => `the accelerator ${accelerator}`,
+  accelerator: ({ accelerator, acceleratorModels, acceleratorCount = 1 }) =>
+    `${acceleratorCount === 1 ? 'the accelerator' : `${acceleratorCount} accelerators`} ${acceleratorModels?.join(' or ') ?? accelerator ?? 'of any kind'}`,
   uplink: ({ uplinkMbitPerS }) => `an uplink of ${uplinkMbitPerS} Mbit/s`,
   region: ({ regions }) => `the region ${regions?.join(' or ')}`,
   attributes: ({ attributes }) =>

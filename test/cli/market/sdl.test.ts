@@ -2,8 +2,12 @@ import { mkdtempSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it } from 'vitest';
+import { parse } from 'yaml';
 import { akashSdl } from '../../../src/cli/deploy/akash.ts';
 import { wantsOf, withSdl } from '../../../src/cli/market/wants.ts';
+import { screenAll, screeningSentences } from '../../../src/market/matching/screen.ts';
+import { groupsOf, sdlSchema } from '../../../src/market/sdl.ts';
+import { OFFER, World } from '../../market/world.ts';
 
 /** Like the examples of Akash's documentation. */
 const SDL = `version: "2.0"
@@ -22,7 +26,7 @@ profiles:
     west:
       attributes: { host: akash, region: us-west, tier: community }
       signedBy: { anyOf: [akash1365yvmc4s7awdyj3n2sav7xfx76adc6dnmlx63] }
-      pricing: { trainer: { denom: uact, amount: 1000 } }
+      pricing: { big: { denom: uact, amount: 1000 } }
 deployment:
   trainer:
     west: { profile: big, count: 3 }
@@ -49,6 +53,56 @@ it('a deployment for Akash is an order: machines, place and price; what is asked
   });
 });
 
+const EIGHT_GPUS = SDL.replace('units: 1,', 'units: 8,').replace(
+  '[{ model: rtx4090 }] }',
+  '[{ model: a100, ram: 80Gi }, { model: h100, interface: sxm }] }, interconnect: []',
+);
+const groupOf = (text: string) => groupsOf(sdlSchema.parse(parse(text)))[0]!;
+
+it('keeps the number of GPUs and all their models, and lists every condition that is lost', () => {
+  const { wants, leftOut } = groupOf(EIGHT_GPUS);
+  expect(wants).toMatchObject({ acceleratorCount: 8, acceleratorModels: ['a100', 'h100'] });
+  expect(leftOut).toEqual([
+    'attributes.host',
+    'signedBy',
+    'gpu ram 80Gi of a100',
+    'gpu interface sxm of h100',
+    'gpu interconnect',
+    'cpu.units 500m',
+    'storage',
+  ]);
+});
+
+it('only offers with enough GPUs of a listed model fit', () => {
+  const world = new World();
+  const machines = [
+    ['A', 'h100', 8],
+    ['B', 'a100', undefined],
+    ['C', 'rtx4090', 8],
+    ['D', null, undefined],
+  ] as const;
+  for (const [name, accelerator, acceleratorCount] of machines) {
+    const gpus = { accelerator, acceleratorCount, acceleratorVendor: accelerator === null ? undefined : 'nvidia' };
+    const place = { region: 'us-west', attributes: { tier: 'community' } };
+    world.do(name, { kind: 'offer', offer: { ...OFFER, ...gpus, ...place, name, memoryGB: 64 } });
+  }
+  const screened = (text: string) => {
+    const wants = { ...groupOf(text).wants, flopPerToken: 1e6 };
+    const screening = screenAll(world.market, wants, world.nowS);
+    return [screening.fit.map(({ offer }) => offer.terms.name).join(''), screeningSentences(screening, wants)[1]];
+  };
+  expect(screened(EIGHT_GPUS)).toEqual(['A', '3 lack 8 accelerators a100 or h100; 3 would fit without that.']);
+  expect(screened(SDL.replace('[{ model: rtx4090 }]', 'null'))[0]).toBe('ABC');
+});
+
+it.each([
+  ['700GB', 700],
+  ['512mi', 0.536870912],
+  ['16gb', 16],
+])('reads the size %s', (size, memoryGB) => {
+  expect(groupOf(SDL.replace('16Gi', size)).wants.memoryGB).toBe(memoryGB);
+});
+
 it('what is written for Akash is read again', () => {
   const island = { name: 'attic', nodes: 1, gpus: 2, cpus: 8, memoryGiB: 32, script: undefined, arguments: [] };
   const { machines } = withSdl({ sdl: written(akashSdl(island, 'registry.example.org/me/island:1', 2.95)) });
@@ -56,18 +110,21 @@ it('what is written for Akash is read again', () => {
     islands: 1,
     memoryGB: (32 * 2 ** 30) / 1e9,
     accelerator: 'nvidia',
+    acceleratorCount: 2,
     maxPerHourMicro: 2_950_000,
   });
 });
 
 it.each([
   ['a size that is none', ['size: 16Gi', 'size: lots'], /:10:\d+: profiles\.compute\.big\.resources\.memory\.size/],
-  ['a price below zero', ['amount: 1000', 'amount: -1'], /:17:\d+: profiles\.placement\.west\.pricing\.trainer/],
+  ['a price below zero', ['amount: 1000', 'amount: -1'], /:17:\d+: profiles\.placement\.west\.pricing\.big/],
   [
     'a profile that is missing',
     ['profile: big', 'profile: huge'],
     /:20:\d+: deployment\.trainer\.west\.profile.*no such compute/,
   ],
+  ['a price under the name of its service', ['pricing: { big:', 'pricing: { trainer:'], /no price for the profile big/],
+  ['half a GPU', ['gpu: { units: 1', 'gpu: { units: 0.5'], /:11:\d+: profiles\.compute\.big\.resources\.gpu\.units/],
   ['a version of tomorrow', ['"2.0"', '"3.0"'], /:1:\d+: version/],
   ['broken YAML', ['services:', 'services: ['], /deploy\.yaml:\d+:\d+: /],
   [

@@ -8,6 +8,7 @@ import type { Rented } from '../../host/market/tenant.ts';
 import { lastServed } from '../../host/network/addresses.ts';
 import type { ServeLine } from '../../host/run/records.ts';
 import { integer } from '../../host/words/format.ts';
+import { fundsOf } from '../../market/ledger/accounts.ts';
 import { formatCredits, parseCredits } from '../../market/ledger/money.ts';
 import { hostOptions, placeOf, type ServeOptions } from '../commands/serve.ts';
 import { type CommandContext, colorful, print, printJson, stopSignal, tell } from '../context.ts';
@@ -51,13 +52,13 @@ export async function trainOnMarket(
   const folder = options.resume === undefined ? undefined : findRun(context.runs, options.resume);
   requireRentable(readRunFile(folder === undefined ? file! : path.join(folder, 'run.yaml')).job);
   const client = await openMarket(options, context);
-  const { funds } = await client.mine();
+  const { funds, key } = await client.mine();
   // Before anything is prepared; a run that goes on may have its credits set aside already.
   if (options.resume === undefined && funds.availableMicro < budgetMicro)
     throw new HelioError(
       'HELIO-7003',
       `You have ${formatCredits(funds.availableMicro)} credits on this market, and the run may cost ${options.budget}.`,
-      'Pay in: `heliotrope ledger statement` shows your account.',
+      `Lower --budget, or ask the market's operator to top up your account ${fundsOf(key)}.`,
     );
   const before = folder === undefined ? undefined : lastServed(folder);
   // The islands come from elsewhere, unless the market itself is here.

@@ -1,5 +1,8 @@
+import { HelioError } from '../../errors.ts';
 import type { CommandOf } from '../commands.ts';
 import { fundsOf, OUTSIDE } from '../ledger/accounts.ts';
+import { availableMicro } from '../ledger/ledger.ts';
+import { formatCredits } from '../ledger/money.ts';
 import { book, type Desk, impossible, note } from './desk.ts';
 import { AFTERWARDS_S } from './payments.ts';
 
@@ -18,6 +21,13 @@ export function payout(desk: Desk, { amountMicro, to }: CommandOf<'payout'>): st
   const key = desk.by!;
   // Also one that has ended: nobody is sent the same credits twice.
   if (market.transfers.get(`payout:${id}`) !== undefined) return id;
+  const haveMicro = availableMicro(market, fundsOf(key));
+  if (haveMicro < amountMicro)
+    throw new HelioError(
+      'HELIO-7003',
+      `You asked for a payout of ${formatCredits(amountMicro)} credits, and have ${formatCredits(haveMicro)} available.`,
+      `${haveMicro > 0 ? `Ask for ${formatCredits(haveMicro)} or less. ` : ''}\`heliotrope ledger statement\` shows what you have earned, and \`heliotrope market status\` the payments that are pending.`,
+    );
   const last = market.leases
     .of(key)
     .find(({ tenant, life }) => tenant === key && life.state === 'closed' && life.sinceS + AFTERWARDS_S > nowS);

@@ -76,7 +76,10 @@ function setAside(desk: Desk, deployment: string, amountMicro: number): void {
 export function deposit(desk: Desk, { deployment: id, amountMicro }: CommandOf<'deposit'>): string {
   const deployment = ownRow(desk, desk.market.deployments, 'deployment', id, tenantOf);
   if (deployment.life.state === 'closed')
-    throw impossible(`The deployment ${id} is closed.`, 'Begin another: `heliotrope train RUN.yaml --on market`.');
+    throw impossible(
+      `The deployment ${id} is closed.`,
+      'Begin another: `heliotrope train RUN.yaml --on market --budget CREDITS`.',
+    );
   setAside(desk, id, amountMicro);
   return id;
 }
@@ -104,7 +107,10 @@ export function accept(desk: Desk, { bid: id, islands, hours: part, invitation }
       'Accept fewer islands.',
     );
   if (availableMicro(market, escrowOf(order.deployment)) === 0)
-    throw impossible('No credits are set aside for this deployment.', 'Pay in first: `heliotrope ledger deposit`.');
+    throw impossible(
+      'No credits are set aside for this deployment.',
+      `Set some aside: \`heliotrope ledger deposit ${order.deployment} CREDITS\`.`,
+    );
   const deployment = market.deployments.get(order.deployment)!;
   const lease: Lease = {
     id,
@@ -147,7 +153,10 @@ export function resumeGroup(desk: Desk, { group: id }: CommandOf<'resume-group'>
   if (group.life.state === 'open') throw impossible(`The group ${id} is open already.`, 'Nothing was changed.');
   // Its order and its leases are still there.
   if (group.life.state === 'insufficient-funds')
-    throw impossible(`The group ${id} rests for want of credits.`, 'Pay in: `heliotrope ledger deposit`.');
+    throw impossible(
+      `The group ${id} rests for want of credits.`,
+      `Set more aside: \`heliotrope ledger deposit ${group.deployment} CREDITS\`.`,
+    );
   order(desk, { ...group, life: moved(GROUP, id, group.life, 'open', desk.nowS) });
   return id;
 }
@@ -227,7 +236,7 @@ export function takeOver(desk: Desk, { lease: id, group: groupId, invitation }: 
   if (availableMicro(market, escrow) === 0)
     throw impossible(
       `After ${formatCredits(premiumMicro)} credits for the lease nothing is left to pay its work.`,
-      'Pay in more: `heliotrope ledger deposit`.',
+      `Set more aside: \`heliotrope ledger deposit ${group.deployment} CREDITS\`.`,
     );
   // Whoever sells islands does not look for others in their place.
   const sold = market.orders.get(lease.order)!;

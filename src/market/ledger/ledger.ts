@@ -1,6 +1,6 @@
 import { HelioError } from '../../errors.ts';
 import { Table } from '../table.ts';
-import { mayOwe, OUTSIDE } from './accounts.ts';
+import { escrowOf, mayOwe, OUTSIDE } from './accounts.ts';
 import { formatCredits, plus } from './money.ts';
 
 /**
@@ -108,8 +108,10 @@ function begin(ledger: Ledger, asked: Beginning, atS: number): Entered | undefin
   if (!mayOwe(from) && availableMicro(ledger, from) < amountMicro)
     throw new HelioError(
       'HELIO-7003',
-      `${from} has ${formatCredits(availableMicro(ledger, from))} credits to spend, and ${formatCredits(amountMicro)} are needed for ${what}.`,
-      'Pay in more (`heliotrope ledger deposit`), or ask for less.',
+      `${from} has ${formatCredits(availableMicro(ledger, from))} credits to spend, and ${formatCredits(amountMicro)} are needed (${what}).`,
+      from.startsWith(escrowOf(''))
+        ? `Set more aside: \`heliotrope ledger deposit ${from.slice(escrowOf('').length)} CREDITS\`.`
+        : `Choose a smaller amount, or ask the market's operator to top up the account ${from}.`,
     );
   if (kind === 'pend') hold(ledger, from, amountMicro);
   else move(ledger, from, to, amountMicro);

@@ -40,6 +40,19 @@ it('every command of market and ledger that a sentence names is there', () => {
   expect([...new Set(named)].filter((name) => !known.has(name) && !signed.has(name))).toEqual([]);
 });
 
+it('every command in the guide has the arguments that it requires', () => {
+  const program = buildProgram(() => {});
+  const guide = readFileSync(path.join(ROOT, 'docs/market.md'), 'utf8');
+  const incomplete = [...guide.matchAll(/heliotrope (market|ledger)\s([a-z-]+)([^`#\n]*)/g)].filter(
+    ([, group, name, rest]) => {
+      const command = program.commands.find((each) => each.name() === group)!.commands.find((c) => c.name() === name);
+      const given = rest!.split(' --')[0]!.split(' ').filter(Boolean);
+      return given.length < (command?.registeredArguments.filter(({ required }) => required).length ?? 0);
+    },
+  );
+  expect(incomplete.map(([text]) => text)).toEqual([]);
+});
+
 it.each([
   ['22:00-06:00', '20:00', 2, 10],
   ['22:00-06:00', '23:00', 0, 7],

@@ -73,7 +73,7 @@ describe('a provider', () => {
     world.work('P', lease, 100_000);
     world.pass(600);
     expect([world.funds('P'), world.funds('R')]).toEqual([0, 1.2]);
-    expect(() => world.do('P', { kind: 'payout', amountMicro: 1, to: 'bank' })).toThrow('has 0 credits');
+    expect(() => world.do('P', { kind: 'payout', amountMicro: 1, to: 'bank' })).toThrow('have 0 available');
   });
 
   it('is not blamed for a tenant who has no credits, and is waited for when there are some', () => {
@@ -127,7 +127,7 @@ it('a tenant who leaves before the last work is handed in pays for it', () => {
   world.pass(600);
   world.do('T', { kind: 'close-deployment', deployment, because: 'closed-by-tenant' });
   const payout = { kind: 'payout', amountMicro: 19e6, to: 'bank' } as const;
-  expect(() => world.do('T', payout)).toThrow(`Work of the lease ${lease}`);
+  expect(() => world.do('T', payout)).toThrow(`Your lease ${lease} ended`);
   world.work('P', lease, 600_000);
   world.pass(1_800);
   expect(world.funds('P')).toBe(0.006);

@@ -1,7 +1,8 @@
 import { expect, it } from 'vitest';
 import { csvOf } from '../../src/market/ledger/csv.ts';
+import { screenAll, screeningSentences } from '../../src/market/matching/screen.ts';
 import { deploymentStanding } from '../../src/market/standing.ts';
-import { World } from './world.ts';
+import { OFFER, WANTS, World } from './world.ts';
 
 it('a deployment that has spent nothing says that its credits are left, and when they will run out', () => {
   const world = new World();
@@ -47,4 +48,14 @@ it.each([
   ['paid in: invoice-17', 'paid in: invoice-17'],
 ])('the CSV cell %j is written as %j', (text, written) => {
   expect(csvOf(['what'], [[text]])).toBe(`what\r\n${written}\r\n`);
+});
+
+it('a region matches in any case, and an offer exceeds a limit rather than lacks it', () => {
+  const world = new World();
+  world.do('P', { kind: 'offer', offer: { ...OFFER, region: 'de', gPerKWh: 475 } });
+  const wants = { ...WANTS, regions: ['DE'], maxGPerKWh: 50 };
+  expect(screeningSentences(screenAll(world.market, wants, world.nowS), wants)).toEqual([
+    '0 of 1 offer fits.',
+    '1 exceeds the limit of 50 g/kWh; 1 would fit without that.',
+  ]);
 });

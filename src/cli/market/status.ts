@@ -28,6 +28,9 @@ function* statusLines(mine: Mine, nowS: number, all: boolean): Generator<string>
   if (mine.offer !== null)
     yield `offer ${mine.offer.name}: ${count(mine.offer.islands, 'island')}${mine.offer.region === null ? '' : ` in ${mine.offer.region}`}`;
   for (const { id, run, standing } of alive(mine.deployments)) yield* lines('deployment', id, run.id, standing, nowS);
+  // An open group has an order, which says more.
+  for (const { id, deployment, standing } of alive(mine.groups))
+    if (!['open', 'closed'].includes(standing.state)) yield* lines('group', id, `of ${deployment}`, standing, nowS);
   for (const { id, wants, room, standing } of alive(mine.orders))
     yield* lines('order', id, `${count(wants.islands, 'island')}, ${room} missing`, standing, nowS);
   for (const bid of alive(mine.bids)) yield* lines('bid', bid.id, `${bid.name}: ${priceOf(bid)}`, bid.standing, nowS);
@@ -57,7 +60,7 @@ function* lines(
 /** One lease with its payments: what was asked for, trained, found and paid. */
 export async function lease(id: string, options: MarketOptions, context: CommandContext): Promise<number> {
   const mine = await (await openMarket(options, context)).mine();
-  const found = { ...mine, deployments: [], orders: [], bids: [] };
+  const found = { ...mine, deployments: [], groups: [], orders: [], bids: [] };
   const leases = mine.leases.filter((each) => each.id === id);
   const payments = mine.payments.filter((each) => each.lease === id);
   if (context.json) printJson({ lease: leases[0] ?? null, payments });

@@ -33,7 +33,7 @@ export function payout(desk: Desk, { amountMicro, to }: CommandOf<'payout'>): st
     .find(({ tenant, life }) => tenant === key && life.state === 'closed' && life.sinceS + AFTERWARDS_S > nowS);
   if (last !== undefined)
     throw impossible(
-      `Work of the lease ${last.id}, which you had until ${Math.ceil((nowS - last.life.sinceS) / 60)} minutes ago, may still be handed in.`,
+      `Your lease ${last.id} ended less than ${AFTERWARDS_S / 60} minutes ago, and its provider may still submit work.`,
       `Ask again in ${Math.ceil((last.life.sinceS + AFTERWARDS_S - nowS) / 60)} minutes.`,
     );
   book(desk, { kind: 'pend', id: `payout:${id}`, from: fundsOf(key), to: OUTSIDE, amountMicro, what: 'paid out' });

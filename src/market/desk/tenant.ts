@@ -193,7 +193,7 @@ export function resell(desk: Desk, { lease: id, premiumMicro, fromS }: CommandOf
   if (fromS !== undefined && (lease.hours === undefined || fromS <= lease.hours.fromS || fromS >= lease.hours.untilS))
     throw impossible(
       lease.hours === undefined
-        ? `The lease ${id} is for no hours, but until its run is over.`
+        ? `The lease ${id} has no fixed hours: it lasts until its run is over.`
         : `The lease ${id} has no hours both before and after that time.`,
       'Sell all that is left of it, without a time.',
     );

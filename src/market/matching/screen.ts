@@ -99,7 +99,7 @@ const HOLDS: Readonly<Record<Condition, (asked: Asked) => boolean>> = {
   accelerator: ({ offer, wants }) => hasAccelerators(offer.terms, wants),
   uplink: ({ offer, wants }) => atLeast(offer.terms.uplinkMbitPerS, wants.uplinkMbitPerS),
   region: ({ offer: { terms }, wants: { regions } }) =>
-    regions === undefined || (terms.region !== null && regions.includes(terms.region)),
+    regions === undefined || regions.some((each) => each.toLowerCase() === terms.region?.toLowerCase()),
   attributes: ({ offer: { terms }, wants: { attributes } }) =>
     attributes === undefined ||
     Object.entries(attributes).every(
@@ -193,16 +193,22 @@ const ASKS: Readonly<Record<Condition, (wants: Wants) => string>> = {
       .join(', '),
   price: ({ maxPerMTokensMicro: tokens, maxPerHourMicro: hour }) =>
     [
-      ...(tokens === undefined ? [] : [`at most ${formatCredits(tokens)} credits for a million tokens`]),
-      ...(hour === undefined ? [] : [`at most ${formatCredits(hour)} credits an hour`]),
-    ].join(' and '),
-  carbon: ({ maxGPerKWh }) => `at most ${maxGPerKWh} g/kWh`,
+      ...(tokens === undefined ? [] : [`${formatCredits(tokens)} credits for a million tokens`]),
+      ...(hour === undefined ? [] : [`${formatCredits(hour)} credits an hour`]),
+    ].join(' or '),
+  carbon: ({ maxGPerKWh }) => `${maxGPerKWh} g/kWh`,
   reliability: ({ minReliability }) => `${Math.round(100 * (minReliability ?? 0))} % of leases kept`,
   audits: () => 'the signature of an auditor whom you trust',
   hours: () => 'the hours that are asked for',
 };
 
-/** `3 of 40 offers fit. 30 have not at least 500 tokens/s (7 would fit without it).` */
+/** An offer exceeds an upper limit, and lacks anything else. */
+function verbOf(condition: Condition, offers: number): string {
+  const s = offers === 1 ? 's' : '';
+  return condition === 'price' || condition === 'carbon' ? `exceed${s} the limit of` : `lack${s}`;
+}
+
+/** `3 of 40 offers fit. 30 lack at least 500 tokens/s; 7 would fit without that.` */
 export function screeningSentences({ offers, fit, excluded }: Screening, wants: Wants): readonly string[] {
   if (offers === 0) return ['Nobody offers an island now; an order that stands (--stand) waits for them.'];
   const first = `${fit.length} of ${offers} offer${offers === 1 ? '' : 's'} fit${fit.length === 1 || offers === 1 ? 's' : ''}.`;
@@ -210,7 +216,7 @@ export function screeningSentences({ offers, fit, excluded }: Screening, wants: 
     .toSorted((a, b) => b.alone - a.alone || b.offers - a.offers)
     .map(
       ({ condition, offers: out, alone }) =>
-        `${out} lack${out === 1 ? 's' : ''} ${ASKS[condition](wants)}; ${alone} would fit without that.`,
+        `${out} ${verbOf(condition, out)} ${ASKS[condition](wants)}; ${alone} would fit without that.`,
     );
   return [first, ...others];
 }

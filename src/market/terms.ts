@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { KEY_PATTERN } from '../protocol/identity.ts';
-import { sustainedTokensPerS } from './throughput.ts';
+import { speedsSchema, sustainedTokensPerS, workloadSchema } from './throughput.ts';
 
 /** What tenants ask for and providers offer, as it is sent. Units stand in the names; times are seconds since 1970. */
 
@@ -35,19 +35,6 @@ export const priceSchema = z.object({
   maxPerHourMicro: micro.optional(),
 });
 export type Price = z.output<typeof priceSchema>;
-
-const flop = z.number().min(1).max(1e18);
-
-/** What a run costs an island beyond six operations per parameter and token. */
-export const workloadSchema = z.object({
-  /** Per paid token, with attention, the optimizer, validation and merges. */
-  flopPerToken: flop,
-  tokensPerRound: z.number().min(1).max(1e15),
-  /** Merges per round that an island waits for, and the bytes that it uploads for them; 0 where training overlaps them. */
-  blockingMerges: z.number().min(0).max(1e6),
-  blockingBytes: z.number().min(0).max(1e15),
-});
-export type Workload = z.output<typeof workloadSchema>;
 
 /** What a group of islands has to be. Whatever is left out is not asked for. */
 export const wantsSchema = z.object({
@@ -100,12 +87,7 @@ export const offerSchema = z.object({
   islands,
   /** Of one island, in training: operations a second. */
   flopPerS: z.number().min(1).max(1e18),
-  /** Measured at several model sizes (six operations per parameter), counting all operations as a workload does. */
-  speeds: z
-    .array(z.object({ flopPerToken: flop, flopPerS: flop }))
-    .min(1)
-    .max(16)
-    .optional(),
+  speeds: speedsSchema.optional(),
   memoryGB: z.number().min(0).max(1e6),
   accelerator: word.nullable(),
   acceleratorVendor: word.optional(),

@@ -4,7 +4,7 @@ import { folderPreparation, type OwnRun, prepareRun } from '../../host/run/prepa
 import { trainingOf } from '../../island/layout.ts';
 import type { Preparation } from '../../island/node/job-data.ts';
 import { flopPerTokenOf } from '../../market/flop-per-token.ts';
-import type { OfferTerms, Workload } from '../../market/terms.ts';
+import type { Speeds, Workload } from '../../market/throughput.ts';
 import { isLanguage, type ModelConfig, parametersOf } from '../../ml/models/model.ts';
 import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
 import type { TrainerOptions } from '../../ml/training/trainer.ts';
@@ -95,7 +95,7 @@ const SMALL_PROBE_STEPS = 15;
 export interface MachineSpeeds {
   /** Of the benchmark's model. */
   readonly tokensPerS: number;
-  readonly speeds: NonNullable<OfferTerms['speeds']>;
+  readonly speeds: Speeds;
 }
 
 /** Trains a few steps of three model sizes. @param nowMs the clock; a benchmark passes CPU time */
@@ -104,7 +104,7 @@ export async function measureSpeeds(threads: number, nowMs?: () => number): Prom
     flopPerToken: flopPerTokenOf(parameters),
     flopPerS: Math.max(1, Math.round((tokensPerS * flopPerStep(training)) / positionsPerStep(training))),
   });
-  const speeds: MachineSpeeds['speeds'] = [];
+  const speeds: Speeds = [];
   for (const { sizes, batchSize } of SMALL_PROBES) {
     const training = { ...BENCHMARK_TRAINING, model: { ...BENCHMARK_TRAINING.model, ...sizes }, batchSize };
     const tokensPerS = await measureSpeed(training, threads, SMALL_PROBE_STEPS, nowMs);

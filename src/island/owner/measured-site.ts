@@ -26,6 +26,7 @@ export interface Surroundings {
   evcc?(nowMs: number): { readonly state: EvccState | undefined; readonly heardMs: number };
   /** Since when nobody has used this machine. */
   idleSinceMs(): number | undefined;
+  idleProblem?(): string | undefined;
   signals(nowMs: number, machine: SiteNow['machine'], drawsW: number): readonly Signal[];
   override(nowMs: number): Override | null;
   dataThisMonthBytes(): number;
@@ -98,6 +99,7 @@ export class MeasuredSite implements SiteView {
       machine: bounds,
       temperatureC: measured('temperature'),
       idleSinceMs: this.#around.idleSinceMs(),
+      idleProblem: this.#around.idleProblem?.(),
       intensityGPerKWh: this.#around.intensityGPerKWh(nowMs),
       pricePerKWh: this.#around.pricePerKWh(nowMs),
       vehicles: this.#site.evcc?.vehiclesFirst === true ? (evcc?.state?.vehicles ?? []) : undefined,

@@ -126,6 +126,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
       pricePerKWh: () => grid.pricePerKWh(Date.now()),
       ...(evcc === undefined ? {} : { evcc: (nowMs) => ({ state: evcc.state(nowMs), heardMs: evcc.heardMs }) }),
       idleSinceMs: () => (policy.idleOnly ? idle.idleSinceMs() : undefined),
+      idleProblem: () => idle.problem,
       signals: (nowMs, machine, drawsW) => [
         ...(signals?.signals(nowMs) ?? []),
         ...(operator?.signals(nowMs, machine, drawsW) ?? []),

@@ -1,7 +1,14 @@
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { MACHINE, type Outcome, openNamedMeter, raplFinding, type Settings } from '../energy/meters/index.ts';
+import {
+  MACHINE,
+  NEEDED_QUANTITIES,
+  type Outcome,
+  openNamedMeter,
+  raplFinding,
+  type Settings,
+} from '../energy/meters/index.ts';
 import { metersOf } from '../energy/site/meters-of.ts';
 import type { Site } from '../energy/site/site-schema.ts';
 import { Evcc } from '../energy/sources/evcc.ts';
@@ -94,7 +101,10 @@ async function devices(site: Site, environment: NodeJS.ProcessEnv): Promise<read
       : {
           name: 'evcc',
           ok: true,
-          found: waiting === '' ? 'no car waits for sun' : `${sanitized(waiting)} would take more sun`,
+          found: [
+            waiting === '' ? 'no car waits for sun' : `${sanitized(waiting)} would take more sun`,
+            ...(state.warnings ?? []),
+          ].join('; '),
         };
   };
   const operator = async (): Promise<Finding> => {
@@ -124,7 +134,8 @@ async function meterFinding({ template, ...settings }: Site['meters'][number]): 
   try {
     const meter = await openNamedMeter(template, settings as Settings);
     try {
-      return ofOutcomes(name, template, await meter.read());
+      const finding = ofOutcomes(name, template, await meter.read());
+      return { ...finding, found: [finding.found, ...meter.notes.map((note) => sanitized(note, 300))].join('; ') };
     } finally {
       await meter.close();
     }
@@ -137,12 +148,19 @@ function ofOutcomes(name: string, template: string, outcomes: readonly Outcome[]
   const values = outcomes.flatMap((each) =>
     each.ok ? [`${each.quantity} ${Math.round(each.reading.value)} ${each.reading.unit}`] : [],
   );
-  const problem = outcomes.flatMap((each) => (each.ok ? [] : [each.problem]))[0];
+  // A part that is not installed is no fault, unless the device has no part at all.
+  const failures = outcomes.flatMap((each) => (each.ok || (each.absent === true && values.length > 0) ? [] : [each]));
+  const blocking = failures.find(({ quantity }) => NEEDED_QUANTITIES.includes(quantity));
+  const problem = (blocking ?? failures[0])?.problem;
   const found = values.join(', ');
   if (problem === undefined) return { name, ok: true, found };
-  // A device without one of its parts, such as a battery, is well.
   if (values.length > 0 && template !== MACHINE)
-    return { name, ok: true, found: `${found}; not: ${sanitized(problem.what, 200)}` };
+    return {
+      name,
+      ok: blocking === undefined,
+      found: `${found}; not: ${sanitized(problem.what, 200)}`,
+      ...(blocking === undefined ? {} : { fix: problem.remedy }),
+    };
   return {
     name,
     ok: values.length > 0,

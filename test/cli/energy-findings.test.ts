@@ -102,3 +102,26 @@ gridOperator: { kind: openadr-3, baseUrl: "${vtn.baseUrl}", program: ${program},
   const wrong = await findings(site('Summer'));
   expect(wrong('Grid operator')).toMatchObject({ ok: false, found: expect.stringContaining('has no program Summer') });
 });
+
+it('an absent battery is no fault; a value whose lack stops training is one, and an unknown mode is named', async () => {
+  const state: Record<string, unknown> = {
+    grid: { power: -400 },
+    pvPower: 900,
+    homePower: 500,
+    battery: null,
+    loadpoints: [],
+  };
+  const evcc = await httpDevice(() => ({ body: state }));
+  ends.push(() => evcc.stop());
+  const [host, port] = evcc.host.split(':');
+  const site = `location: { latitudeDeg: 48, longitudeDeg: 7.85 }\nevcc: { host: ${host}, port: ${port} }\n`;
+  expect((await findings(site))('Meter evcc')).toEqual({
+    name: 'Meter evcc',
+    ok: true,
+    found: 'grid-power -400 W, pv-power 900 W, load-power 500 W',
+  });
+  Object.assign(state, { battery: { watts: 5 }, loadpoints: [{ mode: 'eco' }] });
+  const of = await findings(site);
+  expect(of('Meter evcc')).toMatchObject({ ok: false, found: expect.stringContaining('no battery.power') });
+  expect(of('evcc')?.found).toContain('unknown charge mode "eco"');
+});

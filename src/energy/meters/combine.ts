@@ -27,6 +27,9 @@ export interface Held {
   readonly doubt?: Doubt;
 }
 
+/** The solar modes stop while one of these has a meter and no value. */
+export const NEEDED_QUANTITIES: readonly Quantity[] = ['grid-power', 'pv-power', 'battery-power', 'battery-charge'];
+
 /** Each inverter or battery contributes a part of these. */
 const ADDED: ReadonlySet<Quantity> = new Set<Quantity>(['pv-power', 'battery-power', 'pv-energy']);
 

@@ -1,4 +1,4 @@
-export { combined, countedParts, overlapNotes, silentParts } from './combine.ts';
+export { combined, countedParts, NEEDED_QUANTITIES, overlapNotes, silentParts } from './combine.ts';
 export { type Discovered, discoverHomeAssistant } from './discover.ts';
 export { machineMeter } from './machine/machine.ts';
 export { raplFinding } from './machine/rapl.ts';

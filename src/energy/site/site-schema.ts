@@ -149,7 +149,7 @@ export const siteSchema = z.strictObject({
       vehiclesFirst: z
         .boolean()
         .default(true)
-        .describe('Cars that charge with the sun (modes pv and minpv) come before training.'),
+        .describe('Cars that charge with the sun (mode smart, formerly pv and minpv) come before training.'),
       cheapHours: z
         .boolean()
         .default(false)

@@ -1,5 +1,5 @@
 import { type Home, hoursLeft } from '../../energy/home/index.ts';
-import { combined, countedParts, silentParts } from '../../energy/meters/combine.ts';
+import { combined, countedParts, NEEDED_QUANTITIES, silentParts } from '../../energy/meters/combine.ts';
 import type { Held, MeterSet, Quantity } from '../../energy/meters/index.ts';
 import {
   FULL_PERCENT,
@@ -31,9 +31,6 @@ export interface Surroundings {
   override(nowMs: number): Override | null;
   dataThisMonthBytes(): number;
 }
-
-/** Quantities without which the sun modes are blind, where a meter is there for them. */
-const NEEDED: readonly Quantity[] = ['grid-power', 'pv-power', 'battery-power', 'battery-charge'];
 
 /** An inverter holds its export limit about so closely, W. */
 const AT_LIMIT_W = 50;
@@ -173,10 +170,12 @@ export class MeasuredSite implements SiteView {
 
   /** The meter that has left a needed quantity unknown for the longest time. */
   #silentMeter(held: readonly Held[], nowMs: number): SiteNow['silentMeter'] {
-    const silent = NEEDED.flatMap((quantity) => silentParts(held, quantity)).map(({ meter, index, quantity }) => {
-      const key = `${index} ${quantity}`;
-      return { key, name: meter, sinceMs: this.#silentSinceMs.get(key) ?? nowMs };
-    });
+    const silent = NEEDED_QUANTITIES.flatMap((quantity) => silentParts(held, quantity)).map(
+      ({ meter, index, quantity }) => {
+        const key = `${index} ${quantity}`;
+        return { key, name: meter, sinceMs: this.#silentSinceMs.get(key) ?? nowMs };
+      },
+    );
     this.#silentSinceMs.clear();
     for (const { key, sinceMs } of silent) this.#silentSinceMs.set(key, sinceMs);
     const [first] = silent.toSorted((a, b) => a.sinceMs - b.sinceMs);

@@ -19,13 +19,13 @@ const SKY: Origin = { quality: 'modelled', method: 'PVWatts v5' };
 function keep(
   minutes: number,
   powersAt: (minute: number) => Partial<SiteNow['power']> & { readonly computeW: number },
-  { metered = true, trains = (_: number): boolean => true, sleepAt = -1 } = {},
+  { metered = true, trains = (_: number): boolean => true, sleepAt = -1, unmetered = '' } = {},
 ): readonly EnergyInterval[] {
   const records: EnergyInterval[] = [];
   const books = new SiteBooks(
     SITE,
     {
-      measured: () => (metered ? METER : undefined),
+      measured: (quantity) => (metered && quantity !== unmetered ? METER : undefined),
       average: () => ({
         kind: 'average',
         scope: 'unstated',
@@ -68,6 +68,12 @@ it('meters of all wires divide what the machine drew', () => {
   // The battery, in the model as in the home, has room: what compute took is missing there.
   expect(reportOf(records).counterfactual.fromBatteryWh).toBeCloseTo(200);
   expect(reportOf(records).counterfactual.storedDebtWh).toBeCloseTo(200 * Math.sqrt(0.9), 0);
+});
+
+it('grid and battery meters still split the energy while the inverter is asleep', () => {
+  const [record] = keep(15, () => ({ pvW: 0, gridW: 700, batteryW: 0, computeW: 400 }), { unmetered: 'pv-power' });
+  expect(record!.splitOrigin.quality).toBe('measured');
+  expect(record!.computeWh.grid).toBeCloseTo(100);
 });
 
 it('without meters the sun is modelled, and the machine is its rating', () => {

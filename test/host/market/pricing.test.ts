@@ -1,15 +1,13 @@
 import { appendFileSync, mkdtempSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { expect, it, vi } from 'vitest';
+import { expect, it } from 'vitest';
 import { keptIdentity } from '../../../src/host/folder/identity-file.ts';
 import { LeasedIsland } from '../../../src/host/market/leased-islands.ts';
 import type { MarketClient } from '../../../src/host/market/market-client.ts';
 import type { Command } from '../../../src/market/commands.ts';
 import { receiptOf } from '../../market/world.ts';
 import { VirtualMarket } from './virtual-market.ts';
-
-vi.mock('node:timers/promises', () => import('./virtual-timers.ts'));
 
 /** The provider asks 0.036 credits an hour, and estimates 1,000 tokens a second: 0.01 credits for a million. */
 async function leaseOn(market: VirtualMarket, maxPerMTokensMicro?: number) {

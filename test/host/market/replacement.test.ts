@@ -1,4 +1,4 @@
-import { expect, it, vi } from 'vitest';
+import { expect, it } from 'vitest';
 import { islandsOfLease } from '../../../src/cli/market/rent.ts';
 import { HelioError } from '../../../src/errors.ts';
 import type { SeenIsland } from '../../../src/host/market/lease-monitor.ts';
@@ -7,8 +7,6 @@ import { signInvitation, writeLink } from '../../../src/protocol/invitation.ts';
 import { standing } from '../../../src/protocol/standing.ts';
 import { BEGIN_S, keyOf, World } from '../../market/world.ts';
 import { type Script, VirtualMarket } from './virtual-market.ts';
-
-vi.mock('node:timers/promises', () => import('./virtual-timers.ts'));
 
 const JOINING: SeenIsland = { standing: standing('joining', 'new', null), tokens: 0 };
 const FIRST_STEP: SeenIsland = { standing: standing('training', 'at-work', null), tokens: 0 };

@@ -1,7 +1,7 @@
 import { mkdtempSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { onTestFinished, vi } from 'vitest';
+import { vi } from 'vitest';
 import type { SeenIsland } from '../../../src/host/market/lease-monitor.ts';
 import type { MarketClient } from '../../../src/host/market/market-client.ts';
 import { Provider, type ProviderOptions } from '../../../src/host/market/provider.ts';
@@ -12,10 +12,10 @@ import { Watchers } from '../../../src/host/market/watchers.ts';
 import { type Command, commandSchema } from '../../../src/market/commands.ts';
 import type { OfferTerms, Wants } from '../../../src/market/terms.ts';
 import { BEGIN_S, HOST, keyOf, OFFER, WANTS, World } from '../../market/world.ts';
+import { useVirtualTime } from './virtual-timers.ts';
 
 /**
- * The real market, tenant agent and provider agents in virtual time. The network, the signatures and the islands are simulated. The test file has to mock
- * `node:timers/promises` with `virtual-timers.ts`.
+ * The real market, tenant agent and provider agents in virtual time. The network, the signatures and the islands are simulated.
  */
 
 /** What the coordinator sees of an island, by the seconds since it was started; undefined: it has not connected. */
@@ -35,14 +35,10 @@ export class VirtualMarket {
   readonly #over = new AbortController();
 
   constructor() {
-    vi.useFakeTimers({ now: 1000 * BEGIN_S });
+    useVirtualTime(1000 * BEGIN_S);
     this.world.onDone = ({ changes }) => this.#watchers.changed(changes);
     setInterval(() => this.world.pass(1), 1_000);
     this.world.fund('T', 100);
-    onTestFinished(() => {
-      vi.clearAllTimers();
-      vi.useRealTimers();
-    });
   }
 
   async pass(seconds: number): Promise<void> {

@@ -51,7 +51,7 @@ const benches: Readonly<Record<string, () => Promise<boolean>>> = {
   finetune: () => finetune(common),
   hospital: () => hospital({ ...common, only: values.only }),
   link: () => link({ ...common, only: values.only }),
-  market: () => market(common),
+  market: () => market({ ...common, only: values.only }),
   planet: () => planet({ ...common, only: values.only }),
   quality: () =>
     values.rule === undefined

@@ -174,7 +174,7 @@ export const meterRule: Rule = ({ site, nowMs }) => {
     reason: 'meter-silent',
     what: `The meter ${silentMeter.name} has said nothing for ${Math.round((nowMs - silentMeter.sinceMs) / 60_000)} min: nobody knows what the home has.`,
     untilMs: null,
-    fix: `heliotrope meters check ${silentMeter.name}`,
+    fix: 'heliotrope doctor',
   };
 };
 

@@ -175,7 +175,7 @@ describe('with the sun alone', () => {
     home.decide(siteOf({}, { silentMeter: { name: 'grid', sinceMs: home.nowMs - 5_000 } }));
     expect(home.last!.powerW).toBe(150);
     home.decide(siteOf({}, { silentMeter: { name: 'grid', sinceMs: home.nowMs - 121_000 } }));
-    expect(home.last!.standing).toMatchObject({ reason: 'meter-silent', fix: 'heliotrope meters check grid' });
+    expect(home.last!.standing).toMatchObject({ reason: 'meter-silent', fix: 'heliotrope doctor' });
   });
 });
 

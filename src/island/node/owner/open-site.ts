@@ -73,7 +73,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
   const opened = await Promise.all(
     metersOf(site).map(({ template, ...settings }) => openNamedMeter(template, settings as Settings)),
   );
-  const meters = new MeterSet(opened);
+  const meters = new MeterSet(opened, { say: options.say });
   meters.start();
   await meters.poll();
   let { policy } = site;

@@ -1,6 +1,6 @@
 import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { S3Client } from '../src/coordinator/store/s3-client.ts';
 import { fetchJson } from '../src/energy/sources/answer.ts';
 import { askForPiece } from '../src/island/node/butterfly/ask-for-piece.ts';
@@ -12,11 +12,6 @@ import { askForPiece } from '../src/island/node/butterfly/ask-for-piece.ts';
  */
 
 const TIMEOUT_MS = 300;
-
-vi.mock('../src/island/node/butterfly/patience.ts', async (original) => ({
-  ...(await original<object>()),
-  longestMs: () => 300,
-}));
 
 let server: Server;
 let port = 0;
@@ -38,6 +33,12 @@ afterAll(() => {
 });
 
 const downloadPiece = () => {
+  // Shortens its deadline. A spy would keep the signal alive, and hide the fault.
+  const { timeout } = AbortSignal;
+  AbortSignal.timeout = () => timeout.call(AbortSignal, TIMEOUT_MS);
+  onTestFinished(() => {
+    AbortSignal.timeout = timeout;
+  });
   const from = { host: '127.0.0.1', port, key: 'a'.repeat(64) };
   const piece = { hash: 'b'.repeat(64), bytes: 32, atOnce: 32, from, mayBeLate: () => true };
   return askForPiece(piece, '127.0.0.1', new AbortController().signal);

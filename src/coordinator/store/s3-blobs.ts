@@ -3,7 +3,8 @@ import { HelioError } from '../../errors.ts';
 import { type BlobStore, hashOf, PIECE_BYTES, type Pieces } from './blobs.ts';
 import { joined, recut, verified } from './pieces.ts';
 import type { RetryPolicy } from './retry.ts';
-import { type S3Answer, S3Client, type S3Options } from './s3-client.ts';
+import { isRegion, type S3Answer, S3Client, type S3Options } from './s3-client.ts';
+import { AwsCredentialChain } from './s3-credentials.ts';
 
 /** Most bytes that go in one request; what is larger goes in parts. */
 const WHOLE_BYTES = 4 * PIECE_BYTES;
@@ -18,24 +19,40 @@ const PING_MS = 4_000;
 /** How long the store is waited for at first: an address may be wrong. */
 const OPEN_MS = 20_000;
 
+/** One for each environment, so that all runs of a process share one set of temporary credentials. */
+const chains = new WeakMap<NodeJS.ProcessEnv, AwsCredentialChain>();
+
 /**
- * What the environment says of an S3-compatible store, by the names that all its tools read.
+ * Reads the standard AWS variables. Keys in the environment come first; without them AWS's credential chain is used.
  *
- * @throws HelioError HELIO-1006 when it names no keys
+ * @throws HelioError HELIO-1006 when only one of the two keys is set, or the region is malformed
  */
 export function s3Options(url: string, environment: NodeJS.ProcessEnv): S3Options {
   const { AWS_ACCESS_KEY_ID: accessKeyId, AWS_SECRET_ACCESS_KEY: secretAccessKey } = environment;
-  if (!accessKeyId || !secretAccessKey) {
+  const region = environment.AWS_REGION || environment.AWS_DEFAULT_REGION || undefined;
+  const endpoint = environment.AWS_ENDPOINT_URL_S3 || environment.AWS_ENDPOINT_URL || undefined;
+  if (region !== undefined && endpoint === undefined && !isRegion(region)) {
     throw new HelioError(
       'HELIO-1006',
-      `${url} needs keys, and the environment names none.`,
-      'Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; AWS_ENDPOINT_URL where the store is not at Amazon, AWS_REGION.',
+      `${environment.AWS_REGION ? 'AWS_REGION' : 'AWS_DEFAULT_REGION'} is ${JSON.stringify(region)}, which is no region.`,
+      'Give one like eu-central-1, or leave it out.',
     );
   }
-  const endpoint = environment.AWS_ENDPOINT_URL_S3 ?? environment.AWS_ENDPOINT_URL;
-  const sessionToken = environment.AWS_SESSION_TOKEN;
-  const region = environment.AWS_REGION ?? 'us-east-1';
-  return { url, endpoint, region, accessKeyId, secretAccessKey, ...(sessionToken ? { sessionToken } : {}) };
+  const place = { url, endpoint, region: region ?? 'us-east-1', detectRegion: region === undefined };
+  if (accessKeyId && secretAccessKey) {
+    const sessionToken = environment.AWS_SESSION_TOKEN;
+    return { ...place, accessKeyId, secretAccessKey, ...(sessionToken ? { sessionToken } : {}) };
+  }
+  if (accessKeyId || secretAccessKey) {
+    throw new HelioError(
+      'HELIO-1006',
+      `${url} needs two keys, and ${accessKeyId ? 'AWS_SECRET_ACCESS_KEY' : 'AWS_ACCESS_KEY_ID'} is not set.`,
+      'Set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither to use a profile or a role.',
+    );
+  }
+  const credentials = chains.get(environment) ?? new AwsCredentialChain(region);
+  chains.set(environment, credentials);
+  return { ...place, accessKeyId: '', secretAccessKey: '', credentials };
 }
 
 /** Blobs as objects of an S3-compatible store, each written whole or not at all, and checked on both ends. */
@@ -48,6 +65,11 @@ export class S3Blobs implements BlobStore {
     this.#client = new S3Client(options, retry);
     const { pathname } = new URL(options.url);
     this.#prefix = [...pathname.split('/').filter((part) => part !== ''), run, 'blobs', ''].join('/');
+  }
+
+  /** @throws HelioError HELIO-1006 when there are none */
+  async requireCredentials(): Promise<void> {
+    await this.#client.requireCredentials();
   }
 
   async put(hash: string, bytes: Uint8Array): Promise<void> {

@@ -1,15 +1,20 @@
 import { AwsV4Signer } from 'aws4fetch';
 import { HelioError } from '../../errors.ts';
 import { type Attempt, DEFAULT_RETRY, type RetryPolicy, SilenceError, withRetries } from './retry.ts';
+import type { CredentialSource, S3Credentials } from './s3-credentials.ts';
 
 export interface S3Options {
   /** s3://BUCKET/PREFIX */
   readonly url: string;
   readonly endpoint: string | undefined;
   readonly region: string;
+  /** `region` is only a first guess: the client changes to the region that the store names for the bucket. */
+  readonly detectRegion?: boolean;
   readonly accessKeyId: string;
   readonly secretAccessKey: string;
   readonly sessionToken?: string;
+  /** Replaces the three keys above. */
+  readonly credentials?: CredentialSource;
 }
 
 export interface S3Request {
@@ -34,43 +39,89 @@ const SLOWEST_BYTES_PER_S = 256 * 1024;
 const MOST_BYTES = 2 ** 30;
 /** What a store says of itself and not of the request, with a status of the 4xx. */
 const PASSING = /<Code>(RequestTimeout|IncompleteBody|OperationAborted|SlowDown)<\/Code>/;
+/** The credentials have expired or were rotated. */
+const STALE_CREDENTIALS = /<Code>(ExpiredToken|TokenRefreshRequired|InvalidToken|InvalidAccessKeyId)<\/Code>/;
+
+/** A region becomes part of a host name, so nothing else may pass for one. */
+export const isRegion = (text: string): boolean => /^[a-z0-9][a-z0-9-]{0,39}$/.test(text);
 
 /** Requests to one bucket of an S3-compatible store: signed, with a deadline each, and repeated while the store is away. */
 export class S3Client {
-  /** Address of the bucket, for messages too. */
-  readonly base: string;
-  readonly #signing: Omit<ConstructorParameters<typeof AwsV4Signer>[0], 'url'>;
+  readonly #options: S3Options;
+  readonly #credentials: CredentialSource;
+  readonly #signingKeys = new Map<string, ArrayBuffer>();
   readonly #retry: RetryPolicy;
+  #region: string;
 
   constructor(options: S3Options, retry: Partial<RetryPolicy>) {
-    const { url, endpoint, region, accessKeyId, secretAccessKey, sessionToken } = options;
-    const keys = { accessKeyId, secretAccessKey, ...(sessionToken === undefined ? {} : { sessionToken }) };
-    this.#signing = { ...keys, region, service: 's3', cache: new Map() };
-    this.base = `${(endpoint ?? `https://s3.${region}.amazonaws.com`).replace(/\/$/, '')}/${new URL(url).host}`;
+    this.#options = options;
+    this.#credentials = options.credentials ?? { get: async () => options, invalidate: () => {} };
+    this.#region = options.region;
     this.#retry = { ...DEFAULT_RETRY, ...retry };
   }
 
-  /** @throws HelioError HELIO-3006 when the store refuses it, or is away for longer than it is waited for */
+  /** Address of the bucket, for messages too. */
+  get base(): string {
+    const { url, endpoint } = this.#options;
+    const amazon = `https://s3.${this.#region}.amazonaws.com${this.#region.startsWith('cn-') ? '.cn' : ''}`;
+    return `${(endpoint ?? amazon).replace(/\/$/, '')}/${new URL(url).host}`;
+  }
+
+  /** @throws HelioError HELIO-1006 when there are none. A failed refresh is left to the retries of the next request. */
+  async requireCredentials(): Promise<void> {
+    await this.#credentials.get().catch((error: unknown) => {
+      if (error instanceof HelioError) throw error;
+    });
+  }
+
+  /** @throws HelioError HELIO-3006 when the store refuses it, or is away for longer than it is waited for; HELIO-1006 without credentials */
   async request(request: S3Request, retry: Partial<RetryPolicy> = {}): Promise<S3Answer> {
     const given = { ...this.#retry, ...retry };
     const name = `The blob store ${this.base}`;
     try {
       return await withRetries(name, given, (attempt) => this.#attempt(request, attempt, given.answerMs), retryReason);
     } catch (error) {
+      if (error instanceof HelioError) throw error;
+      const region = error instanceof RefusedError ? error.otherRegion : undefined;
       throw new HelioError(
         'HELIO-3006',
         `${name} failed at ${`${request.method} ${request.at}`.trim()}: ${whyOf(error)}.`,
-        'Check its address, keys and bucket; what was committed is kept.',
+        region === undefined
+          ? 'Check its address, keys and bucket; what was committed is kept.'
+          : `The bucket is in the region ${region}: set AWS_REGION=${region}${this.#options.endpoint === undefined ? '' : ', and the endpoint of that region in AWS_ENDPOINT_URL'}.`,
         { cause: error },
       );
     }
   }
 
-  async #attempt(
+  /** Sends the request, and sends it again at once with a corrected region or with renewed credentials, once for each. */
+  async #attempt(request: S3Request, attempt: Attempt, answerMs: number): Promise<S3Answer> {
+    let mayRelocate = this.#options.detectRegion === true;
+    let mayRenew = this.#options.credentials !== undefined;
+    for (;;) {
+      const credentials = await this.#credentials.get();
+      try {
+        return await this.#send(request, credentials, attempt, answerMs);
+      } catch (error) {
+        if (!(error instanceof RefusedError)) throw error;
+        if (mayRelocate && error.otherRegion !== undefined) {
+          this.#region = error.otherRegion;
+          mayRelocate = false;
+        } else if (mayRenew && error.mayBeStale) {
+          this.#credentials.invalidate(credentials);
+          mayRenew = false;
+        } else throw error;
+      }
+    }
+  }
+
+  async #send(
     { method, at, headers, body, accepts = [] }: S3Request,
+    { accessKeyId, secretAccessKey, sessionToken }: S3Credentials,
     { heard }: Attempt,
     answerMs: number,
   ): Promise<S3Answer> {
+    const region = this.#region;
     const abort = new AbortController();
     let timer: NodeJS.Timeout | undefined;
     const expect = (ms: number): void => {
@@ -83,23 +134,24 @@ export class S3Client {
     try {
       const content = body === undefined ? {} : { body: body as Uint8Array<ArrayBuffer> | string };
       const url = `${this.base}${at}`;
-      const signed = await new AwsV4Signer({
-        ...this.#signing,
-        url,
-        method,
-        headers: { ...headers },
-        ...content,
-      }).sign();
+      const keys = { accessKeyId, secretAccessKey, ...(sessionToken ? { sessionToken } : {}) };
+      // One signing key is derived for each day and each secret.
+      if (this.#signingKeys.size > 16) this.#signingKeys.clear();
+      const scope = { region, service: 's3', cache: this.#signingKeys };
+      const signed = await new AwsV4Signer({ ...keys, ...scope, url, method, headers: { ...headers }, ...content }).sign();
+      // A redirect would invalidate the signature, and carry the session token to another host.
       // The signal goes to fetch itself. A Request object, as aws4fetch's own fetch makes, stops forwarding its
       // signal once it is garbage collected, and the request then never times out.
-      const response = await fetch(signed.url, { method, headers: signed.headers, signal: abort.signal, ...content });
+      const response = await fetch(signed.url, { method, headers: signed.headers, signal: abort.signal, redirect: 'manual', ...content });
       const bytes = await readAll(response, () => {
         heard();
         expect(answerMs);
       });
-      if (response.ok || accepts.includes(response.status))
-        return { status: response.status, headers: response.headers, bytes };
-      throw new RefusedError(response.status, new TextDecoder().decode(bytes.subarray(0, 4_096)));
+      const answer = { status: response.status, headers: response.headers, bytes };
+      if (response.ok) return answer;
+      const refusal = new RefusedError(answer, method, region);
+      if (accepts.includes(answer.status) && refusal.otherRegion === undefined) return answer;
+      throw refusal;
     } catch (error) {
       // Fetch tells of an abort in its own words.
       throw abort.signal.aborted ? abort.signal.reason : error;
@@ -136,18 +188,29 @@ async function readAll(response: Response, onBytes: () => void): Promise<Uint8Ar
 /** The store has answered, and does not do it. */
 class RefusedError extends Error {
   readonly passes: boolean;
+  /** The bucket's region, where the request was refused for naming another. */
+  readonly otherRegion: string | undefined;
+  /** Whether new credentials might be accepted. */
+  readonly mayBeStale: boolean;
 
-  constructor(status: number, text: string) {
+  constructor({ status, headers, bytes }: S3Answer, method: string, signedRegion: string) {
+    const text = new TextDecoder().decode(bytes.subarray(0, 4_096));
     const words = text
       .replace(/<[^>]*>/g, ' ')
       .replace(/\s+/g, ' ')
       .trim();
     super(`${status} ${words.slice(0, 200)}`.trim());
     this.passes = status >= 500 || status === 408 || status === 429 || PASSING.test(text);
+    const region = headers.get('x-amz-bucket-region') ?? /<Region>([^<]*)</.exec(text)?.[1] ?? '';
+    const isElsewhere = [301, 307, 400].includes(status) && isRegion(region) && region !== signedRegion;
+    this.otherRegion = isElsewhere ? region : undefined;
+    // The answer to HEAD has no body that would name the reason.
+    this.mayBeStale = STALE_CREDENTIALS.test(text) || (method === 'HEAD' && (status === 400 || status === 403));
   }
 }
 
 function retryReason(error: unknown): string | undefined {
+  if (error instanceof HelioError) return undefined;
   if (error instanceof RefusedError) return error.passes ? whyOf(error) : undefined;
   // An address that nothing can be sent to stays one; whatever else fetch throws is of the line.
   return error instanceof TypeError && /Invalid URL|Failed to parse/.test(error.message) ? undefined : whyOf(error);

@@ -9,12 +9,16 @@ export interface Release {
   readonly commit: string;
   /** Whether its module paths and exported names are public. */
   readonly hasPublicModules: boolean;
+  /** Whether it stores receipts, site files, energy logs, market ledgers and cluster tables. */
+  readonly hasServices: boolean;
+  /** The wire protocol that it speaks. */
+  readonly protocol: number;
 }
 
 /** The oldest first. */
 export const RELEASES: readonly Release[] = [
-  { commit: '8da62f4', hasPublicModules: false },
-  { commit: '6f310474', hasPublicModules: true },
+  { commit: '8da62f4', hasPublicModules: false, hasServices: false, protocol: 5 },
+  { commit: '6f310474', hasPublicModules: true, hasServices: true, protocol: 7 },
 ];
 
 export const ROOT = path.resolve(import.meta.dirname, '../..');
@@ -40,3 +44,11 @@ export function checkOut(commit: string): string {
   else execFileSync('npm', ['ci', '--omit=dev', '--ignore-scripts'], { cwd: folder, stdio: 'inherit' });
   return folder;
 }
+
+/** Stands in the cluster tables for the folder in which a fixture was written. */
+export const FOLDER_PLACEHOLDER = '/FIXTURE';
+
+/** Replaces the text $1 by $2 in the run files of the cluster tables, which hold absolute data paths in base64. */
+export const MOVE_RUN_FILES = `UPDATE helio_files SET content = json_build_object('text', translate(encode(convert_to(
+  replace(convert_from(decode(content::json->>'text', 'base64'), 'UTF8'), $1, $2), 'UTF8'), 'base64'), E'\\n', ''))::text
+  WHERE file = 'run.yaml'`;

@@ -28,7 +28,9 @@ export async function* streamMetrics(
 function parsed(line: string): LiveRecord | undefined {
   try {
     const record: unknown = JSON.parse(line);
-    return typeof record === 'object' && record !== null && 'kind' in record ? (record as LiveRecord) : undefined;
+    if (typeof record !== 'object' || record === null || !('kind' in record)) return undefined;
+    // Early versions made checkpoints only with all islands, and wrote no list of missing ones.
+    return (record.kind === 'checkpoint' ? { missing: [], ...record } : record) as LiveRecord;
   } catch {
     return undefined;
   }

@@ -1,0 +1,220 @@
+import { existsSync, globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { DatabaseSync } from 'node:sqlite';
+import pg from 'pg';
+import { extract } from 'tar';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { findPostgres } from '../../scripts/postgres.mjs';
+import { buildProgram } from '../../src/cli/program.ts';
+import { readSiteFile } from '../../src/cli/site-file.ts';
+import { s3Options } from '../../src/coordinator/store/s3-blobs.ts';
+import { S3Client } from '../../src/coordinator/store/s3-client.ts';
+import { readInterval } from '../../src/energy/accounting/index.ts';
+import { Grants } from '../../src/host/access/grants.ts';
+import { marketFolder } from '../../src/host/market/market-host.ts';
+import { writeHostAddress } from '../../src/host/network/host-address.ts';
+import type { Summary } from '../../src/host/run/records.ts';
+import { RunHost } from '../../src/host/run-host.ts';
+import { readLink, writeLink } from '../../src/protocol/invitation.ts';
+import { hostOptions } from '../host/host-options.ts';
+import { startPostgres } from '../services/postgres.ts';
+import { startS3 } from '../services/s3.ts';
+import { CliProcess } from './cli-process.ts';
+import { FOLDER_PLACEHOLDER, fixturesOf, MOVE_RUN_FILES, RELEASES, ROOT } from './releases.ts';
+
+/**
+ * Today's code opens data that the released commits wrote (scripts/write-release-data.ts). Expected values are what
+ * those commits reported themselves. The keys in the fixtures are throwaway.
+ */
+
+interface Expected {
+  readonly finished: Summary & { readonly folder: string };
+  readonly interrupted: Summary;
+  /** The invitation with which the island `attic` joined the interrupted run. */
+  readonly link: string;
+  readonly receipts: readonly object[];
+  readonly evaluation: { readonly loss: number };
+  readonly statements: Readonly<Record<'tenant' | 'provider', readonly { readonly balanceMicro: number }[]>>;
+  readonly cluster: { readonly link: string };
+}
+
+/** A fresh copy of a release's data. */
+function unpack(commit: string) {
+  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-release-'));
+  onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
+  extract({ file: path.join(fixturesOf(commit), 'data.tar.gz'), cwd: folder, sync: true });
+  const at = (file: string): string => path.join(folder, file);
+  const text = (file: string): string => readFileSync(at(file), 'utf8');
+  const start = (args: readonly string[], environment: NodeJS.ProcessEnv = {}): CliProcess => {
+    const started = new CliProcess(ROOT, folder, args, environment);
+    onTestFinished(() => started.stop());
+    return started;
+  };
+  /** Runs a short command in this process. @returns what it prints with --json */
+  const json = async (args: readonly string[], { runs = 'runs', home = 'home' } = {}) => {
+    const write = vi.spyOn(process.stdout, 'write').mockReturnValue(true);
+    vi.stubEnv('HELIOTROPE_HOME', at(home));
+    try {
+      const program = buildProgram((status) => expect(status).toBe(0));
+      await program.parseAsync([...args, '--json', '--runs', at(runs)], { from: 'user' });
+      return JSON.parse(write.mock.calls.map(([chunk]) => chunk).join(''));
+    } finally {
+      write.mockRestore();
+      vi.unstubAllEnvs();
+    }
+  };
+  return { folder, at, text, start, json, expected: JSON.parse(text('expected.json')) as Expected };
+}
+
+/** The old link at a new address, without its invitation, which has expired: the host must know the island's key. */
+const returningLink = (old: string, address: string): string =>
+  writeLink({ ...readLink(old), addresses: [address], invitation: null });
+
+function query(file: string, sql: string): unknown {
+  using database = new DatabaseSync(file, { readOnly: true });
+  return database.prepare(sql).all();
+}
+
+describe.each(RELEASES)('data written by $commit', ({ commit, hasServices }) => {
+  it('has its runs listed, evaluated and shown, with the figures that they had', async () => {
+    const { at, json, expected } = unpack(commit);
+    const schema = query(at('runs/finished/run.sqlite'), "SELECT value FROM helio_meta WHERE name = 'schema'");
+    expect(schema).toEqual([{ value: hasServices ? '4' : '3' }]);
+    const { folder: _, ...finished } = expected.finished;
+    expect(await json(['runs'])).toEqual(
+      expect.arrayContaining([
+        expect.objectContaining({ name: 'finished', status: 'finished', summary: finished }),
+        expect.objectContaining({ name: 'interrupted', status: 'interrupted', summary: expected.interrupted }),
+      ]),
+    );
+    expect((await json(['eval', 'finished'])).loss).toBeCloseTo(expected.evaluation.loss, 4);
+    expect(await json(['receipts', 'interrupted'])).toMatchObject(expected.receipts);
+
+    const host = await RunHost.open(hostOptions(at('runs')));
+    onTestFinished(() => host.close());
+    const terms = { kind: 'token', name: 'test', role: 'operator', run: null, island: null, forS: 600 } as const;
+    const headers = { authorization: `Bearer ${new Grants(at('runs')).make(terms).secret}` };
+    const get = async (route: string): Promise<Response> => {
+      const response = await fetch(`http://127.0.0.1:${host.address.listens.port}/v1/runs/${route}`, { headers });
+      expect(response.status, route).toBe(200);
+      return response;
+    };
+    for (const { name, status, steps, merges, islandDetails } of [expected.finished, expected.interrupted]) {
+      expect(await (await get(name)).json()).toMatchObject({ state: status, runStep: steps, merges });
+      const islands = islandDetails.map(({ island, tokens }) => ({ island, tokens }));
+      expect(await (await get(`${name}/islands`)).json()).toMatchObject({ islands });
+      for (const page of ['curve', 'energy', 'timeline', 'events', 'checkpoints', 'file'])
+        await (await get(`${name}/${page}`)).text();
+    }
+  });
+
+  it('has its archive imported with its newest checkpoint, its receipts and its key', async () => {
+    const { at, text, json, expected } = unpack(commit);
+    await json(['runs', 'import', at('archive.tar.gz'), '--with-keys'], { runs: 'imported' });
+    expect(await json(['runs'], { runs: 'imported' })).toMatchObject([{ summary: expected.interrupted }]);
+    const checkpoints = 'SELECT id, blobs FROM helio_checkpoints WHERE committed = 1 ORDER BY seq DESC LIMIT 1';
+    const original = query(at('runs/interrupted/run.sqlite'), checkpoints) as { blobs: string }[];
+    expect(original).toHaveLength(1);
+    expect(query(at('imported/interrupted/run.sqlite'), checkpoints)).toEqual(original);
+    const blobs = original.flatMap((row) => Object.values(JSON.parse(row.blobs)).map((hash) => `blobs/${hash}`));
+    for (const file of ['model.safetensors', 'tokenizer.json', ...blobs])
+      expect(text(`imported/interrupted/${file}`) === text(`runs/interrupted/${file}`), file).toBe(true);
+    const keys = globSync(['imported/*/run.key', 'imported/.*/*/run.key'], { cwd: at('.') });
+    expect(keys.map(text)).toEqual([text('runs/interrupted/run.key')]);
+    expect(await json(['receipts', 'interrupted'], { runs: 'imported' })).toMatchObject(expected.receipts);
+  });
+
+  it('has its interrupted run resumed to the end by the same island, and keeps its totals', async () => {
+    const { at, text, start, expected } = unpack(commit);
+    const before = expected.interrupted;
+    const [energyAccount] = globSync('home/site/energy/runs/*.json', { cwd: at('.') });
+    const energyBefore = hasServices ? JSON.parse(text(energyAccount!)) : undefined;
+    const tls = ['--tls', 'self-signed'];
+    const host = start(['serve', '--resume', 'interrupted', '--port', '0', '--no-lan', ...tls, '--jsonl']);
+    const link = returningLink(expected.link, readLink(await host.link()).addresses[0]!);
+    expect(Number(await host.prints(/"fromStep":(\d+)/))).toBe(before.steps);
+    const site = hasServices ? ['--site', 'home/site/site.yaml'] : [];
+    const island = start(['join', link, '--name', 'attic', '--threads', '1', '--state', 'attic', ...site]);
+    await Promise.all([host.succeeds(), island.succeeds()]);
+
+    const after = JSON.parse(text('runs/interrupted/summary.json')) as Summary;
+    expect(after).toMatchObject({ status: 'finished', steps: 300, merges: 30, startedAt: before.startedAt });
+    expect(after.validationLoss.before).toBe(before.validationLoss.before);
+    expect(after.validationLoss.after).toBeLessThan(before.validationLoss.after!);
+    expect(after.wallS).toBeGreaterThan(before.wallS);
+    expect(after.islandDetails).toMatchObject([{ island: 'attic', joins: 2 }]);
+    // The first record after the resume already counts the bytes from before it.
+    const [, sentBytes, receivedBytes] = /"sentBytes":(\d+),"receivedBytes":(\d+)/.exec(host.stdout)!.map(Number);
+    expect(sentBytes).toBeGreaterThanOrEqual(before.islandDetails[0]!.sentBytes);
+    expect(receivedBytes).toBeGreaterThanOrEqual(before.islandDetails[0]!.receivedBytes);
+    expect(after.islandDetails[0]!.sentBytes).toBeGreaterThan(sentBytes!);
+    expect(existsSync(at('runs/interrupted/report.html'))).toBe(true);
+    if (energyBefore === undefined) return;
+    const energyAfter = JSON.parse(text(energyAccount!));
+    expect(energyAfter.account).toBe(energyBefore.account);
+    expect(energyAfter.totals.tokens).toBeGreaterThan(energyBefore.totals.tokens);
+  });
+});
+
+describe.each(RELEASES.filter(({ hasServices }) => hasServices))('service data written by $commit', ({ commit }) => {
+  it('has its site file and its energy log read', () => {
+    const { at, text } = unpack(commit);
+    expect(readSiteFile(at('home/site/site.yaml'))).toMatchObject({
+      location: { latitudeDeg: 48, longitudeDeg: 8, timeZone: 'Europe/Berlin' },
+      solar: { arrays: [{ peakW: 8_000 }] },
+      battery: { capacityWh: 10_000, reservePercent: 20 },
+      policy: { mode: 'always' },
+    });
+    const lines = globSync('*/site/energy/*.jsonl', { cwd: at('.') }).flatMap((file) => text(file).trim().split('\n'));
+    expect(lines.length).toBeGreaterThan(1);
+    for (const line of lines) expect(readInterval(line, 'the log')).toMatchObject(JSON.parse(line));
+  });
+
+  it('has its ledger verified, with the same statements, and takes new payments', async () => {
+    const { at, json, expected } = unpack(commit);
+    const market = await RunHost.open(hostOptions(at('market'), { hasMarket: true }));
+    onTestFinished(() => market.close());
+    writeHostAddress(marketFolder(at('market')), market.address);
+    const ledger = (home: string, ...args: string[]) =>
+      json(['ledger', ...args, '--market', market.marketUrl], { home });
+    for (const [who, lines] of Object.entries(expected.statements)) {
+      expect(lines.length).toBeGreaterThan(0);
+      expect(await ledger(who, 'statement')).toMatchObject(lines);
+    }
+    expect(await ledger('provider', 'receipts')).toHaveLength(1);
+    const { key } = await json(['market', 'status', '--market', market.marketUrl], { home: 'tenant' });
+    await json(['ledger', 'top-up', `funds:${key}`, '1'], { runs: 'market' });
+    const balanceMicro = expected.statements.tenant.at(-1)!.balanceMicro + 1e6;
+    expect((await ledger('tenant', 'statement')).at(-1)).toMatchObject({ amountMicro: 1e6, balanceMicro });
+    expect(await json(['ledger', 'verify', '--operator'], { runs: 'market' })).toMatchObject({ isWhole: true });
+  });
+
+  it.skipIf(findPostgres() === undefined)('has its cluster tables taken over by a new host', async () => {
+    const { folder, at, text, start, expected } = unpack(commit);
+    const [database, s3] = await Promise.all([startPostgres(), startS3()]);
+    onTestFinished(async () => void (await Promise.all([database!.stop(), s3.stop()])));
+    const client = new pg.Client(database!.url);
+    await client.connect();
+    await client.query(text('cluster/tables.sql'));
+    await client.query(MOVE_RUN_FILES, [FOLDER_PLACEHOLDER, folder]);
+    await client.end();
+    const bucket = new S3Client(s3Options('s3://runs', s3.environment), {});
+    for (const key of globSync('**/blobs/*', { cwd: at('cluster/bucket') }))
+      await bucket.request({ method: 'PUT', at: `/${key}`, body: readFileSync(at(`cluster/bucket/${key}`)) });
+
+    const stores = ['--store', database!.url, '--blobs', 's3://runs/all', '--runs', 'new-host', '--data-root', '.'];
+    const host = start(['serve', ...stores, '--port', '0', '--no-lan', '--log', 'json'], s3.environment);
+    expect(Number(await host.prints(/"fromStep":(\d+)/))).toBeGreaterThanOrEqual(50);
+    const link = returningLink(expected.cluster.link, `127.0.0.1:${await host.prints(/"port":(\d+)/)}`);
+    const island = start(['join', link, '--name', 'barn', '--threads', '1', '--state', 'barn']);
+    await island.succeeds();
+    await expect
+      .poll(() => JSON.parse(text('new-host/shared/summary.json')), { timeout: 60_000 })
+      .toMatchObject({
+        status: 'finished',
+        steps: 300,
+        islandDetails: [{ island: 'barn', joins: 2 }],
+      });
+  });
+});

@@ -35,6 +35,7 @@ export async function openStores(
   const known = readJson<StorePlaces>(placesFile(folder));
   const places = { store: named.store ?? withCredentials(known?.store, folder), blobs: named.blobs ?? known?.blobs };
   const blobs = openBlobs(places.blobs, folder, run, retry);
+  if (blobs instanceof S3Blobs) await blobs.requireCredentials();
   const store = await openStore(places.store, folder, run, retry, given);
   // The run is this process's now. What others left half-written costs room, and is no reason not to begin.
   await blobs

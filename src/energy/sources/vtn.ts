@@ -16,6 +16,7 @@ const TIMEOUT_MS = 8_000;
 const PAGE = 50;
 const MAX_PAGES = 10;
 const MAX_TARGETS = 20;
+const MAX_WARNINGS = 100;
 /** A token is renewed this long before it expires. */
 const EARLY_MS = 30_000;
 const LONGEST_TOKEN_S = 86_400;
@@ -69,9 +70,8 @@ export class Vtn {
   #descriptors: readonly z.output<typeof descriptorSchema>[] = [];
   /** Set once the VTN has listed more events than are read: from then on it is asked to leave out past ones. */
   #activeOnly = false;
-  readonly #rejectedTargets = new Set<string>();
   readonly #acceptedQueries = new Set<string>();
-  #hasWarnedOfTokenUrl = false;
+  readonly #warnings = new Set<string>();
 
   /** @throws HelioError HELIO-6203 where client id or secret are not there */
   constructor(config: GridOperatorConfig, deps: SourceDeps) {
@@ -90,7 +90,7 @@ export class Vtn {
   async program(): Promise<string> {
     // This query comes first because it renews a revoked token.
     const untargeted = await this.#list('/programs', {});
-    this.#targets = this.#config.targets ?? (await this.#grantedTargets());
+    this.#targets = this.#config.targets ?? (await this.#grantedTargets().catch((error) => this.#knownTargets(error)));
     const programs = shaped(NAME, programsSchema, (await this.#withTargeted(untargeted, '/programs', {})).rows);
     const wanted = programs.find(({ id, programName }) => [id, programName].includes(this.#config.program));
     if (wanted === undefined) {
@@ -135,21 +135,36 @@ export class Vtn {
 
   /** The targets that the operator has granted to this client's `ven` object and its resources (User Guide 6.7). */
   async #grantedTargets(): Promise<readonly string[]> {
-    const grants = async (path: string, query: Query): Promise<readonly z.output<typeof grantSchema>[]> =>
-      ((await unlessRejected(this.#list(path, query, false)))?.rows ?? []).flatMap(
-        (row) => grantSchema.safeParse(row).data ?? [],
-      );
+    const grants = async (path: string, query: Query): Promise<readonly z.output<typeof grantSchema>[]> => {
+      const listing = await unlessRejected(this.#list(path, query, false));
+      return (listing?.rows ?? []).flatMap((row) => grantSchema.safeParse(row).data ?? []);
+    };
     const vens = await grants('/vens', {});
     // A VTN shows a client only its own, unless the client may read everything.
     const ven = vens.length === 1 ? vens[0] : vens.find(({ clientID }) => clientID === this.clientId);
-    if (ven === undefined) return [];
+    if (ven === undefined) return this.#targets;
     const resources = await grants('/resources', { venID: ven.id });
     const targets = [...new Set([ven, ...resources].flatMap((each) => each.targets ?? []))];
-    if (targets.length > MAX_TARGETS && this.#targets.length < MAX_TARGETS)
-      this.#deps.say(
+    if (targets.length > MAX_TARGETS)
+      this.#warnOnce(
         `the grid operator grants ${targets.length} targets, and only the first ${MAX_TARGETS} are queried: name those of this machine in \`gridOperator.targets\``,
       );
     return targets.slice(0, MAX_TARGETS);
+  }
+
+  /** A failure to read the targets must neither hide the untargeted events nor lift the targeted ones. */
+  #knownTargets(error: unknown): readonly string[] {
+    if (!(error instanceof NoAnswer)) throw error;
+    this.#warnOnce(
+      `the targets of this home cannot be read, so targeted events may be missed: ${error.what} Name them in \`gridOperator.targets\``,
+    );
+    return this.#targets;
+  }
+
+  #warnOnce(sentence: string): void {
+    if (this.#warnings.has(sentence) || this.#warnings.size >= MAX_WARNINGS) return;
+    this.#warnings.add(sentence);
+    this.#deps.say(sentence);
   }
 
   /**
@@ -168,9 +183,8 @@ export class Vtn {
       if (listing !== undefined) {
         listings.push(listing);
         this.#acceptedQueries.add(key);
-      } else if (!this.#rejectedTargets.has(target)) {
-        this.#rejectedTargets.add(target);
-        this.#deps.say(
+      } else {
+        this.#warnOnce(
           `the grid operator rejects queries for the target ${JSON.stringify(target)}. That is normal for OpenADR 3.0; with 3.1, events for this target are missed: check \`gridOperator.targets\``,
         );
       }
@@ -248,11 +262,9 @@ export class Vtn {
     if (text === undefined || !URL.canParse(text, server.href)) return undefined;
     const url = new URL(text, server);
     if (url.protocol === 'https:' || url.protocol === server.protocol) return url;
-    if (!this.#hasWarnedOfTokenUrl)
-      this.#deps.say(
-        `the grid operator advertises a token endpoint without TLS (${url.host}), which is not used: set \`gridOperator.tokenUrl\` if login fails`,
-      );
-    this.#hasWarnedOfTokenUrl = true;
+    this.#warnOnce(
+      `the grid operator advertises a token endpoint without TLS (${url.host}), which is not used: set \`gridOperator.tokenUrl\` if login fails`,
+    );
     return undefined;
   }
 

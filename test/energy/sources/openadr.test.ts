@@ -165,6 +165,19 @@ describe('a VTN that enforces object privacy', () => {
     expect(limits(await polled())).toEqual([0, 2_000]);
   });
 
+  it('while the ven object cannot be read, the known targets stay, and that is reported', async () => {
+    objects['/vens'] = [{ id: 'v-1', targets: ['street-7'] }];
+    objects['/events'] = [stop({ targets: ['street-7'] })];
+    const operator = await polled();
+    for (const status of [403, 500]) {
+      override = ({ pathname }) => (pathname === '/vens' ? { status, body: {} } : undefined);
+      nowMs += 6 * 60_000;
+      await operator.poll();
+      expect([limits(operator), operator.standing.isHeard]).toEqual([[0], true]);
+    }
+    expect(said).toEqual([expect.stringContaining('the targets of this home cannot be read')]);
+  });
+
   it('a server that rejects `targets` is still obeyed, and that is reported once', async () => {
     override = (url) => (url.searchParams.has('targets') ? { status: 400, body: {} } : undefined);
     objects['/events'] = [stop()];

@@ -1,0 +1,2 @@
+export function findVtn(): string | undefined;
+export function findVtnPostgres(): string | undefined;

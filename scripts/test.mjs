@@ -57,6 +57,9 @@ async function installPrograms() {
   await run('Servers for the meter tests', ['node', 'scripts/meter-servers.mjs']);
   await run('Prometheus for the metrics test', ['node', 'scripts/prometheus.mjs']);
   await run('kustomize and schemas for the manifest tests', ['node', 'scripts/kubernetes.mjs']);
+  if (suite !== '--real') return;
+  await run('OpenLEADR for the OpenADR tests', ['node', 'scripts/openadr-vtn.mjs']);
+  await run('mutter and Xvfb for the idle detection tests', ['node', 'scripts/desktops.mjs']);
 }
 
 async function build() {

@@ -24,7 +24,8 @@ export default defineConfig({
     execArgv: ['--expose-gc', '--disable-warning=ExperimentalWarning'],
     // Node runs the TypeScript itself, as it does for users, and keeps the compiled code between workers.
     experimental: { viteModuleRunner: false, nodeLoader: false },
-    maxWorkers: 2,
+    // Twice the cores of a small machine: many tests wait for timers or for other processes.
+    maxWorkers: 4,
     testTimeout: 120_000,
     expect: { poll: { timeout: 20_000 } },
     hookTimeout: 120_000,

@@ -32,9 +32,10 @@ const keepLocations: Plugin = {
       const name = path.relative(SOURCE, id).replaceAll(path.sep, '/');
       const bundled = path.join(OUTPUT, name.replace(/\.ts$/, '.js'));
       const folder = path.dirname(SPAWNING.includes(name) ? bundled : id);
+      const file = name.startsWith('..') ? id : bundled;
       return code
         .replaceAll('import.meta.dirname', JSON.stringify(folder))
-        .replaceAll('import.meta.url', JSON.stringify(pathToFileURL(bundled).href));
+        .replaceAll('import.meta.url', JSON.stringify(pathToFileURL(file).href));
     },
   },
 };

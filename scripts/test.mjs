@@ -58,6 +58,9 @@ async function installPrograms() {
   await run('Prometheus for the metrics test', ['node', 'scripts/prometheus.mjs']);
   await run('kustomize and schemas for the manifest tests', ['node', 'scripts/kubernetes.mjs']);
   if (suite !== '--real') return;
+  await run('Home Assistant', ['node', 'scripts/home-assistant.mjs']);
+  await run('pymodbus for the Modbus tests', ['node', 'scripts/modbus-server.mjs']);
+  await run("Akash's SDL validator", ['node', 'scripts/akash-sdk.mjs']);
   await run('OpenLEADR for the OpenADR tests', ['node', 'scripts/openadr-vtn.mjs']);
   await run('mutter and Xvfb for the idle detection tests', ['node', 'scripts/desktops.mjs']);
 }

@@ -56,7 +56,7 @@ export function lossWarning(range: LossRange): string | undefined {
   if (range === 'fitted') return undefined;
   return range === 'extrapolated'
     ? `Extrapolated: the scaling law was fitted to ${FITTED_RANGE}.`
-    : `This run is far outside the scaling law's range (${FITTED_RANGE}). All comparisons of loss above are extrapolated: measure them with a short run.`;
+    : `This run is far outside the scaling law's range (${FITTED_RANGE}). The comparisons of loss in this answer are extrapolated: measure them with a short run.`;
 }
 
 const fact = (name: string, text: string): string => `  ${name.padEnd(14)}${text}`;

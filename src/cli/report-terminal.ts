@@ -19,7 +19,9 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
   const fact = (name: string, text: string): string => `  ${dim(name.padEnd(18))}${text}`;
   const change = (before: string, after: string): string => `${before} → ${bold(after)}`;
   const loss = (value: number | null): string => value?.toFixed(4) ?? '–';
-  const { unit, second } = qualityOf(s);
+  // A run of `heliotrope simulate` counts tokens, and has neither a loss nor a model.
+  const hasModel = s.simulated === undefined;
+  const { unit, second } = hasModel ? qualityOf(s) : { unit: 'tokens', second: null };
   const headline = headlineOf(s);
   const risen = risenSince(s);
   const simulation = simulationIn(s);
@@ -50,9 +52,12 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
       ),
     ...(simulation === undefined ? [] : [simulationNotice(simulation)]),
     '',
-    fact(
-      headline.name,
-      `${headline.name === 'training loss' ? bold(loss(headline.after)) : change(loss(headline.before), loss(headline.after))} ${headline.of}`,
+    ...when(
+      hasModel,
+      fact(
+        headline.name,
+        `${headline.name === 'training loss' ? bold(loss(headline.after)) : change(loss(headline.before), loss(headline.after))} ${headline.of}`,
+      ),
     ),
     ...(risen === null ? [] : [fact('', risen)]),
     ...(second === null ? [] : [fact(second.name, change(second.before, second.after))]),
@@ -97,13 +102,21 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
       ? []
       : ['', fact('before', quote(s.samples.before)), fact('after', green(quote(s.samples.after)))]),
     '',
-    fact('model, report', `${folder}${path.sep}`),
+    fact(hasModel ? 'model, report' : 'folder', `${folder}${path.sep}`),
     ...(statSync(report, { throwIfNoEntry: false })?.isFile() === true ? [fact('look at it', report)] : []),
-    s.personal === undefined
-      ? fact('try it', `heliotrope ${commandFor(s)} ${path.basename(folder)}`)
-      : fact('its last layer', 'is as it was at first: each island has trained one of its own, and has a whole model'),
+    ...when(
+      hasModel,
+      s.personal === undefined
+        ? fact('try it', `heliotrope ${commandFor(s)} ${path.basename(folder)}`)
+        : fact(
+            'its last layer',
+            'is as it was at first: each island has trained one of its own, and has a whole model',
+          ),
+    ),
   ];
 }
+
+const when = (condition: boolean, line: string): readonly string[] => (condition ? [line] : []);
 
 /** What shows best what was trained. */
 const commandFor = ({ external, perplexity }: Summary): string =>

@@ -56,6 +56,7 @@ describe('a run of simulate', () => {
     write('costs.json', {});
     expect((await answerOf(folder)).simulation?.kind).toBe('world');
     expect(reportLines(old, folder, false).join('\n')).toMatch(/Simulated run.*\b500 Wh, \S+ gCO2e, simulated/s);
+    expect(reportLines(old, folder, false).join('\n')).not.toMatch(/loss|examples|heliotrope eval/);
   });
 });
 

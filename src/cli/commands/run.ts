@@ -49,10 +49,14 @@ export async function list({ host }: RunOptions, context: CommandContext): Promi
   const runs = await askHost<readonly RunLine[]>(host, context, 'GET', '/v1/runs');
   if (context.json) printJson(runs);
   else if (runs.length === 0) print('This host has no run yet. Submit one: heliotrope run submit RUN.yaml');
-  for (const { run, state, runStep, steps, islands, validationLoss, standing } of context.json ? [] : runs) {
+  for (const { run, state, runStep, steps, islands, validationLoss, standing, simulation } of context.json
+    ? []
+    : runs) {
     const loss = validationLoss === null ? '–' : validationLoss.toFixed(4);
     const at = stepText(runStep, steps);
-    print(`${run.padEnd(24)} ${state.padEnd(12)} ${at.padEnd(24)} loss ${loss.padEnd(8)} ${islands.training} training`);
+    print(
+      `${run.padEnd(24)} ${state.padEnd(12)} ${at.padEnd(24)} loss ${loss.padEnd(8)} ${islands.training} training${simulation ? `  ${sanitized(simulation.label, 40)}` : ''}`,
+    );
     if (standing.next !== null) print(`${' '.repeat(24)} ${sanitized(standing.next.what, 200)}`);
   }
   return 0;

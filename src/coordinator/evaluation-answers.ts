@@ -1,4 +1,4 @@
-import type { EvaluationPart, PartAnswer } from './evaluation-state.ts';
+import type { EvaluationPart, LimitedLoss, PartAnswer } from './evaluation-state.ts';
 
 /**
  * What is believed of what islands say of a part of an evaluation. A part is as much of the held-out batches as another, so losses of parts are alike, and
@@ -76,31 +76,61 @@ export function doubting(
   });
 }
 
+/** The result of an evaluation. */
+export interface Overall {
+  /** The mean over all examples or tokens, except where `limited` says otherwise. */
+  readonly loss: number;
+  readonly tokens: number;
+  readonly accuracy: number | null;
+  /** The mean with every part limited, which one malicious island cannot move far: for stop rules. */
+  readonly robustLoss: number;
+  readonly limited?: LimitedLoss;
+}
+
 /**
- * The loss over all parts; of three and more none counts as more than twice or less than half the middle one.
+ * The weighted mean over all parts. Of three and more, an outlier that no second island has confirmed is limited to
+ * between half and twice the median loss, and to twice the median size.
  *
+ * @param own whether each part is a site's private data: those differ in size and loss, and are never limited
  * @returns undefined where all parts are empty
  */
-export function overall(
-  parts: readonly EvaluationPart[],
-): { readonly loss: number; readonly tokens: number; readonly accuracy: number | null } | undefined {
-  const held = parts.map(acceptedAnswer).filter(({ tokens }) => tokens > 0);
-  if (held.length === 0) return undefined;
-  const [loss, size] = [median(held.map(lossOf)), median(held.map(({ tokens }) => tokens))];
-  const bounded = held.map((answer) => {
-    if (held.length < CROWD) return answer;
+export function overall(parts: readonly EvaluationPart[], own = false): Overall | undefined {
+  const counted = parts.filter((part) => acceptedAnswer(part).tokens > 0);
+  if (counted.length === 0) return undefined;
+  const held = counted.map(acceptedAnswer);
+  const bounded = withinBounds(held);
+  const reported = held.map((answer, i) => (own || isConfirmed(counted[i]!) ? answer : bounded[i]!));
+  const limitedParts = reported.filter((answer, i) => answer !== held[i]).length;
+  return {
+    ...meanOf(reported),
+    robustLoss: meanOf(bounded).loss,
+    ...(limitedParts === 0 ? {} : { limited: { parts: limitedParts, unlimitedLoss: meanOf(held).loss } }),
+  };
+}
+
+const isConfirmed = ({ answers }: EvaluationPart): boolean =>
+  answers.length >= 2 && answers.every((answer) => areAlike(answer, answers[0]!));
+
+/** An answer that is within the bounds is returned as the same object. */
+function withinBounds(answers: readonly PartAnswer[]): readonly PartAnswer[] {
+  if (answers.length < CROWD) return answers;
+  const [loss, size] = [median(answers.map(lossOf)), median(answers.map(({ tokens }) => tokens))];
+  return answers.map((answer) => {
     const tokens = Math.min(answer.tokens, MOST_ODD * size);
     const between = Math.min(Math.max(lossOf(answer), loss / MOST_ODD), MOST_ODD * loss);
     const asItIs = tokens === answer.tokens && between === lossOf(answer);
     const correct = answer.correct === null ? null : (answer.correct / answer.tokens) * tokens;
     return asItIs ? answer : { ...answer, tokens, correct, lossSum: between * tokens };
   });
-  const tokens = bounded.reduce((sum, answer) => sum + answer.tokens, 0);
-  const counted = bounded.every(({ correct }) => correct !== null);
+}
+
+function meanOf(answers: readonly PartAnswer[]): Pick<Overall, 'loss' | 'tokens' | 'accuracy'> {
+  const tokens = answers.reduce((sum, answer) => sum + answer.tokens, 0);
+  const counted = answers.every(({ correct }) => correct !== null);
   return {
-    loss: bounded.reduce((sum, { lossSum }) => sum + lossSum, 0) / tokens,
+    loss: answers.reduce((sum, { lossSum }) => sum + lossSum, 0) / tokens,
     tokens,
-    accuracy: counted ? bounded.reduce((sum, { correct }) => sum + correct!, 0) / tokens : null,
+    accuracy: counted ? answers.reduce((sum, { correct }) => sum + correct!, 0) / tokens : null,
   };
 }
 

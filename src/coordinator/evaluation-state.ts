@@ -40,3 +40,9 @@ export interface PartAnswer {
   /** Examples that were right; null where that is not counted. */
   readonly correct: number | null;
 }
+
+/** Says that a validation loss is not the plain weighted mean: unconfirmed outliers were limited. */
+export interface LimitedLoss {
+  readonly parts: number;
+  readonly unlimitedLoss: number;
+}

@@ -284,19 +284,21 @@ function conclude(step: Step): void {
   const { parts: all, label, runStep, merges } = step.state.evaluation!;
   // Of what is an island's own there is no answer where it has left.
   const parts = all.filter(({ answers }) => answers.length > 0);
-  const result = overall(parts);
+  const result = overall(parts, step.settings.evaluation.own);
   if (result === undefined) return giveUp(step, step.state.evaluation!, NOTHING_COUNTS);
-  const { loss, tokens, accuracy } = result;
+  const { loss, tokens, accuracy, robustLoss, limited } = result;
   const apart = new Set(parts.flatMap(outliers).map(({ island }) => island));
   for (const island of apart) doubt(step, island, 'others measured something else');
   step.update({
     evaluation: null,
     partTokens: parts.map((part) => acceptedAnswer(part).tokens),
     lastLoss: loss,
+    lastRobustLoss: robustLoss,
+    lastLimited: limited ?? null,
     lastAccuracy: accuracy,
     lastLossMerges: merges,
     // The extra validation of an interrupted run does not count for early stopping: a resumed run ends at the same merge.
-    ...(step.state.checkpoint?.thenStop === true ? {} : { lowest: lowestAfter(step.state.lowest, loss) }),
+    ...(step.state.checkpoint?.thenStop === true ? {} : { lowest: lowestAfter(step.state.lowest, robustLoss) }),
     ...(label === 'before' ? { firstLoss: loss, firstAccuracy: accuracy } : {}),
   });
   const sites = noteSites(step, parts, label);
@@ -307,6 +309,7 @@ function conclude(step: Step): void {
     loss,
     tokens,
     ...(accuracy === null ? {} : { accuracy }),
+    ...(limited === undefined ? {} : { limited }),
     ...(sites.length === 0 ? {} : { sites }),
   });
 }

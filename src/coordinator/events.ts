@@ -5,7 +5,7 @@ import type { Contributor, MaskingKey, Sum } from '../protocol/secure-sum.ts';
 import type { Reason, Standing } from '../protocol/standing.ts';
 import type { ThinLink } from '../protocol/thin-link.ts';
 import type { EnergyClaim, Refusal } from './energy-state.ts';
-import type { Evaluation } from './evaluation-state.ts';
+import type { Evaluation, LimitedLoss } from './evaluation-state.ts';
 import type { MeasuredSite } from './site-quality.ts';
 import type { Held, Island, KnownRelay, Merged, Phase, RunState } from './state.ts';
 
@@ -237,6 +237,7 @@ export type RunRecord =
       readonly tokens: number;
       /** Of a classifier: share of examples that were right. */
       readonly accuracy?: number;
+      readonly limited?: LimitedLoss;
       /** Where each measures on examples of its own: what each has found. For the host alone. */
       readonly sites?: readonly MeasuredSite[];
     }

@@ -5,7 +5,7 @@ import type { MaskingKey, Sum } from '../protocol/secure-sum.ts';
 import type { Reason, Standing } from '../protocol/standing.ts';
 import type { ThinLink } from '../protocol/thin-link.ts';
 import type { IslandEnergy } from './energy-state.ts';
-import type { Evaluation } from './evaluation-state.ts';
+import type { Evaluation, LimitedLoss } from './evaluation-state.ts';
 import type { LengthVote } from './length-bound.ts';
 import type { PersistentMap } from './persistent-map.ts';
 import type { NextShard } from './shards.ts';
@@ -104,6 +104,10 @@ export interface RunState {
   readonly partTokens: readonly number[];
   readonly firstLoss: number | null;
   readonly lastLoss: number | null;
+  /** The same with every outlier limited, for stop rules; absent in states of earlier versions. */
+  readonly lastRobustLoss?: number;
+  /** Set when outliers were limited in `lastLoss` itself. */
+  readonly lastLimited?: LimitedLoss | null;
   /** Of a classifier: share of the examples that were right, before and at the last evaluation. */
   readonly firstAccuracy: number | null;
   readonly lastAccuracy: number | null;

@@ -19,7 +19,10 @@ export function whyComplete(step: Step): string | null {
   const isMet =
     state.fragments.every((fragment) => fragment.runStep >= settings.steps) ||
     (tokens !== undefined && state.mergedTokens >= tokens) ||
-    (loss !== undefined && state.lastLoss !== null && state.lastLossMerges > 0 && state.lastLoss <= loss) ||
+    (loss !== undefined &&
+      state.lastLoss !== null &&
+      state.lastLossMerges > 0 &&
+      Math.max(state.lastLoss, state.lastRobustLoss ?? 0) <= loss) ||
     (minutes !== undefined && state.merges > 0 && state.mergedAtMs >= minutes * 60_000);
   return isMet ? 'the last merge is done' : null;
 }

@@ -1,5 +1,6 @@
+import type { LimitedLoss } from '../../coordinator/evaluation-state.ts';
 import type { Summary } from '../run/records.ts';
-import { percent } from '../words/format.ts';
+import { count, percent } from '../words/format.ts';
 
 /** How good a model is, in the words of its kind: perplexity for text, accuracy for classes, neither for numbers and for models that only PyTorch knows. */
 export interface Quality {
@@ -36,6 +37,9 @@ export function qualityOf(s: Pick<Summary, 'perplexity' | 'accuracy' | 'external
 
 /** What a loss is a loss of only the loops of its islands know. */
 const AS_MEASURED = 'as its islands measure it';
+
+export const limitedWords = ({ parts, unlimitedLoss }: LimitedLoss): string =>
+  `${count(parts, 'unconfirmed outlier')} limited to half or twice the median (without the limit: ${unlimitedLoss.toFixed(4)})`;
 
 /** The loss that a report begins with. */
 export interface Headline {

@@ -39,7 +39,11 @@ export function contractLines({ run, hostKey, parameters, columns, job }: Terms)
   const minSites = secure?.minSites ?? 1;
   const lines: readonly (readonly [string, string])[] = [
     host,
-    ['trains', `a model of kind ${model.architecture}, with ${count(parameters, 'parameter')}, by ${inner.optimizer}`],
+    ['trains', `a model of kind ${model.architecture}, with ${count(parameters, 'parameter')}`],
+    [
+      'method',
+      `${outer.strategy} combines the updates; each site trains locally with the ${inner.optimizer} optimizer`,
+    ],
     ...(columns === null
       ? []
       : ([
@@ -92,6 +96,9 @@ export function contractLines({ run, hostKey, parameters, columns, job }: Terms)
         ? 'is not protected on its own'
         : `has ε ${inner.differentialPrivacy.epsilon} at δ ${inner.differentialPrivacy.delta}: this site trains with noise`,
     ],
+    ...((job as Job).data.private && model.personal === undefined
+      ? ([['receives', 'the trained model, as does every other site']] as const)
+      : []),
     ['ends', `${endOf(job as Job)}; ${count(islands, 'site')} are expected`],
   ];
   return lines.map(lineOf);

@@ -87,6 +87,7 @@ const COMES_BACK: Readonly<Record<Host, string>> = {
 function goneFor({ left = 'left', name, sentAway }: Island, host: Host): Standing {
   if (sentAway === true)
     return standing('gone', 'invitation-revoked', 'It joined with an invitation that was revoked.');
+  if (left === 'reviewed') return standing('away', left, 'It has reviewed the run, and has not joined yet.');
   // What brings it back is a command on its machine, where it is a command of ours.
   const isOurs = host === 'process' && (left === 'left' || left === 'lease-expired');
   return standing('gone', left, COMES_BACK[host], isOurs ? `heliotrope join LINK --name ${name}` : null);

@@ -1,8 +1,14 @@
+import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { readJson } from './folder/run-folder.ts';
 import { refuseIfHosted } from './folder/run-lock.ts';
 import { requireFreePort } from './network/port.ts';
+import { AlreadyFinished } from './run/begin-run.ts';
 import { openRun, type RunOrigin } from './run/open-run.ts';
 import type { ServeLine, Summary } from './run/records.ts';
+import type { RunLife } from './run/run-life.ts';
 import { RunHost, type RunHostOptions } from './run-host.ts';
+import { count, duration, severalOf } from './words/format.ts';
 
 export interface HostRunOptions extends Omit<RunHostOptions, 'emit' | 'folder' | 'dataRoots' | 'isLasting'> {
   /** A run file to begin with, or the folder of a run to go on with. */
@@ -15,26 +21,66 @@ export interface HostRunOptions extends Omit<RunHostOptions, 'emit' | 'folder' |
   readonly interrupt?: AbortSignal;
   /** Aborted: this process ends in good order, and the run goes on when another one resumes it. */
   readonly handOver?: AbortSignal;
+  /** Called with the summary as soon as it is written, while sites may still be downloading the result. */
+  readonly onSummary?: (summary: Summary) => void;
+  /** How long the host keeps serving the result and the dashboard after the run has ended. */
+  readonly lingerS?: number | undefined;
 }
+
+/** How long a site that said it would download the result is waited for while it downloads nothing. */
+const FETCH_IDLE_MS = 30_000;
+const POLL_MS = 1_000;
 
 /** A host of one run, from its first island to its report. @returns its summary, as written to the run's folder; undefined when it was handed over */
 export async function hostRun(options: HostRunOptions): Promise<Summary | undefined> {
-  const { source, stop, interrupt, handOver, emit } = options;
+  const { source, lingerS = 0 } = options;
+  try {
+    return await hostUntilOver(options);
+  } catch (error) {
+    if (!(error instanceof AlreadyFinished) || source.kind !== 'resume' || lingerS === 0) throw error;
+    return serveFinished(source.folder, options);
+  }
+}
+
+/** A certificate of the run's own stays with it, so that links to it outlast a move. */
+const openHost = (folder: string, options: HostRunOptions): Promise<RunHost> =>
+  RunHost.open({
+    ...options,
+    folder,
+    dataRoots: [],
+    isLasting: false,
+    emit: (_, line) => line.kind !== 'error' && options.emit(line),
+  });
+
+/** Serves the result of a run that finished earlier, at the address and with the certificate of its links. */
+async function serveFinished(folder: string, options: HostRunOptions): Promise<Summary> {
+  const summary = readJson<Summary>(path.join(folder, 'summary.json'))!;
+  const host = await openHost(folder, options);
+  try {
+    options.onSummary?.(summary);
+    await serveResult(host, path.basename(folder), [], options);
+    return summary;
+  } finally {
+    await host.close();
+  }
+}
+
+async function hostUntilOver(options: HostRunOptions): Promise<Summary | undefined> {
+  const { source, stop, interrupt, handOver } = options;
   // Whoever serves it already has the port as well: that is the better answer.
   if (source.kind === 'resume') refuseIfHosted(source.folder);
   await requireFreePort(options);
   const opened = await openRun(source, options.islands);
   let host: RunHost;
   try {
-    // A certificate of the run's own stays with it, so that links to it outlast a move.
-    const own = { folder: opened.folder, dataRoots: [], isLasting: false };
-    host = await RunHost.open({ ...options, ...own, emit: (_, line) => line.kind !== 'error' && emit(line) });
+    host = await openHost(opened.folder, options);
   } catch (error) {
     opened.unlock();
     throw error;
   }
   try {
     const run = await host.begin(opened);
+    const life = run.stage.kind === 'live' ? run.stage.life : undefined;
     const handedOver = new Promise<undefined>((resolve) => {
       const leave = (): void => resolve(undefined);
       // A run that is paused has its checkpoint already.
@@ -49,10 +95,36 @@ export async function hostRun(options: HostRunOptions): Promise<Summary | undefi
       );
       onceAborted(handOver, leave);
     });
-    return await Promise.race([run.concluded, handedOver]);
+    const summary = await Promise.race([run.concluded, handedOver]);
+    if (summary === undefined) return undefined;
+    options.onSummary?.(summary);
+    await serveResult(host, run.run, life?.resultFetchers() ?? [], options);
+    return summary;
   } finally {
     await host.close();
   }
+}
+
+/** Keeps the port open until the sites have the result, and for `lingerS`. Any request to end cuts both short. */
+async function serveResult(
+  host: RunHost,
+  run: string,
+  sites: ReturnType<RunLife['resultFetchers']>,
+  { stop, interrupt, handOver, emit, lingerS = 0 }: HostRunOptions,
+): Promise<void> {
+  const signal = AbortSignal.any([stop, interrupt, handOver].filter((each) => each !== undefined));
+  const say = (sentence: string): void => emit({ kind: 'notice', sentence });
+  const untilMs = performance.now() + 1000 * lingerS;
+  const missing = await host.results.waitFor(run, sites, FETCH_IDLE_MS, signal);
+  if (missing.length < sites.length) say(`${count(sites.length - missing.length, 'site')} downloaded the result`);
+  if (missing.length > 0)
+    say(
+      `the result did not reach ${severalOf(missing.map(({ island }) => island))}: send it (heliotrope runs share ${run}), or serve it again (heliotrope serve --resume ${run} --linger 24h)`,
+    );
+  if (lingerS === 0 || signal.aborted) return;
+  say(`serving the result for ${duration(lingerS)}; sites download it with: heliotrope site fetch LINK (Ctrl-C: exit)`);
+  while (!signal.aborted && performance.now() < untilMs)
+    await sleep(Math.min(POLL_MS, untilMs - performance.now()), undefined, { signal }).catch(() => {});
 }
 
 function onceAborted(signal: AbortSignal | undefined, act: () => void): void {

@@ -10,6 +10,7 @@ import { makeFolder } from '../files.ts';
 import type { MarketRules } from '../market/state.ts';
 import { PACKAGE_FOLDER, VERSION } from '../package.ts';
 import { RefusedForNow } from '../protocol/refusal.ts';
+import { RESULT_PATH } from '../protocol/result.ts';
 import { Grants } from './access/grants.ts';
 import { lineOf } from './api/answers/run.ts';
 import { hostApi } from './api/api.ts';
@@ -35,6 +36,7 @@ import { MarketHost, marketFolder } from './market/market-host.ts';
 import { type HostAddress, hostFolder, writeHostAddress } from './network/host-address.ts';
 import { HostPort, namesOf, type PortOptions } from './network/port.ts';
 import { pagesFolder } from './pages-folder.ts';
+import { ResultDownloads } from './result/result-downloads.ts';
 import { SharedCpu } from './run/costs.ts';
 import { type AwaitedRun, type OpenedRun, openRun } from './run/open-run.ts';
 import type { ServeLine } from './run/records.ts';
@@ -65,7 +67,7 @@ export interface RunHostOptions
 
 /** Where an island gives the model of a run, and what its coordinator answers itself. */
 const MODEL = /^\/v1\/runs\/([^/]+)\/model$/;
-const COORDINATOR = /^\/v1\/runs\/([^/]+)\/(?:model$|coordinator\/)/;
+const COORDINATOR = /^\/v1\/runs\/([^/]+)\/(?:model$|result(?:$|\/)|coordinator\/)/;
 
 /** How long the link is good that a run's start prints: whoever started it may be asleep when it is opened. */
 const LINK_S = 43_200;
@@ -76,6 +78,7 @@ export class RunHost implements Runs {
   readonly #runs = new Map<string, HostedRun>();
   readonly #ended: EndedRuns;
   readonly #grants: Grants;
+  readonly results: ResultDownloads;
   readonly #cpu = new SharedCpu();
   /** Which run a callback belongs to, whatever it came of: an error that nobody catches ends that run alone. */
   readonly #at = new AsyncLocalStorage<HostedRun>();
@@ -92,6 +95,12 @@ export class RunHost implements Runs {
     this.#options = options;
     this.#ended = new EndedRuns(options.runs, (run) => !this.#isHere(run) && this.#isOwn(run));
     this.#grants = new Grants(options.runs);
+    this.results = new ResultDownloads({
+      runs: options.runs,
+      isRunning: (run) => ['preparing', 'awaiting', 'live'].includes(this.#runs.get(run)?.stage.kind ?? ''),
+      letIn: (socket) => this.#port.listener.guard.letIn(socket),
+      pace: async (bytes) => options.up?.turn(bytes),
+    });
     const { cluster, isLasting } = options;
     if (cluster === undefined) return;
     this.#doors = new ClusterDoors(cluster);
@@ -160,6 +169,8 @@ export class RunHost implements Runs {
         } catch (error) {
           return answerLater(response, error);
         }
+        const [, ended, file] = (request.method === 'GET' && RESULT_PATH.exec(path)) || [];
+        if (ended !== undefined) return this.results.answer(request, response, ended, file);
         const run = request.method === 'PUT' ? MODEL.exec(path)?.[1] : undefined;
         if (run === undefined) await answer(request, response);
         else await answerGift(request, response, this.#takeModel(run, request));

@@ -19,6 +19,7 @@ export type Introduced = Pick<
   | 'evaluates'
   | 'place'
   | 'exchangesDirectly'
+  | 'fetchesResult'
   | 'upBitsPerS'
 >;
 
@@ -46,7 +47,9 @@ export async function helloOf(
     oldest: OLDEST_PROTOCOL,
     capabilities: CAPABILITIES.filter(
       (name) =>
-        (name !== 'files' || host.data.kind === 'shared') && (name !== 'gather' || host.exchangesDirectly === true),
+        (name !== 'files' || host.data.kind === 'shared') &&
+        (name !== 'gather' || host.exchangesDirectly === true) &&
+        (name !== 'result' || host.fetchesResult === true),
     ),
     island: name,
     key: identity.publicKey,

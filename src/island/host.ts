@@ -30,6 +30,8 @@ export interface IslandHost {
   readonly evaluates: boolean;
   /** Whether its connection gets payloads from other islands (`direct-exchange.ts`). */
   readonly exchangesDirectly?: boolean;
+  /** Whether it downloads the result of a finished run, where the host offers it. */
+  readonly fetchesResult?: boolean | undefined;
   /** Where it is, as its owner lets others know; nothing where he does not. */
   readonly place?: Place | undefined;
   /** The only terms on which it takes part; nothing where nobody has to approve any. */

@@ -84,6 +84,7 @@ export class IslandSession {
   #holdsOutOwn = false;
   /** Whether the run plans when its islands take power from the grid: others are told nothing of a home. */
   #runPlans = false;
+  #resultOf: string | undefined;
 
   constructor(host: IslandHost, connection: CoordinatorConnection, trainer: IslandTrainer, exchange: IslandExchange) {
     this.#host = host;
@@ -112,6 +113,11 @@ export class IslandSession {
   /** Whether it only answers a question, and trains nothing. */
   get isAsked(): boolean {
     return this.#state.work?.outer.secureAggregation?.whole === true;
+  }
+
+  /** The run whose host has agreed to a download of its result; undefined when it has not. */
+  get resultOf(): string | undefined {
+    return this.#resultOf;
   }
 
   /** The bytes of a fragment as it was merged, float32; undefined where it has another version. */
@@ -231,6 +237,7 @@ export class IslandSession {
   }
 
   #read(message: CoordinatorMessage): Told {
+    if (message.kind === 'admitted') this.#resultOf = message.capabilities.includes('result') ? message.run : undefined;
     if (message.kind !== 'welcome') return message;
     const { welcome, unknown } = readWelcome(message);
     if (this.#host.contract !== undefined) {

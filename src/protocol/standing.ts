@@ -55,6 +55,7 @@ export const REASONS = [
   'starts-soon',
   'rests-between-starts',
   'left',
+  'reviewed',
   'connection-lost',
   'lease-expired',
   'coordinator-restarted',
@@ -63,6 +64,9 @@ export const REASONS = [
   'run-is-over',
 ] as const;
 export type Reason = (typeof REASONS)[number];
+
+/** The `leaving` reason of `site review` and `site dry-run`. Released versions send exactly this text. */
+export const LEFT_AFTER_REVIEW = 'it has read what the run wants';
 
 const sentence = z.string().max(2_000);
 

@@ -16,6 +16,7 @@ export const OLDEST_PROTOCOL = 7;
  * regional: it averages with others of its region within a round, where a relay asks for that. Only islands say so.
  * files: it reads the run's own files on the disk that it shares with the coordinator. Only islands say so.
  * thin-link: over a thin link it packs its updates as it is asked, and trains on while one takes longer than a merge.
+ * result: the island downloads the result when the run has finished (`result.ts`), and the host waits for that.
  */
 export const CAPABILITIES = [
   'receipts',
@@ -27,6 +28,7 @@ export const CAPABILITIES = [
   'regional',
   'files',
   'thin-link',
+  'result',
 ] as const;
 
 export interface Versions {

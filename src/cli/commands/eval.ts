@@ -4,14 +4,17 @@ import path from 'node:path';
 import { HelioError } from '../../errors.ts';
 import { findModel } from '../../host/folder/find-model.ts';
 import { keptJobOf, parseRunFile, resolveJob } from '../../host/folder/run-file.ts';
+import { WITHHELD } from '../../host/run/shared-job.ts';
 import { asUsed, requireOwnModel, requireWeights, whyPartial } from '../../host/run/trained-model.ts';
-import { integer } from '../../host/words/format.ts';
+import { count, integer } from '../../host/words/format.ts';
+import { sanitized } from '../../host/words/terminal-text.ts';
 import { trainingOf } from '../../island/layout.ts';
 import { ownFiles, trustedFiles } from '../../island/node/data-files.ts';
 import { heldOutBatches } from '../../island/node/island-data.ts';
 import { checkText, heldOutOf, type Preparation } from '../../island/node/job-data.ts';
 import { openOwnExamples, openRunExamples, type SomeExamples } from '../../island/node/run-data.ts';
 import { stateFolder } from '../../island/node/state-folder.ts';
+import { namedData } from '../../island/own-data.ts';
 import type { Batch, BatchList } from '../../ml/data/batches.ts';
 import { textOf } from '../../ml/data/chat/conversation.ts';
 import type { Document } from '../../ml/data/corpus.ts';
@@ -23,8 +26,9 @@ import { openWeights } from '../../ml/models/hugging-face.ts';
 import { isLanguage, isRegression, type ModelConfig } from '../../ml/models/model.ts';
 import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import { Trainer } from '../../ml/training/trainer.ts';
+import { holdsOutOwn } from '../../protocol/job.ts';
 import type { Job } from '../../protocol/run-file.ts';
-import { type CommandContext, ENDING, print, printJson } from '../context.ts';
+import { type CommandContext, ENDING, print, printJson, tell } from '../context.ts';
 import { scratchFolder } from '../scratch-folder.ts';
 
 export interface EvalOptions {
@@ -55,10 +59,12 @@ export async function evaluate(run: string, options: EvalOptions, context: Comma
   const model = asUsed(folder, saved);
   const read = jobOf(folder, model, options.data);
   const job = { ...read, evaluation: { ...read.evaluation, tokens: options.tokens ?? read.evaluation.tokens } };
+  if (options.data === undefined) requireDataHere(job, run);
   const heldOut = isLanguage(model)
     ? await heldOutText(job, folder, options.data, model.contextLength)
     : await heldOutExamples(job, folder, options.data);
   const { parts, tokensPerCharacter } = heldOut;
+  if (options.data === undefined && holdsOutOwn(job)) checkHostExamples(job, run, parts[0]!.batches);
   // Tokenizing, which holds whoever else would be called, is over: from here on a request to end is heard, and ends in good order.
   for (const signal of ENDING) process.once(signal, () => process.exit(130));
   const trainer = await Trainer.create(
@@ -102,18 +108,47 @@ export async function evaluate(run: string, options: EvalOptions, context: Comma
     );
   else if (r2 !== null)
     print(
-      `mean squared error ${loss.toPrecision(6)} in the target's units · R² ${r2.toFixed(4)} · ${integer(tokens)} examples`,
+      `mean squared error ${loss.toPrecision(6)} in the target's units · R² ${r2.toFixed(4)} · ${count(tokens, 'example')}`,
     );
   else
     print(
-      `loss ${loss.toFixed(4)} nats an example · ${((100 * (correct ?? 0)) / tokens).toFixed(2)} % right · ${integer(tokens)} examples`,
+      `loss ${loss.toFixed(4)} nats an example · ${((100 * (correct ?? 0)) / tokens).toFixed(2)} % right · ${count(tokens, 'example')}`,
     );
   if (!context.json && files.length > 1)
     for (const { file, accuracy, ...part } of files)
       print(
-        `  ${file}: loss ${part.loss.toPrecision(4)}${accuracy === undefined ? '' : ` · ${(100 * accuracy).toFixed(2)} % right`} · ${integer(part.tokens)} examples`,
+        `  ${file}: loss ${part.loss.toPrecision(4)}${accuracy === undefined ? '' : ` · ${(100 * accuracy).toFixed(2)} % right`} · ${count(part.tokens, 'example')}`,
       );
   return 0;
+}
+
+/** A shared result names no data: they stayed with the host. */
+function requireDataHere(job: Job, run: string): void {
+  if (!namedData(job).includes(WITHHELD)) return;
+  throw new HelioError(
+    'HELIO-1006',
+    `${run} is a shared model, which holds no data to evaluate it on.`,
+    `Name your own: \`heliotrope eval ${run} --data FILE\`.`,
+  );
+}
+
+/** With fewer held-out examples, the host's file of a federation only describes the columns. */
+const MIN_HOST_EXAMPLES = 10;
+
+/** In a federation the held-out data are at the sites, and the host's own file may be invented. */
+function checkHostExamples(job: Job, run: string, batches: BatchList): void {
+  const examples = [...batches].reduce((sum, batch) => sum + batch.count, 0);
+  const source = `${count(examples, 'example')} held out from the host's ${namedData(job)
+    .map((file) => path.basename(file))
+    .join(', ')}`;
+  const remedy = `For the sites' scores: \`heliotrope status ${run}\`. For data on this machine: \`heliotrope eval ${run} --data FILE\`.`;
+  if (examples < MIN_HOST_EXAMPLES)
+    throw new HelioError(
+      'HELIO-1006',
+      `The data of ${run} are private, and ${source} cannot measure its model.`,
+      remedy,
+    );
+  tell(sanitized(`Evaluating on ${source}, not on the sites' data. ${remedy}`));
 }
 
 /** What a run was told; of a model from elsewhere, which has no run, what is needed to read other text with it. */

@@ -4,12 +4,12 @@ import path from 'node:path';
 import { HelioError } from '../../errors.ts';
 import { keptIdentity } from '../../host/folder/identity-file.ts';
 import { keptJobOf } from '../../host/folder/run-file.ts';
+import { nameIn } from '../../host/folder/run-identity.ts';
 import { linkByCode, type Search } from '../../host/lan/by-code.ts';
 import { type FoundRun, findRuns } from '../../host/lan/discovery.ts';
 import { CODE_PATTERN } from '../../host/lan/join-code.ts';
 import { sanitized } from '../../host/words/terminal-text.ts';
 import { requireApproved, type Terms } from '../../island/contract.ts';
-import type { CoordinatorConnection } from '../../island/host.ts';
 import { answeredIn } from '../../island/node/answered-file.ts';
 import { AuditFile } from '../../island/node/audit-file.ts';
 import type { OpenSite } from '../../island/node/owner/open-site.ts';
@@ -29,6 +29,7 @@ import { type LinkOptions, openIslandLink } from '../island-link.ts';
 import { routesOf } from '../routes.ts';
 import { openSimulatedHome } from '../simulated-home.ts';
 import { readSiteFile } from '../site-file.ts';
+import { saveResult } from '../site-result.ts';
 import { readContract } from './site.ts';
 
 export interface JoinOptions extends LinkOptions {
@@ -45,6 +46,8 @@ export interface JoinOptions extends LinkOptions {
   readonly at?: readonly string[];
   readonly patience: number;
   readonly evaluate: boolean;
+  /** False: the result of a federation is not downloaded at its end. */
+  readonly fetch?: boolean;
   readonly parent?: boolean;
   readonly quiet?: boolean;
   readonly trace?: string;
@@ -120,13 +123,24 @@ export async function join(
   }
   const home = await opening;
   const ownLink = openIslandLink(options, home?.linkCaps, log);
+  const routes = routesOf(link, options.uplink ?? [], options.streams);
+  const audit =
+    approved === undefined ? undefined : openAudit(path.join(islandFolder(approved.run), 'audit.jsonl'), log);
+  let result: string | null = null;
+  const fetchResult = async (run: string): Promise<void> => {
+    const out = path.resolve(islandFolder(run), `result-${run}`);
+    const onRequest = (at: string, authorization: string): void =>
+      audit?.add({ kind: 'get-result', path: at }, at.length + authorization.length);
+    const from = { routes, run, name: link.run ?? nameIn(run), identity, down: ownLink.down };
+    result = await saveResult({ ...from, out, signal: controller.signal, onRequest }, log);
+  };
   const ending = await runIsland({
     link: ownLink,
     rules: home?.governor,
     books: home?.books,
     onBytes: home?.onBytes,
     place: home?.place,
-    routes: routesOf(link, options.uplink ?? [], options.streams),
+    routes,
     name,
     identity,
     invitation,
@@ -142,7 +156,9 @@ export async function join(
     traceFile: options.trace,
     listen: options.listen === false ? undefined : (options.listen ?? 0),
     signal: controller.signal,
-    ...(approved === undefined ? {} : audited(approved, path.join(islandFolder(approved.run), 'audit.jsonl'), log)),
+    fetchResult: access.kind === 'own' && options.fetch !== false ? fetchResult : undefined,
+    contract: approved,
+    over: (connection) => audit?.over(connection) ?? connection,
   }).finally(() => {
     ownLink.close();
     return home?.close();
@@ -150,7 +166,7 @@ export async function join(
   const isStopped = ending === 'interrupted' && controller.signal.aborted;
   const stopped = isRevoked ? 'stopped, as its approval was taken back' : 'stopped; the same command joins again';
   log(isStopped ? stopped : `the run is over for this island: ${ending}`);
-  if (context.json) printJson({ island: name, ending });
+  if (context.json) printJson({ island: name, ending, ...(result === null ? {} : { result }) });
   return ending === 'failed' ? 1 : isStopped ? 130 : 0;
 }
 
@@ -176,10 +192,10 @@ function onRevoked(file: string, { publicKey }: Identity, leave: () => void): vo
 }
 
 /** Who has approved what leaves the house can also see what did. */
-function audited(contract: Terms, file: string, say: (sentence: string) => void) {
+function openAudit(file: string, say: (sentence: string) => void): AuditFile {
   const audit = new AuditFile(file, () => Date.now() / 1000);
   say(`all that it sends is written down: heliotrope site audit ${file}`);
-  return { contract, over: (connection: CoordinatorConnection) => audit.over(connection) };
+  return audit;
 }
 
 async function openHome(

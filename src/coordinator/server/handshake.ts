@@ -194,7 +194,9 @@ export class Handshake {
         'It joins the run itself.',
       );
     const leaseMs = leaseOf(hello.host, settings.leaseMs);
-    const own: readonly string[] = CAPABILITIES;
+    // Sites of a federation get the model, unless each has its own.
+    const offersResult = job.data.private && job.model.personal === undefined;
+    const own: readonly string[] = CAPABILITIES.filter((name) => name !== 'result' || offersResult);
     peer.stage = 'admitted';
     peer.name = hello.island;
     peer.key = hello.key;

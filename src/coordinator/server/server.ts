@@ -9,6 +9,7 @@ import type { Reception } from '../../protocol/frame.ts';
 import type { LinkQuality } from '../../protocol/link-quality.ts';
 import type { IslandMessage } from '../../protocol/messages.ts';
 import { refusal } from '../../protocol/refusal.ts';
+import { LEFT_AFTER_REVIEW } from '../../protocol/standing.ts';
 import { backIn } from '../absence.ts';
 import { requireMasking } from '../admission.ts';
 import type { Effect } from '../events.ts';
@@ -258,6 +259,14 @@ export class RunServer {
     return this.#ended.promise;
   }
 
+  /** The connected islands that will download the result when the run has finished. */
+  get resultFetchers(): readonly { readonly island: string; readonly key: string }[] {
+    return [...this.#peers.islands].flatMap((island) => {
+      const peer = this.#peers.of(island);
+      return peer?.capabilities.includes('result') === true ? [{ island, key: peer.key }] : [];
+    });
+  }
+
   /** What it counts, for Prometheus. */
   get metrics(): RunMetrics {
     return this.#metrics;
@@ -472,7 +481,12 @@ export class RunServer {
         return this.#machine.take({ ...message, island, host, atS: this.#options.nowS() });
       }
       case 'leaving':
-        this.#machine.take({ kind: 'left', island, reason: message.reason });
+        this.#machine.take({
+          kind: 'left',
+          island,
+          reason: message.reason,
+          ...(message.reason === LEFT_AFTER_REVIEW ? { because: 'reviewed' } : {}),
+        });
         return peer.socket.close(1000);
       case 'ready':
         // Before it is asked for anything.

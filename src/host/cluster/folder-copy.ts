@@ -35,7 +35,7 @@ const SMALL_BYTES = 2 ** 15;
 /** Logs grow all the time. They are copied before each checkpoint: whoever goes on from there writes down what was merged since. */
 const isLog = (file: string): boolean => /\.(jsonl|log)$/.test(file) && file !== 'invitations.jsonl';
 
-const BESIDE = /^(run\.admin|invitations\.jsonl|(members|checks|homes|rental)\.json)$/;
+const BESIDE = /^(run\.admin|invitations\.jsonl|(members|checks|homes|rental|recipients)\.json)$/;
 const placeOf = (folder: string, file: string): string =>
   isRunSecret(file) ? secretFile(folder, file) : path.join(folder, file);
 const isCopied = (file: string): boolean =>

@@ -33,6 +33,9 @@ export interface Begun {
   readonly aggregation: WorkerAggregation;
 }
 
+/** A resumed run has nothing left to train. */
+export class AlreadyFinished extends HelioError {}
+
 /**
  * A run's state and tensors: of a new one as it begins, of another as its store has them, from the newest checkpoint and every merge that was
  * committed after it.
@@ -43,7 +46,7 @@ export async function beginRun({ prepared, folder, store, blobs, settings, resum
   const history = await store.history();
   const recovery = recover(history);
   if (recovery !== undefined && isFinished(settings, recovery) && isReported(folder)) {
-    throw new HelioError(
+    throw new AlreadyFinished(
       'HELIO-1005',
       `${folder} is finished: it is at ${stepText(runStepOf(recovery.state), settings.steps)}.`,
       `To train longer, raise ${ruleOf(settings)} in its run.yaml and resume again.`,

@@ -30,6 +30,8 @@ import { lanHost } from '../lan/lan-host.ts';
 import { brokenLinks, lastServed, type Served, standingLink } from '../network/addresses.ts';
 import type { HostPort } from '../network/port.ts';
 import { questionNotices } from '../question/question-words.ts';
+import { byProduct } from '../report/by-product.ts';
+import { writeRecipients } from '../result/recipients.ts';
 import { beginRun } from './begin-run.ts';
 import { conclude } from './conclude.ts';
 import { CostCounter, earlierCosts, hasCosts, type Since } from './costs.ts';
@@ -83,6 +85,8 @@ export interface RunLife {
   readonly served: Served;
   /** A link that islands join with. */
   readonly invitation: string;
+  /** The sites that were connected when the run finished, and said that they would download its result. */
+  readonly resultFetchers: () => RunServer['resultFetchers'];
   /** Its summary; undefined when it was handed over. Rejects with what it failed of. */
   readonly over: Promise<Summary | undefined>;
   /** It stops with a checkpoint, and its islands end. */
@@ -181,7 +185,8 @@ async function begin(
   // Islands that `train` starts read the files themselves.
   if (!port.isLocal) shards?.prepareAll();
   const checks = beginChecks({ run, prepared, folder, say });
-  const server = RunServer.begin(
+  let resultFetchers: RunServer['resultFetchers'] = [];
+  const server: RunServer = RunServer.begin(
     {
       run,
       names: [name],
@@ -217,6 +222,8 @@ async function begin(
       onRecord: (record, trafficOf) => {
         journal.record(record, trafficOf);
         checkpoints.saw(record);
+        // Islands are told next, and then disconnect.
+        if (record.kind === 'phase' && record.phase === 'finished') resultFetchers = server.resultFetchers;
       },
       onSave: async () => {
         // A replay begins from here: what was merged before is written down for good.
@@ -287,6 +294,7 @@ async function begin(
     identity,
     served,
     invitation,
+    resultFetchers: () => resultFetchers,
     journal,
     aggregation,
     shards,
@@ -309,8 +317,14 @@ type Leaving = 'handed-over' | 'interrupted';
 async function live(parts: Parts, left: Promise<Leaving>): Promise<Summary | undefined> {
   const { opened, server, store, costs, journal, aggregation, shards, checks, hide, checkpoints } = parts;
   let isOver = false;
-  const concluded = async (ending: Ending): Promise<Summary> =>
-    conclude(opened, server, await aggregation.takeResult(), ending, costs, parts.say);
+  const concluded = async (ending: Ending): Promise<Summary> => {
+    const summary = await conclude(opened, server, await aggregation.takeResult(), ending, costs, parts.say);
+    if (opened.prepared.job.data.private)
+      await byProduct('the list of sites that may download the result', parts.say, () =>
+        writeRecipients(opened.folder, server.state),
+      );
+    return summary;
+  };
   try {
     const ending = await Promise.race([server.ended, left]).finally(() => checkpoints.close());
     isOver = typeof ending !== 'string';

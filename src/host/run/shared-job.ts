@@ -4,7 +4,7 @@ import type { Job } from '../../protocol/run-file.ts';
 import { hubNameOf } from '../hub-model.ts';
 
 /** What stands for a file of the host's. */
-const WITHHELD = 'withheld';
+export const WITHHELD = 'withheld';
 
 /**
  * The job as islands are told it: without where the host keeps things. They get their data from the coordinator, or have their own; of a base, weights and a tokenizer,

@@ -1,6 +1,8 @@
 import { bitRate } from '../../protocol/link-quality.ts';
+import { LEFT_AFTER_REVIEW } from '../../protocol/standing.ts';
 import { thinWords } from '../../protocol/thin-link.ts';
 import type { CodeTried } from '../lan/opaque-server.ts';
+import { limitedWords } from '../report/quality.ts';
 import type { LiveRecord } from '../run/records.ts';
 import { count, integer, severalOf } from './format.ts';
 import { sanitized } from './terminal-text.ts';
@@ -18,6 +20,7 @@ function sentenceOf(record: LiveRecord): string | undefined {
     case 'island':
       // Before a run begins it waits for the others.
       if (record.reason === 'ready') return `${record.island} is ready`;
+      if (record.reason === LEFT_AFTER_REVIEW) return `${record.island} has reviewed the run, and has not joined yet`;
       return `${record.island} is ${record.status}${record.reason === 'new' ? '' : `: ${record.reason}`}`;
     case 'merge': {
       const spent = record.epsilon === undefined ? '' : `; ε is ${record.epsilon.toFixed(2)} now`;
@@ -25,7 +28,7 @@ function sentenceOf(record: LiveRecord): string | undefined {
       return `merged at step ${record.runStep} (fragment ${record.fragment}, version ${record.version}): ${who}${without(record.missing)}${spent}`;
     }
     case 'evaluation':
-      return `validation loss ${record.loss.toFixed(4)}${record.accuracy === undefined ? '' : `, ${(100 * record.accuracy).toFixed(1)} % right`} at step ${record.runStep} (${integer(record.tokens)} held-out targets of the run)`;
+      return `validation loss ${record.loss.toFixed(4)}${record.accuracy === undefined ? '' : `, ${(100 * record.accuracy).toFixed(1)} % right`} at step ${record.runStep} (${integer(record.tokens)} held-out targets of the run)${record.limited === undefined ? '' : `; ${limitedWords(record.limited)}`}`;
     case 'checkpoint':
       return `checkpoint ${record.checkpoint} is complete at step ${record.runStep}${without(record.missing)}`;
     case 'took-records':

@@ -22,7 +22,7 @@ import type { FilesBeside } from '../../ml/data/tokenizer/special-tokens.ts';
 import { loadTokenizer, type Tokenizer, withEndOfText } from '../../ml/data/tokenizer.ts';
 import { unpackFiles } from '../../ml/data/unpack.ts';
 import { filesBeside } from '../../ml/models/tokenizer-files.ts';
-import { heldOutShare } from '../../protocol/job.ts';
+import { heldOutShare, holdsOutOwn } from '../../protocol/job.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import type { DataSizes } from '../layout.ts';
 import { fetchNamed, trustedFiles } from './data-files.ts';
@@ -114,7 +114,8 @@ async function prepareExamples(job: Job, folder: string, given: Preparation | un
   const { set, layout, channels } = await readExamples(job, trustedFiles(job, folder), given);
   const { training, validation } = splitExamples(set.count, heldOutShare(job));
   checkExamples(training, 'The training part');
-  checkExamples(validation, 'The held-out part');
+  // With private data each site holds out its own examples, and the host's file may only describe the columns.
+  if (!holdsOutOwn(job)) checkExamples(validation, 'The held-out part');
   const known = given !== undefined && given.kind !== 'text' ? given : undefined;
   // A pixel alone may be black but for a few images, which would dazzle a perceptron: pixels are scaled together.
   const groups = channels ?? set.shape.reduce((product, d) => product * d, 1);

@@ -3,6 +3,7 @@ import { type Fragment, fragmentsIn } from '../../outer/fragments.ts';
 import { decodeFloats } from '../../protocol/frame.ts';
 import { contentHash } from '../../protocol/hash.ts';
 import type { Job } from '../../protocol/run-file.ts';
+import { LEFT_AFTER_REVIEW } from '../../protocol/standing.ts';
 import type { Terms } from '../contract.ts';
 import { helloOf, type Introduced } from '../hello.ts';
 import type { IslandHost } from '../host.ts';
@@ -95,7 +96,7 @@ async function read(
         if (content.kind === 'global') came.parameters[content.fragment] = decodeFloats(payload);
         if (came.welcome === undefined || !isEnough(came)) continue;
         hasRead = true;
-        connection.send({ kind: 'leaving', reason: 'it has read what the run wants' });
+        connection.send({ kind: 'leaving', reason: LEFT_AFTER_REVIEW });
         const { base, parameters } = came;
         const model = { fragments: fragmentsIn(came.welcome.manifest), parameters, base };
         return { ...(await offerOf(came.welcome, came.preparation!)), ...(parameters.length > 0 ? { model } : {}) };

@@ -61,6 +61,8 @@ export interface NodeIslandOptions {
   readonly signal: AbortSignal;
   /** The only terms on which it takes part. */
   readonly contract?: Terms | undefined;
+  /** Downloads the result of a finished run. Called only when the host offers it. */
+  readonly fetchResult?: ((run: string) => Promise<void>) | undefined;
   /** Wraps the connection to the coordinator: to write down what is sent, or for tests. */
   readonly over?: (connection: CoordinatorConnection) => CoordinatorConnection;
 }
@@ -111,6 +113,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     data: options.data,
     evaluates: options.evaluates,
     exchangesDirectly,
+    fetchesResult: options.fetchResult !== undefined,
     place: options.place,
     contract: options.contract,
     rules: options.rules,
@@ -156,6 +159,11 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     const own = ending === 'finished' ? await trainer.keep() : null;
     if (own !== null)
       options.log(`its own model, whose last layer never left this machine: ${own} · heliotrope eval ${own}`);
+    if (ending === 'finished' && session.resultOf !== undefined) {
+      // The host writes the result after islands have disconnected, and must not be dialled again meanwhile.
+      connection.close();
+      await options.fetchResult?.(session.resultOf);
+    }
     return ending;
   } catch (error) {
     session.leave(leaveReason(error));

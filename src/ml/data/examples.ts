@@ -87,7 +87,7 @@ export const rowsByNumber = (set: ExampleRows, rows: Uint32Array): ExampleReader
 
 /** At most `most` rows, evenly spread; rows that pad the last batch are masked. */
 export function exampleEvaluationBatches(set: ExampleRows, rows: Uint32Array, batch: number, most: number): BatchList {
-  const count = Math.max(1, Math.min(rows.length, most));
+  const count = Math.min(rows.length, Math.max(1, most));
   const chosen = Array.from({ length: count }, (_, i) => rows[Math.floor((i * rows.length) / count)]!);
   return batchList(Math.ceil(count / batch), (b) => exampleBatch(set, chosen.slice(b * batch, (b + 1) * batch), batch));
 }

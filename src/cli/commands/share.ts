@@ -1,0 +1,88 @@
+import { constants, copyFileSync, existsSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs';
+import path from 'node:path';
+import { explainSystemError, HelioError } from '../../errors.ts';
+import { makeFolder, writeWhole } from '../../files.ts';
+import { keptIdentity } from '../../host/folder/identity-file.ts';
+import { keptJobOf } from '../../host/folder/run-file.ts';
+import { findRun } from '../../host/folder/run-folder.ts';
+import { nameIn } from '../../host/folder/run-identity.ts';
+import { refuseIfHosted } from '../../host/folder/run-lock.ts';
+import { resultFiles, usageOf } from '../../host/result/result-files.ts';
+import { fetchResult } from '../../island/node/fetch-result.ts';
+import { stateFolder } from '../../island/node/state-folder.ts';
+import { readLink, runInvitedTo } from '../../protocol/invitation.ts';
+import { type CommandContext, print, printJson, stopSignal } from '../context.ts';
+import { routesOf } from '../routes.ts';
+
+/** The two ways in which a run's result reaches others: the host writes it into a folder, or a site downloads it. */
+
+export interface ShareOptions {
+  readonly out?: string;
+}
+
+export interface FetchOptions extends ShareOptions {
+  readonly state?: string;
+  readonly patience: number;
+}
+
+/** `runs share`: writes a folder with a run's model, and without keys, logs or the scores of sites. */
+export async function shareRun(run: string, options: ShareOptions, context: CommandContext): Promise<number> {
+  const folder = findRun(context.runs, run);
+  const files = resultFiles(folder);
+  // A run that was resumed still has its earlier model.
+  refuseIfHosted(folder);
+  const out = newFolder(options.out ?? `${keptJobOf(folder).name}-result`);
+  const part = `${path.resolve(out)}.${process.pid}.tmp`;
+  try {
+    makeFolder(part);
+    for (const each of files)
+      if ('file' in each) copyFileSync(each.file, path.join(part, each.name), constants.COPYFILE_FICLONE);
+      else writeWhole(path.join(part, each.name), each.text);
+    rmSync(out, { recursive: true, force: true });
+    renameSync(part, out);
+  } catch (error) {
+    rmSync(part, { recursive: true, force: true });
+    throw explainSystemError(error, `write ${out}`);
+  }
+  const names = files.map(({ name }) => name);
+  report(out, names, context);
+  if (!context.json) print('It holds no keys and no scores of sites, so it can be sent to others.');
+  return 0;
+}
+
+/** `site fetch`: downloads the result of a run that this site took part in. */
+export async function fetchRun(link: string, options: FetchOptions, context: CommandContext): Promise<number> {
+  const read = readLink(link);
+  const run = runInvitedTo(read.invitation ?? '');
+  if (run === undefined)
+    throw new HelioError('HELIO-1006', 'The link has no invitation.', 'Give the whole link; it may have expired.');
+  const key = path.join(options.state ?? stateFolder(context.environment), 'island.key');
+  if (!existsSync(key))
+    throw new HelioError('HELIO-1006', `${key} does not exist.`, 'Give the --state folder that this site joined with.');
+  const name = read.run ?? nameIn(run);
+  const out = newFolder(options.out ?? `${path.basename(name)}-result`);
+  const signal = stopSignal();
+  const [routes, identity] = [routesOf(read, []), await keptIdentity(key)];
+  try {
+    report(out, await fetchResult({ routes, run, name, identity, out, patienceS: options.patience, signal }), context);
+    return 0;
+  } catch (error) {
+    if (signal.aborted) return 130;
+    throw error;
+  }
+}
+
+/** Files that are there already would be overwritten, or sent along by mistake. */
+function newFolder(out: string): string {
+  const found = statSync(out, { throwIfNoEntry: false });
+  const isFree = found === undefined || (found.isDirectory() && readdirSync(out).length === 0);
+  if (isFree && path.resolve(out) !== process.cwd()) return out;
+  throw new HelioError('HELIO-1006', `${out} exists already.`, 'Remove it, or name a new folder with --out.');
+}
+
+function report(out: string, files: readonly string[], context: CommandContext): void {
+  if (context.json) return printJson({ out: path.resolve(out), files });
+  print(`${out}: ${files.join(', ')}`);
+  const usage = files.includes('run.yaml') ? usageOf(keptJobOf(out), out) : undefined;
+  if (usage !== undefined) print(`To evaluate it: ${usage}`);
+}

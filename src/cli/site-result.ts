@@ -1,0 +1,28 @@
+import { HelioError } from '../errors.ts';
+import { type FetchResultOptions, fetchResult } from '../island/node/fetch-result.ts';
+
+/** The host writes the model after it has told islands that the run is over, which takes minutes for a large one. */
+const SAVING_S = 900;
+
+/**
+ * Downloads the result at the end of `join`. A failure is reported and does not fail the site: its work is done.
+ *
+ * @returns the folder of the result, or null
+ */
+export async function saveResult(
+  options: Omit<FetchResultOptions, 'patienceS'>,
+  say: (sentence: string) => void,
+): Promise<string | null> {
+  const { out, signal } = options;
+  try {
+    const files = await fetchResult({ ...options, patienceS: SAVING_S });
+    if (files.includes('answer.json')) say(`the answer is in ${out}`);
+    else say(`the trained model is downloaded; to evaluate it: heliotrope eval ${out} --data YOUR_DATA`);
+    return out;
+  } catch (error) {
+    if (!signal.aborted && !(error instanceof HelioError)) throw error;
+    const why = signal.aborted ? 'The result was not downloaded.' : (error as HelioError).message;
+    say(`${why} To try again: heliotrope site fetch LINK`);
+    return null;
+  }
+}

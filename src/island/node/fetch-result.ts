@@ -1,0 +1,156 @@
+import { createWriteStream, renameSync, rmSync, statfsSync } from 'node:fs';
+import path from 'node:path';
+import { text } from 'node:stream/consumers';
+import { pipeline } from 'node:stream/promises';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { z } from 'zod';
+import { explainSystemError, HelioError } from '../../errors.ts';
+import { makeFolder } from '../../files.ts';
+import type { Identity } from '../../protocol/identity.ts';
+import { type ResultList, resultAuthorization, resultListSchema, resultPath } from '../../protocol/result.ts';
+import type { LinkTurns } from '../../turns.ts';
+import type { Route } from '../route-search.ts';
+import { DataRequests } from './data-requests.ts';
+
+export interface FetchResultOptions {
+  readonly routes: readonly Route[];
+  /** The run's identity, and the name that paths call it by. */
+  readonly run: string;
+  readonly name: string;
+  readonly identity: Identity;
+  /** The folder to create. One that exists is replaced when the download is complete. */
+  readonly out: string;
+  /** How long to wait while the host answers that the run has not ended. */
+  readonly patienceS: number;
+  readonly signal: AbortSignal;
+  /** The cap of the downlink, if any. */
+  readonly down?: LinkTurns | undefined;
+  /** Called before each request is sent, for the audit log. */
+  readonly onRequest?: ((path: string, authorization: string) => void) | undefined;
+}
+
+const RETRY_MS = 500;
+/** Attempts over all routes, when connections fail or break. */
+const ATTEMPTS = 3;
+const MAX_JSON_BYTES = 2 ** 21;
+const problemSchema = z.object({ detail: z.string().max(500), remedy: z.string().max(500) });
+
+/**
+ * Downloads the result of an ended run, completely or not at all.
+ *
+ * @returns the names of its files
+ * @throws HelioError HELIO-4002 when no host answers, HELIO-4003 when it refuses, HELIO-4004 when its list is
+ * invalid, HELIO-3002 to 3004 when the files cannot be written
+ */
+export async function fetchResult(options: FetchResultOptions): Promise<readonly string[]> {
+  let failure: unknown;
+  for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
+    if (attempt > 0) await sleep(RETRY_MS);
+    for (const route of options.routes) {
+      options.signal.throwIfAborted();
+      const requests = new DataRequests([route], options.down);
+      const close = (): void => requests.close();
+      options.signal.addEventListener('abort', close);
+      try {
+        return await download(requests, options);
+      } catch (error) {
+        if (error instanceof HelioError) throw error;
+        failure = error;
+      } finally {
+        options.signal.removeEventListener('abort', close);
+        close();
+      }
+    }
+  }
+  throw new HelioError(
+    'HELIO-4002',
+    `The result of ${options.name} could not be downloaded (${failure instanceof Error ? failure.message : failure}).`,
+    `Ask its host to serve it again (\`heliotrope serve --resume ${options.name} --linger 24h\`), or to send it (\`heliotrope runs share ${options.name}\`).`,
+    { cause: failure },
+  );
+}
+
+async function download(requests: DataRequests, options: FetchResultOptions): Promise<readonly string[]> {
+  const { data: list } = resultListSchema.safeParse(await readJson(await get(requests, options)));
+  if (list === undefined)
+    throw new HelioError('HELIO-4004', "The host's list of result files is not valid.", 'Nothing was saved.');
+  const part = onDisk(options.out, () => createPart(options.out, list));
+  try {
+    for (const { name, bytes } of list.files) await save(await get(requests, options, name), part, name, bytes);
+    onDisk(options.out, () => {
+      rmSync(options.out, { recursive: true, force: true });
+      renameSync(part, options.out);
+    });
+    return list.files.map(({ name }) => name);
+  } finally {
+    rmSync(part, { recursive: true, force: true });
+  }
+}
+
+function onDisk<T>(place: string, work: () => T): T {
+  try {
+    return work();
+  } catch (error) {
+    throw explainSystemError(error, `write ${place}`);
+  }
+}
+
+/** A temporary folder beside `out`, on a disk that has room. */
+function createPart(out: string, { files }: ResultList): string {
+  const parent = path.dirname(path.resolve(out));
+  makeFolder(parent);
+  const { bavail, bsize } = statfsSync(parent);
+  const bytes = files.reduce((sum, file) => sum + file.bytes, 0);
+  if (bytes > bavail * bsize)
+    throw new HelioError(
+      'HELIO-3002',
+      `The result has ${bytes} bytes, and ${parent} has room for ${bavail * bsize}.`,
+      'Free some space, then: `heliotrope site fetch LINK`.',
+    );
+  const part = `${path.resolve(out)}.${process.pid}.tmp`;
+  makeFolder(part);
+  return part;
+}
+
+async function get(requests: DataRequests, options: FetchResultOptions, file?: string): Promise<Response> {
+  const at = resultPath(options.name, file);
+  const untilMs = performance.now() + 1000 * options.patienceS;
+  for (;;) {
+    const authorization = await resultAuthorization(options.identity, options.run, Date.now() / 1000);
+    options.onRequest?.(at, authorization);
+    const response = await requests.get(at, { authorization });
+    if (response.status === 200) return response;
+    const { data: problem } = problemSchema.safeParse(await readJson(response));
+    if ([429, 503].includes(response.status) && performance.now() < untilMs)
+      await sleep(RETRY_MS, undefined, { signal: options.signal });
+    // A relay or a proxy answers in other words: the next route may reach the host.
+    else if (problem === undefined) throw new Error(`HTTP ${response.status}`);
+    else throw new HelioError('HELIO-4003', `The host answers: ${problem.detail}`, problem.remedy);
+  }
+}
+
+async function* limited(response: Response, maxBytes: number): AsyncGenerator<Uint8Array> {
+  let bytes = 0;
+  for await (const chunk of response.body ?? []) {
+    bytes += chunk.length;
+    if (bytes > maxBytes) throw new Error('the answer is longer than announced');
+    yield chunk;
+  }
+}
+
+async function readJson(response: Response): Promise<unknown> {
+  const body = await text(limited(response, MAX_JSON_BYTES));
+  try {
+    return JSON.parse(body);
+  } catch {
+    return undefined;
+  }
+}
+
+async function save(response: Response, folder: string, name: string, bytes: number): Promise<void> {
+  const file = createWriteStream(path.join(folder, name));
+  await pipeline(limited(response, bytes), file).catch((error: NodeJS.ErrnoException) => {
+    throw /^(ENOSPC|EDQUOT|EACCES|EROFS)$/.test(error.code ?? '') ? explainSystemError(error, `write ${name}`) : error;
+  });
+  if (file.bytesWritten !== bytes) throw new Error(`${name} has ${file.bytesWritten} of ${bytes} bytes`);
+}

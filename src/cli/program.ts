@@ -40,6 +40,7 @@ import type { ReviewOptions } from './commands/review.ts';
 import type { RunOptions } from './commands/run.ts';
 import type { SampleCommandOptions } from './commands/sample.ts';
 import type { ServeOptions } from './commands/serve.ts';
+import type { FetchOptions, ShareOptions } from './commands/share.ts';
 import type { SimulateOptions } from './commands/simulate.ts';
 import type { TokenOptions } from './commands/token.ts';
 import type { TrainOptions } from './commands/train.ts';
@@ -70,6 +71,7 @@ const { relay } = late(() => import('./commands/relay.ts'));
 const { review } = late(() => import('./commands/review.ts'));
 const { rules } = late(() => import('./commands/rules.ts'));
 const { change, list, submit } = late(() => import('./commands/run.ts'));
+const { fetchRun, shareRun } = late(() => import('./commands/share.ts'));
 const { runSecrets } = late(() => import('./commands/run-secrets.ts'));
 const { runs } = late(() => import('./commands/runs.ts'));
 const { sample } = late(() => import('./commands/sample.ts'));
@@ -194,6 +196,7 @@ export function buildProgram(finish: (status: number) => void): Command {
     .option(...islands)
     .option('--resume <run>', 'resume an interrupted run from its last checkpoint')
     .option('--wait <seconds>', 'how long to wait while no island is connected', number(1, 1e7), 3_600)
+    .option('--linger <time>', 'after the run has ended, keep serving its result and dashboard: 30m, 24h', duration)
     .option('--lease <seconds>', 'silence after which an island counts as gone', number(1, 3_600), 15)
     .option('--no-lan', 'do not announce the run on the local network')
     .option('--store <url>', "postgres://USER@HOST:PORT/DATABASE for the run's events; default: a file in its folder")
@@ -296,6 +299,7 @@ export function buildProgram(finish: (status: number) => void): Command {
     )
     .option('--patience <seconds>', 'how long to retry when no coordinator answers', number(0, 1e7), 3_600)
     .option('--no-evaluate', 'never validate the model for the run')
+    .option('--no-fetch', 'do not download the trained model when a run on private data finishes')
     .option('--parent', 'stop when stdin is closed')
     .option('--quiet', 'print errors only')
     .option('--trace <file>', "write this island's timeline to this file, for ui.perfetto.dev")
@@ -359,6 +363,13 @@ export function buildProgram(finish: (status: number) => void): Command {
     .command('revoke <contract>')
     .description('take an approval back; a site that takes part by it leaves')
     .action(async (file: string) => finish(await revoke(file, context())));
+  site
+    .command('fetch <link>')
+    .description('download the result of an ended run that this site took part in')
+    .option('--out <folder>', 'folder to create; default: NAME-result')
+    .option('--patience <seconds>', 'how long to wait for a run that has not ended', number(0, 1e7), 10)
+    .option(...keyFolder)
+    .action(async (link: string, options: FetchOptions) => finish(await fetchRun(link, options, context())));
   site
     .command('audit <file>')
     .description('sum up what was sent to a run, and check that the log was not changed')
@@ -579,6 +590,11 @@ export function buildProgram(finish: (status: number) => void): Command {
     .description('make a run from an exported file')
     .option('--with-keys', "take over the host's keys in the file; only for a run of your own")
     .action(async (file: string, options: ImportOptions) => finish(await importRun(file, options, context())));
+  inFolder
+    .command('share <run>')
+    .description('write a folder with the trained model that is safe to send: no keys, logs or scores of sites')
+    .option('--out <folder>', 'folder to create; default: NAME-result')
+    .action(async (run: string, options: ShareOptions) => finish(await shareRun(run, options, context())));
   inFolder
     .command('secrets <run>')
     .description("print the folder with a run's keys and token; moves them out of an older run folder")

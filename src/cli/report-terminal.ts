@@ -105,9 +105,13 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
     fact(hasModel ? 'model, report' : 'folder', `${folder}${path.sep}`),
     ...(statSync(report, { throwIfNoEntry: false })?.isFile() === true ? [fact('look at it', report)] : []),
     ...when(
+      hasModel && s.privateData === true && s.personal === undefined,
+      fact('to share it', `heliotrope runs share ${path.basename(folder)} (the run folder has each site's scores)`),
+    ),
+    ...when(
       hasModel,
       s.personal === undefined
-        ? fact('try it', `heliotrope ${commandFor(s)} ${path.basename(folder)}`)
+        ? fact('try it', `heliotrope ${commandFor(s)} ${path.basename(folder)}${dataFor(s)}`)
         : fact(
             'its last layer',
             'is as it was at first: each island has trained one of its own, and has a whole model',
@@ -121,6 +125,9 @@ const when = (condition: boolean, line: string): readonly string[] => (condition
 /** What shows best what was trained. */
 const commandFor = ({ external, perplexity }: Summary): string =>
   external !== undefined ? 'export' : perplexity === null ? 'eval' : 'sample';
+
+/** The held-out data of a federation are at its sites. */
+const dataFor = (s: Summary): string => (s.privateData === true && commandFor(s) === 'eval' ? ' --data YOUR_DATA' : '');
 
 function homeLine({ home, trainedHours, hours, computeWh, counterfactualG }: HomeTotals): string {
   const { pv, battery, grid } = computeWh;

@@ -51,6 +51,8 @@ export interface ServeOptions extends TlsOptions, SharedStores {
   readonly lan: boolean;
   readonly wait: number;
   readonly lease: number;
+  /** Seconds. */
+  readonly linger?: number;
   readonly storePatience: number;
   /** bit/s. */
   readonly maxUp?: number;
@@ -107,13 +109,25 @@ export async function serve(file: string | undefined, options: ServeOptions, con
   const tls = { ...options, tls: tlsChoice(at) };
   const emit =
     options.jsonl === true ? writeLine : options.log === 'json' ? jsonLog() : show({ ...tls, host: at.host }, context);
-  interrupt.addEventListener('abort', () => emit({ kind: 'notice', sentence: INTERRUPTED }));
+  const onInterrupt = (): void => emit({ kind: 'notice', sentence: INTERRUPTED });
+  interrupt.addEventListener('abort', onInterrupt);
+  // The report does not wait for sites that download the result.
+  const onSummary = (summary: Summary): void => {
+    interrupt.removeEventListener('abort', onInterrupt);
+    if (options.jsonl === true) writeLine({ kind: 'result', summary });
+    else if (context.json) printJson(summary);
+    else
+      for (const line of reportLines(summary, path.join(context.runs, summary.name), colorful(context.environment)))
+        print(line);
+  };
   const summary = await hostRun({
     ...hostOptions(options, at, context),
     cluster: stoodBy?.cluster,
     source,
     islands: options.islands,
     emit,
+    onSummary,
+    lingerS: options.linger,
     stop: parentGone.signal,
     interrupt,
     // Another one takes its place: it does not wait for a report.
@@ -123,11 +137,6 @@ export async function serve(file: string | undefined, options: ServeOptions, con
     if (options.jsonl !== true) tell('stopped; resume the run with --resume or --continue');
     return 0;
   }
-  if (options.jsonl === true) writeLine({ kind: 'result', summary });
-  else if (context.json) printJson(summary);
-  else
-    for (const line of reportLines(summary, path.join(context.runs, summary.name), colorful(context.environment)))
-      print(line);
   if (interrupt.aborted && summary.status === 'interrupted')
     tell(`its islands wait for it. To go on: ${resumeCommand(path.join(context.runs, summary.name))}`);
   return exitStatusOf(summary);

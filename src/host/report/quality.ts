@@ -52,16 +52,19 @@ export interface Headline {
 
 /** Of held-out data; where nobody has measured them, what the islands say of their training. */
 export function headlineOf(
-  s: Pick<Summary, 'validationLoss' | 'trainingLoss' | 'perplexity' | 'accuracy' | 'external' | 'personal'>,
+  s: Pick<
+    Summary,
+    'validationLoss' | 'trainingLoss' | 'perplexity' | 'accuracy' | 'external' | 'personal' | 'privateData'
+  >,
 ): Headline {
-  const { before, after } = s.validationLoss;
+  const { before, after, limited } = s.validationLoss;
   const { trainingLoss = null } = s;
   if (before !== null || after !== null || trainingLoss === null)
     return {
       name: 'validation loss',
       before,
       after,
-      of: `${qualityOf(s).lossUnit}, on held-out data of ${s.personal === undefined ? 'the run' : 'each island, by its own model'}`,
+      of: `${qualityOf(s).lossUnit}, on held-out data of ${s.personal === undefined ? (s.privateData === true ? 'its sites' : 'the run') : 'each island, by its own model'}${limited === undefined ? '' : `; ${limitedWords(limited)}`}`,
     };
   return {
     name: 'training loss',

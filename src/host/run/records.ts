@@ -1,3 +1,4 @@
+import type { LimitedLoss } from '../../coordinator/evaluation-state.ts';
 import type { RunRecord } from '../../coordinator/events.ts';
 import type { IslandShare, RunEnergy } from '../../coordinator/run-energy.ts';
 import type { SiteQuality } from '../../coordinator/site-quality.ts';
@@ -85,7 +86,13 @@ export interface Summary {
   readonly merges: number;
   readonly tokens: number;
   readonly wallS: number;
-  readonly validationLoss: { readonly before: number | null; readonly after: number | null };
+  readonly validationLoss: {
+    readonly before: number | null;
+    readonly after: number | null;
+    readonly limited?: LimitedLoss;
+  };
+  /** Set when the run's data stayed at its sites. */
+  readonly privateData?: true;
   /** Mean of what its islands say of the newest batches; null where none does. Summaries of earlier versions have none. */
   readonly trainingLoss?: number | null;
   /** Of a model that only PyTorch knows: what its islands count. */

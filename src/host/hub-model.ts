@@ -1,38 +1,24 @@
-import { createHash } from 'node:crypto';
-import { createReadStream, existsSync, readFileSync, renameSync, rmSync, statfsSync } from 'node:fs';
+import { existsSync, renameSync, rmSync } from 'node:fs';
 import path from 'node:path';
-import { z } from 'zod';
 import { explainSystemError, HelioError } from '../errors.ts';
-import { bytesOf, makeFolder } from '../files.ts';
+import { makeFolder } from '../files.ts';
 import { stateFolder } from '../island/node/state-folder.ts';
-import { type DownloadOptions, fetchFile } from '../island/node/web-files.ts';
-import { configReader } from '../ml/models/config-reader.ts';
-import { readModelConfig } from '../ml/models/model.ts';
+import type { DownloadOptions } from '../island/node/web-files.ts';
 import { isLocked, lockFile } from './folder/file-lock.ts';
+import { assemble, type ModelSource } from './hub/assemble.ts';
+import { HubClient, HubUnavailable, unusable } from './hub/client.ts';
+import { HubCache, isOffline } from './hub/local-cache.ts';
+import { type HubModel, hubModelOf, hubNameOf, parseHubName } from './hub/names.ts';
 
 /**
- * Models of the Hugging Face Hub: they are fetched once, and kept. A run file names one as everybody does, `OWNER/NAME` or `OWNER/NAME@REVISION`; `hf://` in
- * front says that no folder is meant. HF_ENDPOINT and HF_TOKEN mean what they mean to Hugging Face's own tools.
+ * Models of the Hugging Face Hub are fetched once, and kept in the state folder. `hub/` has the parts: the ways to
+ * name a model, the HTTP client, the token and cache of Hugging Face's own tools, and the choice and check of files.
  */
 
-const NAMED = /^\w[\w.-]*\/\w[\w.-]*(?:@\w[\w.-]*)?$/;
-const SCHEME = 'hf://';
-const HUB = 'https://huggingface.co';
-
-/** `OWNER/NAME` of a model of the Hub; undefined of a folder. */
-export function hubNameOf(named: string): string | undefined {
-  const name = named.startsWith(SCHEME) ? named.slice(SCHEME.length) : undefined;
-  return name !== undefined && NAMED.test(name) ? name : undefined;
-}
+export { hubModelOf, hubNameOf };
 
 /** A base as people know it: a model of the Hub by its name, a folder as it is. */
 export const nameOfModel = (named: string): string => hubNameOf(named) ?? named;
-
-/** A model of the Hub that may be meant by a name, or by the address of its page; undefined of anything else. */
-export function hubModelOf(named: string): string | undefined {
-  const name = named.startsWith(`${HUB}/`) ? named.slice(HUB.length + 1).replace(/\/+$/, '') : named;
-  return NAMED.test(name) ? SCHEME + name : undefined;
-}
 
 /** What a run file names, so that it is the same wherever it is read from: a folder of that name comes first. */
 export const asNamed = (named: string, folder: string): string =>
@@ -41,31 +27,12 @@ export const asNamed = (named: string, folder: string): string =>
 /** Where a model lies, or will lie once it was fetched. @param folder where relative paths start */
 export function placeOfModel(named: string, folder: string): string {
   const name = hubNameOf(named);
-  return name === undefined ? path.resolve(folder, named) : path.join(stateFolder(process.env), 'models', name);
+  if (name === undefined) return path.resolve(folder, named);
+  // Always two levels, so that no model's folder is inside another's. No owner is called "-".
+  const owned = parseHubName(name).repo.includes('/') ? name : `-/${name}`;
+  const flat = owned.replace(/@.*/, (revision) => revision.replaceAll('/', '%2F'));
+  return path.join(stateFolder(process.env), 'models', flat);
 }
-
-const listSchema = z
-  .array(
-    z.object({
-      type: z.string(),
-      path: z.string(),
-      size: z.int().min(0),
-      oid: z.string(),
-      lfs: z.object({ oid: z.string() }).optional(),
-    }),
-  )
-  .max(10_000);
-type Listed = z.infer<typeof listSchema>[number];
-
-/** What a folder in Hugging Face layout has beside its weights. */
-const BESIDE = /^\w[\w.-]*\.(?:json|txt|jinja|model)$/;
-const WEIGHTS = /^model(?:-\d{5}-of-\d{5})?\.safetensors$/;
-/** Left on the disk for everything else. */
-const SPARE_BYTES = 2 ** 30;
-const MOST_LIST_BYTES = 10e6;
-const WORTH_TELLING_BYTES = 10e6;
-
-type FetchOptions = Omit<DownloadOptions, 'folder' | 'mostBytes'>;
 
 export interface HubOptions extends Partial<Pick<DownloadOptions, 'say' | 'ca'>> {
   readonly environment?: NodeJS.ProcessEnv;
@@ -74,7 +41,7 @@ export interface HubOptions extends Partial<Pick<DownloadOptions, 'say' | 'ca'>>
 }
 
 /**
- * Fetches a model of the Hub that is not here yet; of a folder, nothing. What broke off goes on the next time.
+ * Fetches a model of the Hub that is not here yet; does nothing for a folder. An interrupted download resumes.
  *
  * @throws HelioError HELIO-3001 when there is no such model, or none that can be used; HELIO-4009 when a file cannot be had
  */
@@ -87,7 +54,7 @@ export async function fetchHubModel(model: string, options: HubOptions = {}): Pr
   makeFolder(path.dirname(place));
   const unlock = await soleFetcher(place, () => say(`another process is fetching ${named}; waiting for it`));
   try {
-    if (!existsSync(place)) await fetchInto(place, named, { ...options, say });
+    if (!existsSync(place)) await fetchInto(place, parseHubName(named), { ...options, say });
   } finally {
     unlock();
   }
@@ -106,88 +73,59 @@ async function soleFetcher(place: string, waits: () => void): Promise<() => void
 }
 const LOOK_MS = 500;
 
-async function fetchInto(
-  place: string,
-  named: string,
-  options: HubOptions & Pick<DownloadOptions, 'say'>,
-): Promise<void> {
-  const { HF_ENDPOINT, HF_TOKEN } = options.environment ?? process.env;
-  const hub = (HF_ENDPOINT || HUB).replace(/\/+$/, '');
-  if (!URL.canParse(hub) || !hub.startsWith('https://'))
-    throw unusable(named, `cannot be fetched from HF_ENDPOINT ${hub}`, 'Give it an address that begins with https://.');
-  const [name, revision = 'main'] = named.split('@') as [string, string?];
+type FetchOptions = HubOptions & Pick<DownloadOptions, 'say'>;
+
+async function fetchInto(place: string, model: HubModel, options: FetchOptions): Promise<void> {
+  const { environment = process.env, isExternal = false, say } = options;
+  const cache = new HubCache(model, environment);
   const part = `${place}.part`;
-  const common: FetchOptions = {
-    ...options,
-    headers: HF_TOKEN ? { authorization: `Bearer ${HF_TOKEN}` } : {},
-    // Whoever names a mirror in his own network means it.
-    mayReach: () => true,
-    remedy: 'Try again: what has come is kept.',
-  };
-  const listed = await list(named, `${hub}/api/models/${name}/tree/${revision}`, part, common);
-  const weights = listed.filter((file) => WEIGHTS.test(file.path));
-  if (weights.length === 0)
-    throw unusable(named, 'has no model.safetensors', 'Name a model that has one: most that were made since 2023 do.');
-  const files = [...listed.filter((file) => BESIDE.test(file.path)), ...weights];
-  const { bavail, bsize } = statfsSync(part);
-  // What came before it broke off is there already.
-  const missing = (file: Listed): number =>
-    file.size - Math.max(...['', '.part'].map((end) => bytesOf(path.join(part, file.path + end))));
-  const bytes = files.reduce((sum, file) => sum + Math.max(0, missing(file)), 0);
-  if (bytes > bavail * bsize - SPARE_BYTES)
-    throw unusable(
-      named,
-      `needs ${(bytes / 1e9).toFixed(1)} GB, and the disk has too little left`,
-      `Make room, or name another disk in HELIOTROPE_HOME (now ${path.dirname(path.dirname(part))}).`,
-    );
-  for (const file of files) {
-    // Its config tells whether it can be used, before gigabytes come.
-    if (file === weights[0] && options.isExternal !== true) {
-      const config = path.join(part, 'config.json');
-      if (!existsSync(config)) throw unusable(named, 'has no config.json', 'Name a language model.');
-      readModelConfig(configReader(readFileSync(config, 'utf8'), `${named}/config.json`));
-    }
-    const to = path.join(part, file.path);
-    // Of a model that has changed since, files may have the same sizes.
-    if (bytesOf(to) === file.size && (await isIt(to, file))) continue;
-    await fetchFile(`${hub}/${name}/resolve/${revision}/${file.path}`, to, (got) => isIt(got, file), {
-      ...common,
-      say: file.size < WORTH_TELLING_BYTES ? () => {} : common.say,
-      mostBytes: file.size,
-    });
-  }
-  renameSync(part, place);
-}
-
-async function list(named: string, url: string, part: string, options: FetchOptions): Promise<readonly Listed[]> {
-  const file = path.join(part, '.files');
-  rmSync(file, { force: true });
   try {
-    await fetchFile(url, file, async () => true, { ...options, mostBytes: MOST_LIST_BYTES, tries: 1, say: () => {} });
+    if (isOffline(environment))
+      throw new HubUnavailable(
+        model.name,
+        `is not whole in ${cache.folder}, and offline mode forbids fetching it`,
+        `Unset HF_HUB_OFFLINE and TRANSFORMERS_OFFLINE, or run \`hf download ${model.repo}\` where there is a connection.`,
+      );
+    const client = new HubClient(model, environment, options);
+    const source: ModelSource = {
+      name: model.name,
+      files: await client.list(part),
+      localCopies: (file) => cache.candidates(file),
+      download: (file, to, isRight) => client.download(file, to, isRight),
+    };
+    const reused = await assemble(source, part, isExternal);
+    if (reused > 0) say(`reused ${reused} of the files of ${model.name} from ${cache.folder}`);
+    renameSync(part, place);
   } catch (error) {
-    if (!(error instanceof HelioError) || error.code !== 'HELIO-4009') throw error;
-    throw unusable(
-      named,
-      `is no folder here, and the Hub gives no such model: ${error.what.replace(/\.$/, '')}`,
-      'Check the name. Where its owner wants you to agree to something first, do so on its page, and set HF_TOKEN.',
-    );
+    if (!(error instanceof HubUnavailable) || !(await copyFromCache(place, model, cache, options))) throw error;
+    say(`the Hub is not available for ${model.name}: using the copy in ${cache.folder}, which may be older`);
+    rmSync(part, { recursive: true, force: true });
   }
-  const text = readFileSync(file, 'utf8');
-  rmSync(file);
+}
+
+/** @returns false when the cache lacks a file that the model needs, or has a damaged one */
+async function copyFromCache(place: string, model: HubModel, cache: HubCache, options: FetchOptions): Promise<boolean> {
+  const { isExternal = false } = options;
+  const files = cache.snapshot();
+  // `AutoModel` downloads no tokenizer. What is kept here is never completed later.
+  if (files.length === 0 || !(isExternal || files.some((file) => file.path === 'tokenizer.json'))) return false;
+  const source: ModelSource = {
+    name: model.name,
+    files,
+    localCopies: (wanted) => files.filter((file) => file.path === wanted.path).map((file) => file.source),
+    download: (file) => Promise.reject(unusable(model.name, `has a damaged ${file.path}`, 'Download it again.')),
+  };
+  const staging = `${place}.cached`;
+  rmSync(staging, { recursive: true, force: true });
   try {
-    return listSchema.parse(JSON.parse(text)).filter(({ type }) => type === 'file');
-  } catch {
-    throw unusable(named, `cannot be fetched: ${url} gives no list of files`, 'Check HF_ENDPOINT, or try again later.');
+    await assemble(source, staging, isExternal);
+    renameSync(staging, place);
+    return true;
+  } catch (error) {
+    if (!(error instanceof HelioError) || error.code !== 'HELIO-3001') throw error;
+    options.say(`the copy in ${cache.folder} cannot be used: ${error.what}`);
+    return false;
+  } finally {
+    rmSync(staging, { recursive: true, force: true });
   }
 }
-
-/** Large files are known by SHA-256, small ones by the hash that git gives them. */
-async function isIt(file: string, { size, oid, lfs }: Listed): Promise<boolean> {
-  const hash = createHash(lfs === undefined ? 'sha1' : 'sha256');
-  if (lfs === undefined) hash.update(`blob ${size}\0`);
-  for await (const piece of createReadStream(file)) hash.update(piece as Buffer);
-  return hash.digest('hex') === (lfs?.oid ?? oid);
-}
-
-const unusable = (named: string, why: string, remedy: string): HelioError =>
-  new HelioError('HELIO-3001', `The model ${named} ${why}.`, remedy);

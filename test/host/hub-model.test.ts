@@ -43,7 +43,10 @@ const LISTS: Readonly<Record<string, unknown>> = {
     file('config.json', config, '0'.repeat(40)),
     file('model.safetensors', weights, 'a'.repeat(40), sha256),
   ],
-  'sun/endless': [file('model.safetensors', weights, 'a'.repeat(40), sha256)].map((each) => ({ ...each, size: 1e15 })),
+  'sun/endless': [
+    file('config.json', config, gitHash),
+    { ...file('model.safetensors', weights, 'a'.repeat(40), sha256), size: 1e15 },
+  ],
   'sun/sly': [
     file('../../outside.json', config, gitHash),
     file('config.json', config, gitHash),

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { lookup as resolveName } from 'node:dns';
 import { closeSync, createReadStream, existsSync, openSync, renameSync, rmSync, writeSync } from 'node:fs';
-import type { IncomingMessage } from 'node:http';
+import type { IncomingHttpHeaders, IncomingMessage } from 'node:http';
 import { request } from 'node:https';
 import { isIP, type LookupFunction } from 'node:net';
 import path from 'node:path';
@@ -59,6 +59,8 @@ export interface DownloadOptions {
   readonly ca?: string;
   /** For the first host that is asked, and for none that it redirects to. */
   readonly headers?: Readonly<Record<string, string>>;
+  /** Turns a refusal by the first host into an error of the caller's own, which is not retried. */
+  readonly explain?: ((status: number, headers: IncomingHttpHeaders) => HelioError | undefined) | undefined;
   /** How often it is tried while nobody answers. */
   readonly tries?: number;
   /** What to do where a file cannot be had. */
@@ -188,9 +190,16 @@ async function ask(url: URL, from: number, options: Options, redirects: number):
   answer.destroy();
   if ([301, 302, 303, 307, 308].includes(statusCode) && headers.location !== undefined && redirects < MAX_REDIRECTS) {
     const to = new URL(headers.location, url);
-    return ask(to, from, to.origin === url.origin ? options : { ...options, headers: {} }, redirects + 1);
+    return ask(
+      to,
+      from,
+      to.origin === url.origin ? options : { ...options, headers: {}, explain: undefined },
+      redirects + 1,
+    );
   }
   if (statusCode === 416 && from > 0) return undefined;
+  const explained = options.explain?.(statusCode, headers);
+  if (explained !== undefined) throw explained;
   if (statusCode >= 500 || statusCode === 429) throw new Error(`HTTP ${statusCode}`);
   throw failed(url.href, redirects === MAX_REDIRECTS ? 'it is redirected too often' : `HTTP ${statusCode}`, remedy);
 }

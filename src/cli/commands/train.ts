@@ -147,6 +147,7 @@ export async function trainLocally(
 }
 
 async function dryRun(file: string, { islands, device }: TrainOptions, context: CommandContext): Promise<number> {
+  requireProvider(device ?? 'cpu');
   const { environment } = context;
   tell('the dry run trains a few steps to measure them; with a large model that takes minutes');
   const plan = await withStages(tell, (onStage) =>

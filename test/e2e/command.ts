@@ -1,5 +1,5 @@
 import { type ChildProcess, fork, spawn, spawnSync } from 'node:child_process';
-import { existsSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { chmodSync, existsSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { Saved } from '../../src/host/report/write-report.ts';
@@ -141,7 +141,10 @@ let excerpt: string | undefined;
 /** The first chapters of the novel. The host and every island tokenize the whole corpus when they start. */
 function excerptFile(): string {
   if (excerpt === undefined) {
-    excerpt = path.join(scratch(), 'persuasion.txt');
+    const folder = scratch();
+    // Some tests run the program as another user.
+    chmodSync(folder, 0o755);
+    excerpt = path.join(folder, 'persuasion.txt');
     writeFileSync(excerpt, readFileSync(NOVEL, 'utf8').slice(0, 60_000));
   }
   return excerpt;

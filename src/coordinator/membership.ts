@@ -9,7 +9,7 @@ import type { Event } from './events.ts';
 import { forgetLate } from './late-merges.ts';
 import { emptyMap, entryOf, withEntry } from './persistent-map.ts';
 import { allIslands, countOf, islandOf, mapIslands } from './roster.ts';
-import { freeShard } from './shards.ts';
+import { abandonedShard, freeShard, MAX_SCANNED_ISLANDS } from './shards.ts';
 import type { Held, Island, KnownRelay, RunState } from './state.ts';
 import type { Step } from './step.ts';
 
@@ -211,9 +211,13 @@ export function leave(step: Step, name: string, reason: string, because: Reason)
 
 function takeShard(step: Step, name: string): number {
   const { islands } = step.state;
-  const { shard, nextShard } = freeShard(islands, step.settings.expectedIslands, name);
+  const shards = step.settings.expectedIslands;
+  const { shard, nextShard } = freeShard(islands, shards, name);
   step.update({ islands: { ...islands, nextShard } });
-  return shard;
+  const isUnused = nextShard.fewest === 0;
+  const mayHaveLost = islands.all.size > islands.training.size + islands.away.size;
+  if (isUnused || !mayHaveLost || islands.all.size > MAX_SCANNED_ISLANDS) return shard;
+  return abandonedShard(allIslands(islands), shards) ?? shard;
 }
 
 /** Counters of an island over all its connections. */

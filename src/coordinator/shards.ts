@@ -27,6 +27,19 @@ export function freeShard(
   return { shard: isFree ? own : next.from, nextShard: next };
 }
 
+/** Above this many islands a join does not scan them all; there, one lost shard is a small part of the data. */
+export const MAX_SCANNED_ISLANDS = 1_000;
+
+/** The lowest shard whose islands are all gone. A replacement takes it, or that part of the data would never be trained on. */
+export function abandonedShard(
+  islands: readonly { readonly shard: number; readonly status: string }[],
+  shards: number,
+): number | undefined {
+  const covered = new Set(islands.filter(({ status }) => status !== 'gone').map(({ shard }) => shard));
+  for (let shard = 0; shard < shards; shard++) if (!covered.has(shard)) return shard;
+  return undefined;
+}
+
 function search(byShard: PersistentMap<number>, { of, fewest, from }: NextShard): NextShard {
   let next = { of, fewest, from };
   while (holders(byShard, next.from) > next.fewest) {

@@ -138,11 +138,24 @@ export class S3Client {
       // One signing key is derived for each day and each secret.
       if (this.#signingKeys.size > 16) this.#signingKeys.clear();
       const scope = { region, service: 's3', cache: this.#signingKeys };
-      const signed = await new AwsV4Signer({ ...keys, ...scope, url, method, headers: { ...headers }, ...content }).sign();
+      const signed = await new AwsV4Signer({
+        ...keys,
+        ...scope,
+        url,
+        method,
+        headers: { ...headers },
+        ...content,
+      }).sign();
       // A redirect would invalidate the signature, and carry the session token to another host.
       // The signal goes to fetch itself. A Request object, as aws4fetch's own fetch makes, stops forwarding its
       // signal once it is garbage collected, and the request then never times out.
-      const response = await fetch(signed.url, { method, headers: signed.headers, signal: abort.signal, redirect: 'manual', ...content });
+      const response = await fetch(signed.url, {
+        method,
+        headers: signed.headers,
+        signal: abort.signal,
+        redirect: 'manual',
+        ...content,
+      });
       const bytes = await readAll(response, () => {
         heard();
         expect(answerMs);

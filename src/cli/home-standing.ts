@@ -10,13 +10,13 @@ import { readSiteFile } from './site-file.ts';
 export function showHome(shown: HomeStanding, folder: string, { json }: CommandContext): number {
   const nowMs = Date.now();
   const agoS = Math.max(0, (nowMs - shown.atMs) / 1000);
-  const runs = isRunning(shown, nowMs);
+  const runs = isRunning(shown, nowMs) && shown.hasEnded !== true;
   const { standing, powerW, site, gridOperator } = shown;
   if (json) {
     printJson({ ...shown, isRunning: runs, override: readOverride(folder) });
     return runs ? 0 : 1;
   }
-  if (!runs) print(`${site}: no island runs here; ${duration(agoS)} ago it said:`);
+  if (!runs) print(`${site}: not running. Its last state, ${duration(agoS)} ago:`);
   const power = standing.state === 'training' ? ` · ${Math.round(powerW)} W at most` : '';
   print(`${runs ? `${site}: ` : '  '}${sanitized(standing.state)}${power} · ${standing.reason}`);
   if (standing.next !== null) print(`  ${sanitized(standing.next.what, 300)}`);

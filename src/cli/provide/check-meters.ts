@@ -1,5 +1,14 @@
 /** Reads a home's meters during `provide`, while the owner is there to correct them. */
-import { type Outcome, openNamedMeter, type Quantity, type Settings } from '../../energy/meters/index.ts';
+import {
+  type Meter,
+  MeterSet,
+  type Outcome,
+  openNamedMeter,
+  overlapNotes,
+  QUANTITIES,
+  type Quantity,
+  type Settings,
+} from '../../energy/meters/index.ts';
 import type { MeterEntry } from '../../energy/meters/paths.ts';
 import { readSecretFile } from '../../energy/meters/secret-file.ts';
 import { HomeAssistantClient, type HomeLocation } from '../../energy/meters/transport/home-assistant-client.ts';
@@ -37,6 +46,7 @@ function tellReport(template: string, { outcomes, notes }: MeterReport): void {
   for (const outcome of outcomes)
     if (outcome.ok)
       tell(`${template}: ${outcome.quantity} ${outcome.reading.value.toFixed(0)} ${outcome.reading.unit}`);
+    else if (outcome.absent === true) tell(`${template}: ${outcome.quantity}: not installed`);
     else problems.add(`${outcome.problem.code} ${outcome.problem.message}`);
   for (const line of [...problems, ...notes]) tell(`${template}: ${sanitized(line, MAX_MESSAGE_LENGTH)}`);
 }
@@ -51,14 +61,16 @@ export async function probeMeters(meters: readonly MeterEntry[], canEstimate: bo
   const reports: MeterReport[] = [];
   for (const meter of meters) reports.push(await readOnce(meter));
   const outcomes = reports.flatMap((report) => report.outcomes);
-  const problems = outcomes.flatMap((outcome) => (outcome.ok ? [] : [outcome.problem]));
+  const failures = outcomes.flatMap((outcome) => (outcome.ok || outcome.absent === true ? [] : [outcome]));
+  const problems = failures.map(({ problem }) => problem);
   const measures = (quantity: Quantity): boolean => outcomes.some((each) => each.ok && each.quantity === quantity);
   const power = measures('grid-power') || measures('pv-power');
   const fatal = problems.find(({ code }) => code === 'HELIO-6104') ?? (power || canEstimate ? undefined : problems[0]);
   if (fatal !== undefined) throw fatal;
   // The owner is about to be asked for the panels, and should know why.
   if (!power) for (const [i, report] of reports.entries()) tellReport(meters[i]!.template, report);
-  return { power, battery: measures('battery-charge') };
+  const isPowerMeterSilent = failures.some(({ quantity }) => quantity === 'grid-power' || quantity === 'pv-power');
+  return { power, battery: measures('battery-charge'), isPowerMeterSilent };
 }
 
 /**
@@ -96,20 +108,22 @@ export async function homeAssistantLocation(meter: MeterEntry): Promise<HomeLoca
 
 /** Reads each meter of a site once, and reports implausible values such as a reversed sign or kW for W. */
 export async function checkMeters(site: Site): Promise<Readings> {
-  const readings: Readings = {};
-  let isComplete = true;
-  for (const meter of metersOf(site)) {
-    const report = await readOnce(meter);
-    tellReport(meter.template, report);
-    for (const outcome of report.outcomes) {
-      if (!outcome.ok) isComplete = false;
-      // As in the island: arrays and batteries add up, and otherwise the first meter is used.
-      else if (outcome.quantity === 'pv-power' || outcome.quantity === 'battery-power')
-        readings[outcome.quantity] = (readings[outcome.quantity] ?? 0) + outcome.reading.value;
-      else readings[outcome.quantity] ??= outcome.reading.value;
-    }
+  const meters: Meter[] = [];
+  for (const { template, ...settings } of metersOf(site)) {
+    const meter = await openNamedMeter(template, settings as Settings);
+    const outcomes = await meter.read().finally(() => meter.close());
+    tellReport(template, { outcomes, notes: meter.notes });
+    meters.push({ ...meter, read: async () => outcomes });
   }
+  // The readings are combined as the island combines them.
+  const set = new MeterSet(meters);
+  await set.poll();
+  for (const note of overlapNotes(set.held())) tell(sanitized(note, MAX_MESSAGE_LENGTH));
+  const readings: Readings = Object.fromEntries(
+    QUANTITIES.flatMap((quantity) => set.value(quantity) ?? []).map(({ quantity, value }) => [quantity, value]),
+  );
   if (Object.keys(readings).length === 0) return readings;
+  const isComplete = set.held().every(({ state }) => state === 'fresh' || state === 'absent');
   const peakW = (site.solar?.arrays ?? []).reduce((sum, array) => sum + array.peakW, 0);
   const findings = sanityFindings({
     readings,

@@ -35,6 +35,8 @@ export interface Flags {
 export interface Metered {
   readonly power: boolean;
   readonly battery: boolean;
+  /** A meter for grid or solar power has no value now, such as an inverter at night. */
+  readonly isPowerMeterSilent?: boolean;
   /** From Home Assistant's settings. */
   readonly place?: Place | undefined;
 }
@@ -179,7 +181,7 @@ export async function askAll(flags: Flags, ask: Ask | undefined, metered: Metere
     '200 W',
     parseWatts,
   );
-  const hasSun = roofW > 0 || metered.power;
+  const hasSun = roofW > 0 || metered.power || metered.isPowerMeterSilent === true;
   const hasBattery = (batteryWh > 0 || metered.battery) && reservePercent < 100;
   const offered = MODES.filter(
     (mode) => (mode !== 'sun' || hasSun) && (mode !== 'sun-and-battery' || (hasSun && hasBattery)),

@@ -67,6 +67,11 @@ describe('questions on a terminal', () => {
   });
 });
 
+it('does not default to grid power because a solar meter is asleep', async () => {
+  const asleep = { power: false, battery: false, isPowerMeterSilent: true };
+  expect((await askAll({ lat: '48', lon: '8' }, async () => '', asleep)).mode).toBe('sun');
+});
+
 it('keeps the reserve of a battery that only a meter knows', async () => {
   const answers = await askAll({ lat: '48', lon: '8', reserve: '70' }, undefined, { power: true, battery: true });
   const { policy } = parseSite(siteText(answers, [{ template: 'evcc' }]), 'site.yaml');

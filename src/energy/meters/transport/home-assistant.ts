@@ -1,6 +1,6 @@
 import { type Dashboard, readDashboard } from '../energy-dashboard.ts';
 import { numberOf } from '../evaluate.ts';
-import { unusable } from '../fault.ts';
+import { MissingValue, unusable } from '../fault.ts';
 import { converted, deviceUnit, QUANTITY_UNITS, unitFits } from '../reading.ts';
 import type { TemplateOf, TermOf } from '../template.ts';
 import { HomeAssistantClient } from './home-assistant-client.ts';
@@ -73,7 +73,7 @@ export function openHomeAssistant(template: Template): HomeAssistantTransport {
       return async ({ entity, ...words }, { quantity, unit }) => {
         const known = current.stateOf(entity);
         if (known === undefined)
-          throw unusable(name, `there is no entity ${entity}`, 'Developer tools → States lists them all.');
+          throw new MissingValue(name, `there is no entity ${entity}`, 'Developer tools → States lists them all.');
         const value = numberOf(known.state, words, name, `the state of ${entity}`);
         if (value === null || words.is !== undefined || unit !== undefined) return value;
         const other = OTHER_UNITS.get(known.unit ?? '');

@@ -95,7 +95,7 @@ export async function provide(
     install(link ?? context.environment.HELIOTROPE_INVITATION, site, file, folder, context);
   else if (!context.json)
     print(
-      `\nStart it: heliotrope join ${link === undefined ? 'LINK' : `'${link}'`} --site ${file}\nOr as a service that starts with this machine: heliotrope provide LINK --install`,
+      `\nStart it: heliotrope join ${link === undefined ? 'LINK' : `'${link}'`} --site ${file}\nOr as a service: heliotrope provide LINK --install`,
     );
   if (context.json) printJson({ site: file, standing: readStanding(folder) ?? null, ...preview.json });
   return 0;
@@ -168,9 +168,11 @@ function install(
       'Give it: heliotrope provide LINK --install.',
     );
   const service = serviceOf(site.name, file, folder, link, offers);
-  for (const { file: target, content, mode } of service.files) {
+  // A service that is already running would keep its old link.
+  if (readInstalled(folder).length > 0) for (const [program, ...args] of service.uninstall) runOrSay(program!, args);
+  for (const { file: target, content, mode, encoding } of service.files) {
     makeFolder(path.dirname(target));
-    writeWhole(target, content, mode);
+    writeWhole(target, Buffer.from(content, encoding), mode);
     chmodSync(target, mode);
   }
   writeWhole(
@@ -179,7 +181,9 @@ function install(
   );
   const isRunning = service.install.map(([program, ...args]) => runOrSay(program!, args)).every(Boolean);
   const installed = isRunning ? 'Installed as a service.' : 'The service is written, and does not run yet.';
-  if (!json) print(`${installed} What it says: ${service.logs}\nTake it away: heliotrope provide --uninstall`);
+  if (json) return;
+  print(`${installed}\nLogs: ${service.logs}\nRemove it: heliotrope provide --uninstall`);
+  if (service.note !== undefined) print(service.note);
 }
 
 /** Every file that `provide` wrote, and the service. */

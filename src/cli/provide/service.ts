@@ -23,6 +23,8 @@ export interface ServiceFile {
   readonly content: string;
   /** Of the file: 0o600 where it holds the link. */
   readonly mode: number;
+  /** UTF-8 if left out. */
+  readonly encoding?: BufferEncoding;
 }
 
 export interface Service {
@@ -32,6 +34,8 @@ export interface Service {
   readonly uninstall: readonly (readonly string[])[];
   /** How its owner sees what it says. */
   readonly logs: string;
+  /** What else its owner may have to do. */
+  readonly note?: string;
 }
 
 const NAME = 'heliotrope-home';
@@ -65,7 +69,6 @@ function systemd(input: ServiceInput): Service {
   const environment = path.posix.join(folder, 'service.env');
   const unit = `[Unit]
 Description=Heliotrope: this machine trains when its home has power to spare
-Documentation=https://github.com/heliotrope/heliotrope/blob/main/docs/guides/provider.md
 After=network-online.target
 StartLimitIntervalSec=0
 
@@ -100,6 +103,7 @@ WantedBy=default.target
       ['systemctl', '--user', 'daemon-reload'],
     ],
     logs: `journalctl --user -u ${NAME} -f`,
+    note: 'To start it at boot and keep it running after you log out: loginctl enable-linger',
   };
 }
 
@@ -177,7 +181,7 @@ function windows(input: ServiceInput): Service {
     files: [
       { file: script, content: command, mode: 0o600 },
       // Task Scheduler reads UTF-16 with its mark.
-      { file: task, content: `\ufeff${content}`, mode: 0o600 },
+      { file: task, content: `\ufeff${content}`, mode: 0o600, encoding: 'utf16le' },
     ],
     install: [
       ['schtasks', '/Create', '/F', '/TN', NAME, '/XML', task],

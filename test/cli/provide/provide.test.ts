@@ -183,8 +183,8 @@ describe('the service', () => {
       'python3',
       ['-c', 'import sys,xml.dom.minidom as m; m.parseString(sys.stdin.buffer.read())'],
     ] as const;
-    const text = file.content.replace('\ufeff', '').replace('encoding="UTF-16"', 'encoding="UTF-8"');
-    execFileSync(parser[0], parser[1], { input: text });
+    // The bytes as they are written: a parser refuses UTF-8 that is declared as UTF-16.
+    execFileSync(parser[0], parser[1], { input: Buffer.from(file.content, file.encoding) });
     expect(service.files.map(({ content }) => content).join('\n')).toMatch(/join.*--name.*home.*--site/s);
   });
 
@@ -218,6 +218,11 @@ describe('the service', () => {
       expect.stringContaining(invitation),
     ]);
     expect(readFileSync(calls, 'utf8')).toMatch(/--user daemon-reload\n--user enable --now heliotrope-home\.service/);
+    // Installing again, as for the next run, restarts the service.
+    writeFileSync(calls, '');
+    expect((await run(['provide', link, '--install'], folder, env)).status).toBe(0);
+    expect(readFileSync(calls, 'utf8')).toMatch(/disable --now.*enable --now/s);
+    writeFileSync(calls, '');
     mkdirSync(path.join(folder, 'state/islands/tiny-0123abcd-home'), { recursive: true });
     writeFileSync(path.join(folder, 'state/island.key'), 'key');
     const gone = await run(['provide', '--uninstall'], folder, env);

@@ -108,6 +108,12 @@ describe.runIf(process.platform === 'linux')(`Home Assistant ${VERSION}`, { time
     expect((await heliotrope(args, 'pasted').done).stdout).toContain('exports 3000 W');
   });
 
+  it('reads entities that the owner names', async () => {
+    const settings = 'token=@token.txt,grid=sensor.feed_in,sign.grid-power=-1,pv=sensor.west_power';
+    const args = ['provide', '--town', 'Berlin', '--meter', `home-assistant-entities,${settings}`];
+    expect((await heliotrope(args, 'entities').done).stderr).toMatch(/grid-power -3000 W.*pv-power 1500 W/s);
+  });
+
   it('works with a site file of the earlier `provide`, which has no scheme', async () => {
     const meter = {
       template: 'home-assistant',

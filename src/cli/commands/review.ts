@@ -70,6 +70,6 @@ async function wouldAnswer(
     `\nWhat ${count(own.rows, 'row')} of your data add up to, before noise and masks. This alone would be handed in:`,
   );
   for (const line of [...numberLines(question, own.numbers), ...own.notes]) print(sanitized(line));
-  print(`\nOf questions like this ${answeredWords(readAnswered(answered))}.`);
+  print(`\nEarlier questions: ${answeredWords(readAnswered(answered))}.`);
   return {};
 }

@@ -23,6 +23,9 @@ import { clientData } from './client-data.ts';
 /** Contributions that wait for their merge in memory; the others do on the disk. */
 const WAITING_BYTES = 2 ** 30;
 
+const HOST_DATA_NOTICE =
+  "data.private: simulated sites train on shares of the file that the run file names. If its rows are invented, the losses say nothing about real sites' data";
+
 export interface OpenedLearning {
   readonly learning: Learning;
   readonly prepared: OwnRun;
@@ -58,7 +61,7 @@ export async function openLearning(
   const { stop, evaluation, seed, tokensPerStep } = settingsOf(prepared, { gatherS: 0, leaseS: leaseMs / 1_000 });
   return {
     learning: new Learning(lessons, initial, () => new SpillBuffer(WAITING_BYTES)),
-    prepared,
+    prepared: read.data.private ? { ...prepared, notices: [...prepared.notices, HOST_DATA_NOTICE] } : prepared,
     run: {
       outer: job.outer,
       steps: job.stop.steps,

@@ -63,7 +63,7 @@ class IslandName:
 
 
 def key_file(state: Path) -> Path:
-    """The island's private key. `heliotrope train` sets HELIOTROPE_KEY_FILE to keep it out of the run folder."""
+    """The island's private key. `train` sets HELIOTROPE_KEY_FILE to keep it out of the run folder."""
     return Path(os.environ.get("HELIOTROPE_KEY_FILE") or state / "island.key")
 
 

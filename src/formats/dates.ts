@@ -1,0 +1,173 @@
+import { isMissingNumber, normalizeText } from './cells.ts';
+import type { ParsedColumn } from './numbers.ts';
+import { quoted, type Source, unreadable } from './problems.ts';
+
+/** Dates and times: 2026-03-04T10:00Z, 2026/03/04, 04.03.2026 10:00 UTC+01:00, 3/4/26 9:30 PM, 4 Mar 2026. */
+
+export type DateOrder = 'day-first' | 'month-first';
+
+export interface DateTime {
+  /** The date and time as written, in milliseconds since 1970 as if they were UTC. */
+  readonly wallMs: number;
+  /** Minutes ahead of UTC; undefined if the cell names no zone. */
+  readonly offsetMinutes: number | undefined;
+  readonly hasTime: boolean;
+}
+
+const MONTHS = 'january february march april may june july august september october november december'.split(' ');
+/** Abbreviations with one common meaning. CST, IST and BST have several. */
+const ZONE_HOURS: Readonly<Record<string, number>> = {
+  ...{ z: 0, utc: 0, gmt: 0, wet: 0, west: 1, cet: 1, cest: 2, mez: 1, mesz: 2, eet: 2, eest: 3 },
+  ...{ est: -5, edt: -4, cdt: -5, mst: -7, mdt: -6, pst: -8, pdt: -7 },
+};
+
+const WEEKDAY = /^(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*\.?,? /;
+const YEAR_FIRST = /^(\d{4})([-/.])(\d\d?)\2(\d\d?)(?!\d)/;
+const YEAR_MONTH = /^(\d{4})-(\d\d)$/;
+const YEAR_LAST = /^(\d\d?)([-/.]) ?(\d\d?)\2 ?(\d{4}|\d\d)(?!\d)/;
+const DAY_MONTH_NAME = /^(\d\d?)(?:st|nd|rd|th|\.)?[ -]?([a-z]{3,9})\.?,?[ -]?(\d{4}|\d\d)(?!\d)/;
+const MONTH_NAME_DAY = /^([a-z]{3,9})\.?[ -](\d\d?)(?:st|nd|rd|th)?,?[ -](\d{4})(?!\d)/;
+const TIME =
+  /^(?:t|,? )(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)?(?: ?([ap])\.?m\.?)? ?(?:\(?([a-z]{1,4})\)?)? ?(?:([+-])(\d\d?)(?::?(\d\d))?)?$/;
+
+/** Two-digit years as POSIX strptime reads them: 69 to 99 are in the 1900s. */
+const yearOf = (digits: string): number => Number(digits) + (digits.length > 2 ? 0 : Number(digits) < 69 ? 2000 : 1900);
+const monthOf = (name: string): number => MONTHS.findIndex((month) => month.startsWith(name)) + 1;
+
+function datePart(
+  text: string,
+  order: DateOrder,
+): readonly [length: number, year: number, month: number, day: number] | undefined {
+  let m = YEAR_FIRST.exec(text);
+  if (m) return [m[0].length, Number(m[1]), Number(m[3]), Number(m[4])];
+  m = YEAR_LAST.exec(text);
+  if (m) {
+    // 1.2.10 is a version number.
+    if (m[2] === '.' && m[4]!.length === 2 && m[0].length < 8) return undefined;
+    const [day, month] = order === 'day-first' ? [m[1], m[3]] : [m[3], m[1]];
+    return [m[0].length, yearOf(m[4]!), Number(month), Number(day)];
+  }
+  m = DAY_MONTH_NAME.exec(text);
+  if (m) return [m[0].length, yearOf(m[3]!), monthOf(m[2]!), Number(m[1])];
+  m = MONTH_NAME_DAY.exec(text);
+  if (m) return [m[0].length, Number(m[3]), monthOf(m[1]!), Number(m[2])];
+  m = YEAR_MONTH.exec(text);
+  return m ? [m[0].length, Number(m[1]), Number(m[2]), 1] : undefined;
+}
+
+/**
+ * @param order how to read 03/04/2026; see {@link dateOrderOf}
+ * @returns undefined if the cell is not a date, or names one that does not exist (30 February)
+ */
+export function parseDateTime(cell: unknown, order: DateOrder): DateTime | undefined {
+  if (cell instanceof Date)
+    return Number.isNaN(cell.getTime()) ? undefined : { wallMs: cell.getTime(), offsetMinutes: 0, hasTime: true };
+  if (typeof cell !== 'string' || cell.length > 80) return undefined;
+  const text = normalizeText(cell).toLowerCase().replace(WEEKDAY, '');
+  const part = datePart(text, order);
+  if (part === undefined) return undefined;
+  const [length, year, month, day] = part;
+  const date = new Date(0);
+  const dayMs = date.setUTCFullYear(year, month - 1, day);
+  if (date.getUTCMonth() !== month - 1 || date.getUTCDate() !== day) return undefined;
+  if (length === text.length) return { wallMs: dayMs, offsetMinutes: undefined, hasTime: false };
+  const time = TIME.exec(text.slice(length));
+  if (time === null) return undefined;
+  const [, hours, minutes, seconds = '0', fraction = '0', half, zone, sign, offsetHours, offsetMinutes = '0'] = time;
+  const hour = half === undefined ? Number(hours) : (Number(hours) % 12) + (half === 'p' ? 12 : 0);
+  const timeMs =
+    ((hour * 60 + Number(minutes)) * 60 + Number(seconds)) * 1000 + Number(fraction.padEnd(3, '0').slice(0, 3));
+  // 24:00 is the end of the day (ISO 8601).
+  if (timeMs > 86_400_000 || Number(minutes) > 59 || Number(seconds) > 60) return undefined;
+  if (half !== undefined && Number(hours) > 12) return undefined;
+  const zoneHours = zone === undefined ? undefined : ZONE_HOURS[zone];
+  if (zone !== undefined && zoneHours === undefined) return undefined;
+  if (sign !== undefined && (Number(offsetHours) > 14 || Number(offsetMinutes) > 59)) return undefined;
+  const offset =
+    sign === undefined ? undefined : Number(`${sign}1`) * (Number(offsetHours) * 60 + Number(offsetMinutes));
+  return {
+    wallMs: dayMs + timeMs,
+    offsetMinutes: offset ?? (zoneHours === undefined ? undefined : zoneHours * 60),
+    hasTime: true,
+  };
+}
+
+/** Whether a cell is a date in either order of day and month. */
+export const isDate = (cell: unknown): boolean =>
+  parseDateTime(cell, 'day-first') !== undefined || parseDateTime(cell, 'month-first') !== undefined;
+
+export interface DateOptions {
+  readonly source: Source;
+  readonly column: string;
+  /** The user's choice. */
+  readonly order?: DateOrder | undefined;
+  /** The order that other columns of the file show. */
+  readonly table?: { readonly dateOrder?: DateOrder | undefined } | undefined;
+  /** How the user chooses, for the error message: "data.dates". */
+  readonly setting: string;
+}
+
+/** The first cell that is valid only day-first, the first valid only month-first, and the first with two readings. */
+function orderEvidence(cells: Iterable<unknown>): Partial<Record<DateOrder | 'ambiguous', string>> {
+  const found: Partial<Record<DateOrder | 'ambiguous', string>> = {};
+  for (const cell of cells) {
+    if (typeof cell !== 'string' || YEAR_FIRST.test(cell)) continue;
+    const [day, month] = [parseDateTime(cell, 'day-first'), parseDateTime(cell, 'month-first')];
+    if (day?.wallMs === month?.wallMs) continue;
+    found[month === undefined ? 'day-first' : day === undefined ? 'month-first' : 'ambiguous'] ??= cell;
+  }
+  return found;
+}
+
+/** The order that all telling cells agree on, if there are any and they agree. */
+export function evidentDateOrder(cells: Iterable<unknown>): DateOrder | undefined {
+  const { 'day-first': day, 'month-first': month } = orderEvidence(cells);
+  return (day === undefined) === (month === undefined) ? undefined : day === undefined ? 'month-first' : 'day-first';
+}
+
+/**
+ * The order of day and month in a column. A day above 12 decides it; dates with dots are day-first by convention.
+ *
+ * @throws HelioError if the column has both orders, or nothing decides
+ */
+export function dateOrderOf(
+  cells: readonly unknown[],
+  { source, column, order, table, setting }: DateOptions,
+): DateOrder {
+  const { 'day-first': day, 'month-first': month, ambiguous } = orderEvidence(cells);
+  if (day !== undefined && month !== undefined)
+    throw unreadable(
+      source,
+      `column ${column} has dates with the day first (${quoted(day)}) and with the month first (${quoted(month)})`,
+      'Write them in one form, such as 2026-03-04.',
+    );
+  if (order !== undefined) return order;
+  if (month !== undefined) return 'month-first';
+  if (day !== undefined || ambiguous === undefined || /^\D*\d+\./.test(ambiguous)) return 'day-first';
+  if (table?.dateOrder !== undefined) return table.dateOrder;
+  const iso = (as: DateOrder): string => new Date(parseDateTime(ambiguous, as)!.wallMs).toISOString().slice(0, 10);
+  throw unreadable(
+    source,
+    `in column ${column}, the date ${quoted(ambiguous)} can be ${iso('day-first')} or ${iso('month-first')}`,
+    `Set ${setting}: day-first or ${setting}: month-first.`,
+  );
+}
+
+/**
+ * Milliseconds since 1970. A time without a zone counts as UTC, so that every machine reads the same number.
+ *
+ * @throws HelioError see {@link dateOrderOf}
+ */
+export function parseDates(cells: readonly unknown[], options: DateOptions): ParsedColumn {
+  const order = dateOrderOf(cells, options);
+  const values = new Float64Array(cells.length).fill(Number.NaN);
+  const invalid: number[] = [];
+  let missing = 0;
+  for (const [i, cell] of cells.entries()) {
+    const time = parseDateTime(cell, order);
+    if (time !== undefined) values[i] = time.wallMs - (time.offsetMinutes ?? 0) * 60_000;
+    else if (isMissingNumber(cell)) missing++;
+    else invalid.push(i);
+  }
+  return { values, missing, invalid, notices: [] };
+}

@@ -1,0 +1,120 @@
+import { CsvError, parse } from 'csv-parse/sync';
+import { type Source, TABLE_LIMITS, unreadable } from './problems.ts';
+import {
+  checkTableSize,
+  hasNames,
+  isBlankRecord,
+  type RawTable,
+  SAMPLE_RECORDS,
+  type TableOptions,
+  type TableRecord,
+  toRawTable,
+} from './raw-table.ts';
+
+/** CSV (RFC 4180) and its relatives with semicolons, tabs, bars or runs of spaces. */
+
+/** On a tie the earlier wins: commas and spaces are common inside the cells of the other dialects. */
+const SEPARATORS = ['\t', ';', '|', ','] as const;
+const SAMPLE_CHARACTERS = 2 ** 16;
+
+/** @throws HelioError for a line past the limits, an unclosed quote, or what {@link toRawTable} refuses */
+export function parseDelimited(input: string, options: TableOptions): RawTable {
+  // Markers become empty lines, so that line numbers stay right. DOS programs end a file with Ctrl-Z.
+  let text = (input.endsWith('\x1a') ? input.slice(0, -1) : input).replace(/\r\n?/g, '\n');
+  if (/^\s*```/.test(text)) text = text.replace(/^```.*$/gm, '');
+  const declared = /^"?sep=(.)"?[,;\t]*$/im.exec(text.slice(0, 16));
+  if (declared?.index === 0) text = text.slice(declared[0].length);
+  text = text.replace(/^#TYPE .*/, '');
+  checkLineLengths(text, options.source);
+  const separator = declared?.index === 0 ? declared[1]! : detectSeparator(text, options);
+  return toRawTable(recordsOf(text, separator, options.source), options, separator);
+}
+
+/** @throws HelioError if a line is longer than the limit */
+export function checkLineLengths(text: string, source: Source): void {
+  for (let start = 0, line = 1; start < text.length; line++) {
+    const end = text.indexOf('\n', start);
+    if ((end === -1 ? text.length : end) - start > TABLE_LIMITS.lineBytes) throw lineTooLong(source, `line ${line}`);
+    start = end === -1 ? text.length : end + 1;
+  }
+}
+
+export const lineTooLong = (source: Source, line: string): Error =>
+  unreadable(
+    source,
+    `${line} is longer than ${TABLE_LIMITS.lineBytes / 2 ** 20} MiB`,
+    'A table has one row in each line.',
+  );
+
+/** The separator that gives the most records the same number of cells. */
+function detectSeparator(text: string, { source, expected = [] }: TableOptions): string {
+  const end = text.indexOf('\n', SAMPLE_CHARACTERS);
+  const sample = end === -1 ? text : text.slice(0, end);
+  const score = (separator: string): number => {
+    if (!sample.includes(separator)) return 0;
+    const records = recordsOf(sample, separator, source, true).filter((record) => !isBlankRecord(record));
+    const counts = new Map<number, number>();
+    for (const { cells } of records)
+      if (cells.length > 1) counts.set(cells.length, (counts.get(cells.length) ?? 0) + 1);
+    const share = Math.max(0, ...counts.values()) / Math.max(1, records.length);
+    return share + (records.some((record) => record.cells.length > 1 && hasNames(record, expected)) ? 1 : 0);
+  };
+  const scores = SEPARATORS.map(score);
+  const best = Math.max(...scores);
+  // A table of one column may have spaces in its cells.
+  const isOneColumn =
+    expected.length === 1 && hasNames({ line: 1, cells: [sample.trimStart().split('\n', 1)[0]!] }, expected);
+  if (best <= 0.5 && !isOneColumn && score(' ') >= 0.9) return ' ';
+  if (best > 0.5 && best <= 1 && sample.includes('\t') && SEPARATORS[scores.indexOf(best)] === '\t') {
+    // Columns that are aligned with spaces and a tab: the cells between the tabs are lists of numbers.
+    if (/^ *[\d.-]+ {2,}[\d.-]+ +[\d.-]/m.test(sample) && score(' ') >= best) return ' ';
+  }
+  return best === 0 ? ',' : SEPARATORS[scores.indexOf(best)]!;
+}
+
+/** @param isSample whether to stop early, and to return what was read before an error */
+function recordsOf(text: string, separator: string, source: Source, isSample = false): readonly TableRecord[] {
+  const records: TableRecord[] = [];
+  let [line, cellCount] = [1, 0];
+  const add = (cells: string[], { lines }: { readonly lines: number }): null => {
+    cellCount += cells.length;
+    checkTableSize(isSample ? 0 : cells.length, cellCount, source);
+    if (cells.length > 1 || cells[0] !== '') records.push({ line, cells: cells.map((cell) => cell.trim()) });
+    line = lines + 1;
+    return null;
+  };
+  const stackTraceLimit = Error.stackTraceLimit;
+  // csv-parse creates an Error for each record whose length differs from the first, such as all rows below a title.
+  Error.stackTraceLimit = 0;
+  try {
+    parse(separator === ' ' ? singleSpaced(text) : text, {
+      delimiter: separator,
+      record_delimiter: '\n',
+      relax_column_count: true,
+      relax_quotes: true,
+      // Allows a space between a separator and a quote.
+      ltrim: separator !== '\t' && separator !== ' ' && text.includes(' "'),
+      rtrim: separator !== '\t' && separator !== ' ' && text.includes(`" ${separator}`),
+      max_record_size: TABLE_LIMITS.lineBytes,
+      // One cell past the limit is enough to refuse a line.
+      ignore_last_delimiters: TABLE_LIMITS.columns + 1,
+      ...(isSample ? { to_line: SAMPLE_RECORDS } : {}),
+      on_record: add,
+    });
+  } catch (error) {
+    if (!(error instanceof CsvError)) throw error;
+    if (!isSample)
+      throw unreadable(
+        source,
+        `the row that begins in line ${line} has a quote that is not closed at the end of its cell`,
+        'Put quotes around the whole cell, and double the quotes inside it.',
+      );
+  } finally {
+    Error.stackTraceLimit = stackTraceLimit;
+  }
+  return records;
+}
+
+/** One space between the cells of aligned columns. Quoted cells stay as they are. */
+const singleSpaced = (text: string): string =>
+  text.replace(/"[^"\n]*"|[ \t]+/g, (match) => (match[0] === '"' ? match : ' ')).replace(/^ | $/gm, '');

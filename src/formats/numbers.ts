@@ -1,0 +1,161 @@
+import { isMissingNumber, normalizeText } from './cells.ts';
+import { quoted, type Source, unreadable } from './problems.ts';
+
+/** Numbers as people write them: 1,234.5 and 1.234,5 and 1 234,5, $12.50, 12% (which is 12), (3.5) and 3.5-. */
+
+export type DecimalMark = '.' | ',';
+
+/** The value of a cell with each decimal mark; NaN where the cell is not valid with that mark. */
+export type Readings = Readonly<Record<DecimalMark, number>>;
+
+const PLAIN = /^[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:e[+-]?\d+)?$/i;
+const AMBIGUOUS = /^[+-]?[1-9]\d{0,2}[.,]\d{3}$/;
+const CURRENCY =
+  '(?:(?:US|AU|CA|NZ|HK|[ACRS])?\\p{Sc}|USD|EUR|GBP|CHF|JPY|CNY|INR|CAD|AUD|SEK|NOK|DKK|PLN|CZK|BRL|kr\\.?|zł|Kč)';
+const DECORATED = new RegExp(
+  `^([+-]?) ?(?:(${CURRENCY}) ?)?([+-]?)([\\d.,](?:[\\d.,' ]*[\\d.])?(?:[eE][+-]?\\d+)?)(-?) ?(${CURRENCY}|%)?(-?)$`,
+  'u',
+);
+/** Groups of three digits, or of two before the last three as in India. */
+const WITH_POINT = /^(?:\d*|[1-9]\d{0,2}(?:[,' ]\d{3})+|[1-9]\d?(?:,\d\d)+,\d{3})(?:\.\d*)?(?:e[+-]?\d+)?$/i;
+const WITH_COMMA = /^(?:\d*|[1-9]\d{0,2}(?:[.' ]\d{3})+)(?:,\d+)?(?:e[+-]?\d+)?$/i;
+const MAX_NUMBER_LENGTH = 400;
+
+/** A number's text without sign, currency and percent sign. */
+function undecorated(
+  cell: string,
+): { readonly sign: number; readonly digits: string; readonly unit: string } | undefined {
+  if (cell.length > MAX_NUMBER_LENGTH) return undefined;
+  const text = normalizeText(cell).replace(/[−–]/g, '-').replaceAll('’', "'");
+  const inner = /^\((.*)\)$/.exec(text)?.[1]?.trim();
+  const match = DECORATED.exec(inner ?? text);
+  if (match === null || !/\d/.test(match[4]!)) return undefined;
+  const signs = `${inner === undefined ? '' : '-'}${match[1]}${match[3]}${match[5]}${match[7]}`;
+  if (signs.length > 1) return undefined;
+  return { sign: signs === '-' ? -1 : 1, digits: match[4]!, unit: match[2] ?? match[6] ?? '' };
+}
+
+/** @returns undefined if the cell is not a finite number with either decimal mark */
+export function numberReadings(cell: unknown): Readings | undefined {
+  if (typeof cell === 'number' || typeof cell === 'bigint' || typeof cell === 'boolean')
+    return Number.isFinite(Number(cell)) ? { '.': Number(cell), ',': Number(cell) } : undefined;
+  if (typeof cell !== 'string') return undefined;
+  if (PLAIN.test(cell) && !AMBIGUOUS.test(cell)) {
+    const value = Number(cell);
+    return Number.isFinite(value) ? { '.': value, ',': cell.includes('.') ? Number.NaN : value } : undefined;
+  }
+  const parts = undecorated(cell);
+  if (parts === undefined) return undefined;
+  const { sign, digits } = parts;
+  const point = WITH_POINT.test(digits) ? sign * Number(digits.replace(/[,' ]/g, '')) : Number.NaN;
+  const comma = WITH_COMMA.test(digits) ? sign * Number(digits.replace(/[.' ]/g, '').replace(',', '.')) : Number.NaN;
+  return Number.isFinite(point) || Number.isFinite(comma) ? { '.': point, ',': comma } : undefined;
+}
+
+/** The decimal mark that all telling cells agree on, if there are any and they agree. */
+export function decimalMarkOf(cells: Iterable<unknown>): DecimalMark | undefined {
+  let [point, comma] = [false, false];
+  for (const cell of cells) {
+    const readings = typeof cell === 'string' ? numberReadings(cell) : undefined;
+    if (readings === undefined) continue;
+    point ||= Number.isNaN(readings[',']);
+    comma ||= Number.isNaN(readings['.']);
+  }
+  return point === comma ? undefined : point ? '.' : ',';
+}
+
+/** What a file tells about its ambiguous numbers. A `RawTable` is one. */
+export interface NumberContext {
+  readonly separator?: string | undefined;
+  /** The mark of the unambiguous numbers in the file. */
+  readonly decimalMark?: DecimalMark | undefined;
+}
+
+export interface NumberOptions {
+  readonly source: Source;
+  readonly column: string;
+  readonly table?: NumberContext | undefined;
+  /** The user's choice. */
+  readonly decimalMark?: DecimalMark | undefined;
+  /** How the user chooses, for the error message: "data.decimal". */
+  readonly setting: string;
+}
+
+export interface ParsedColumn {
+  /** NaN where a cell is missing or invalid. */
+  readonly values: Float64Array;
+  readonly missing: number;
+  /** Indexes of the cells that are neither a value nor a missing-value marker. */
+  readonly invalid: readonly number[];
+  /** What was assumed, as sentences. */
+  readonly notices: readonly string[];
+}
+
+/** @throws HelioError if a cell such as 1.234 has two readings and nothing decides between them */
+export function parseNumbers(cells: readonly unknown[], options: NumberOptions): ParsedColumn {
+  const values = new Float64Array(cells.length).fill(Number.NaN);
+  const [invalid, ambiguous, notices]: [number[], number[], string[]] = [[], [], []];
+  const units = new Set<string>();
+  let missing = 0;
+  for (const [i, cell] of cells.entries()) {
+    const readings = numberReadings(cell);
+    if (readings === undefined) {
+      if (isMissingNumber(cell)) missing++;
+      else invalid.push(i);
+      continue;
+    }
+    if (typeof cell === 'string' && !PLAIN.test(cell)) units.add(undecorated(cell)!.unit);
+    if (Number.isNaN(readings['.'])) values[i] = readings[','];
+    else if (Number.isNaN(readings[',']) || readings['.'] === readings[',']) values[i] = readings['.'];
+    else ambiguous.push(i);
+  }
+  if (ambiguous.length > 0) {
+    const mark = options.decimalMark ?? decimalMarkOf(cells) ?? inferMark(cells, ambiguous, options, notices);
+    for (const i of ambiguous) values[i] = numberReadings(cells[i])![mark];
+  }
+  units.delete('');
+  if (units.size > 1)
+    notices.push(`Column ${options.column} mixes ${[...units].join(' and ')}; the amounts are not converted.`);
+  return { values, missing, invalid, notices };
+}
+
+/** The decimal mark of a column in which no single cell tells it. */
+function inferMark(
+  cells: readonly unknown[],
+  ambiguous: readonly number[],
+  { source, column, table, setting }: NumberOptions,
+  notices: string[],
+): DecimalMark {
+  const digitsOf = (cell: unknown): string => (typeof cell === 'string' ? (undecorated(cell)?.digits ?? '') : '');
+  const example = cells[ambiguous[0]!];
+  const readings = numberReadings(example)!;
+  const [written, other]: [DecimalMark, DecimalMark] = digitsOf(example).includes('.') ? ['.', ','] : [',', '.'];
+  const assume = (mark: DecimalMark): DecimalMark => {
+    notices.push(
+      `Column ${column}: ${quoted(example)} is read as ${readings[mark]}. If that is wrong, set ${setting}: "${mark === '.' ? ',' : '.'}".`,
+    );
+    return mark;
+  };
+  const all = cells.map(digitsOf);
+  const isMixed =
+    ambiguous.some((i) => all[i]!.includes(other)) || all.some((d) => /^\d*[.,](?:\d\d?|\d{4,})$/.test(d));
+  // A program that prints three decimals writes 940.000, and one that drops zeros writes 52.5, never 52.500.
+  const looksGrouped =
+    ambiguous.some((i) => all[i]!.endsWith('0')) &&
+    all.some((digits) => /^[1-9]\d{0,2}$/.test(digits)) &&
+    !all.some((digits) => /^\d{4,}$/.test(digits));
+  const fileMark = table?.decimalMark;
+  const isStandard = table?.separator !== ';' && written === '.' && fileMark !== ',';
+  // In a column that uses both marks, the rest of the file says nothing about this cell.
+  if (!isMixed) {
+    if (isStandard) return looksGrouped ? assume('.') : '.';
+    if (looksGrouped) return fileMark === other ? other : assume(fileMark ?? other);
+    if (fileMark !== undefined) return fileMark === written ? written : assume(other);
+    if (table?.separator === ',') return assume('.');
+  }
+  throw unreadable(
+    source,
+    `in column ${column}, ${quoted(example)} can be ${readings[written]} or ${readings[other]}`,
+    `Set ${setting}: "${written}" for ${readings[written]}, or ${setting}: "${other}" for ${readings[other]}.`,
+  );
+}

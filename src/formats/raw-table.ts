@@ -1,0 +1,234 @@
+import { type Cell, columnFinder, foldName, isMissingNumber } from './cells.ts';
+import { type DateOrder, evidentDateOrder, isDate } from './dates.ts';
+import { type DecimalMark, decimalMarkOf, numberReadings } from './numbers.ts';
+import { counted, quoted, type Source, TABLE_LIMITS, unreadable } from './problems.ts';
+
+/** Finds the table among the records of a file or sheet: its header, its rows, and what only surrounds it. */
+
+/** One line of a text table, or one row of a sheet. */
+export interface TableRecord {
+  /** Where it begins in the file, from 1. */
+  readonly line: number;
+  readonly cells: readonly Cell[];
+}
+
+export interface RawTable {
+  /** Distinct names. A column without a name is `columnN`, counted from 1, and is listed in `unnamed`. */
+  readonly header: readonly string[];
+  /** Names that were made up for blank cells of the header. */
+  readonly unnamed: readonly string[];
+  /** Each has as many cells as the header. */
+  readonly rows: readonly TableRecord[];
+  /** Records above the header, such as a title or export details. */
+  readonly preamble: readonly TableRecord[];
+  readonly separator?: string | undefined;
+  /** What the unambiguous numbers and dates in the first rows agree on. */
+  readonly decimalMark?: DecimalMark | undefined;
+  readonly dateOrder?: DateOrder | undefined;
+  /** What was skipped or assumed, as sentences. */
+  readonly notices: readonly string[];
+}
+
+export interface TableOptions {
+  readonly source: Source;
+  /** Columns that the caller needs. They help to find the header; the caller checks that they exist. */
+  readonly expected?: readonly string[] | undefined;
+  /** Whether the file has a header. Detected by default. */
+  readonly hasHeader?: boolean | undefined;
+}
+
+/** The header and the separator are found from this many records, and about this many cells, at the start. */
+export const SAMPLE_RECORDS = 200;
+const SAMPLE_CELLS = 50_000;
+const MAX_PREAMBLE_RECORDS = 60;
+const TOTAL = /^(?:(?:grand |sub)?totals?|sum|summe|gesamt(?:summe|ergebnis)?|totale|totaal|average|mean|合计|合計):?$/;
+
+const filledCount = ({ cells }: TableRecord): number => cells.reduce<number>((n, cell) => (cell === '' ? n : n + 1), 0);
+export const isBlankRecord = ({ cells }: TableRecord): boolean => cells.every((cell) => cell === '');
+const isValue = (cell: Cell | undefined): boolean => numberReadings(cell) !== undefined || isDate(cell);
+const isWord = (cell: Cell | undefined): boolean => !isValue(cell) && !isMissingNumber(cell);
+
+/** Whether a record has all the given column names. */
+export function hasNames({ cells }: TableRecord, names: readonly string[]): boolean {
+  const find = columnFinder([...new Set(cells.map(String))]);
+  return names.length > 0 && names.every((name) => find(name) !== -1);
+}
+
+/** What the rows at the end of the sample, which are data, have in common. */
+interface Body {
+  /** Columns with any content. */
+  readonly used: readonly number[];
+  /** Columns of numbers or dates. */
+  readonly typed: readonly number[];
+}
+
+function bodyOf(sample: readonly TableRecord[]): Body {
+  const rows = sample.slice(Math.max(Math.floor(sample.length / 2), sample.length - 20));
+  const width = Math.max(...rows.map(({ cells }) => cells.length));
+  const [used, typed]: [number[], number[]] = [[], []];
+  for (let i = 0; i < width; i++) {
+    const cells = rows.map((row) => row.cells[i] ?? '').filter((cell) => cell !== '');
+    if (cells.length > 0) used.push(i);
+    if (typed.length < 100 && cells.filter(isValue).length > cells.filter(isWord).length) typed.push(i);
+  }
+  return { used, typed };
+}
+
+/** Whether a record has words, and no values, where the rows have numbers or dates. */
+const isHeading = ({ cells }: TableRecord, { typed }: Body): boolean =>
+  typed.some((i) => isWord(cells[i])) && !typed.some((i) => isValue(cells[i]));
+
+/** The index in the sample of the header, or of the first row if there is no header. */
+function findStart(sample: readonly TableRecord[], body: Body, expected: readonly string[]): number {
+  const top = sample.slice(0, MAX_PREAMBLE_RECORDS);
+  const isWide = (record: TableRecord): boolean =>
+    filledCount(record) > body.used.length / 2 ||
+    // The header of a row index and one column.
+    (record.cells[0] === '' && filledCount(record) === body.used.length - 1 && filledCount(record) > 0);
+  const named = top.findIndex((record) => isWide(record) && hasNames(record, expected));
+  if (named !== -1) return named;
+  let start = Math.max(0, top.findIndex(isWide));
+  for (let i = start + 1; i < top.length && i < sample.length - 1; i++) {
+    const [current, record] = [top[start]!, top[i]!];
+    if (!isWide(record) || !isHeading(record, body) || filledCount(record) < body.used.length - 1) continue;
+    const isAfterGap = record.line > top[i - 1]!.line + 1 && filledCount(record) >= filledCount(current);
+    // Export details end with an empty line. Group names and comments stand directly above fuller column names.
+    const distinct = ({ cells }: TableRecord): number => new Set(cells.filter((cell) => cell !== '')).size;
+    const isFuller = i === start + 1 && (distinct(record) > distinct(current) || /^#./.test(String(current.cells[0])));
+    const isBelowDetails = top.slice(start, i).every(({ cells }) => String(cells[0]).endsWith(':'));
+    if (isAfterGap || isFuller || isBelowDetails) start = i;
+  }
+  return start;
+}
+
+/** Whether the first record is a row of data, as in the `.data` files of the UCI repository. */
+function looksLikeData([first, ...rest]: readonly TableRecord[], { used, typed }: Body): boolean {
+  const { cells } = first!;
+  if (!typed.some((i) => isValue(cells[i])) || typed.some((i) => isWord(cells[i]))) return false;
+  // pandas names columns 0, 1, 2; wide tables name them after years or wavelengths.
+  const numbers = typed.map((i) => Number(cells[i]));
+  const step = numbers[1]! - numbers[0]!;
+  const isSeries = numbers.length > 2 || (numbers[0] === 0 && step === 1);
+  if (isSeries && step > 0 && numbers.every((n, i) => n === numbers[0]! + i * step)) return false;
+  const words = used.slice(0, 100).filter((i) => isWord(cells[i]));
+  const hasFraction = numbers.some((n) => Number.isFinite(n) && !Number.isInteger(n));
+  return words.length === 0 || hasFraction || words.some((i) => rest.some((row) => row.cells[i] === cells[i]));
+}
+
+/** Whether the record below the header gives units, such as "kg" or "[mg]". */
+function isUnitsRow(record: TableRecord, body: Body): boolean {
+  if (!isHeading(record, body)) return false;
+  const words = body.typed.filter((i) => isWord(record.cells[i])).map((i) => String(record.cells[i]));
+  // "about 60" is a mistyped value, which the caller reports.
+  if (words.some((word) => /(?:^|[^\p{L}\d^])\d/u.test(word) && !/^[[(]|\//.test(word))) return false;
+  return words.length > 1 || words.length === filledCount(record) || /^[[(]/.test(words[0]!);
+}
+
+/** Removes totals and notes from the end of `rows`. */
+function dropFooter(rows: TableRecord[], width: number, body: Body, notices: string[]): void {
+  for (let dropped = 0; dropped < MAX_PREAMBLE_RECORDS && rows.length > 1 && width > 1; dropped++) {
+    const last = rows.at(-1)!;
+    const at = last.cells.findIndex((cell) => cell !== '');
+    const label = last.cells[at]!;
+    const isTotal =
+      TOTAL.test(foldName(String(label))) &&
+      last.cells.every((cell, i) => i === at || !isWord(cell)) &&
+      !rows.some((row) => row !== last && row.cells[at] === label);
+    const isApart = last.line > rows.at(-2)!.line + 1;
+    const isNote =
+      filledCount(last) === 1 &&
+      isWord(label) &&
+      (body.typed.includes(at) || ((isApart || last.cells.length === 1) && /[\s:#]/.test(String(label))));
+    if (!isTotal && !isNote) return;
+    rows.pop();
+    notices.push(
+      `Skipped line ${last.line}, ${isTotal ? 'a row of totals' : 'a note below the table'} (${quoted(label)}).`,
+    );
+  }
+}
+
+/** @throws HelioError if there is no record, a row has another length than the header, or two columns have one name */
+export function toRawTable(all: readonly TableRecord[], options: TableOptions, separator?: string): RawTable {
+  const { source, expected = [] } = options;
+  const records = all.filter((record) => !isBlankRecord(record));
+  if (records.length === 0) throw unreadable(source, 'it is empty', 'Export it again.');
+  const sample = records.slice(0, SAMPLE_RECORDS);
+  const body = bodyOf(sample);
+  const start = findStart(sample, body, expected);
+  const first = records[start]!;
+  const hasHeader = options.hasHeader ?? (hasNames(first, expected) || !looksLikeData(sample.slice(start), body));
+  const notices: string[] = [];
+  if (start > 0) notices.push(`Skipped ${counted(start, 'line')} above the table, which begins in line ${first.line}.`);
+  let names = first.cells.map((cell) => (hasHeader ? String(cell) : ''));
+  if (!hasHeader) notices.push(`Found no header: the columns are named column1 to column${names.length}.`);
+
+  let rows = records.slice(hasHeader ? start + 1 : start);
+  if (hasHeader && rows.length > 1 && isUnitsRow(rows[0]!, body))
+    notices.push(`Skipped line ${rows.shift()!.line}, which has units or a second header.`);
+  dropFooter(rows, names.length, body, notices);
+  if (hasHeader && names.length > 1) {
+    const count = rows.length;
+    rows = rows.filter(({ cells }) => !first.cells.every((name, i) => cells[i] === name));
+    if (rows.length < count) notices.push(`Skipped ${counted(count - rows.length, 'repetition')} of the header.`);
+  }
+  if (hasHeader && hasRowNames(rows, names.length)) names = ['', ...names];
+
+  const kept = names.flatMap((name, i) =>
+    name !== '' || rows.some(({ cells }) => (cells[i] ?? '') !== '') ? [i] : [],
+  );
+  const needed = (kept.at(-1) ?? 0) + 1;
+  for (const { line, cells } of rows) {
+    if (cells.length >= needed && cells.findLastIndex((cell) => cell !== '') < names.length) continue;
+    throw unreadable(
+      source,
+      `line ${line} has ${counted(cells.length, 'cell')}, but line ${first.line} has ${names.length}`,
+      cells.length < needed
+        ? 'Complete or remove the line; the file may be cut off.'
+        : `Put quotes around cells that contain the separator ${quoted(separator)}.`,
+    );
+  }
+  rows = rows.map((row) =>
+    row.cells.length === kept.length ? row : { ...row, cells: kept.map((i) => row.cells[i]!) },
+  );
+  const header = kept.map((at, i) => names[at] || `column${i + 1}`);
+  checkDistinct(header, source);
+  const cells = rows.slice(0, Math.ceil(SAMPLE_CELLS / header.length)).flatMap((row) => row.cells);
+  return {
+    header,
+    unnamed: hasHeader ? header.filter((_, i) => names[kept[i]!] === '') : [],
+    rows,
+    preamble: records.slice(0, start),
+    separator,
+    decimalMark: decimalMarkOf(cells),
+    dateOrder: evidentDateOrder(cells),
+    notices,
+  };
+}
+
+/** R's write.table gives every row a distinct name, and the header no cell for it. */
+const hasRowNames = (rows: readonly TableRecord[], width: number): boolean =>
+  rows.length > 1 &&
+  rows.every(({ cells }) => cells.length === width + 1) &&
+  rows.some(({ cells }) => cells[width] !== '') &&
+  // Unquoted decimal commas add a cell, too, so only row numbers are accepted.
+  rows.every(({ cells }, i) => String(cells[0]) === String(i + 1));
+
+function checkDistinct(header: readonly string[], source: Source): void {
+  const seen = new Set<string>();
+  for (const name of header) {
+    if (seen.has(name)) throw unreadable(source, `it has two columns ${quoted(name)}`, 'Rename or remove one of them.');
+    seen.add(name);
+  }
+}
+
+/** @throws HelioError if a table of this size is past {@link TABLE_LIMITS} */
+export function checkTableSize(columns: number, cells: number, source: Source): void {
+  if (columns > TABLE_LIMITS.columns)
+    throw unreadable(source, `it has more than ${counted(TABLE_LIMITS.columns, 'column')}`, 'Remove some columns.');
+  if (cells > TABLE_LIMITS.cells)
+    throw unreadable(source, `it has more than ${counted(TABLE_LIMITS.cells, 'cell')}`, 'Remove some rows or columns.');
+}
+
+/** The cells of one column, from top to bottom. */
+export const columnCells = ({ rows }: Pick<RawTable, 'rows'>, index: number): readonly Cell[] =>
+  rows.map(({ cells }) => cells[index]!);

@@ -1,0 +1,81 @@
+import { closeSync, fstatSync, openSync, readFileSync, readSync } from 'node:fs';
+import { gunzipSync, zstdDecompressSync } from 'node:zlib';
+import { lineTooLong, parseDelimited } from './delimited.ts';
+import { type Source, TABLE_LIMITS, unreadable } from './problems.ts';
+import type { RawTable, TableOptions } from './raw-table.ts';
+import { binaryFormatOf, decodeText } from './text-encoding.ts';
+
+/** Opens a table. Its content decides the format, whatever the file's name ends with. */
+
+export interface TableFileOptions extends TableOptions {
+  /** Largest size after decompression, if the caller allows less than {@link TABLE_LIMITS}. */
+  readonly maxBytes?: number | undefined;
+}
+
+/**
+ * Reads a text table, also compressed with gzip or Zstandard.
+ *
+ * @example readTableFileSync('prices.csv', { source: { name: 'prices.csv', code: 'HELIO-6203' }, expected: ['time'] })
+ * @throws HelioError with the source's code
+ */
+export const readTableFileSync = (path: string, options: TableFileOptions): RawTable =>
+  parseTableBytes(readBytes(path, options), options);
+
+/** Like {@link readTableFileSync}, and reads workbooks too. */
+export async function readTableFile(path: string, options: TableFileOptions): Promise<RawTable> {
+  return readTableFileSync(path, options);
+}
+
+/** {@link readTableFileSync} for bytes in memory. */
+export function parseTableBytes(bytes: Uint8Array, options: TableFileOptions): RawTable {
+  const plain = decompress(bytes, options);
+  checkFirstLine(plain, options.source);
+  const { text, encoding } = decodeText(plain, options.source);
+  const table = parseDelimited(text, options);
+  if (encoding !== 'windows-1252') return table;
+  return { ...table, notices: ['The file is not UTF-8; it is read as Windows-1252.', ...table.notices] };
+}
+
+const tooLarge = (source: Source, maxBytes: number): Error =>
+  unreadable(source, `it holds more than ${Math.round(maxBytes / 2 ** 20)} MiB`, 'Remove some rows or columns.');
+
+function readBytes(path: string, { source, maxBytes = TABLE_LIMITS.bytes }: TableFileOptions): Uint8Array {
+  let file: number | undefined;
+  try {
+    file = openSync(path, 'r');
+    const { size } = fstatSync(file);
+    if (size > maxBytes) throw tooLarge(source, maxBytes);
+    if (size > TABLE_LIMITS.lineBytes) {
+      const start = new Uint8Array(TABLE_LIMITS.lineBytes + 1);
+      checkFirstLine(start.subarray(0, readSync(file, start, 0, start.length, 0)), source);
+    }
+    return readFileSync(file);
+  } catch (error) {
+    if (!(error instanceof Error && 'syscall' in error)) throw error;
+    throw unreadable(source, error.message, 'Check its path.');
+  } finally {
+    if (file !== undefined) closeSync(file);
+  }
+}
+
+/** Refuses a huge file without line ends before it is loaded and decoded. */
+function checkFirstLine(bytes: Uint8Array, source: Source): void {
+  const start = bytes.subarray(0, TABLE_LIMITS.lineBytes + 1);
+  if (start.length > TABLE_LIMITS.lineBytes && !start.includes(10) && !start.includes(13))
+    throw lineTooLong(source, 'line 1');
+}
+
+function decompress(bytes: Uint8Array, { source, maxBytes = TABLE_LIMITS.bytes }: TableFileOptions): Uint8Array {
+  const format = binaryFormatOf(bytes);
+  if (format !== 'gzip' && format !== 'Zstandard') return bytes;
+  try {
+    return (format === 'gzip' ? gunzipSync : zstdDecompressSync)(bytes, { maxOutputLength: maxBytes });
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'ERR_BUFFER_TOO_LARGE') throw tooLarge(source, maxBytes);
+    throw unreadable(
+      source,
+      `its ${format} data are damaged (${(error as Error).message})`,
+      'Download or compress it again.',
+    );
+  }
+}

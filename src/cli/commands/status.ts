@@ -93,7 +93,8 @@ export async function status(named: string | undefined, context: CommandContext)
   if (now === undefined) return ended(summary!, folder, context);
   const joinRequests = await askCoordinator<readonly JoinRequest[]>(folder, 'GET', '/v1/join-requests');
   const simulation = simulationOf({ folder });
-  if (context.json) printJson({ ...now, joinRequests, simulation });
+  // `knocks` is the deprecated name of `joinRequests`.
+  if (context.json) printJson({ ...now, joinRequests, knocks: joinRequests, simulation });
   else {
     const loss = now.validationLoss === null ? '' : ` · validation loss ${now.validationLoss.toFixed(4)}`;
     print(

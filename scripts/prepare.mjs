@@ -69,13 +69,13 @@ function installBuildTools() {
 
 async function build() {
   if (!existsSync(path.join(ROOT, 'node_modules/vite'))) installBuildTools();
-  // Vite needs a newer Node than 20.0.
-  await installNode();
+  // Vite needs `require()` of ES modules: Node 20.19, 22.12 or later.
+  if (process.features.require_module !== true) await installNode();
   // The output of a source file that no longer exists must not be packed.
   const dist = path.join(ROOT, 'dist');
   for (const name of existsSync(dist) ? readdirSync(dist) : [])
     if (!name.startsWith('web')) rmSync(path.join(dist, name), { recursive: true });
-  const node = findNode();
+  const node = findNode() ?? process.execPath;
   // Types are checked by `npm test`.
   const compile = ['node_modules/typescript/bin/tsc', '--project', 'tsconfig.build.json', '--noCheck'];
   check(spawnSync(node, compile, { cwd: ROOT, stdio }), 'compiling src/');

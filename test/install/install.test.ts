@@ -1,0 +1,96 @@
+import { globSync, mkdirSync, mkdtempSync, readdirSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { create } from 'tar';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import {
+  commitSources,
+  diskBytes,
+  expectTraining,
+  filesIn,
+  INSTALL_TIMEOUT_MS,
+  MAX_INSTALL_BYTES,
+  output,
+  userEnvironment,
+} from './installed-copy.ts';
+
+/** The package is built once, by the install from the git URL. test/real/install.test.ts has the other combinations. */
+
+const folder = realpathSync(mkdtempSync(path.join(tmpdir(), 'heliotrope-install-')));
+const env = userEnvironment(folder);
+const prefix = path.join(folder, 'global');
+const installed = path.join(prefix, 'lib/node_modules/heliotrope');
+const NPM_INSTALL = ['npm', 'install', '--prefer-offline', '--no-audit'];
+
+beforeAll(async () => {
+  const repository = path.join(folder, 'repository');
+  await output([...NPM_INSTALL, '--global', '--prefix', prefix, commitSources(repository)], folder, env);
+  rmSync(repository, { recursive: true });
+}, INSTALL_TIMEOUT_MS);
+afterAll(() => rmSync(folder, { recursive: true, force: true }), INSTALL_TIMEOUT_MS);
+
+describe('installed globally from a git URL', { timeout: INSTALL_TIMEOUT_MS }, () => {
+  const heliotrope = path.join(prefix, 'bin/heliotrope');
+
+  it('takes at most 550 MB, without binaries of other platforms, and has no source maps of its own', () => {
+    expect(diskBytes(prefix)).toBeLessThan(MAX_INSTALL_BYTES);
+    const files = filesIn(installed);
+    const bindings = files.filter((file) => file.endsWith('onnxruntime_binding.node'));
+    expect(bindings).toEqual([expect.stringContaining(`/${process.platform}/${process.arch}/`)]);
+    expect(files.filter((file) => /^dist\/.*\.map$|providers_cuda|onnxruntime-web\//.test(file))).toEqual([]);
+  });
+
+  it('trains an example that help names, and shows its dashboard, from an empty folder', async () => {
+    await expectTraining([heliotrope, 'train', 'examples/table.yaml', '--islands', '1'], path.join(folder, 'a'), env);
+  });
+
+  it('has the Python package', async () => {
+    const python = await output([heliotrope, 'path', 'python'], folder, env);
+    expect(filesIn(python)).toEqual(expect.arrayContaining(['pyproject.toml', 'README.md', 'src/heliotrope/cli.py']));
+  });
+});
+
+describe('installed into a project from a tarball, on Node 24', { timeout: INSTALL_TIMEOUT_MS }, () => {
+  const env = userEnvironment(folder, [path.dirname(process.execPath)]);
+  const project = path.join(folder, 'project');
+  const heliotrope = path.join(project, 'node_modules/.bin/heliotrope');
+
+  beforeAll(async () => {
+    // The installed files are those that npm packed after the build, plus what postinstall added.
+    const tarball = 'heliotrope.tgz';
+    const files = readdirSync(installed).filter((name) => name !== '.runtime');
+    await create({ file: path.join(folder, tarball), cwd: installed, prefix: 'package', gzip: { level: 1 } }, files);
+    mkdirSync(project);
+    writeFileSync(path.join(project, 'package.json'), '{}');
+    await output([...NPM_INSTALL, path.join(folder, tarball)], project, env);
+  }, INSTALL_TIMEOUT_MS);
+
+  it('takes at most 550 MB, and installs no other Node', () => {
+    expect(diskBytes(project)).toBeLessThan(MAX_INSTALL_BYTES);
+    expect(filesIn(project).filter((file) => file.endsWith('bin/node'))).toEqual([]);
+  });
+
+  it('trains the run file that init writes, and shows its dashboard', async () => {
+    const data = path.join(folder, 'b');
+    await output([heliotrope, 'init', path.join(project, 'node_modules/heliotrope/data/iris')], data, env);
+    await expectTraining([heliotrope, 'train', 'run.yaml'], data, env);
+  });
+
+  it('keeps the module paths of release 0.1.0', async () => {
+    const script = `
+      for (const name of ['sun', 'dist/errors.js', 'dist/ml/engine/web-runtime.js']) await import('heliotrope/' + name);
+      await import('node:fs').then(({ statSync }) => statSync(new URL(import.meta.resolve('heliotrope/src/errors.ts'))));
+      console.log((await import('heliotrope/dist/ml/engine/node-runtime.js')).nodeRuntime().provider);`;
+    expect(await output([process.execPath, '--input-type=module', '--eval', script], project, env)).toBe('cpu');
+  });
+
+  it('explains a missing ONNX Runtime that it cannot download', async () => {
+    const [runtime] = globSync('node_modules/heliotrope/.runtime/*/onnxruntime-*', { cwd: project });
+    rmSync(path.join(project, runtime!), { recursive: true });
+    const offline = { ...env, npm_config_offline: 'true', npm_config_cache: path.join(folder, 'empty-cache') };
+    await expect(output([heliotrope, 'train', 'examples/table.yaml'], project, offline)).rejects.toMatchObject({
+      code: 2,
+      stderr: expect.stringMatching(/could not install ONNX Runtime.*HELIO-2003 ONNX Runtime is not installed/s),
+    });
+  });
+});

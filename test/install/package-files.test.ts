@@ -86,6 +86,14 @@ it('all dependencies are bundled, which a global install from a git URL relies o
   expect(bundleDependencies === true ? names : bundleDependencies).toEqual(expect.arrayContaining(names));
 });
 
+it("a clone never runs onnxruntime-node's install script, which downloads CUDA libraries", () => {
+  const read = (file: string) => JSON.parse(readFileSync(path.join(ROOT, file), 'utf8'));
+  expect(read('package.json').allowScripts['onnxruntime-node']).toBe(false);
+  // Older versions of npm ignore `allowScripts`, but run only the scripts that the lock file announces.
+  const locked = read('package-lock.json').packages['node_modules/onnxruntime-node'];
+  expect(locked, 'After an upgrade, delete this key from the lock file').not.toHaveProperty('hasInstallScript');
+});
+
 describe('the runtime of each platform', () => {
   const onnx = path.dirname(createRequire(import.meta.url).resolve('onnxruntime-node/package.json'));
   const binaries = filesIn(onnx).filter((file) => /^bin\/.*\.(node|dll|dylib|so\.1)$/.test(file));

@@ -207,7 +207,7 @@ export function planLines(plan: Plan, duration: (seconds: number) => string): re
       `${count(plan.merges, 'merge')} of ${bytes(plan.bytesPerMerge)} an island, up and down: ${bytes(plan.bytesPerIsland)} in all`,
     ),
     fact('', `the model, once, when an island joins: ${bytes(plan.bytesToBegin)}`),
-    fact('', `per-step data-parallel: ${bytes(plan.bytesPerIslandDataParallel)}`),
+    fact('', `per-step data-parallel in float32: ${bytes(plan.bytesPerIslandDataParallel)}`),
     fact(
       'speed',
       `${integer(plan.tokensPerS)} ${unit}/s an island on ${count(plan.threadsPerIsland, 'thread')} (measured)`,

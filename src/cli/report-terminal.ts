@@ -85,7 +85,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
         ]),
     fact(
       'exchanged',
-      `${bold(bytes(s.bytesPerIsland))} an island; per-step data-parallel: ${bytes(s.bytesPerIslandDataParallel)}${ratio < 2 ? '' : ` (${ratio.toFixed(0)}× more)`}`,
+      `${bold(bytes(s.bytesPerIsland))} an island; per-step data-parallel in float32: ${bytes(s.bytesPerIslandDataParallel)}${ratio < 2 ? '' : ` (${ratio.toFixed(0)}× more)`}`,
     ),
     fact(
       'an island’s time',

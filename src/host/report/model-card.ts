@@ -37,7 +37,7 @@ ${s.simulation === undefined ? '' : `\n${IN_SIMULATED_HOMES}\n`}
 | ${headline.name}, ${headline.of} | ${loss(headline.before)} | ${loss(headline.after)} |
 ${second === null ? '' : `| ${second.name} | ${second.before} | ${second.after} |\n`}
 ${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, ${integer(s.steps)} steps, ${integer(s.tokens)} ${unit}, ${duration(s.wallS)}.
-- Exchanged: ${bytes(s.bytesPerIsland)} an island; per-step data-parallel would have taken ${bytes(s.bytesPerIslandDataParallel)}.
+- Exchanged: ${bytes(s.bytesPerIsland)} an island; per-step data-parallel in float32 would have taken ${bytes(s.bytesPerIslandDataParallel)}.
 - Energy: ${watthours(s.energyWh)}, ${s.energyMethod}; ${gramsCO2e(s.gCO2e)}, ${s.carbonMethod}.${s.energyQuality === undefined ? '' : ` Both together are ${s.energyQuality}.`}
 ${
   s.energy === undefined

@@ -26,6 +26,8 @@
   }
 </script>
 
+{#snippet mark({ simulation }: RunLine)}{#if simulation}<dd class="muted small">simulated</dd>{/if}{/snippet}
+
 {#if runs === undefined}
   {#if asked.problem !== undefined}<Trouble main problem={asked.problem} />{/if}
 {:else if runs.length === 0}
@@ -79,8 +81,8 @@
           <div><dt>Loss</dt><dd>{(run.validationLoss ?? run.trainingLoss)?.toFixed(3) ?? '–'}</dd></div>
           <div><dt>Steps</dt><dd>{integer(run.runStep)}{#if !isOver(run.state) && !isEndless(run.steps)}{' '}<span class="muted">of {integer(run.steps)}</span>{/if}</dd></div>
           <div><dt>{UNITS[run.unit]}</dt><dd>{compact(run.tokens)}</dd></div>
-          <div><dt>Energy{run.simulation ? ', simulated' : ''}</dt><dd>{run.energyWh === null ? '–' : watthours(run.energyWh)}</dd></div>
-          <div><dt>Emissions{run.simulation ? ', simulated' : ''}</dt><dd>{run.gCO2e === null ? '–' : gramsCO2e(run.gCO2e)}</dd></div>
+          <div><dt>Energy</dt><dd>{run.energyWh === null ? '–' : watthours(run.energyWh)}</dd>{@render mark(run)}</div>
+          <div><dt>Emissions</dt><dd>{run.gCO2e === null ? '–' : gramsCO2e(run.gCO2e)}</dd>{@render mark(run)}</div>
         </dl>
         <Icon name="next" />
       </li>

@@ -13,7 +13,7 @@
   {#if sent === 0 || usual === 0}
     <p class="muted">{run.merges > 0 ? 'Not known here: its host keeps count.' : run.nextMergeStep === null ? 'Nothing was merged.' : `Nothing yet: the first merge is at step ${run.nextMergeStep}.`}</p>
   {:else}
-    <p>{fewer >= 1.5 ? `${Math.round(fewer)}× less` : 'About as much'} than if gradients travelled at every step.</p>
+    <p>{fewer >= 1.5 ? `${Math.round(fewer)}× less than` : 'About as much as'} float32 gradients in every step.</p>
     <dl>
       <div><dt>This run</dt><dd data-figure="sent">{bytes(sent)}</dd><dd class="bar ours" aria-hidden="true" style:width="max(3px, {(100 * sent) / Math.max(sent, usual)}%)"></dd></div>
       <div><dt>Data-parallel</dt><dd>{bytes(usual)}</dd><dd class="bar" aria-hidden="true" style:width="{(100 * usual) / Math.max(sent, usual)}%"></dd></div>

@@ -1,3 +1,4 @@
+import path from 'node:path';
 import { expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { modelCard } from '../../src/host/report/model-card.ts';
@@ -130,4 +131,9 @@ it('a model that was trained in simulated homes says so', () => {
   expect(card).toMatch(/Trained in simulated homes.*simulated machines in accelerated time/s);
   expect(frontMatterOf(card)).toMatchObject({ tags: expect.arrayContaining(['simulated-homes']) });
   expect(modelCard(jobOf({}), MODEL, SUMMARY)).not.toContain('simulated');
+});
+
+it('bundled data are named without the folder of the install', () => {
+  const job = { ...jobOf({}), data: { paths: [path.resolve('data/austen/*.txt')], heldOut: 0.1 } } as unknown as Job;
+  expect(modelCard(job, MODEL, SUMMARY)).toContain(`- Data: \`${path.normalize('data/austen/*.txt')}\`;`);
 });

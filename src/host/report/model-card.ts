@@ -1,7 +1,9 @@
+import path from 'node:path';
 import { softwareCarbonIntensity } from '../../energy/accounting/index.ts';
 import { namedData } from '../../island/own-data.ts';
 import { isLanguage, type ModelConfig, titleOf } from '../../ml/models/model.ts';
 import { innerStepsAt } from '../../outer/settings.ts';
+import { PACKAGE_FOLDER } from '../../package.ts';
 import { heldOutShare } from '../../protocol/job.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import { hubNameOf, nameOfModel } from '../hub-model.ts';
@@ -101,8 +103,12 @@ function sentence({ model: { base }, context, outer, inner }: Job, model: ModelC
   return `A ${titleOf(model)} of ${integer(s.parameters)} parameters${sizes}, trained by ${count(s.islands, 'island')} of compute that ${exchange}; inner optimizer ${inner.optimizer}).${adapted}`;
 }
 
+/** A card gets published, and the quickstart names the bundled data by a path that may hold the user's name. */
+const withoutInstallFolder = (place: string): string =>
+  place.startsWith(path.join(PACKAGE_FOLDER, 'data', path.sep)) ? path.relative(PACKAGE_FOLDER, place) : place;
+
 function dataOf(job: Job): string {
-  const named = namedData(job).map(markdownCode);
+  const named = namedData(job).map((place) => markdownCode(withoutInstallFolder(place)));
   return named.length === 0
     ? "each island's own"
     : `${named.join(', ')}; ${(100 * heldOutShare(job)).toFixed(0)} % held out`;

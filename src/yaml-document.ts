@@ -1,6 +1,9 @@
 import { isMap, isScalar, isSeq, LineCounter, type Node, parseDocument } from 'yaml';
 import type { z } from 'zod';
 import { type ErrorCode, HelioError } from './errors.ts';
+import { knownKeys, type SchemaPart } from './formats/schema-parts.ts';
+import { tidyYaml } from './formats/yaml-text.ts';
+import { withTypedValues } from './formats/yaml-values.ts';
 
 /** A file that a person writes: what is wrong in it is said with its line and column. */
 export interface YamlKind<S extends z.ZodType> {
@@ -12,11 +15,33 @@ export interface YamlKind<S extends z.ZodType> {
   readonly published: string;
 }
 
+/** Parsing and validation recurse once for each level. */
+const MAX_DEPTH = 100;
+
 /**
+ * Parses and validates. Values may be written as people type them; see formats/yaml-values.ts.
+ *
  * @param source YAML (or JSON) text
  * @throws HelioError with the kind's code, and file, line and column
  */
-export function parseYaml<S extends z.ZodType>(
+export function parseYaml<S extends z.ZodType>(source: string, kind: YamlKind<S>): z.output<S> {
+  try {
+    return parseExactly(source, kind);
+  } catch (error) {
+    // Only after a failure: in a valid file, such characters are inside a text value.
+    const tidy = tidyYaml(source);
+    if (tidy === source) throw error;
+    return parseExactly(tidy, kind);
+  }
+}
+
+/** Also true for a value that contains itself through an alias. */
+const isDeeperThan = (depth: number, value: unknown): boolean =>
+  typeof value === 'object' &&
+  value !== null &&
+  (depth === 0 || Object.values(value).some((item) => isDeeperThan(depth - 1, item)));
+
+function parseExactly<S extends z.ZodType>(
   source: string,
   { file, schema, code, published }: YamlKind<S>,
 ): z.output<S> {
@@ -26,12 +51,21 @@ export function parseYaml<S extends z.ZodType>(
     const { line, col } = lines.linePos(offset);
     return `${file}:${line}:${col}`;
   };
+  const refuse = (offset: number, what: string, how: string): never => {
+    throw new HelioError(code, `${where(offset)}: ${what}.`, how);
+  };
+  const tooDeep = (offset: number): never =>
+    refuse(offset, `values are nested more than ${MAX_DEPTH} levels deep`, 'Check that it is the right file.');
+  const exhausted = document.errors.find((error) => error.code === 'RESOURCE_EXHAUSTION');
+  if (exhausted !== undefined) tooDeep(exhausted.pos[0]);
   const [syntax] = document.errors;
   if (syntax !== undefined)
-    throw new HelioError(
-      code,
-      `${where(syntax.pos[0])}: ${syntax.message.replace(/\.$/, '')}.`,
-      'Correct the YAML there.',
+    refuse(
+      syntax.pos[0],
+      syntax.message.replace(/\.$/, ''),
+      syntax.code === 'BAD_DQ_ESCAPE'
+        ? 'Put a Windows path in single quotes, or write it with forward slashes.'
+        : 'Correct the YAML there.',
     );
   let value: unknown;
   try {
@@ -42,11 +76,14 @@ export function parseYaml<S extends z.ZodType>(
       cause,
     });
   }
+  if (isDeeperThan(MAX_DEPTH, value)) tooDeep(0);
+  const parts = schema as unknown as SchemaPart;
+  value = withTypedValues(parts, value, document.contents, { text: source, refuse });
   const result = schema.safeParse(value);
   if (result.success) return result.data;
   const fault = firstFault(result.error);
   const node = locate(document.contents, fault.key);
-  const keysAt: KeysAt = (path) => knownKeys(schema as unknown as Part, value, path);
+  const keysAt: KeysAt = (path) => knownKeys(parts, value, path);
   throw new HelioError(
     code,
     `${where(node?.offset ?? 0)}: ${describeFault(fault, node?.value)}.`,
@@ -165,42 +202,6 @@ function placesOf(given: string, path: readonly PropertyKey[], keysAt: KeysAt): 
     .filter((other) => keysAt(other).includes(given))
     .map((other) => (other.length === 0 ? 'at the top of the file' : `under ${other.join('.')}`));
 }
-
-/** What a schema of zod is made of, as far as keys go. */
-interface Part {
-  readonly shape?: Readonly<Record<string, Part>>;
-  readonly def: {
-    readonly innerType?: Part;
-    /** What a transform is given. */
-    readonly in?: Part;
-    readonly element?: Part;
-    readonly options?: readonly Part[];
-    readonly discriminator?: string;
-  };
-  safeParse(value: unknown): { readonly success: boolean };
-}
-
-/** Keys that the schema has at `path`, of the alternatives that the value there has chosen. */
-function knownKeys(part: Part | undefined, value: unknown, path: readonly PropertyKey[]): readonly string[] {
-  if (part === undefined) return [];
-  const { shape, def } = part;
-  const inner = def.innerType ?? def.in;
-  if (inner !== undefined) return knownKeys(inner, value, path);
-  if (def.options !== undefined)
-    return [...new Set(chosen(def.options, def.discriminator, value).flatMap((each) => knownKeys(each, value, path)))];
-  const [key, ...rest] = path;
-  if (key === undefined) return Object.keys(shape ?? {});
-  return knownKeys(typeof key === 'number' ? def.element : shape?.[String(key)], within(value, key), rest);
-}
-
-/** Of a union by one key those that have its value; else all. */
-function chosen(options: readonly Part[], discriminator: string | undefined, value: unknown): readonly Part[] {
-  if (discriminator === undefined) return options;
-  return options.filter(({ shape }) => shape?.[discriminator]?.safeParse(within(value, discriminator)).success);
-}
-
-const within = (value: unknown, key: PropertyKey): unknown =>
-  (value as Readonly<Record<PropertyKey, unknown>> | null | undefined)?.[key];
 
 /** Levenshtein's distance. */
 export function editDistance(a: string, b: string): number {

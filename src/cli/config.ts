@@ -2,6 +2,8 @@ import { readFileSync } from 'node:fs';
 import type { Command, Option } from 'commander';
 import { parse } from 'yaml';
 import { explainSystemError, HelioError } from '../errors.ts';
+import { decodeYaml } from '../formats/yaml-text.ts';
+import { booleanOf } from '../formats/yaml-values.ts';
 
 /**
  * Options of a command that were not given on the command line: from the environment (`HELIOTROPE_PORT` for `--port`), and then from the file that
@@ -27,8 +29,9 @@ export function configure(command: Command, environment: NodeJS.ProcessEnv): voi
 function readSettings(file: string, command: Command): Readonly<Record<string, unknown>> {
   let settings: unknown;
   try {
-    settings = parse(readFileSync(file, 'utf8'));
+    settings = parse(decodeYaml(readFileSync(file), { name: file, code: 'HELIO-1006' }));
   } catch (error) {
+    if (error instanceof HelioError) throw error;
     if ((error as NodeJS.ErrnoException).syscall !== undefined) throw explainSystemError(error, `read ${file}`);
     throw new HelioError(
       'HELIO-1006',
@@ -70,9 +73,8 @@ function set(command: Command, option: Option, given: unknown, place: string): v
 function parsed(option: Option, given: unknown, before: unknown): unknown {
   // Commander calls only those boolean that do not begin with no.
   if (option.isBoolean() || option.negate) {
-    const yes = given === true || given === 'true' || given === '1';
-    const no = given === false || given === 'false' || given === '0';
-    if (!yes && !no) throw new Error('It must be true or false.');
+    const yes = booleanOf(String(given));
+    if (yes === undefined) throw new Error('It must be true or false.');
     return yes !== option.negate;
   }
   if (given === null || typeof given === 'object') throw new Error('It must be a single value.');

@@ -1,6 +1,7 @@
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { HelioError } from '../../errors.ts';
+import { decodeYaml } from '../../formats/yaml-text.ts';
 import type { MeterTemplate } from './template.ts';
 import { parseTemplate, TEMPLATE_BYTES } from './template-file.ts';
 
@@ -35,7 +36,7 @@ function parse(file: string, shown: string): MeterTemplate {
   try {
     if (statSync(file).size > TEMPLATE_BYTES)
       throw new HelioError('HELIO-6103', `${shown} is larger than ${TEMPLATE_BYTES} bytes.`, 'That is no template.');
-    source = readFileSync(file, 'utf8');
+    source = decodeYaml(readFileSync(file), { name: `The template ${shown}`, code: 'HELIO-6103' });
   } catch (error) {
     if (error instanceof HelioError) throw error;
     const { code } = error as NodeJS.ErrnoException;

@@ -1,4 +1,5 @@
-import { isMap, isScalar, parseDocument } from 'yaml';
+import { isMap, isNode, parseDocument, type YAMLMap } from 'yaml';
+import { tidyYaml } from '../../formats/yaml-text.ts';
 import type { Mode } from '../policy/index.ts';
 
 /** The four plain modes: as a person says them, and as site.yaml writes them. */
@@ -16,12 +17,27 @@ export const modeOf = (text: string): Mode | undefined => {
   return Object.entries(PLAIN_MODES).find((names) => (names as readonly string[]).includes(word))?.[1];
 };
 
-/** A site file with another mode, and every other letter of its owner's as it was. @param source a file that was read without an error */
+/**
+ * A site file with another mode. All other text stays as it is, including comments and line ends.
+ *
+ * @param source a valid site file
+ */
 export function withMode(source: string, mode: Mode): string {
-  const document = parseDocument(source);
+  const text = tidyYaml(source);
+  const document = parseDocument(text);
   const node = document.getIn(['policy', 'mode'], true);
-  if (isScalar(node) && node.range) return source.slice(0, node.range[0]) + mode + source.slice(node.range[1]);
-  if (isMap(document.get('policy'))) document.setIn(['policy', 'mode'], mode);
-  else document.set('policy', document.createNode({ mode }));
-  return String(document);
+  if (isNode(node) && node.range) {
+    const [start, end] = node.range;
+    return source.slice(0, start) + mode + source.slice(start + text.slice(start, end).trimEnd().length);
+  }
+  const policy = document.get('policy', true);
+  const [map, entry] = isMap(policy)
+    ? [policy, `mode: ${mode}`]
+    : [document.contents as YAMLMap, `policy: { mode: ${mode} }`];
+  const [start, end] = map.range!;
+  const insert = (at: number, added: string): string => source.slice(0, at) + added + source.slice(at);
+  if (map.flow) return insert(start + 1, ` ${entry}${map.items.length === 0 ? ' ' : ','}`);
+  const lineEnd = /\r\n?|\n/.exec(source)?.[0] ?? '\n';
+  const indent = /^ */.exec(text.slice(text.lastIndexOf('\n', start) + 1))![0];
+  return insert(end, `${text[end - 1] === '\n' ? '' : lineEnd}${indent}${entry}${lineEnd}`);
 }

@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { type ErrorCode, HelioError } from '../../errors.ts';
+import { decodeYaml } from '../../formats/yaml-text.ts';
 
 /** What a file that a person writes is called where it cannot be read. */
 export interface SourceKind {
@@ -10,11 +11,12 @@ export interface SourceKind {
   readonly where: string;
 }
 
-/** @throws HelioError with the kind's code when the file is not there, or may not be read */
+/** The text of a YAML file in any common encoding. @throws HelioError with the kind's code if it cannot be read */
 export function readSource(file: string, { code, what, where }: SourceKind): string {
   try {
-    return readFileSync(file, 'utf8');
+    return decodeYaml(readFileSync(file), { name: `The ${what} ${file}`, code });
   } catch (cause) {
+    if (cause instanceof HelioError) throw cause;
     const why = (cause as NodeJS.ErrnoException).code;
     const remedy = why === 'ENOENT' ? where : why === 'EISDIR' ? 'Name a file in it.' : 'Check its permissions.';
     throw new HelioError(code, `The ${what} ${file} cannot be read (${why}).`, remedy, { cause });

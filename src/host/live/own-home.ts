@@ -3,6 +3,7 @@ import type { Override } from '../../energy/policy/index.ts';
 import { modeOf, PLAIN_MODES, type PlainMode } from '../../energy/site/mode.ts';
 import { parseSite } from '../../energy/site/site-file.ts';
 import { HelioError } from '../../errors.ts';
+import { decodeYaml } from '../../formats/yaml-text.ts';
 import { readOverride, writeOverride } from '../../island/node/owner/control-file.ts';
 import { changeMode } from '../../island/node/owner/site-mode.ts';
 import { type HomeStanding, isRunning, readStanding } from '../../island/node/owner/standing-file.ts';
@@ -67,7 +68,7 @@ const wordOf = (what: Override['kind']): Override | null => (what === 'resume' ?
 function modeIn(file: string | null): PlainMode | null {
   if (file === null || !isWritable(file)) return null;
   try {
-    const { mode } = parseSite(readFileSync(file, 'utf8'), file).policy;
+    const { mode } = parseSite(decodeYaml(readFileSync(file), { name: file, code: 'HELIO-1011' }), file).policy;
     return (Object.keys(PLAIN_MODES) as PlainMode[]).find((plain) => PLAIN_MODES[plain] === mode) ?? null;
   } catch {
     // Its owner is changing it.

@@ -1,8 +1,12 @@
-import { readFileSync, statSync } from 'node:fs';
+import { readFileSync, realpathSync, statSync } from 'node:fs';
+import { isDeepStrictEqual } from 'node:util';
 import type { Mode } from '../../../energy/policy/index.ts';
 import { withMode } from '../../../energy/site/mode.ts';
 import { parseSite } from '../../../energy/site/site-file.ts';
+import { HelioError } from '../../../errors.ts';
 import { writeWhole } from '../../../files.ts';
+import type { Source } from '../../../formats/problems.ts';
+import { decodeYaml, editYamlBytes } from '../../../formats/yaml-text.ts';
 
 /**
  * Gives a home another mode. An island that runs by its site file follows at once.
@@ -11,12 +15,18 @@ import { writeWhole } from '../../../files.ts';
  * @throws HelioError HELIO-1011 when the file is wrong, or has nothing for that mode; it stays as it was
  */
 export function changeMode(file: string, mode: Mode): boolean {
-  const source = readFileSync(file, 'utf8');
-  parseSite(source, file);
-  const changed = withMode(source, mode);
-  if (changed === source) return false;
-  parseSite(changed, file);
-  // Tokens may stand in it: who may read it stays as it was.
-  writeWhole(file, changed, statSync(file).mode & 0o777);
+  const source: Source = { name: `The site file ${file}`, code: 'HELIO-1011' };
+  const bytes = readFileSync(file);
+  const site = parseSite(decodeYaml(bytes, source), file);
+  const changed = editYamlBytes(bytes, source, (text) => withMode(text, mode));
+  if (bytes.equals(changed)) return false;
+  if (!isDeepStrictEqual(parseSite(decodeYaml(changed, source), file), { ...site, policy: { ...site.policy, mode } }))
+    throw new HelioError(
+      'HELIO-1011',
+      `${file}: policy.mode cannot be set without changing other settings.`,
+      `Write mode: ${mode} under policy in an editor.`,
+    );
+  // The file may hold tokens, so its permissions are kept. A symbolic link stays a link.
+  writeWhole(realpathSync(file), changed, statSync(file).mode & 0o777);
   return true;
 }

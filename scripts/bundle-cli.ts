@@ -21,7 +21,7 @@ const ENTRIES = ['cli/main.ts', 'cli/run-command.ts', '**/*-thread.ts', '**/*-pr
 /** Modules that look for an entry next to themselves. All others use their folder to find data files. */
 const SPAWNING = ['cli/context.ts', 'host/checkpoints/sampler.ts'];
 /** Packages that load native code, WebAssembly or threads from their own folder, or that few commands need. */
-const EXTERNAL = /^(onnxruntime-|(highs|pino|pg|mqtt|selfsigned|bufferutil|utf-8-validate)$|@aws-sdk\/)/;
+const EXTERNAL = /^(onnxruntime-|(highs|pino|pg|mqtt|selfsigned|bufferutil|utf-8-validate)$|@(aws-sdk|jsquash)\/)/;
 
 /** Gives each module the location that it expects, which bundling would otherwise replace with that of its chunk. */
 const keepLocations: Plugin = {

@@ -77,8 +77,8 @@ export interface NumberOptions {
   readonly table?: NumberContext | undefined;
   /** The user's choice. */
   readonly decimalMark?: DecimalMark | undefined;
-  /** How the user chooses, for the error message: "data.decimal". */
-  readonly setting: string;
+  /** How the user chooses, for messages: "data.decimal". Left out where there is no setting. */
+  readonly setting?: string;
 }
 
 export interface ParsedColumn {
@@ -131,9 +131,8 @@ function inferMark(
   const readings = numberReadings(example)!;
   const [written, other]: [DecimalMark, DecimalMark] = digitsOf(example).includes('.') ? ['.', ','] : [',', '.'];
   const assume = (mark: DecimalMark): DecimalMark => {
-    notices.push(
-      `Column ${column}: ${quoted(example)} is read as ${readings[mark]}. If that is wrong, set ${setting}: "${mark === '.' ? ',' : '.'}".`,
-    );
+    const remedy = setting === undefined ? '' : ` If that is wrong, set ${setting}: "${mark === '.' ? ',' : '.'}".`;
+    notices.push(`Column ${column}: ${quoted(example)} is read as ${readings[mark]}.${remedy}`);
     return mark;
   };
   const all = cells.map(digitsOf);
@@ -156,6 +155,8 @@ function inferMark(
   throw unreadable(
     source,
     `in column ${column}, ${quoted(example)} can be ${readings[written]} or ${readings[other]}`,
-    `Set ${setting}: "${written}" for ${readings[written]}, or ${setting}: "${other}" for ${readings[other]}.`,
+    setting === undefined
+      ? 'Save the table with commas between its cells, and without thousands separators.'
+      : `Set ${setting}: "${written}" for ${readings[written]}, or ${setting}: "${other}" for ${readings[other]}.`,
   );
 }

@@ -111,12 +111,14 @@ function looksLikeData([first, ...rest]: readonly TableRecord[], { used, typed }
   const isSeries = numbers.length > 2 || (numbers[0] === 0 && step === 1);
   if (isSeries && step > 0 && numbers.every((n, i) => n === numbers[0]! + i * step)) return false;
   const words = used.slice(0, 100).filter((i) => isWord(cells[i]));
-  const hasFraction = numbers.some((n) => Number.isFinite(n) && !Number.isInteger(n));
-  return words.length === 0 || hasFraction || words.some((i) => rest.some((row) => row.cells[i] === cells[i]));
+  const isUnordered =
+    numbers.length > 2 && [1, -1].every((sign) => numbers.some((n, i) => sign * (n - numbers[i - 1]!) <= 0));
+  return words.length === 0 || isUnordered || words.some((i) => rest.some((row) => row.cells[i] === cells[i]));
 }
 
 /** Whether the record below the header gives units, such as "kg" or "[mg]". */
 function isUnitsRow(record: TableRecord, body: Body): boolean {
+  if (record.cells.every((cell) => cell === '' || cell === '-' || /^:?-{3,}:?$/.test(String(cell)))) return true;
   if (!isHeading(record, body)) return false;
   const words = body.typed.filter((i) => isWord(record.cells[i])).map((i) => String(record.cells[i]));
   // "about 60" is a mistyped value, which the caller reports.
@@ -156,7 +158,9 @@ export function toRawTable(all: readonly TableRecord[], options: TableOptions, s
   const body = bodyOf(sample);
   const start = findStart(sample, body, expected);
   const first = records[start]!;
-  const hasHeader = options.hasHeader ?? (hasNames(first, expected) || !looksLikeData(sample.slice(start), body));
+  const isByPosition = expected.some((name) => /^column\d+$/.test(name)) && !isHeading(first, body);
+  const hasHeader =
+    options.hasHeader ?? (hasNames(first, expected) || !(isByPosition || looksLikeData(sample.slice(start), body)));
   const notices: string[] = [];
   if (start > 0) notices.push(`Skipped ${counted(start, 'line')} above the table, which begins in line ${first.line}.`);
   let names = first.cells.map((cell) => (hasHeader ? String(cell) : ''));

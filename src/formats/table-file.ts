@@ -23,7 +23,10 @@ export const readTableFileSync = (path: string, options: TableFileOptions): RawT
 
 /** Like {@link readTableFileSync}, and reads workbooks too. */
 export async function readTableFile(path: string, options: TableFileOptions): Promise<RawTable> {
-  return readTableFileSync(path, options);
+  const bytes = readBytes(path, options);
+  if (binaryFormatOf(bytes) !== 'ZIP') return parseTableBytes(bytes, options);
+  const { parseWorkbook } = await import('./workbook.ts');
+  return parseWorkbook(bytes, options, options.maxBytes ?? TABLE_LIMITS.bytes);
 }
 
 /** {@link readTableFileSync} for bytes in memory. */

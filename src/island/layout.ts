@@ -89,7 +89,7 @@ function exampleModelOf({ model }: Job, { shape, outputs }: DataSizes & { kind: 
     inputs,
     hidden: model.hidden ?? [128],
     outputs,
-    task: model.task ?? 'classification',
+    task: model.task === 'regression' ? 'regression' : 'classification',
   };
 }
 

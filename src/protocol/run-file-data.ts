@@ -39,7 +39,7 @@ const corpusSchema = z.strictObject({
 });
 
 const tableSchema = z.strictObject({
-  table: paths.describe('CSV, TSV or Parquet files with the same columns.'),
+  table: paths.describe('Files with the same columns: CSV or other delimited text (also gzipped), xlsx or Parquet.'),
   target: z
     .union([
       z
@@ -49,6 +49,23 @@ const tableSchema = z.strictObject({
       z.array(z.string().min(1)).min(1).max(1_000),
     ])
     .describe('The column to predict, or several for a regression.'),
+  columns: z
+    .union([
+      z.array(z.string().min(1)).min(1).max(200_000),
+      z.record(z.string().min(1), z.enum(['number', 'date', 'category', 'exact', 'ignore'])),
+    ])
+    .optional()
+    .describe(
+      'A list of the only columns to learn from; or types by column name, where "*" stands for all others: number, date, category, exact (a category whose spellings are not merged) or ignore. By default types are inferred, and row numbers, IDs and free text are ignored.',
+    ),
+  decimal: z
+    .enum(['.', ','])
+    .optional()
+    .describe('The decimal mark of numbers such as 1.234, in columns whose other values do not show it.'),
+  dateOrder: z
+    .enum(['day-first', 'month-first'])
+    .optional()
+    .describe('How to read dates such as 03/04/2026, in columns whose other values do not show it.'),
   heldOut: heldOut.describe('Share of the rows that is held out for validation.'),
   private: isPrivate,
 });

@@ -48,7 +48,7 @@ export const modelSchema = z
       .enum(ARCHITECTURES)
       .default('llama')
       .describe(
-        'llama or gpt2 for text, mlp for tables, mlp or cnn for images; saved in the Hugging Face layout. With model.base it is the base’s. external: any model, trained by PyTorch islands with loops and data of their own; then inner, batch, context, tokenizer and sample mean nothing. question: none, as `question` says what is asked.',
+        'llama (default) or gpt2 for text, mlp for tables (their default), mlp or cnn for images; saved in the Hugging Face layout. With model.base it is the base’s. external: any model, trained by PyTorch islands with loops and data of their own; then inner, batch, context, tokenizer and sample mean nothing. question: none, as `question` says what is asked.',
       ),
     layers: count(128).optional().describe('Default 4.'),
     width: count(16_384).optional().describe('Size of the residual stream; heads must divide it. Default 128.'),
@@ -64,7 +64,12 @@ export const modelSchema = z
       .max(64)
       .optional()
       .describe('mlp: widths of its hidden layers; default [128].'),
-    task: z.enum(['classification', 'regression']).optional().describe('mlp: default classification.'),
+    task: z
+      .enum(['classification', 'regression', 'auto'])
+      .optional()
+      .describe(
+        'mlp: auto predicts a number if the target has fractions or more than ten different numbers, and is the default where the architecture is left out. Otherwise the default takes up to 256 integers as classes.',
+      ),
     stages: z.array(count(4_096)).min(1).max(8).optional().describe('cnn: channels of its stages; default [32, 64].'),
     personal: z
       .literal('head')

@@ -17,6 +17,7 @@ export const OLDEST_PROTOCOL = 7;
  * files: it reads the run's own files on the disk that it shares with the coordinator. Only islands say so.
  * thin-link: over a thin link it packs its updates as it is asked, and trains on while one takes longer than a merge.
  * result: the island downloads the result when the run has finished (`result.ts`), and the host waits for that.
+ * tables: the island reads tables by a layout of version 2, with missing values and dates.
  */
 export const CAPABILITIES = [
   'receipts',
@@ -29,6 +30,7 @@ export const CAPABILITIES = [
   'files',
   'thin-link',
   'result',
+  'tables',
 ] as const;
 
 export interface Versions {

@@ -227,7 +227,10 @@ async function heldOutExamples(job: Job, folder: string, data: readonly string[]
     return { parts: [partOf(run.heldOut())], tokensPerCharacter: null };
   }
   const parts = [];
-  for (const paths of 'table' in job.data ? data.map((file) => [file]) : [data])
-    parts.push(partOf(await openOwnExamples(job, preparation, ownFiles(job, { kind: 'own', paths })), paths[0]));
+  for (const paths of 'table' in job.data ? data.map((file) => [file]) : [data]) {
+    const examples = await openOwnExamples(job, preparation, ownFiles(job, { kind: 'own', paths }));
+    for (const notice of examples.notices ?? []) tell(notice);
+    parts.push(partOf(examples, paths[0]));
+  }
   return { parts, tokensPerCharacter: null };
 }

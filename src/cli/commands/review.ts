@@ -10,8 +10,7 @@ import { type Offer, readTerms } from '../../island/node/read-terms.ts';
 import { openOwnExamples } from '../../island/node/run-data.ts';
 import { stateFolder } from '../../island/node/state-folder.ts';
 import { withOwnData } from '../../island/own-data.ts';
-import { type ColumnReport, reportColumns } from '../../ml/data/column-report.ts';
-import { readRows } from '../../ml/data/table.ts';
+import { type ColumnReport, reportTable } from '../../ml/data/column-report.ts';
 import { type Asking, isQuestion } from '../../protocol/question.ts';
 import { columnLines } from '../column-words.ts';
 import { type CommandContext, print, printJson, stopSignal } from '../context.ts';
@@ -48,14 +47,15 @@ async function lookAt(offer: Offer, { data, state }: ReviewOptions, context: Com
   if (preparation.kind === 'text') return {};
   let columns: readonly ColumnReport[] = [];
   if (preparation.kind === 'table') {
-    columns = reportColumns(await readRows(files), preparation.layout, preparation.scaling);
+    columns = await reportTable(files, preparation.layout, preparation.scaling);
     if (!context.json) for (const line of columnLines(columns)) print(sanitized(line));
   }
   // Whatever keeps these data from being trained on is told as `join` would.
-  const { rows } = await openOwnExamples(withOwnData(job, files), preparation, files);
+  const { rows, notices = [] } = await openOwnExamples(withOwnData(job, files), preparation, files);
   if (!context.json)
     print(`${'your data'.padEnd(14)} ${count(rows.length, 'example')}, in the columns that the run reads`);
-  return { examples: rows.length, columns };
+  if (!context.json) for (const notice of notices) print(sanitized(notice));
+  return { examples: rows.length, columns, notices };
 }
 
 async function wouldAnswer(

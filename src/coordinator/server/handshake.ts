@@ -14,6 +14,7 @@ import type { JoinRequest } from './http.ts';
 import { JOIN_REQUEST_MS, JoinRequests } from './join-requests.ts';
 import type { ServerOptions } from './options.ts';
 import type { Hello, Peer, Resume } from './peer.ts';
+import { requireTableReader } from './table-readers.ts';
 
 export const OWN_VERSIONS = { protocol: PROTOCOL_VERSION, oldest: OLDEST_PROTOCOL };
 
@@ -193,6 +194,7 @@ export class Handshake {
         `The work of ${hello.island} is checked, and a relay keeps its updates.`,
         'It joins the run itself.',
       );
+    requireTableReader(this.#options, hello);
     const leaseMs = leaseOf(hello.host, settings.leaseMs);
     // Sites of a federation get the model, unless each has its own.
     const offersResult = job.data.private && job.model.personal === undefined;

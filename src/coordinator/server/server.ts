@@ -42,6 +42,7 @@ import { Relays } from './relays.ts';
 import { saveState } from './save-state.ts';
 import { SecureSums } from './secure-sums.ts';
 import { StateMachine } from './state-machine.ts';
+import { offerForReader } from './table-readers.ts';
 import type { Traffic } from './traffic-counter.ts';
 import { AskedMoments } from './work-checks.ts';
 
@@ -119,7 +120,8 @@ export class RunServer {
         options.onRecord(record, this.trafficOf);
       },
       logProgress: () => this.#machine.logProgress(options.nowMs()),
-      dataFor: ({ name, key }) => this.#dataDesk.offerTo(name!, key),
+      dataFor: ({ name, key, capabilities }) =>
+        offerForReader(this.#dataDesk.offerTo(name!, key), options, capabilities),
       ended: (effect) => this.#ended.resolve(effect),
       failed: (error) => this.#fail(error),
       overrun: (peer) => {

@@ -1,6 +1,7 @@
 import { HelioError } from '../../errors.ts';
 import { fragmentsOf, modelOf, momentumFragmentsOf, personalOf } from '../../island/layout.ts';
 import {
+  type DataSummary,
   DEFAULT_VOCABULARY,
   type Preparation,
   prepareData,
@@ -49,6 +50,8 @@ export interface OwnRun extends PreparedRun {
   readonly model: ModelConfig;
   readonly preparation: Preparation;
   readonly targets: Targets;
+  /** Of a new run's table: how each column was read. */
+  readonly readings?: DataSummary['readings'];
 }
 
 /**
@@ -69,7 +72,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
   const preparation = given ?? base?.preparation;
   const data = await prepareData(sized, dataFolder, preparation);
   const { prompt = data.opening, chat = data.isChat } = sized.sample;
-  const job = { ...sized, sample: { ...sized.sample, prompt, chat } };
+  const job = { ...withTask(sized, data.preparation), sample: { ...sized.sample, prompt, chat } };
   const model = modelOf(job, data.sizes);
   const specs = parametersOf(model);
   if (trainable(specs).length === 0) {
@@ -93,8 +96,16 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
     trainingTokens: data.training,
     heldOutTokens: data.heldOut,
     targets: data.targets,
+    readings: data.readings,
     notices: [...(preparation === undefined ? vocabularyNotices(job, model) : []), ...data.notices],
   };
+}
+
+/** The job with the task that its table turned out to have. Islands are never told `auto`. */
+function withTask(job: Job, preparation: Preparation): Job {
+  const isRegression = preparation.kind === 'table' && preparation.layout.targets[0]?.kind === 'number';
+  if (!isRegression && job.model.task !== 'auto') return job;
+  return { ...job, model: { ...job.model, task: isRegression ? 'regression' : 'classification' } };
 }
 
 /** A tokenizer that is trained here and has fewer tokens than is usual. */

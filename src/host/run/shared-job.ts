@@ -17,7 +17,7 @@ export function sharedJob(job: Job): Job {
   const { prompt: __, chat: ___, ...sample } = job.sample;
   const hidden = 'paths' in job.data ? [WITHHELD] : namedData(job).map(() => WITHHELD);
   return {
-    ...withData(told, hidden),
+    ...withData({ ...told, data: withoutColumnSettings(job.data) }, hidden),
     model: {
       ...model,
       ...(model.base === undefined ? {} : { base: hubNameOf(model.base) ?? (path.basename(model.base) || 'base') }),
@@ -27,4 +27,11 @@ export function sharedJob(job: Job): Job {
     sample,
     tokenizer: 'path' in tokenizer ? { path: path.basename(tokenizer.path) || 'tokenizer.json' } : tokenizer,
   };
+}
+
+/** Islands read a table by the run's preparation, and need not learn the names of columns that the host ignores. */
+function withoutColumnSettings(data: Job['data']): Job['data'] {
+  if (!('table' in data)) return data;
+  const { columns: _, decimal: __, dateOrder: ___, ...rest } = data;
+  return rest;
 }

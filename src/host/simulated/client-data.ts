@@ -6,7 +6,9 @@ import { openRunExamples, openRunText } from '../../island/node/run-data.ts';
 import type { BatchList } from '../../ml/data/batches.ts';
 import type { ExampleSet } from '../../ml/data/examples.ts';
 import { exampleEvaluationBatches, rowsOfSet, splitExamples } from '../../ml/data/examples.ts';
-import { readRows } from '../../ml/data/table.ts';
+import { encodeTargets } from '../../ml/data/tables/encode-rows.ts';
+import { labelKey, labelText } from '../../ml/data/tables/labels.ts';
+import { listed, openTable, requireColumn } from '../../ml/data/tables/table-parts.ts';
 import type { TokenizedText } from '../../ml/data/tokenized-text.ts';
 import { heldOutShare } from '../../protocol/job.ts';
 import { type Dealing, deal } from '../../simulate/learning/dealing.ts';
@@ -50,7 +52,7 @@ export async function clientData(
   const heldOut = (batch: number): BatchList =>
     exampleEvaluationBatches(rowsOfSet(set), held, batch, job.evaluation.tokens);
   const own = heldOut(job.batch / job.inner.microBatches);
-  const dealt = dealing === undefined ? undefined : await dealOut(dealing, job, files, set);
+  const dealt = dealing === undefined ? undefined : await dealOut(dealing, { job, preparation }, files, set);
   const dataOf: Lessons['dataOf'] = (index, seed) => {
     const some = dealt === undefined ? examples.training({ index, count }) : { set, rows: dealt[index]! };
     return { ...exampleBatches(job, some, seed), heldOut: own };
@@ -58,9 +60,15 @@ export async function clientData(
   return { dataOf, heldOut };
 }
 
-async function dealOut(dealing: Dealing, job: OwnRun['job'], files: readonly string[], set: ExampleSet) {
+async function dealOut(
+  dealing: Dealing,
+  run: Pick<OwnRun, 'job' | 'preparation'>,
+  files: readonly string[],
+  set: ExampleSet,
+) {
+  const { job, preparation } = run;
   const { training } = splitExamples(set.count, heldOutShare(job));
-  const groupOf = dealing.kind === 'by' ? await valuesOf(dealing.column, job, files) : labelsOf(dealing, set);
+  const groupOf = dealing.kind === 'by' ? await valuesOf(dealing.column, preparation, files) : labelsOf(dealing, set);
   return deal(dealing, training, groupOf, job.islands, job.seed);
 }
 
@@ -70,14 +78,20 @@ function labelsOf({ kind }: Dealing, { targets }: ExampleSet): (row: number) => 
   throw cannotDeal(`${kind} goes by labels, and the run predicts numbers`, 'Deal them out iid, or by a column.');
 }
 
-async function valuesOf(column: string, { data }: OwnRun['job'], files: readonly string[]) {
-  if (!('table' in data)) throw cannotDeal(`there is no column ${column}, as the run trains on images`, 'Use shards.');
-  const rows = await readRows(files);
-  if (!Object.hasOwn(rows[0]!, column))
-    throw cannotDeal(`there is no column ${column}`, `Name one of ${Object.keys(rows[0]!).slice(0, 20).join(', ')}.`);
+async function valuesOf(column: string, preparation: OwnRun['preparation'], files: readonly string[]) {
+  if (preparation.kind !== 'table')
+    throw cannotDeal(`there is no column ${column}, as the run trains on images`, 'Use shards.');
+  const { layout } = preparation;
+  const parts = await openTable(
+    files,
+    layout.targets.map(({ name }) => name),
+  );
+  if (parts[0]!.column(column) === undefined)
+    throw cannotDeal(`there is no column ${column}`, `Name one of ${listed(parts[0]!.header, 20)}.`);
+  const cells = parts.flatMap((part) => requireColumn(part, column));
   const numbers = new Map<string, number>();
-  const groups = rows.map((row) => {
-    const value = String(row[column]);
+  const groups = encodeTargets(parts, layout).rows.map((row) => {
+    const value = labelKey(labelText(cells[row]));
     if (!numbers.has(value)) numbers.set(value, numbers.size);
     return numbers.get(value)!;
   });

@@ -73,8 +73,8 @@ export async function openIslandData(
     case 'own': {
       const files = ownFiles(job, access);
       if (evaluates && offer.kind === 'private' && holdsOutOwn(job))
-        return openRunData(job, preparation, files, { index: 0, count: 1 }, seed, options);
-      const training = await openOwn(job, preparation, files, seed, options);
+        return openRunData(job, preparation, files, { index: 0, count: 1 }, seed, options, around.say);
+      const training = await openOwn(job, preparation, files, seed, options, around.say);
       const validates = evaluates && offer.kind === 'delivered';
       return { ...training, ...(validates ? await openDeliveredHeldOut(offer, job, around) : { heldOut: [] }) };
     }
@@ -103,7 +103,11 @@ async function fetchOwn(
   }
 }
 
-/** An island's shard of the run's data, and what is held out, from the run's own files. */
+/**
+ * An island's shard of the run's data, and what is held out, from the run's own files.
+ *
+ * @param say reports what was skipped or filled in, where the host has not reported it already
+ */
 export async function openRunData(
   job: Job,
   preparation: Preparation,
@@ -111,6 +115,7 @@ export async function openRunData(
   shard: Shard,
   seed: number,
   options: TextOptions,
+  say?: DataSurroundings['say'],
 ): Promise<IslandData> {
   if (preparation.kind === 'text') {
     const text = await openRunText(job, preparation, files, options);
@@ -120,6 +125,7 @@ export async function openRunData(
     };
   }
   const examples = await openRunExamples(job, preparation, files);
+  for (const notice of examples.notices ?? []) say?.(notice);
   const { set, rows } = examples.heldOut();
   return {
     ...exampleBatches(job, examples.training(shard), seed),
@@ -127,16 +133,19 @@ export async function openRunData(
   };
 }
 
-const openOwn = async (
+async function openOwn(
   job: Job,
   preparation: Preparation,
   files: readonly string[],
   seed: number,
   options: TextOptions,
-): Promise<TrainingData> =>
-  preparation.kind === 'text'
-    ? textBatches(job, await openOwnText(job, preparation, files, options), seed)
-    : exampleBatches(job, await openOwnExamples(job, preparation, files), seed);
+  say: DataSurroundings['say'],
+): Promise<TrainingData> {
+  if (preparation.kind === 'text') return textBatches(job, await openOwnText(job, preparation, files, options), seed);
+  const examples = await openOwnExamples(job, preparation, files);
+  for (const notice of examples.notices ?? []) say(notice);
+  return exampleBatches(job, examples, seed);
+}
 
 export const textBatches = (job: Job, { tokens, documents }: TokenizedText, seed: number): TrainingData =>
   isPacked(job)

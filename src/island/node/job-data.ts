@@ -14,7 +14,9 @@ import {
   splitExamples,
 } from '../../ml/data/examples.ts';
 import { readIdx } from '../../ml/data/idx.ts';
-import { layOut, readRows, type TableLayout, toExamples } from '../../ml/data/table.ts';
+import type { TableLayout } from '../../ml/data/table.ts';
+import { readTableExamples } from '../../ml/data/tables/index.ts';
+import type { ColumnReading } from '../../ml/data/tables/infer-layout.ts';
 import type { TextFile } from '../../ml/data/text-file.ts';
 import { targetsIn } from '../../ml/data/token-stream.ts';
 import { type TokenizedText, tokenize } from '../../ml/data/tokenized-text.ts';
@@ -76,6 +78,8 @@ export interface DataSummary {
   readonly isChat?: boolean;
   /** What the user may not expect of these data. */
   readonly notices: readonly string[];
+  /** Of a new run's table: how each column was read. */
+  readonly readings?: readonly ColumnReading[] | undefined;
 }
 
 /** Tokens of a tokenizer that is trained here, where the run file does not say and the text is long enough. */
@@ -111,7 +115,7 @@ export async function prepareData(job: Job, folder: string, given?: Preparation)
 }
 
 async function prepareExamples(job: Job, folder: string, given: Preparation | undefined): Promise<DataSummary> {
-  const { set, layout, channels } = await readExamples(job, trustedFiles(job, folder), given);
+  const { set, layout, channels, notices = [], readings } = await readExamples(job, trustedFiles(job, folder), given);
   const { training, validation } = splitExamples(set.count, heldOutShare(job));
   checkExamples(training, 'The training part');
   // With private data each site holds out its own examples, and the host's file may only describe the columns.
@@ -132,7 +136,9 @@ async function prepareExamples(job: Job, folder: string, given: Preparation | un
     training: training.length,
     heldOut: validation.length,
     targets: { perEpoch: training.length, perStep: job.batch },
+    readings,
     notices: [
+      ...notices,
       ...(job.model.task === undefined ? numbersAsClasses(layout) : []),
       ...(job.data.private ? toldToSites(layout, set.count) : []),
     ],
@@ -355,7 +361,13 @@ export async function readExamples(
   { data, model }: Job,
   files: readonly string[],
   given: Preparation | undefined,
-): Promise<{ readonly set: ExampleSet; readonly layout: TableLayout | undefined; readonly channels?: number }> {
+): Promise<{
+  readonly set: ExampleSet;
+  readonly layout: TableLayout | undefined;
+  readonly channels?: number;
+  readonly notices?: readonly string[];
+  readonly readings?: readonly ColumnReading[];
+}> {
   if ('images' in data) {
     const [images, labels] = files;
     const set = readIdx(images!, labels!);
@@ -371,10 +383,7 @@ export async function readExamples(
     return { set: { ...set, shape }, layout: undefined, channels: set.shape[0]! };
   }
   if (!('table' in data)) throw new TypeError('text is no set of examples');
-  const rows = await readRows(files);
-  const task = model.task ?? 'classification';
-  const layout = given?.kind === 'table' ? given.layout : layOut(rows, data.target, task, files.join(', '));
-  return { set: toExamples(rows, layout, files.join(', ')), layout };
+  return readTableExamples(files, { ...data, task: model.task }, given?.kind === 'table' ? given.layout : undefined);
 }
 
 /** Whether a job's documents are laid end to end. */

@@ -1,6 +1,8 @@
 import path from 'node:path';
 import { HelioError } from '../../errors.ts';
-import { isBlank, numberOf, readRows } from '../../ml/data/table.ts';
+import { parseNumbers } from '../../formats/numbers.ts';
+import { labelIndexer, labelText, MISSING } from '../../ml/data/tables/labels.ts';
+import { openTable, type TablePart } from '../../ml/data/tables/table-parts.ts';
 import { MOST_ROWS } from '../../privacy/question/measures.ts';
 import { tally, type Values } from '../../privacy/question/tally.ts';
 import { isNumbers, type Question } from '../../protocol/run-file-question.ts';
@@ -25,29 +27,42 @@ export async function ownNumbers(
   say: (sentence: string) => void,
 ): Promise<OwnNumbers> {
   const columns = new Map<string, (number | string | null)[]>(Object.keys(question.columns).map((name) => [name, []]));
+  const notes: string[] = [];
   let rows = 0;
   for (const file of files) {
-    const table = await readRows([file]);
-    rows += table.length;
+    const [part] = (await openTable([file], [...columns.keys()])) as [TablePart];
+    rows += part.rowCount;
     if (rows > MOST_ROWS) throw tooMany(rows);
-    const names = Object.keys(table[0]!);
-    const lacking = [...columns.keys()].filter((name) => !names.includes(name));
+    const lacking = [...columns.keys()].filter((name) => part.column(name) === undefined);
     if (lacking.length > 0) {
-      say(`${path.basename(file)} has the columns ${names.slice(0, 50).join(', ')}`);
+      say(`${path.basename(file)} has the columns ${part.header.slice(0, 50).join(', ')}`);
       throw lacks(lacking);
     }
+    notes.push(...part.notices);
     for (const [name, values] of columns) {
-      const isNumber = isNumbers(question.columns[name]!);
-      for (const row of table) values.push(cellOf(row[name], isNumber));
+      const column = question.columns[name]!;
+      const read = isNumbers(column) ? numbersOf(part, name, notes) : categoriesOf(part, name, column.categories);
+      for (const value of read) values.push(value);
     }
   }
-  const notes = [...columns].flatMap(([name, values]) => noteOn(question, name, values));
+  notes.push(...[...columns].flatMap(([name, values]) => noteOn(question, name, values)));
   return { rows, numbers: tally(question, columns), notes };
 }
 
-function cellOf(value: unknown, isNumber: boolean): number | string | null {
-  if (isBlank(value)) return null;
-  return isNumber ? numberOf(value) : String(value).trim();
+function numbersOf(part: TablePart, name: string, notes: string[]): Values {
+  const cells = part.column(name)!.map((cell) => (cell instanceof Date ? cell.getTime() : cell));
+  const { values, invalid, notices } = parseNumbers(cells, { source: part.source, column: name, table: part });
+  notes.push(...notices);
+  const unreadable = new Set(invalid);
+  return Array.from(values, (value, row) => (Number.isNaN(value) && !unreadable.has(row) ? null : value));
+}
+
+/** Any spelling of a category becomes the question's own. */
+function categoriesOf(part: TablePart, name: string, categories: readonly string[]): Values {
+  const indexOf = labelIndexer(categories);
+  return part
+    .column(name)!
+    .map((cell) => (indexOf(cell) === MISSING ? null : (categories[indexOf(cell)] ?? labelText(cell))));
 }
 
 /** @throws HelioError HELIO-1003 when most of a column of numbers is none: it is another column, or written in another way */
@@ -60,7 +75,7 @@ function noteOn({ columns }: Question, name: string, values: Values): readonly s
       throw new HelioError(
         'HELIO-1003',
         `Column ${name} is to be numbers, and ${unreadable} of its ${given.length} values are none.`,
-        'Write numbers like 1234.5, without units or commas.',
+        'Write numbers like 1234.5, without units.',
       );
     return unreadable === 0
       ? []

@@ -102,12 +102,16 @@ function tokenizing(job: Job, preparation: TextPreparation, { cache, onProgress 
 export interface SomeExamples {
   readonly set: ExampleSet;
   readonly rows: Uint32Array;
+  /** Of an owner's files: what was skipped, filled in or guessed. */
+  readonly notices?: readonly string[];
 }
 
 export interface RunExamples {
   /** A shard without a row is the whole of the training rows. */
   training(shard: Shard): SomeExamples;
   heldOut(): SomeExamples;
+  /** What was skipped, filled in or guessed. */
+  readonly notices?: readonly string[];
 }
 
 /**
@@ -120,9 +124,9 @@ export async function openRunExamples(
   files: readonly string[],
   scaled = true,
 ): Promise<RunExamples> {
-  const set = scaled
-    ? await scaledExamples(job, preparation, files)
-    : (await readExamples(job, files, preparation)).set;
+  const { set, notices = [] } = await (scaled
+    ? scaledExamples(job, preparation, files)
+    : readExamples(job, files, preparation));
   const { training, validation } = splitExamples(set.count, heldOutShare(job));
   checkExamples(training, 'The training part of the data');
   return {
@@ -131,6 +135,7 @@ export async function openRunExamples(
       return { set, rows: part.length > 0 ? part : training };
     },
     heldOut: () => ({ set, rows: validation }),
+    notices,
   };
 }
 
@@ -140,16 +145,16 @@ export async function openOwnExamples(
   preparation: ExamplePreparation,
   files: readonly string[],
 ): Promise<SomeExamples> {
-  const set = await scaledExamples(job, preparation, files);
+  const { set, notices } = await scaledExamples(job, preparation, files);
   const { training } = splitExamples(set.count, 0);
   checkExamples(training, 'The training part of the data');
-  return { set, rows: training };
+  return { set, rows: training, notices };
 }
 
 async function scaledExamples(job: Job, preparation: ExamplePreparation, files: readonly string[]) {
-  const { set } = await readExamples(job, files, preparation);
+  const { set, notices = [] } = await readExamples(job, files, preparation);
   applyScaling(set, preparation.scaling);
   if (preparation.kind === 'table' && preparation.targetScaling !== undefined)
     applyTargetScaling(set, preparation.targetScaling);
-  return set;
+  return { set, notices };
 }

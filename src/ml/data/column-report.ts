@@ -1,5 +1,9 @@
 import type { Scaling } from './examples.ts';
-import { isBlank, numberOf, type Row, type TableLayout } from './table.ts';
+import { isBlank, numberOf, type Row, readRows, type TableLayout } from './table.ts';
+import { inputCount, readCategories, rowCountOf } from './tables/encode-rows.ts';
+import { MISSING, UNKNOWN } from './tables/labels.ts';
+import { readNumberColumn } from './tables/number-column.ts';
+import { openTable } from './tables/table-parts.ts';
 
 /** What a column of somebody's own table holds, beside what a run expects of it. */
 export interface ColumnReport {
@@ -13,6 +17,8 @@ export interface ColumnReport {
   /** Of numbers. */
   readonly range?: readonly [least: number, most: number];
   readonly mean?: number;
+  /** Whether range and mean are days since 1970. */
+  readonly date?: boolean;
   /** How many deviations that mean is away from the run's: a column in other units is many. */
   readonly apart?: number;
 }
@@ -49,18 +55,72 @@ export function reportColumns(
       examples: [...new Set(unknown.map(String))].slice(0, MOST_EXAMPLES),
     };
     const numbers = column.kind === 'number' ? given.filter(isKnown).map(numberOf) : [];
-    if (numbers.length === 0) return common;
-    const mean = numbers.reduce((sum, value) => sum + value, 0) / numbers.length;
-    const range = numbers.reduce(([least, most], value) => [Math.min(least, value), Math.max(most, value)] as const, [
-      Number.POSITIVE_INFINITY,
-      Number.NEGATIVE_INFINITY,
-    ] as const);
-    const [usual, deviation] = [scaling.mean[at], scaling.deviation[at]];
-    const isFeature = place < features.length && usual !== undefined && deviation !== undefined && deviation > 0;
-    if (!isFeature) return { ...common, range, mean };
-    const own = Math.sqrt(numbers.reduce((sum, value) => sum + (value - mean) ** 2, 0) / numbers.length);
-    // In a smaller unit a column's own deviation is smaller, too.
-    const spread = numbers.length < FEW || own === 0 ? deviation : Math.min(deviation, own);
-    return { ...common, range, mean, apart: Math.abs(mean - usual) / spread };
+    return { ...common, ...spreadOf(numbers, scaling, place < features.length ? at : undefined) };
   });
+}
+
+/** {@link reportColumns} of files, read as the run reads them. @throws HelioError HELIO-1003 if they cannot be opened */
+export async function reportTable(
+  files: readonly string[],
+  layout: TableLayout,
+  scaling: Scaling,
+): Promise<readonly ColumnReport[]> {
+  if (layout.version === undefined) return reportColumns(await readRows(files), layout, scaling);
+  const { features, targets, format } = layout;
+  const parts = await openTable(
+    files,
+    targets.map(({ name }) => name),
+  );
+  let input = 0;
+  return [...features, ...targets].flatMap((column, place): readonly ColumnReport[] => {
+    const { name } = column;
+    const at = place < features.length ? input : undefined;
+    input += inputCount(column);
+    if (column.kind === 'number' && column.indicates !== undefined) return [];
+    if (parts.some((part) => part.column(name) === undefined))
+      return [{ name, isThere: false, missing: rowCountOf(parts), unknown: 0, examples: [] }];
+    const cells = parts.flatMap((part) => part.column(name)!);
+    const report = (missing: number, unknown: readonly unknown[]): ColumnReport => {
+      const examples = [...new Set(unknown.map(String))].slice(0, MOST_EXAMPLES);
+      return { name, isThere: true, missing, unknown: unknown.length, examples };
+    };
+    if (column.kind === 'category') {
+      const { indexes } = readCategories(parts, column);
+      return [
+        report(
+          indexes.filter((index) => index === MISSING).length,
+          cells.filter((_, row) => indexes[row] === UNKNOWN),
+        ),
+      ];
+    }
+    const { values, missing, invalid } = readNumberColumn(parts, column, format);
+    const numbers = [...values].filter((value) => !Number.isNaN(value));
+    return [
+      {
+        ...report(
+          missing,
+          invalid.map((row) => cells[row]),
+        ),
+        ...spreadOf(numbers, scaling, at),
+        ...(column.date ? { date: true } : {}),
+      },
+    ];
+  });
+}
+
+/** @param input the column's place among the model's inputs; undefined for a target */
+function spreadOf(
+  numbers: readonly number[],
+  scaling: Scaling,
+  input: number | undefined,
+): Pick<ColumnReport, 'range' | 'mean' | 'apart'> {
+  if (numbers.length === 0) return {};
+  const mean = numbers.reduce((sum, value) => sum + value, 0) / numbers.length;
+  const range = [numbers.reduce((a, b) => Math.min(a, b)), numbers.reduce((a, b) => Math.max(a, b))] as const;
+  const [usual, deviation] = input === undefined ? [] : [scaling.mean[input], scaling.deviation[input]];
+  if (usual === undefined || deviation === undefined || !(deviation > 0)) return { range, mean };
+  const own = Math.sqrt(numbers.reduce((sum, value) => sum + (value - mean) ** 2, 0) / numbers.length);
+  // In a smaller unit a column's own deviation is smaller, too.
+  const spread = numbers.length < FEW || own === 0 ? deviation : Math.min(deviation, own);
+  return { range, mean, apart: Math.abs(mean - usual) / spread };
 }

@@ -79,6 +79,13 @@ export async function* parquetLines(file: string, wanted: readonly string[]): As
   }
 }
 
+/** The names of a table's columns and its number of rows, from the footer alone. @throws Error when it is no Parquet */
+export async function parquetShape(file: string): Promise<{ readonly columns: string[]; readonly rowCount: number }> {
+  const metadata = await parquetMetadataAsync(await asyncBufferFromFile(file));
+  const columns = parquetSchema(metadata).children.map(({ element }) => element.name);
+  return { columns, rowCount: Number(metadata.num_rows) };
+}
+
 /**
  * Whole rows of a table, all of which are held in memory.
  *

@@ -1,0 +1,63 @@
+import { HelioError } from '../../errors.ts';
+import type { DataOffer } from '../../protocol/delivery.ts';
+import type { Job } from '../../protocol/run-file.ts';
+
+/** Keeps islands without the capability `tables` from reading a table differently than the host does. */
+
+/** The parts of a table's layout (docs/protocol.md) that islands of the first release do not know. */
+interface Layout {
+  readonly version?: number;
+  readonly format?: object;
+  readonly features: readonly { readonly date?: true; readonly unit?: string; readonly indicates?: string }[];
+  readonly targets: Layout['features'];
+}
+
+interface Run {
+  readonly job: Job;
+  /** As JSON. */
+  readonly preparation: string;
+}
+
+/** The layout of a run that began with the current table reader. */
+function currentLayout({ job, preparation }: Run): Layout | undefined {
+  if (!('table' in job.data)) return undefined;
+  const { layout } = JSON.parse(preparation) as { readonly layout?: Layout };
+  return layout?.version === undefined ? undefined : layout;
+}
+
+/**
+ * Islands that are sent their rows as numbers need no reader. Browsers and PyTorch islands never read tables.
+ *
+ * @throws HelioError HELIO-4006 if the island might read a table, and cannot apply the run's layout
+ */
+export function requireTableReader(
+  run: Run,
+  hello: { readonly host: string; readonly software: string; readonly capabilities: readonly string[] },
+): void {
+  if (
+    hello.capabilities.includes('tables') ||
+    hello.host !== 'process' ||
+    hello.software.startsWith('heliotrope-python')
+  )
+    return;
+  const layout = currentLayout(run);
+  if (layout === undefined) return;
+  const columns = [...layout.features, ...layout.targets];
+  // With a file of its own, an older island would misread these without an error. It refuses the others by itself.
+  const isMisread = layout.format !== undefined || columns.some(({ date }) => date);
+  const isRefused = columns.some(({ unit, indicates }) => unit !== undefined || indicates !== undefined);
+  const readsFiles = run.job.data.private || hello.capabilities.includes('files');
+  if (isMisread || (isRefused && readsFiles))
+    throw new HelioError(
+      'HELIO-4006',
+      "The run's table has missing values, dates or number formats that this island's version of Heliotrope cannot read.",
+      'Install the version that the host has.',
+    );
+}
+
+/** An older island is sent its rows, instead of downloading and reading the run's table itself. */
+export function offerForReader(offer: DataOffer, run: Run, capabilities: readonly string[]): DataOffer {
+  if (offer.kind !== 'delivered' || offer.files === undefined || capabilities.includes('tables')) return offer;
+  const { files: _, ...delivered } = offer;
+  return currentLayout(run) === undefined ? offer : delivered;
+}

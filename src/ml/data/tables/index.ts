@@ -1,0 +1,80 @@
+import { applyScaling, type ExampleSet, type Scaling } from '../examples.ts';
+import { readRows, type TableLayout, toExamples } from '../table.ts';
+import { encodeFeatures, encodeTargets, inputCount, rowCountOf } from './encode-rows.ts';
+import { type ColumnReading, inferLayout, type TableRequest } from './infer-layout.ts';
+import { fileNotices, openTable, type TablePart } from './table-parts.ts';
+
+/**
+ * Tables as training data. `table-parts.ts` opens the files, `infer-layout.ts` decides once what each column is, and
+ * `encode-rows.ts` applies that layout to the host's table, a site's, or new rows.
+ */
+
+export interface TableExamples {
+  /** Not scaled. Rows without a target are left out. */
+  readonly set: ExampleSet;
+  readonly layout: TableLayout;
+  /** What was skipped, filled in or guessed. */
+  readonly notices: readonly string[];
+  /** How each column was read, if the layout was inferred now. */
+  readonly readings?: readonly ColumnReading[];
+}
+
+/**
+ * @param given the layout of a run that has begun; left out, it is inferred from the files
+ * @throws HelioError HELIO-1003 with file, line and column
+ */
+export async function readTableExamples(
+  files: readonly string[],
+  request: TableRequest,
+  given?: TableLayout,
+): Promise<TableExamples> {
+  if (given !== undefined && given.version === undefined)
+    return { set: toExamples(await readRows(files), given, files.join(', ')), layout: given, notices: [] };
+  const parts = await openTable(files, request.target);
+  const { layout, ...inferred } = given === undefined ? inferLayout(parts, request) : { layout: given, notices: [] };
+  const { rows, targets, outputs, notices: targetNotices } = encodeTargets(parts, layout);
+  const { features, width, notices } = encodeFeatures(parts, layout, rows, 'refuse');
+  return {
+    ...inferred,
+    set: { count: rows.length, shape: [width], features, targets, outputs },
+    layout,
+    notices: [...new Set([...fileNotices(parts), ...inferred.notices, ...targetNotices, ...notices])],
+  };
+}
+
+export interface NewRows {
+  readonly count: number;
+  /** [count, width], scaled as in training, in the order of the files' rows. */
+  readonly features: Float64Array;
+  readonly width: number;
+  /** For each row, how many of its cells are missing or an unknown category. */
+  readonly imputed: Uint32Array;
+  /** The files' own columns, such as IDs to copy beside the predictions. */
+  readonly parts: readonly TablePart[];
+  readonly notices: readonly string[];
+}
+
+/**
+ * Encodes rows for prediction. They need no target, and none is left out.
+ *
+ * @example const { features, width } = await encodeNewRows(['new.csv'], JSON.parse(preparationJson));
+ * @throws HelioError HELIO-1003 if a feature's column does not exist, or a cell is invalid
+ */
+export async function encodeNewRows(
+  files: readonly string[],
+  { layout, scaling }: { readonly layout: TableLayout; readonly scaling: Scaling },
+): Promise<NewRows> {
+  const parts = await openTable(files, [layout.features[0]!.name]);
+  const count = rowCountOf(parts);
+  // Layouts of the first release have no fill values.
+  let input = 0;
+  const filled = layout.features.map((column) => {
+    const mean = scaling.mean[input]!;
+    input += inputCount(column);
+    return column.kind === 'number' ? { ...column, fill: column.fill ?? mean } : column;
+  });
+  const rows = Array.from({ length: count }, (_, row) => row);
+  const { features, width, imputed, notices } = encodeFeatures(parts, { ...layout, features: filled }, rows, 'accept');
+  applyScaling({ count, shape: [width], features, targets: new Float64Array(), outputs: 0 }, scaling);
+  return { count, features, width, imputed, parts, notices: [...fileNotices(parts), ...notices] };
+}

@@ -13,6 +13,8 @@ export interface YamlKind<S extends z.ZodType> {
   readonly code: ErrorCode;
   /** Where its schema is published. */
   readonly published: string;
+  /** Adds defaults that depend on other keys, before validation. */
+  readonly withDefaults?: (value: unknown) => unknown;
 }
 
 /** Parsing and validation recurse once for each level. */
@@ -43,7 +45,7 @@ const isDeeperThan = (depth: number, value: unknown): boolean =>
 
 function parseExactly<S extends z.ZodType>(
   source: string,
-  { file, schema, code, published }: YamlKind<S>,
+  { file, schema, code, published, withDefaults }: YamlKind<S>,
 ): z.output<S> {
   const lines = new LineCounter();
   const document = parseDocument(source, { lineCounter: lines, prettyErrors: false, merge: true });
@@ -79,6 +81,7 @@ function parseExactly<S extends z.ZodType>(
   if (isDeeperThan(MAX_DEPTH, value)) tooDeep(0);
   const parts = schema as unknown as SchemaPart;
   value = withTypedValues(parts, value, document.contents, { text: source, refuse });
+  value = withDefaults?.(value) ?? value;
   const result = schema.safeParse(value);
   if (result.success) return result.data;
   const fault = firstFault(result.error);

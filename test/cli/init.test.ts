@@ -149,7 +149,7 @@ describe('init writes nothing', () => {
     ['for a damaged archive', { 'a.txt.gz': 'no gzip' }, {}, /cannot be read/],
     ['for images without labels', { 'a.idx': idx([4, 2, 2], () => 1) }, {}, /no IDX file has as many labels/],
     ['for too little text', { 'a.txt': 'Hello.' }, {}, /tokens/],
-    ['for a table with a gap', { 'a.csv': `${IRIS}1,,1,1,setosa\n` }, {}, /row 151.*missing/],
+    ['for a word among numbers', { 'a.csv': `${IRIS}1,wide,1,1,setosa\n` }, {}, /sepal.* is "wide"/],
     ['for an unknown column', { 'a.csv': IRIS }, { target: 'colour' }, /no column colour/],
     ['for a kind that is absent', { 'a.csv': IRIS }, { kind: 'images' }, /has no images: found the table/],
   ])('%s', async (_, files, options, message) => {

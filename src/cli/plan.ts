@@ -8,12 +8,14 @@ import { type OwnRun, prepareRun } from '../host/run/prepare-run.ts';
 import { privacyNotices } from '../host/run/privacy-notices.ts';
 import { bytes, count, gramsCO2e, integer, watthours } from '../host/words/format.ts';
 import { KEPT_CHECKPOINTS } from '../island/island-checkpoint.ts';
+import type { ColumnReading } from '../ml/data/tables/infer-layout.ts';
 import { isLanguage } from '../ml/models/model.ts';
 import { codecFor } from '../outer/codecs/index.ts';
 import { mergedCodec, roundsIn } from '../outer/settings.ts';
 import { bytesPerRound, momentumMergesIn } from '../outer/shared-momentum.ts';
 import { isEndless } from '../protocol/endless.ts';
 import type { Job } from '../protocol/run-file.ts';
+import { readingLines } from './column-words.ts';
 import { type RehearsalOptions, rehearse } from './rehearsal.ts';
 
 /** What a run would do, need and cost, before it is begun. */
@@ -23,6 +25,8 @@ export interface Plan {
   readonly parameters: number;
   readonly trainedParameters: number;
   readonly vocabularySize: number | null;
+  /** Of a table: how each column was read. */
+  readonly columns?: readonly ColumnReading[] | undefined;
   /** Targets of the loss in the whole run, and in the training data: prompts and padding are none. */
   readonly tokens: number;
   readonly trainingTextTokens: number;
@@ -118,6 +122,7 @@ export async function planRun(
     parameters: parameterCount,
     trainedParameters: trainedCount,
     vocabularySize: isLanguage(model) ? model.vocabularySize : null,
+    columns: prepared.readings,
     tokens,
     trainingTextTokens: targets.perEpoch,
     memoryPerIslandBytes,
@@ -214,6 +219,7 @@ export function planLines(plan: Plan, duration: (seconds: number) => string): re
     ),
     fact('time', `about ${duration(plan.timeS)}`),
     fact('energy', `about ${watthours(plan.energyWh)}, ${gramsCO2e(plan.gCO2e)} (${plan.energyMethod})`),
+    ...readingLines(plan.columns ?? []).map((line, i) => fact(i === 0 ? 'columns' : '', line)),
     ...plan.warnings.map((warning) => `  warning: ${warning}`),
   ];
 }

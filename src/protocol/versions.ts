@@ -18,6 +18,7 @@ export const OLDEST_PROTOCOL = 7;
  * thin-link: over a thin link it packs its updates as it is asked, and trains on while one takes longer than a merge.
  * result: the island downloads the result when the run has finished (`result.ts`), and the host waits for that.
  * tables: the island reads tables by a layout of version 2, with missing values and dates.
+ * text: it has version 2 of the text reader (`reader` of the preparation). Only islands say so.
  */
 export const CAPABILITIES = [
   'receipts',
@@ -31,6 +32,7 @@ export const CAPABILITIES = [
   'thin-link',
   'result',
   'tables',
+  'text',
 ] as const;
 
 export interface Versions {

@@ -2,12 +2,13 @@ import { createHash } from 'node:crypto';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { openDocuments } from '../../src/ml/data/corpus.ts';
+import { openWhole } from '../../src/ml/data/corpus.ts';
+import { filesOf } from '../../src/ml/data/corpus-files.ts';
 import { tokenize } from '../../src/ml/data/tokenized-text.ts';
 import { loadTokenizer } from '../../src/ml/data/tokenizer.ts';
 import { filesBeside } from '../../src/ml/models/tokenizer-files.ts';
 
-/** Token ids of an owner's text, which islands in other languages have to find too. */
+/** Token ids of an owner's text, which islands in other languages have to find too, by version 1 of the text reader. */
 
 const TOKENIZERS = path.resolve(import.meta.dirname, '../fixtures/tokenizers');
 const NAMES = ['bert', 'gpt2', 'llama2', 'llama3', 't5'];
@@ -29,7 +30,8 @@ export function ownTextReference() {
   const tokenizers = NAMES.map((name) => {
     const file = path.join(TOKENIZERS, name, 'tokenizer.json');
     const tokenizer = loadTokenizer(readFileSync(file, 'utf8'), name, { beside: filesBeside(file) });
-    const { tokens, documents } = tokenize(tokenizer, openDocuments([folder], folder).documents());
+    const text = openWhole(filesOf(folder, folder), undefined, { version: 1 });
+    const { tokens, documents } = tokenize(tokenizer, text.documents());
     const all = tokens.read(0, tokens.length);
     return {
       name,

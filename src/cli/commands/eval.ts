@@ -4,6 +4,7 @@ import path from 'node:path';
 import { HelioError } from '../../errors.ts';
 import { findModel } from '../../host/folder/find-model.ts';
 import { keptJobOf, parseRunFile, resolveJob } from '../../host/folder/run-file.ts';
+import { keptReader } from '../../host/run/prepare-run.ts';
 import { WITHHELD } from '../../host/run/shared-job.ts';
 import { asUsed, requireOwnModel, requireWeights, whyPartial } from '../../host/run/trained-model.ts';
 import { count, integer } from '../../host/words/format.ts';
@@ -11,13 +12,13 @@ import { sanitized } from '../../host/words/terminal-text.ts';
 import { trainingOf } from '../../island/layout.ts';
 import { ownFiles, trustedFiles } from '../../island/node/data-files.ts';
 import { heldOutBatches } from '../../island/node/island-data.ts';
-import { checkText, heldOutOf, type Preparation } from '../../island/node/job-data.ts';
+import { checkText, heldOutOf, type Preparation, readOptionsOf, textNotices } from '../../island/node/job-data.ts';
 import { openOwnExamples, openRunExamples, type SomeExamples } from '../../island/node/run-data.ts';
 import { stateFolder } from '../../island/node/state-folder.ts';
 import { namedData } from '../../island/own-data.ts';
 import type { Batch, BatchList } from '../../ml/data/batches.ts';
 import { textOf } from '../../ml/data/chat/conversation.ts';
-import type { Document } from '../../ml/data/corpus.ts';
+import { type Document, TEXT_READER_VERSION } from '../../ml/data/corpus.ts';
 import { exampleEvaluationBatches, rowsOfSet } from '../../ml/data/examples.ts';
 import { targetsIn } from '../../ml/data/token-stream.ts';
 import { tokenizePassages } from '../../ml/data/tokenized-text.ts';
@@ -190,7 +191,10 @@ async function heldOutText(
   data: readonly string[] | undefined,
   context: number,
 ): Promise<HeldOut> {
-  const passages = await heldOutOf(job, folder, data);
+  const { tokenizer } = loadFolderTokenizer(folder);
+  const reading = readOptionsOf(data === undefined ? keptReader(folder).reader : TEXT_READER_VERSION, tokenizer);
+  const passages = await heldOutOf(job, folder, data, reading);
+  if (data !== undefined) for (const notice of textNotices(job, passages, reading)) tell(sanitized(notice));
   let characters = 0;
   const counted = function* (): Generator<Document> {
     for (const document of passages.documents()) {
@@ -200,7 +204,6 @@ async function heldOutText(
     }
   };
   const scratch = scratchFolder(stateFolder(process.env), 'eval');
-  const { tokenizer } = loadFolderTokenizer(folder);
   const text = tokenizePassages(tokenizer, { ...passages, documents: counted }, { folder: scratch, key: 'eval' });
   const asked = { ...job, context };
   checkText(text.tokens.length, asked, 'The text');

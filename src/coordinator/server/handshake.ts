@@ -15,6 +15,7 @@ import { JOIN_REQUEST_MS, JoinRequests } from './join-requests.ts';
 import type { ServerOptions } from './options.ts';
 import type { Hello, Peer, Resume } from './peer.ts';
 import { requireTableReader } from './table-readers.ts';
+import { requireTextReader } from './text-readers.ts';
 
 export const OWN_VERSIONS = { protocol: PROTOCOL_VERSION, oldest: OLDEST_PROTOCOL };
 
@@ -195,6 +196,7 @@ export class Handshake {
         'It joins the run itself.',
       );
     requireTableReader(this.#options, hello);
+    requireTextReader(this.#options, hello.capabilities);
     const leaseMs = leaseOf(hello.host, settings.leaseMs);
     // Sites of a federation get the model, unless each has its own.
     const offersResult = job.data.private && job.model.personal === undefined;

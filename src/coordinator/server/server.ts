@@ -43,6 +43,7 @@ import { saveState } from './save-state.ts';
 import { SecureSums } from './secure-sums.ts';
 import { StateMachine } from './state-machine.ts';
 import { offerForReader } from './table-readers.ts';
+import { offerForTextReader } from './text-readers.ts';
 import type { Traffic } from './traffic-counter.ts';
 import { AskedMoments } from './work-checks.ts';
 
@@ -121,7 +122,11 @@ export class RunServer {
       },
       logProgress: () => this.#machine.logProgress(options.nowMs()),
       dataFor: ({ name, key, capabilities }) =>
-        offerForReader(this.#dataDesk.offerTo(name!, key), options, capabilities),
+        offerForTextReader(
+          offerForReader(this.#dataDesk.offerTo(name!, key), options, capabilities),
+          options,
+          capabilities,
+        ),
       ended: (effect) => this.#ended.resolve(effect),
       failed: (error) => this.#fail(error),
       overrun: (peer) => {

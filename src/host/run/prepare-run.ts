@@ -1,3 +1,5 @@
+import { existsSync, readFileSync } from 'node:fs';
+import path from 'node:path';
 import { HelioError } from '../../errors.ts';
 import { fragmentsOf, modelOf, momentumFragmentsOf, personalOf } from '../../island/layout.ts';
 import {
@@ -70,7 +72,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
   const sized = base === undefined ? read : withBaseSizes(read, base.model);
   if (base !== undefined && given === undefined) checkTokenizer(read);
   const preparation = given ?? base?.preparation;
-  const data = await prepareData(sized, dataFolder, preparation);
+  const data = await prepareData(sized, dataFolder, preparation, given === undefined);
   const { prompt = data.opening, chat = data.isChat } = sized.sample;
   const job = { ...withTask(sized, data.preparation), sample: { ...sized.sample, prompt, chat } };
   const model = modelOf(job, data.sizes);
@@ -128,7 +130,19 @@ function loadBase({ model }: Job, folder: string): (OpenedModel & { readonly pre
 /** How text becomes numbers for the model in a folder. */
 export function folderPreparation(folder: string): Preparation {
   const { tokenizer, tokenizerJson, beside } = loadFolderTokenizer(folder);
-  return { kind: 'text', tokenizerJson, beside, endOfText: tokenizer.endOfText };
+  return { kind: 'text', tokenizerJson, beside, endOfText: tokenizer.endOfText, ...keptReader(folder) };
+}
+
+/** The version of the text reader that the run in a folder began with. Runs of version 1 did not write it down. */
+export function keptReader(folder: string): { readonly reader?: number } {
+  const file = path.join(folder, 'preparation.json');
+  if (!existsSync(file)) return {};
+  try {
+    const { reader } = JSON.parse(readFileSync(file, 'utf8')) as { readonly reader?: number };
+    return reader === undefined ? {} : { reader };
+  } catch (error) {
+    throw new HelioError('HELIO-3001', `${file} is not JSON.`, 'Restore the folder from a copy.', { cause: error });
+  }
 }
 
 /**

@@ -34,8 +34,13 @@ export function savePreparation(folder: string, { model, preparation, tokenizer 
   if (model === null || preparation.kind === 'external') return;
   if (preparation.kind !== 'text')
     writeWhole(path.join(folder, 'preparation.json'), `${JSON.stringify(preparation, null, 2)}\n`);
-  else if (isLanguage(model) && tokenizer !== undefined)
+  else if (isLanguage(model) && tokenizer !== undefined) {
+    // First, so that no folder has a tokenizer to resume with and lacks the reader's version.
+    const { kind, reader } = preparation;
+    if (reader !== undefined)
+      writeWhole(path.join(folder, 'preparation.json'), `${JSON.stringify({ kind, reader })}\n`);
     saveTokenizer(folder, model, { beside: {}, ...preparation, tokenizer });
+  }
 }
 
 /**

@@ -141,7 +141,8 @@ async function openOwn(
   options: TextOptions,
   say: DataSurroundings['say'],
 ): Promise<TrainingData> {
-  if (preparation.kind === 'text') return textBatches(job, await openOwnText(job, preparation, files, options), seed);
+  if (preparation.kind === 'text')
+    return textBatches(job, await openOwnText(job, preparation, files, options, say), seed);
   const examples = await openOwnExamples(job, preparation, files);
   for (const notice of examples.notices ?? []) say(notice);
   return exampleBatches(job, examples, seed);

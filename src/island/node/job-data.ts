@@ -2,8 +2,18 @@ import { readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { HelioError } from '../../errors.ts';
 import { targetsOfDocuments } from '../../ml/data/batches.ts';
-import { trainBpe } from '../../ml/data/bpe-training.ts';
-import { type Corpus, type Document, openFiles, openWhole, type Passages } from '../../ml/data/corpus.ts';
+import { END_OF_TEXT, trainBpe } from '../../ml/data/bpe-training.ts';
+import { withStopTokens } from '../../ml/data/chat/stop-tokens.ts';
+import {
+  type Corpus,
+  type Document,
+  openFiles,
+  openWhole,
+  type Passages,
+  type ReadOptions,
+  readingNotices,
+  TEXT_READER_VERSION,
+} from '../../ml/data/corpus.ts';
 import { filesOf } from '../../ml/data/corpus-files.ts';
 import {
   checkExamples,
@@ -40,6 +50,8 @@ export type Preparation =
       /** Files of the tokenizer beside that one, as they are. */
       readonly beside?: FilesBeside;
       readonly endOfText?: string;
+      /** The version of the text reader that the run began with; 1 where it is left out. */
+      readonly reader?: number;
     }
   | {
       readonly kind: 'table';
@@ -93,9 +105,15 @@ const SAMPLE_BYTES = 2 ** 20;
  * Opens the data of a job, and makes the tokenizer or measures the table.
  *
  * @param given the preparation of a run that is resumed, or the tokenizer of a base model
+ * @param isNew whether the run begins now; otherwise it keeps reading text as `given` says
  * @throws HelioError HELIO-1001 when architecture and data do not belong together, HELIO-1003, HELIO-1004
  */
-export async function prepareData(job: Job, folder: string, given?: Preparation): Promise<DataSummary> {
+export async function prepareData(
+  job: Job,
+  folder: string,
+  given?: Preparation,
+  isNew = given === undefined,
+): Promise<DataSummary> {
   const { data } = job;
   const language = job.model.architecture !== 'mlp' && job.model.architecture !== 'cnn';
   if (language !== 'paths' in data) {
@@ -108,7 +126,7 @@ export async function prepareData(job: Job, folder: string, given?: Preparation)
     );
   }
   await fetchNamed(job, (sentence) => process.stderr.write(`${sentence}\n`));
-  if ('paths' in data) return prepareText(job, folder, given);
+  if ('paths' in data) return prepareText(job, folder, given, isNew);
   if (job.model.architecture === 'cnn' && 'table' in data)
     throw new HelioError('HELIO-1001', 'model.architecture cnn does not fit a table.', 'Choose mlp.');
   return prepareExamples(job, folder, given);
@@ -185,21 +203,37 @@ function targetScalingOf(
   return known.kind === 'table' && known.targetScaling !== undefined ? { targetScaling: known.targetScaling } : {};
 }
 
-async function prepareText(job: Job, folder: string, given: Preparation | undefined): Promise<DataSummary> {
-  const corpus = await corpusOf(job, trustedFiles(job, folder));
-  const preparation = given?.kind === 'text' ? given : makeTokenizer(job, folder, corpus.training);
-  const tokenizer = tokenizerOf(preparation);
+async function prepareText(
+  job: Job,
+  folder: string,
+  given: Preparation | undefined,
+  isNew: boolean,
+): Promise<DataSummary> {
+  const files = trustedFiles(job, folder);
+  const existing = given?.kind === 'text' ? given : namedTokenizer(job, folder);
+  const loaded = existing && tokenizerOf(existing);
+  const reader = isNew ? TEXT_READER_VERSION : existing?.reader;
+  const options = readOptionsOf(reader, loaded);
+  const corpus = await corpusOf(job, files, options);
+  const notices = isNew ? textNotices(job, corpus, options) : [];
+  const made = existing ?? trainTokenizer(job, corpus.training);
+  const tokenizer = loaded ?? tokenizerOf(made);
+  // The run's folder gets the same files, so that a resumed run has the same preparation.
+  const beside = isNew && made.beside !== undefined ? { beside: withStopTokens(made.beside, tokenizer) } : {};
+  const { reader: _, ...preparation } = { ...made, ...beside };
   const { tokens: training, sample } = estimateTokens(tokenizer, corpus.training);
   const { tokens: heldOut } = estimateTokens(tokenizer, corpus.validation);
   checkText(training, job, 'The training text');
   checkText(heldOut, job, 'The held-out text');
+  const summary = isPacked(job) ? packedTargets(sample, training, job) : targetsByDocument(sample, training, job);
   return {
-    preparation: { ...preparation, endOfText: tokenizer.endOfText },
+    preparation: { ...preparation, endOfText: tokenizer.endOfText, ...(reader === undefined ? {} : { reader }) },
     sizes: { kind: 'text', vocabularySize: tokenizer.vocabularySize },
     training,
     heldOut,
     ...openingOf(corpus.validation),
-    ...(isPacked(job) ? packedTargets(sample, training, job) : targetsByDocument(sample, training, job)),
+    targets: summary.targets,
+    notices: [...notices, ...summary.notices],
   };
 }
 
@@ -287,16 +321,18 @@ function estimateTokens(
   return { tokens: bytes > SAMPLE_BYTES ? Math.round((length * passages.bytes) / bytes) : length, sample };
 }
 
-function makeTokenizer(job: Job, folder: string, training: Passages): TextPreparation {
-  if (!('path' in job.tokenizer)) {
-    const { vocabularySize } = job.tokenizer;
-    const trained = trainBpe(
-      spread(training),
-      vocabularySize ?? DEFAULT_VOCABULARY,
-      vocabularySize === undefined ? 'fewer' : 'refuse',
-    );
-    return { kind: 'text', tokenizerJson: `${JSON.stringify(trained)}\n` };
-  }
+function trainTokenizer({ tokenizer }: Job, training: Passages): TextPreparation {
+  const vocabularySize = 'path' in tokenizer ? undefined : tokenizer.vocabularySize;
+  const trained = trainBpe(
+    spread(training),
+    vocabularySize ?? DEFAULT_VOCABULARY,
+    vocabularySize === undefined ? 'fewer' : 'refuse',
+  );
+  return { kind: 'text', tokenizerJson: `${JSON.stringify(trained)}\n` };
+}
+
+function namedTokenizer(job: Job, folder: string): TextPreparation | undefined {
+  if (!('path' in job.tokenizer)) return undefined;
   const named = path.resolve(folder, job.tokenizer.path);
   const isFolder = statSync(named, { throwIfNoEntry: false })?.isDirectory() === true;
   const file = isFolder ? path.join(named, 'tokenizer.json') : named;
@@ -335,24 +371,63 @@ export const tokenizerOf = ({ tokenizerJson, beside, endOfText }: TextPreparatio
     ...(endOfText === undefined ? {} : { endOfText }),
   });
 
+/**
+ * How a run reads text.
+ *
+ * @param reader of the run's preparation
+ * @param tokenizer undefined while it is still to be trained
+ * @throws HelioError HELIO-4006 for a reader of a newer Heliotrope
+ */
+export function readOptionsOf(reader: number | undefined, tokenizer: Tokenizer | undefined): ReadOptions {
+  const version = reader ?? 1;
+  if (version > TEXT_READER_VERSION)
+    throw new HelioError(
+      'HELIO-4006',
+      `The run reads its text with reader ${version}, and this Heliotrope has ${TEXT_READER_VERSION}.`,
+      'Install the version that the host has.',
+    );
+  if (tokenizer === undefined) return { version, addedTokens: { end: END_OF_TEXT } };
+  const begin = tokenizer.before.length === 1 ? tokenizer.tokenOf(tokenizer.before[0]!) : undefined;
+  return {
+    version,
+    hasChatTemplate: tokenizer.chatTemplate !== undefined,
+    addedTokens: { begin, end: tokenizer.endOfText },
+  };
+}
+
+/** What the reader dropped, converted or guessed in these files. */
+export const textNotices = (
+  { data }: Job,
+  { files }: Pick<Passages, 'files'>,
+  options: ReadOptions,
+): readonly string[] => (options.version === 1 ? [] : readingNotices(files, fieldOf(data), options));
+
 /** Held-out text of a job, or all of other files. */
-export const heldOutOf = async (job: Job, folder: string, other: readonly string[] | undefined): Promise<Passages> =>
+export const heldOutOf = async (
+  job: Job,
+  folder: string,
+  other: readonly string[] | undefined,
+  options: ReadOptions = {},
+): Promise<Passages> =>
   other === undefined
-    ? (await corpusOf(job, trustedFiles(job, folder))).validation
+    ? (await corpusOf(job, trustedFiles(job, folder), options)).validation
     : wholeOf(
         job,
         other.flatMap((named) => filesOf(named, process.cwd())),
+        options,
       );
 
-export const corpusOf = async (job: Job, files: readonly string[]): Promise<Corpus> =>
-  openFiles(await unpacked(job.data, files), heldOutShare(job), fieldOf(job.data));
+export const corpusOf = async (job: Job, files: readonly string[], options: ReadOptions = {}): Promise<Corpus> =>
+  openFiles(await unpacked(job.data, files, options), heldOutShare(job), fieldOf(job.data), cached(options));
 
 /** All of an owner's text, which has the fields that the run's has. */
-export const wholeOf = async ({ data }: Job, files: readonly string[]): Promise<Passages> =>
-  openWhole(await unpacked(data, files), fieldOf(data));
+export const wholeOf = async ({ data }: Job, files: readonly string[], options: ReadOptions = {}): Promise<Passages> =>
+  openWhole(await unpacked(data, files, options), fieldOf(data), cached(options));
 
-const unpacked = (data: Job['data'], files: readonly string[]): Promise<readonly TextFile[]> =>
-  unpackFiles(files, { folder: path.join(stateFolder(process.env), 'unpacked'), field: fieldOf(data) });
+const cached = (options: ReadOptions) => ({ folder: path.join(stateFolder(process.env), 'unpacked'), ...options });
+
+const unpacked = (data: Job['data'], files: readonly string[], options: ReadOptions): Promise<readonly TextFile[]> =>
+  unpackFiles(files, { ...cached(options), field: fieldOf(data) });
 
 const fieldOf = (data: Job['data']): string | undefined => ('paths' in data ? data.field : undefined);
 

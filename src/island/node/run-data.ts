@@ -11,9 +11,20 @@ import {
   splitExamples,
 } from '../../ml/data/examples.ts';
 import { type TokenizedText, tokenizePassages } from '../../ml/data/tokenized-text.ts';
+import type { Tokenizer } from '../../ml/data/tokenizer.ts';
 import { heldOutShare } from '../../protocol/job.ts';
 import type { Job } from '../../protocol/run-file.ts';
-import { checkText, corpusOf, type Preparation, readExamples, tokenizerOf, tokensNeeded, wholeOf } from './job-data.ts';
+import {
+  checkText,
+  corpusOf,
+  type Preparation,
+  readExamples,
+  readOptionsOf,
+  textNotices,
+  tokenizerOf,
+  tokensNeeded,
+  wholeOf,
+} from './job-data.ts';
 import type { DownloadOptions } from './web-files.ts';
 
 /**
@@ -54,8 +65,9 @@ export async function openRunText(
   files: readonly string[],
   options: TextOptions,
 ): Promise<RunText> {
-  const corpus = await corpusOf(job, files);
-  const tokensOf = tokenizing(job, preparation, options);
+  const tokenizer = tokenizerOf(preparation);
+  const corpus = await corpusOf(job, files, readOptionsOf(preparation.reader, tokenizer));
+  const tokensOf = tokenizing(job, preparation, tokenizer, options);
   return {
     training(shard) {
       const own = tokensOf(corpus.shard(shard.index, shard.count), 'training', [heldOutShare(job), shard]);
@@ -72,20 +84,24 @@ export async function openRunText(
   };
 }
 
-/** All tokens of an owner's text. */
+/** All tokens of an owner's text. @param say reports what was dropped or guessed */
 export async function openOwnText(
   job: Job,
   preparation: TextPreparation,
   files: readonly string[],
   options: TextOptions,
+  say?: (notice: string) => void,
 ): Promise<TokenizedText> {
-  const own = tokenizing(job, preparation, options)(await wholeOf(job, files), 'training', 'own');
+  const tokenizer = tokenizerOf(preparation);
+  const reading = readOptionsOf(preparation.reader, tokenizer);
+  const passages = await wholeOf(job, files, reading);
+  if (say !== undefined) for (const notice of textNotices(job, passages, reading)) say(notice);
+  const own = tokenizing(job, preparation, tokenizer, options)(passages, 'training', 'own');
   checkText(own.tokens.length, job, 'The text of --data');
   return own;
 }
 
-function tokenizing(job: Job, preparation: TextPreparation, { cache, onProgress }: TextOptions) {
-  const tokenizer = tokenizerOf(preparation);
+function tokenizing(job: Job, preparation: TextPreparation, tokenizer: Tokenizer, { cache, onProgress }: TextOptions) {
   return (passages: Passages, part: string, of: unknown): TokenizedText => {
     const key = JSON.stringify([
       TOKENS_VERSION,

@@ -1,13 +1,26 @@
 import { HelioError } from '../../errors.ts';
 import { type CorpusKind, filesOf, kindOf } from './corpus-files.ts';
 import { heldOutOfFirst, isHeldOut } from './examples.ts';
-import { type Document, documentOf } from './records.ts';
+import { type NormalizedFile, normalizeFile } from './normalize-file.ts';
+import { ReadingReport } from './reading-report.ts';
+import { type Document, documentOf, type RecordOptions } from './records.ts';
+import { documentOfV1 } from './records-v1.ts';
 import { countLines, cutAt, lineStart, readPieces, sizeOf, type TextFile } from './text-file.ts';
 
 export type { Document } from './records.ts';
 
+/** The version of the text reader that new runs use. It changes when the same file would give other tokens. */
+export const TEXT_READER_VERSION = 2;
+
+export interface ReadOptions extends Omit<RecordOptions, 'report'> {
+  /** A run keeps the version that it began with. Default: {@link TEXT_READER_VERSION}. */
+  readonly version?: number;
+  /** Where converted copies of files are cached. Default: a temporary folder. */
+  readonly folder?: string;
+}
+
 /** A file of a corpus: one document of text, or one document a line. */
-export interface CorpusFile extends TextFile {
+export interface CorpusFile extends NormalizedFile {
   readonly bytes: number;
   readonly kind: CorpusKind;
   /** Of JSON Lines: lines that are not blank. */
@@ -53,8 +66,13 @@ export const openCorpus = (patterns: readonly string[], base: string, share: num
  * @param field of JSON Lines, the one that is the text
  * @throws HelioError HELIO-1003 when a file is empty, unreadable or no text
  */
-export function openFiles(places: readonly (string | TextFile)[], share: number, field?: string): Corpus {
-  const files = places.map(inspect);
+export function openFiles(
+  places: readonly (string | TextFile)[],
+  share: number,
+  field?: string,
+  options: ReadOptions = {},
+): Corpus {
+  const files = places.map((place) => inspect(place, options));
   const texts = files.filter(({ kind }) => kind === 'text').length;
   const wholeTexts = heldOutOfFirst(texts, share) >= 2;
   const lines = files.reduce((sum, file) => sum + file.documents, 0);
@@ -64,13 +82,13 @@ export function openFiles(places: readonly (string | TextFile)[], share: number,
     if (file.kind === 'lines') {
       const first = line;
       line += file.documents;
-      return { file, field, heldOut: { kind: 'lines', first, of: lines, share, whole: wholeLines } };
+      return { file, field, options, heldOut: { kind: 'lines', first, of: lines, share, whole: wholeLines } };
     }
     const number = text++;
     const heldOut: HeldOut = wholeTexts
       ? { kind: 'whole', held: isHeldOut(number, share) }
       : { kind: 'from', byte: cutAt(file, Math.floor(file.bytes * (1 - share)), file.bytes) };
-    return { file, field, heldOut };
+    return { file, field, options, heldOut };
   });
   requireText(parts);
   const total = parts.reduce((sum, part) => sum + lengthOf(part, false), 0);
@@ -89,36 +107,71 @@ export const openDocuments = (patterns: readonly string[], base: string): Passag
   openWhole(patterns.flatMap((pattern) => filesOf(pattern, base)));
 
 /** All documents of files, as they are: nothing in their names is a pattern, and none is held out. */
-export function openWhole(places: readonly (string | TextFile)[], field?: string): Passages {
-  const parts = places.map(
-    (place): FilePart => ({ file: inspect(place), field, heldOut: { kind: 'whole', held: false } }),
-  );
+export function openWhole(places: readonly (string | TextFile)[], field?: string, options: ReadOptions = {}): Passages {
+  const parts = places.map((place) => wholePart(inspect(place, options), field, options));
   requireText(parts);
   return passagesOf(parts, false, 0, Number.MAX_SAFE_INTEGER);
 }
 
+const wholePart = (file: CorpusFile, field: string | undefined, options: ReadOptions): FilePart => ({
+  file,
+  field,
+  options,
+  heldOut: { kind: 'whole', held: false },
+});
+
+/** Bytes of records that {@link readingNotices} reads at most, so that a huge corpus starts without a long wait. */
+const SURVEYED_BYTES = 2 ** 28;
+
+/**
+ * What the reader drops, converts or guesses in these files: one sentence for each finding, with its count.
+ *
+ * @throws HelioError HELIO-1003 for the first record that is refused
+ */
+export function readingNotices(
+  files: readonly CorpusFile[],
+  field?: string,
+  options: ReadOptions = {},
+): readonly string[] {
+  const report = new ReadingReport();
+  for (const { name, isWindows1252, changedLineEnds = 0 } of files) {
+    if (isWindows1252 === true) report.add('Text that is not UTF-8 is read as Windows-1252', name, 'file');
+    if (changedLineEnds > 0) report.add('CRLF and CR line ends are read as LF', name, 'line', changedLineEnds);
+  }
+  const parts = files.filter(({ kind }) => kind === 'lines').map((file) => wholePart(file, field, options));
+  for (const _ of readParts(parts, false, 0, SURVEYED_BYTES, report));
+  const isPartial = parts.reduce((sum, { file }) => sum + file.bytes, 0) > SURVEYED_BYTES;
+  const partial = `Records were checked and counted in the first ${SURVEYED_BYTES / 2 ** 20} MiB. The same rules apply to the rest.`;
+  return [...report.notices(), ...(isPartial ? [partial] : [])];
+}
+
 const TABLE = /\.(csv|tsv)(\.(gz|zst))?$/i;
 
-function inspect(place: string | TextFile): CorpusFile {
-  const text = typeof place === 'string' ? { file: place, name: place } : place;
-  if (TABLE.test(text.name))
+function inspect(place: string | TextFile, { version, folder }: ReadOptions): CorpusFile {
+  const given = typeof place === 'string' ? { file: place, name: place } : place;
+  if (TABLE.test(given.name))
     throw new HelioError(
       'HELIO-1003',
-      `The corpus file ${text.name} is a table, and no text.`,
+      `The corpus file ${given.name} is a table, and no text.`,
       'To predict a column: data: { table: FILE, target: COLUMN } and model: { architecture: mlp }. If it is text, give it the ending .txt, or make a line of JSON of each row.',
     );
+  const text = version === 1 ? given : normalizeFile(given, folder);
   const [bytes, kind] = [sizeOf(text), kindOf(text.file)];
   return { ...text, bytes, kind, documents: kind === 'lines' ? countLines(text, bytes).filled : 0 };
 }
 
 function requireText(parts: readonly FilePart[]): void {
+  const report = new ReadingReport();
   for (const held of [false, true]) {
-    for (const { text } of readParts(parts, held, 0, Number.MAX_SAFE_INTEGER)) if (text.trim() !== '') return;
+    for (const { text } of readParts(parts, held, 0, Number.MAX_SAFE_INTEGER, report)) if (text.trim() !== '') return;
   }
   const names = parts.map(({ file }) => file.name);
   throw new HelioError(
     'HELIO-1003',
-    `The corpus ${names.slice(0, 5).join(', ')}${names.length > 5 ? ' …' : ''} holds no text.`,
+    `The corpus ${names.slice(0, 5).join(', ')}${names.length > 5 ? ' …' : ''} holds no text.${report
+      .notices()
+      .map((notice) => ` ${notice}`)
+      .join('')}`,
     'Point data.paths at files with text in them.',
   );
 }
@@ -141,6 +194,7 @@ type HeldOut =
 interface FilePart {
   readonly file: CorpusFile;
   readonly field: string | undefined;
+  readonly options: ReadOptions;
   readonly heldOut: HeldOut;
 }
 
@@ -178,7 +232,13 @@ function passagesOf(parts: readonly FilePart[], held: boolean, from: number, to:
 }
 
 /** Documents between the offsets `from` and `to` of all spans laid end to end. Both move forward to the next line or word. */
-function* readParts(parts: readonly FilePart[], held: boolean, from: number, to: number): Generator<Document> {
+function* readParts(
+  parts: readonly FilePart[],
+  held: boolean,
+  from: number,
+  to: number,
+  report = new ReadingReport(),
+): Generator<Document> {
   let start = 0;
   for (const part of parts) {
     const { file } = part;
@@ -192,7 +252,7 @@ function* readParts(parts: readonly FilePart[], held: boolean, from: number, to:
     start += spanEnd - spanBegin;
     if (end <= begin) continue;
     if (file.kind === 'text') yield* readText(file, begin, end);
-    else yield* readLines(part, held, begin, end);
+    else yield* readLines(part, held, begin, end, report);
   }
 }
 
@@ -203,11 +263,23 @@ function* readText(file: CorpusFile, begin: number, end: number): Generator<Docu
 }
 
 function* readLines(
-  { file, field, heldOut }: FilePart,
+  { file, field, options, heldOut }: FilePart,
   held: boolean,
   begin: number,
   end: number,
+  report: ReadingReport,
 ): Generator<Document> {
+  const recordOptions = { ...options, report };
+  const read = (line: string, number: number): Document | undefined => {
+    if (options.version === 1) return documentOfV1(line, `${file.name}:${number}`, field);
+    const tab = file.hasPlaces === true ? line.indexOf('\t') : -1;
+    return documentOf(
+      line.slice(tab + 1),
+      `${file.name}:${tab === -1 ? number : line.slice(0, tab)}`,
+      field,
+      recordOptions,
+    );
+  };
   const before = begin === 0 ? { lines: 0, filled: 0 } : countLines(file, begin);
   let [number, index] = [before.lines, before.filled];
   for (const { text } of readPieces(file, begin, end, 'whole lines')) {
@@ -221,7 +293,7 @@ function* readLines(
       const isWhole = heldOut.kind !== 'lines' || heldOut.whole;
       const place = index++;
       if (isWhole && isLineHeldOut(heldOut, place) !== held) continue;
-      const document = documentOf(line, `${file.name}:${number}`, field);
+      const document = read(line, number);
       if (document === undefined) continue;
       yield* isWhole ? [document] : endOrRest(document, heldOut, place, held);
     }

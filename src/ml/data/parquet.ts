@@ -49,14 +49,19 @@ const NATIVE: Compressors = {
 /**
  * Rows as lines of JSON, with those of the wanted columns that there are.
  *
+ * @param select picks the columns from all that the file has; by default those named in `wanted`
  * @throws HelioError HELIO-1003 when it has none of the columns
  * @throws Error when it is no Parquet, or has a group that is too large
  */
-export async function* parquetLines(file: string, wanted: readonly string[]): AsyncGenerator<string> {
+export async function* parquetLines(
+  file: string,
+  wanted: readonly string[],
+  select = (all: readonly string[]): readonly string[] => wanted.filter((name) => all.includes(name)),
+): AsyncGenerator<string> {
   const buffer = await asyncBufferFromFile(file);
   const metadata = await parquetMetadataAsync(buffer);
   const all = parquetSchema(metadata).children.map(({ element }) => element.name);
-  const columns = wanted.filter((name) => all.includes(name));
+  const columns = [...select(all)];
   if (columns.length === 0)
     throw new HelioError(
       'HELIO-1003',

@@ -86,13 +86,12 @@ export function lineStart(text: TextFile, at: number, end: number): number {
   for (let from = at; from < end; from += CUT_BYTES) {
     const newline = readBytes(text, from, Math.min(end, from + CUT_BYTES)).indexOf(NEWLINE);
     if (newline !== -1) return from + newline + 1;
-    if (from - at > MAX_LINE_BYTES) {
+    if (from - at > MAX_LINE_BYTES)
       throw new HelioError(
         'HELIO-1003',
-        `The corpus file ${text.name} has a line of more than ${MAX_LINE_BYTES / 2 ** 20} MiB at byte ${at}.`,
+        `The corpus file ${text.name} has a line of more than ${MAX_LINE_BYTES / 2 ** 20} MiB: line ${countLines(text, at + 1).lines}.`,
         'Break its lines, or leave it out of data.paths.',
       );
-    }
   }
   return end;
 }
@@ -132,7 +131,8 @@ export function countLines(text: TextFile, end: number): { readonly lines: numbe
   return { lines: lines + (isOpen ? 1 : 0), filled: filled + (isOpen && !isBlank ? 1 : 0) };
 }
 
-function readBytes({ file, name }: TextFile, begin: number, end: number): Uint8Array {
+/** @throws HelioError HELIO-1003 when the file cannot be read */
+export function readBytes({ file, name }: TextFile, begin: number, end: number): Uint8Array {
   let descriptor: number | undefined;
   try {
     descriptor = openSync(file, 'r');

@@ -18,7 +18,7 @@ import { explainSystemError, HelioError } from '../../errors.ts';
 import { makeFolder } from '../../files.ts';
 import { kindOf, type Packing, packingOf } from './corpus-files.ts';
 import { parquetLines } from './parquet.ts';
-import { fieldsOf } from './records.ts';
+import { columnsToRead, fieldsOf } from './records.ts';
 import type { TextFile } from './text-file.ts';
 import { unpackedBy, unpackZstandard } from './zstd-frames.ts';
 
@@ -32,6 +32,8 @@ export interface UnpackOptions {
   readonly folder: string;
   /** Column of a Parquet file that is the text, where the run names one. */
   readonly field: string | undefined;
+  /** The version of the text reader, which decides the columns that are read; by default the newest. */
+  readonly version?: number;
   /** How many times its size a file may unpack to, beyond {@link FREE_BYTES}. */
   readonly mostTimes?: number;
 }
@@ -59,21 +61,20 @@ export async function unpackFiles(files: readonly string[], options: UnpackOptio
 async function unpackFile(file: string, options: UnpackOptions): Promise<string> {
   const { size, mtimeMs } = requireFile(file);
   const packing = packingOf(file)!;
-  const key = [realpathSync(file), size, mtimeMs, packing === 'Parquet' ? fieldsOf(options.field) : null];
+  const columns = options.version === 1 ? fieldsOf(options.field) : { field: options.field ?? null };
+  const key = [realpathSync(file), size, mtimeMs, packing === 'Parquet' ? columns : null];
   const name = createHash('sha256').update(JSON.stringify(key)).digest('hex').slice(0, 32);
   const target = path.join(options.folder, `${name}${kindOf(file) === 'lines' ? '.jsonl' : '.txt'}`);
   if (existsSync(target)) {
-    utimesSync(target, new Date(), new Date());
+    keepCached(target);
     return target;
   }
   const temporary = `${target}.${randomUUID()}.tmp`;
   try {
-    makeFolder(options.folder);
-    chmodSync(options.folder, 0o700);
-    deleteUnused(options.folder);
+    prepareCache(options.folder);
     const most = Math.max(FREE_BYTES, size * (options.mostTimes ?? MOST_TIMES));
     const { bavail, bsize } = statfsSync(options.folder);
-    await write(temporary, atMost(piecesOf(file, packing, options.field), file, most, DISK_SHARE * bavail * bsize));
+    await write(temporary, atMost(piecesOf(file, packing, options), file, most, DISK_SHARE * bavail * bsize));
     renameSync(temporary, target);
     return target;
   } catch (error) {
@@ -92,14 +93,16 @@ async function write(file: string, pieces: AsyncIterable<Uint8Array>): Promise<v
   }
 }
 
-function piecesOf(file: string, packing: Packing, field: string | undefined): AsyncIterable<Uint8Array> {
+function piecesOf(file: string, packing: Packing, { field, version }: UnpackOptions): AsyncIterable<Uint8Array> {
   switch (packing) {
     case 'gzip':
       return unpackedBy(createReadStream(file), createGunzip());
     case 'Zstandard':
       return unpackZstandard(file);
     case 'Parquet':
-      return inPieces(parquetLines(file, fieldsOf(field)));
+      return inPieces(
+        parquetLines(file, fieldsOf(field), version === 1 ? undefined : (all) => columnsToRead(all, field)),
+      );
   }
 }
 
@@ -147,6 +150,18 @@ async function* inPieces(lines: AsyncIterable<string>): AsyncGenerator<Uint8Arra
     [waiting, length] = [[], 0];
   }
   if (length > 0) yield Buffer.from(waiting.join(''));
+}
+
+/** Marks a cached file as used, at most weekly: a new modification time invalidates the caches that are made from it. */
+export function keepCached(file: string): void {
+  if (Date.now() - statSync(file).mtimeMs > KEPT_MS / 4) utimesSync(file, new Date(), new Date());
+}
+
+/** Makes the cache folder, for its owner only, and deletes the files that nobody has used for a month. */
+export function prepareCache(folder: string): void {
+  makeFolder(folder);
+  chmodSync(folder, 0o700);
+  deleteUnused(folder);
 }
 
 function deleteUnused(folder: string): void {

@@ -1,4 +1,5 @@
 import { HelioError } from '../../errors.ts';
+import { chatStopIds } from '../data/chat/stop-tokens.ts';
 import { templateOf } from '../data/tokenizer/template.ts';
 import {
   type Part,
@@ -42,9 +43,13 @@ export function ggufTokenizer({ tokenizer, tokenizerJson }: FolderTokenizer, row
     [tokens[id], kinds[id]] = [content, special === true ? KIND.control : KIND.userDefined];
   const { special, endOfTextId, idOf, chatTemplate } = tokenizer;
   const begin = template.before[0] ?? (special.bos === undefined ? endOfTextId : idOf(special.bos)) ?? endOfTextId;
+  // llama.cpp ends generation at `eos`, `eot` and `eom`.
+  const [, turnEnd, otherEnd] = chatStopIds(tokenizer);
   const ids: readonly (readonly [string, number | undefined])[] = [
     ['bos', begin],
     ['eos', endOfTextId],
+    ['eot', turnEnd],
+    ['eom', otherEnd],
     ['unknown', special.unk === undefined ? undefined : idOf(special.unk)],
     ['padding', special.pad === undefined ? undefined : idOf(special.pad)],
   ];
@@ -142,12 +147,18 @@ function ofUnigram({ pieces, unknown, table }: Unigram, kinds: number[]): readon
 const NEVER = -1e9;
 
 /** What llama.cpp does otherwise with some texts, a sentence each: its own converter does not say it, and users should know. */
-export function ggufDifferences({ tokenizerJson }: FolderTokenizer): readonly string[] {
+export function ggufDifferences({ tokenizer, tokenizerJson }: FolderTokenizer): readonly string[] {
   const { normalizer, pre_tokenizer: cut, model } = parseTokenizerJson(tokenizerJson);
   const composes = normalizer?.type === 'NFC';
   const prefixes = model.byte_fallback === true && cut?.type === 'Metaspace' && cut.prepend_scheme !== 'never';
   const separate = model.type === 'Unigram';
+  const moreStops = chatStopIds(tokenizer)
+    .slice(3)
+    .map((id) => tokenizer.tokenOf(id));
   return [
+    ...(moreStops.length > 0
+      ? [`GGUF holds three stop tokens, so llama.cpp may not stop at ${moreStops.join(', ')}.`]
+      : []),
     ...(separate
       ? ['llama.cpp normalizes accents that are characters of their own, and U+0085, otherwise: give it composed text.']
       : []),

@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { writeWhole } from '../../files.ts';
+import { withStopTokens } from '../data/chat/stop-tokens.ts';
 import { BESIDE, type FilesBeside } from '../data/tokenizer/special-tokens.ts';
 import { loadTokenizer, type Tokenizer } from '../data/tokenizer.ts';
 import type { LanguageConfig, TokenIds } from './model.ts';
@@ -45,7 +46,7 @@ export function saveTokenizer(
     ...beside,
     'tokenizer.json': tokenizerJson,
   };
-  for (const [name, text] of Object.entries(all)) writeWhole(path.join(folder, name), text);
+  for (const [name, text] of Object.entries(withStopTokens(all, tokenizer))) writeWhole(path.join(folder, name), text);
 }
 
 /** The numbers of the tokens that begin and end a text, as `config.json` has them. */

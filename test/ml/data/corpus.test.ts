@@ -57,6 +57,29 @@ describe('reading a corpus', () => {
     ['an empty file', () => file('empty.txt', ''), /empty\.txt is empty/],
     ['nothing but white space', () => file('blank.txt', ' \n\n'), /holds no text/],
     [
+      'a text in Cyrillic letters, which Windows-1252 would make others of',
+      () => file('cp1251.txt', Buffer.from([0xcf, 0xf0, 0xe8, 0xe2, 0xe5, 0xf2, 0x2c, 0x20, 0xec, 0xe8, 0xf0])),
+      /another alphabet, such as Windows-1251.*Save it as UTF-8/,
+    ],
+    [
+      'what is packed and does not say so',
+      () => file('packed.txt', gzipSync('text')),
+      /looks like gzip\. Give it the ending \.gz/,
+    ],
+    ['a line that is not JSON', () => file('bad.jsonl', '{"text": "a"}\nnope\n'), /bad\.jsonl:2 is not JSON/],
+    [
+      'a line without text',
+      () => file('no.jsonl', '{"body": "a"}\n'),
+      /no\.jsonl:1 has no "text" that is a string.*it has "body".*data\.field/s,
+    ],
+    ['a PDF', () => file('book.txt', '%PDF-1.7\n1 0 obj'), /book\.txt is not UTF-8: it looks like PDF/],
+    ['a line that is no object', () => file('number.jsonl', '7\n'), /number\.jsonl:1 is not JSON/],
+  ])('refuses %s', (_, make, message) => {
+    expect(() => read(make())).toThrow(message);
+  });
+
+  it.each([
+    [
       'bytes that are no UTF-8',
       () => file('latin.txt', Uint8Array.of(0x63, 0x61, 0x66, 0xe9)),
       /latin\.txt is not UTF-8: it looks like Latin-1\..*iconv -f LATIN1 -t UTF-8/,
@@ -80,30 +103,12 @@ describe('reading a corpus', () => {
       /looks like UTF-32\..*iconv -f UTF-32 /,
     ],
     [
-      'a text in Cyrillic letters, which Windows-1252 would make others of',
-      () => file('cp1251.txt', Buffer.from([0xcf, 0xf0, 0xe8, 0xe2, 0xe5, 0xf2, 0x2c, 0x20, 0xec, 0xe8, 0xf0])),
-      /another alphabet, such as Windows-1251.*iconv -f ENCODING/,
-    ],
-    [
-      'what is packed and does not say so',
-      () => file('packed.txt', gzipSync('text')),
-      /looks like gzip\. Give it the ending \.gz/,
-    ],
-    ['a line that is not JSON', () => file('bad.jsonl', '{"text": "a"}\nnope\n'), /bad\.jsonl:2 is not JSON/],
-    [
-      'a line without text',
-      () => file('no.jsonl', '{"body": "a"}\n'),
-      /no\.jsonl:1 has no "text" that is a string.*it has "body".*data\.field/s,
-    ],
-    [
       'a list in JSON',
       () => file('list.json', '[{"text": "a"}]'),
-      /list\.json:1 is a JSON array, and .* has one object a line\. Convert it/,
+      /list\.json:1 is not a JSON object.*older Heliotrope/,
     ],
-    ['a PDF', () => file('book.txt', '%PDF-1.7\n1 0 obj'), /book\.txt is not UTF-8: it looks like PDF/],
-    ['a line that is no object', () => file('number.jsonl', '7\n'), /number\.jsonl:1 is not JSON/],
-  ])('refuses %s', (_, make, message) => {
-    expect(() => read(make())).toThrow(message);
+  ])('still refuses %s in a run that began with version 1 of the reader', (_, make, message) => {
+    expect(() => texts(openWhole([path.join(folder, make())], undefined, { version: 1 }))).toThrow(message);
   });
 });
 

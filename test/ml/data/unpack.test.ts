@@ -114,7 +114,9 @@ describe('packed corpora', () => {
     const bad = file('bad.jsonl.gz', gzipSync('{"text": "a"}\nnope\n'));
     await expect(textsOf([bad])).rejects.toThrow(`${bad}:2 is not JSON`);
     const latin = file('latin.txt.gz', gzipSync(Buffer.of(0x63, 0x61, 0x66, 0xe9)));
-    await expect(textsOf([latin])).rejects.toThrow(`${latin} is not UTF-8: it looks like Latin-1`);
+    expect(await textsOf([latin])).toEqual(['café']);
+    const cyrillic = file('cyrillic.txt.gz', gzipSync(Buffer.of(0xcf, 0xf0, 0xe8, 0xe2, 0xe5, 0xf2)));
+    await expect(textsOf([cyrillic])).rejects.toThrow(`${cyrillic} cannot be read: it is not UTF-8`);
   });
 
   it('are found in a folder', () => {

@@ -1,7 +1,8 @@
 import { HelioError } from '../../../errors.ts';
 import { isMasked, MASKED } from '../token-stream.ts';
 import type { Tokenizer } from '../tokenizer.ts';
-import { ASSISTANT, type Conversation } from './conversation.ts';
+import { ASSISTANT, type Conversation, isTrained, type Message } from './conversation.ts';
+import { OmissionError, templateFitter } from './fit-template.ts';
 import { type ChatTemplate, chatTemplate, type Rendered, type Span } from './template.ts';
 
 /** A conversation as token ids; all but the assistant's are `MASKED`. */
@@ -15,18 +16,21 @@ export type EncodeChat = (conversation: Conversation, source: string) => readonl
  * Some templates render earlier turns differently as the conversation continues: they drop the reasoning, for example. They give one document for
  * each turn of the assistant, as the model will see it then.
  *
- * @throws HelioError HELIO-1004 when the tokenizer has no template, or one that cannot be read
+ * @throws HelioError HELIO-1004 when the tokenizer has no template, or one that cannot be read; HELIO-1003 when the template rejects
+ * a conversation or leaves out a part of it
  */
 export function chatEncoder(tokenizer: Tokenizer): EncodeChat {
   let template: ChatTemplate | undefined;
-  return (conversation, source) => {
+  let adapt: ReturnType<typeof templateFitter> | undefined;
+  return (given, source) => {
     template ??= chatTemplate(required(tokenizer, source), tokenizer.special);
+    adapt ??= templateFitter(template);
     let documents: readonly Rendered[];
     try {
-      documents = template.marks
-        ? [template.render(conversation, conversation.messages, false)]
-        : turnsOf(template, conversation);
+      const conversation = given.isVerbatim === true ? given : adapt(given);
+      documents = template.marks ? [markedTurnsOf(template, conversation)] : turnsOf(template, conversation);
     } catch (error) {
+      if (error instanceof OmissionError) throw refused(source, error.message, error, OMISSION_REMEDY);
       throw refused(source, error instanceof Error ? error.message : String(error), error);
     }
     const { marks } = template;
@@ -67,7 +71,7 @@ export function turnEndOf(tokenizer: Tokenizer): number | undefined {
     { role: 'user', content: '?' },
     { role: ASSISTANT, content: '!' },
   ];
-  const said = chatEncoder(tokenizer)({ messages }, ASKED)[0]!.filter((id) => !isMasked(id));
+  const said = chatEncoder(tokenizer)({ messages, isVerbatim: true }, ASKED)[0]!.filter((id) => !isMasked(id));
   const last = said.findLast((id) => tokenizer.isSpecial(id) || tokenizer.decode([id]).trim() !== '');
   return last !== undefined && tokenizer.isSpecial(last) ? last : undefined;
 }
@@ -80,6 +84,9 @@ const refused = (source: string, what: string, cause?: unknown, remedy = LINE_RE
 const LINE_REMEDY =
   'Give the conversation in the form that the template asks for (which roles, in which order), or leave the line out.';
 
+const OMISSION_REMEDY =
+  'Use a base whose template supports this, put such a chat_template.jinja beside its tokenizer.json, or remove that part from the data.';
+
 function required({ chatTemplate: source }: Tokenizer, where: string): string {
   if (source !== undefined) return source;
   throw new HelioError(
@@ -89,14 +96,31 @@ function required({ chatTemplate: source }: Tokenizer, where: string): string {
   );
 }
 
+const isTarget = (message: Message, { isVerbatim }: Conversation): boolean =>
+  isVerbatim === true ? message.role === ASSISTANT : isTrained(message);
+
+/** What the template marks, without the answers that are excluded from the loss. */
+function markedTurnsOf(template: ChatTemplate, conversation: Conversation): Rendered {
+  const { messages } = conversation;
+  const render = (count: number): Rendered => template.render(conversation, messages.slice(0, count), false);
+  const { text, spans } = render(messages.length);
+  // A message may have several marks. Its marks are those that it adds to the messages before it.
+  const excluded = messages.flatMap((message, i) =>
+    message.role === ASSISTANT && !isTarget(message, conversation)
+      ? [[i === 0 ? 0 : render(i).spans.length, render(i + 1).spans.length] as const]
+      : [],
+  );
+  return { text, spans: spans.filter((_, i) => !excluded.some(([from, to]) => from <= i && i < to)) };
+}
+
 /** Where a template marks nothing: each turn of the assistant is what follows the prompt that it would be asked with. */
 function turnsOf(template: ChatTemplate, conversation: Conversation): readonly Rendered[] {
   const { messages } = conversation;
   const render = (count: number, prompt: boolean): string =>
     template.render(conversation, messages.slice(0, count), prompt).text;
   const whole = render(messages.length, false);
-  const turns = messages.flatMap(({ role }, i): readonly Rendered[] => {
-    if (role !== ASSISTANT) return [];
+  const turns = messages.flatMap((message, i): readonly Rendered[] => {
+    if (!isTarget(message, conversation)) return [];
     const text = render(i + 1, false);
     const before = [true, false].map((prompt) => (i === 0 && !prompt ? '' : render(i, prompt)));
     const prompt = before.find((each) => text.startsWith(each));

@@ -1,4 +1,4 @@
-import { createContext, Script } from 'node:vm';
+import { type Context, createContext, Script } from 'node:vm';
 import { Template } from '@huggingface/jinja';
 import { HelioError } from '../../../errors.ts';
 import type { SpecialTokens } from '../tokenizer/special-tokens.ts';
@@ -18,6 +18,8 @@ export interface Span {
 export interface ChatTemplate {
   /** Whether the template marks the assistant's text by `{% generation %}`. */
   readonly marks: boolean;
+  /** Whether the template reads a variable of this name, and a record may set it. */
+  takes(name: string): boolean;
   /** @throws Error of the template, or when it takes too long or says too much */
   render(conversation: Conversation, messages: readonly Message[], addGenerationPrompt: boolean): Rendered;
 }
@@ -32,6 +34,7 @@ const [BEGIN, END] = ['\ufdd0', '\ufdd1'] as const;
 const MARKS = new RegExp(`[${BEGIN}${END}]`, 'g');
 /** The tag stays one tag, so that the white space around it is what it was. */
 const GENERATION = /\{%(-?\+?)\s*(end)?generation\s*(-?\+?)%\}/g;
+const RESERVED = ['messages', 'tools', 'add_generation_prompt'];
 /** The library's own clock cannot be replaced but from within. */
 const CLOCK = '{% set strftime_now = heliotrope_date %}\n';
 const MARKING = `{% macro heliotrope_marks() %}${BEGIN}{{ caller() }}${END}{% endmacro %}\n`;
@@ -49,9 +52,11 @@ export function chatTemplate(source: string, special: SpecialTokens): ChatTempla
   );
   const template = parse(CLOCK + (tags.length === 0 ? source : MARKING + marked));
   const tokens = Object.fromEntries(Object.entries(special).map(([role, token]) => [`${role}_token`, token]));
+  const names = new Set(source.match(/\w+/g));
   return {
     marks: tags.length > 0,
-    render: ({ tools }, messages, addGenerationPrompt) => {
+    takes: (name) => names.has(name) && !RESERVED.includes(name) && !Object.hasOwn(tokens, name),
+    render: ({ tools, chat_template_kwargs: variables }, messages, addGenerationPrompt) => {
       const text = bounded(() =>
         template.render({
           ...tokens,
@@ -59,6 +64,7 @@ export function chatTemplate(source: string, special: SpecialTokens): ChatTempla
           messages,
           tools: tools ?? null,
           documents: null,
+          ...variables,
           add_generation_prompt: addGenerationPrompt,
         }),
       );
@@ -89,10 +95,13 @@ function fixedDate(format: string): string {
 }
 
 const script = new Script('work()');
+let context: Context | undefined;
 
 /** A script's time limit also ends what it calls. */
 function bounded(work: () => string): string {
-  return script.runInContext(createContext({ work }), { timeout: MOST_MS }) as string;
+  context ??= createContext({});
+  context.work = work;
+  return script.runInContext(context, { timeout: MOST_MS }) as string;
 }
 
 function unmarked(text: string): Rendered {

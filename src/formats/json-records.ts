@@ -1,0 +1,127 @@
+import { HelioError } from '../errors.ts';
+import type { Source } from './problems.ts';
+
+/**
+ * JSON records within limits. JSON.parse does the parsing; this file only finds where records end, so that an array
+ * larger than memory can be streamed, and checks the limits before anything is allocated.
+ */
+
+export const JSON_LIMITS = {
+  /** Characters of one record. */
+  recordLength: 2 ** 26,
+  depth: 100,
+  /** Values in one record. */
+  values: 1_000_000,
+} as const;
+
+const [QUOTE, COMMA, BACKSLASH, NEWLINE, SPACE] = [34, 44, 92, 10, 32];
+const opens = (code: number): boolean => code === 91 || code === 123;
+const closes = (code: number): boolean => code === 93 || code === 125;
+
+/** The index of the quote that ends the string which begins at `start`, or the length of the text. */
+function endOfString(text: string, start: number): number {
+  for (let end = text.indexOf('"', start + 1); end !== -1; end = text.indexOf('"', end + 1)) {
+    let before = end - 1;
+    while (text.charCodeAt(before) === BACKSLASH) before--;
+    if ((end - before) % 2 === 1) return end;
+  }
+  return text.length;
+}
+
+const tooDeep = ({ name, code }: Source): HelioError =>
+  new HelioError(
+    code,
+    `${name} is nested more than ${JSON_LIMITS.depth} levels deep.`,
+    'Flatten or remove the record.',
+  );
+
+/**
+ * Parses one record. `NaN`, which Python and pandas write for a missing value, is read as null.
+ *
+ * @param source names the file and the line
+ * @returns undefined if the text is not JSON
+ * @throws HelioError past {@link JSON_LIMITS}
+ */
+export function parseJsonRecord(text: string, source: Source, reviver?: Parameters<typeof JSON.parse>[1]): unknown {
+  let [depth, values, copied, repaired] = [0, 0, 0, ''];
+  for (let i = 0; i < text.length; i++) {
+    const code = text.charCodeAt(i);
+    if (code === QUOTE) i = endOfString(text, i);
+    else if (closes(code)) depth--;
+    else if (opens(code) && ++depth > JSON_LIMITS.depth) throw tooDeep(source);
+    else if ((code === COMMA || opens(code)) && ++values > JSON_LIMITS.values)
+      throw new HelioError(
+        source.code,
+        `${source.name} has more than ${JSON_LIMITS.values.toLocaleString('en-US')} values.`,
+        'Split or remove the record.',
+      );
+    else if (text.startsWith('NaN', i) && copied <= i && values++ < JSON_LIMITS.values) {
+      repaired += `${text.slice(copied, i)}null`;
+      copied = i + 3;
+    }
+  }
+  try {
+    return JSON.parse(repaired + text.slice(copied), reviver);
+  } catch {
+    return undefined;
+  }
+}
+
+export interface JsonRecord {
+  /** The line on which the record begins, from 1. */
+  readonly line: number;
+  /** Not parsed yet, and without line breaks. */
+  readonly json: string;
+}
+
+/**
+ * Splits a stream of JSON values into records, however they are indented.
+ *
+ * @param chunks text with LF line ends
+ * @param unwrapsArrays whether the elements of a top-level array are the records, rather than the array
+ * @throws HelioError with the line of a record that is cut off or past {@link JSON_LIMITS}
+ */
+export function* splitJsonRecords(
+  chunks: Iterable<string>,
+  source: Source,
+  unwrapsArrays: boolean,
+): Generator<JsonRecord> {
+  let [line, firstLine, depth, pending] = [1, 0, 0, ''];
+  let [inArray, inString, isEscaped] = [false, false, false];
+  const here = (at: number): Source => ({ ...source, name: `${source.name}:${at}` });
+  const invalid = (at: number, what: string, remedy = 'Correct or remove the record.'): HelioError =>
+    new HelioError(source.code, `${here(at).name} ${what}.`, remedy);
+  for (const chunk of chunks) {
+    let start = 0;
+    for (let i = 0; i < chunk.length; i++) {
+      const code = chunk.charCodeAt(i);
+      if (code === NEWLINE) {
+        if (inString) throw invalid(line, 'is not JSON: a string does not end on its line');
+        line++;
+        continue;
+      }
+      if (firstLine === 0) {
+        if (code <= SPACE || code === COMMA || code === 0xfeff) continue;
+        if (unwrapsArrays && chunk[i] === (inArray ? ']' : '[')) {
+          inArray = !inArray;
+          continue;
+        }
+        if (!opens(code) && code !== QUOTE) throw invalid(line, 'is not JSON: a record must begin with "{"');
+        [firstLine, start] = [line, i];
+      }
+      if (isEscaped) isEscaped = false;
+      else if (code === QUOTE) inString = !inString;
+      else if (inString) isEscaped = code === BACKSLASH;
+      else if (closes(code)) depth--;
+      else if (opens(code) && ++depth > JSON_LIMITS.depth) throw tooDeep(here(firstLine));
+      if (inString || depth > 0) continue;
+      yield { line: firstLine, json: (pending + chunk.slice(start, i + 1)).replace(/\n[ \t]*/g, ' ') };
+      [firstLine, pending] = [0, ''];
+    }
+    if (firstLine !== 0) pending += chunk.slice(start);
+    if (pending.length > JSON_LIMITS.recordLength)
+      throw invalid(firstLine, `begins a record of more than ${JSON_LIMITS.recordLength / 2 ** 20} MiB`);
+  }
+  if (firstLine !== 0) throw invalid(firstLine, 'is not JSON: the record that begins here never ends');
+  if (inArray) throw invalid(line, 'is not JSON: the array has no closing "]"', 'The file is cut off: copy it again.');
+}

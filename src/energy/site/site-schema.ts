@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { isTimeZone } from '../../formats/time-zones.ts';
 import { policySchema } from '../policy/policy-schema.ts';
 import { MODULES, MOUNTINGS } from '../sun/system.ts';
 import { gridOperatorSchema } from './grid-operator-schema.ts';
@@ -162,12 +163,3 @@ export const siteSchema = z.strictObject({
 });
 export type Site = z.output<typeof siteSchema>;
 export type SiteFile = z.input<typeof siteSchema>;
-
-function isTimeZone(name: string): boolean {
-  try {
-    new Intl.DateTimeFormat('en', { timeZone: name });
-    return true;
-  } catch {
-    return false;
-  }
-}

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { isTimeZone } from '../../formats/time-zones.ts';
 import { pricePerKWhSchema as price } from '../../protocol/forecast.ts';
 import { CLIMATES, type Climate } from '../grid/weather.ts';
 import { hoursSchema } from '../policy/policy-schema.ts';
@@ -35,10 +36,24 @@ const tokenFrom = z.strictObject({
 });
 const column = z.string().min(1).max(100);
 const table = {
-  path: z.string().min(1).max(1_000).describe('Ends in .csv, or in .json: an array of objects.'),
+  path: z.string().min(1).max(1_000).describe('A text table such as CSV, an .xlsx workbook, or a .json file.'),
   time: column
     .default('time')
-    .describe('Column of the times, ISO 8601 with an offset or Z: when what the row says begins.'),
+    .describe('Column of the times at which rows begin. Without a column `time`, the only column of times is used.'),
+  timeZone: z
+    .string()
+    .max(64)
+    .refine(isTimeZone, 'expected an IANA time zone such as Europe/Berlin, UTC, or an offset such as "+01:00"')
+    .optional()
+    .describe('Zone of times that name none. Default: the zone in the name of the column, else `location.timeZone`.'),
+  dates: z
+    .enum(['day-first', 'month-first'])
+    .optional()
+    .describe('How to read 03/04/2026, if the file does not show it.'),
+  decimal: z
+    .enum(['.', ','])
+    .optional()
+    .describe('The decimal separator in 1.234 or 1,234, if the file does not show it.'),
   stepMinutes: z.number().min(1).max(1_440).default(60).describe('For how long a row holds.'),
 };
 const file = {

@@ -1,4 +1,5 @@
 import { HelioError } from '../../errors.ts';
+import type { RawTable } from '../../formats/raw-table.ts';
 import type { Origin } from '../figure.ts';
 import { priceSeries, syntheticGrid, syntheticSky, weatherUnder, type Zone, zoneOf } from '../grid/index.ts';
 import { HOUR_MS, type Series } from '../series.ts';
@@ -9,7 +10,7 @@ import type { Fed, Feed, SourceDeps } from './feed.ts';
 import { openMeteoFeed } from './open-meteo.ts';
 import { INTENSITY, type Points, PRICE, seriesFrom, withLatestHeld } from './points.ts';
 import { electricityMapsFeed, G_PER_KWH_OF_LB_PER_MWH, gbFeed, wattTimeFeed } from './services.ts';
-import { readTable, type TableFile } from './table-file.ts';
+import { readTable, readWorkbook, type SeriesContext, type TableFile } from './table-file.ts';
 import { AIR_C, WIND_M_PER_S, weatherFile } from './weather-file.ts';
 import { weatherIn } from './weather-table.ts';
 
@@ -22,6 +23,8 @@ export interface SourcesConfig {
   readonly intensity: IntensityConfig;
   readonly tariff?: TariffConfig | undefined;
   readonly weather: WeatherConfig;
+  /** Needed if a source is an .xlsx file; see {@link withWorkbooks}. */
+  readonly workbooks?: SeriesContext['workbooks'];
 }
 
 /** Two kinds that are never added: average for reports, marginal for decisions. */
@@ -55,6 +58,28 @@ interface Link<T> {
   readonly kind: string;
   readonly get: Get<T>;
 }
+
+/** Reads the .xlsx files among the sources, which {@link openSources} cannot do synchronously. */
+export async function withWorkbooks(config: SourcesConfig): Promise<SourcesConfig> {
+  const sources = [config.intensity, config.tariff, config.weather].flatMap((source) =>
+    source === undefined ? [] : [source, ...('fallback' in source ? source.fallback : [])],
+  );
+  const workbooks = new Map<string, RawTable>();
+  for (const source of sources) {
+    if (source.kind !== 'file' || !/\.xls[xm]$/i.test(source.path)) continue;
+    workbooks.set(
+      source.path,
+      await readWorkbook(source.path, ['value' in source ? source.value : source.columns.ghiWPerM2]),
+    );
+  }
+  return { ...config, workbooks };
+}
+
+const contextOf = ({ timeZone, workbooks }: SourcesConfig, { say }: SourceDeps): SeriesContext => ({
+  siteTimeZone: timeZone,
+  workbooks,
+  say,
+});
 
 /** @throws HelioError HELIO-6203 for a file, zone or token that is wrong or missing */
 export function openSources(config: SourcesConfig, deps: SourceDeps): Sources {
@@ -156,7 +181,7 @@ function intensityOf(config: IntensityConfig, site: SourcesConfig, deps: SourceD
       return async (fromMs, toMs) => ({ averageG: constantSeries(config.gPerKWh, fromMs, toMs, origin) });
     }
     case 'file': {
-      const points = pointsOf(config, G_PER_KWH_OF.get(config.unit)!);
+      const points = pointsOf(config, G_PER_KWH_OF.get(config.unit)!, contextOf(site, deps));
       checkUnit(points, config);
       const origin: Origin = { quality: 'modelled', method: `${config.path}, ${config.unit}` };
       return async (fromMs, toMs) => {
@@ -194,9 +219,9 @@ function intensityOf(config: IntensityConfig, site: SourcesConfig, deps: SourceD
 }
 
 /** @param factor from the file's unit to ours */
-const pointsOf = (file: TableFile & { readonly value: string }, factor: number): Points => ({
+const pointsOf = (file: TableFile & { readonly value: string }, factor: number, context: SeriesContext): Points => ({
   stepMs: file.stepMinutes * 60_000,
-  points: readTable(file, [file.value]).map(([atMs, value]) => [atMs, value! * factor]),
+  points: readTable(file, [file.value], context).map(([atMs, value]) => [atMs, value! * factor]),
 });
 
 /** Less is no grid's largest of a day. */
@@ -277,7 +302,7 @@ function tariffOf(config: TariffConfig, site: SourcesConfig, deps: SourceDeps): 
       return async (fromMs, toMs) => ({ perKWh: priceSeries(tariff, fromMs, toMs, origin), currency });
     }
     case 'file': {
-      const points = pointsOf(config, config.unit === 'MWh' ? 0.001 : 1);
+      const points = pointsOf(config, config.unit === 'MWh' ? 0.001 : 1, contextOf(site, deps));
       warnOfPriceUnit(points, config, deps);
       const origin: Origin = { quality: 'assumed', method: config.path };
       return async (fromMs, toMs) => ({ perKWh: seriesFrom(points, PRICE, fromMs, toMs, origin), currency });
@@ -302,7 +327,8 @@ function tariffOf(config: TariffConfig, site: SourcesConfig, deps: SourceDeps): 
   }
 }
 
-function weatherOf(config: WeatherConfig, { place }: SourcesConfig, deps: SourceDeps): Get<WeatherFigures> {
+function weatherOf(config: WeatherConfig, site: SourcesConfig, deps: SourceDeps): Get<WeatherFigures> {
+  const { place } = site;
   switch (config.kind) {
     case 'clear-sky': {
       const { cloudFactor } = config;
@@ -311,7 +337,7 @@ function weatherOf(config: WeatherConfig, { place }: SourcesConfig, deps: Source
       return async () => ({ at: (atMs) => clearSkyWeather(place, atMs, AIR_C, WIND_M_PER_S, cloudFactor), origin });
     }
     case 'file': {
-      const table = weatherFile(config);
+      const table = weatherFile(config, contextOf(site, deps));
       const origin: Origin = { quality: 'modelled', method: [config.path, ...table.remarks].join('; ') };
       return async () => ({ at: (atMs) => weatherIn(table, atMs), origin });
     }

@@ -1,107 +1,182 @@
 import { readFileSync, statSync } from 'node:fs';
-import { parse } from 'csv-parse/sync';
 import { HelioError } from '../../errors.ts';
+import { findColumn } from '../../formats/cells.ts';
+import type { DateOrder } from '../../formats/dates.ts';
+import { parseJsonTable } from '../../formats/json-table.ts';
+import { type DecimalMark, parseNumbers } from '../../formats/numbers.ts';
+import { counted, quoted, type Source, unreadable } from '../../formats/problems.ts';
+import { columnCells, type RawTable } from '../../formats/raw-table.ts';
+import { readTableFile, readTableFileSync } from '../../formats/table-file.ts';
+import { decodeText } from '../../formats/text-encoding.ts';
+import { type RowTime, rowTimes } from './row-times.ts';
+import { findTimeColumn } from './time-column.ts';
+
+/** Reads a series of carbon intensity, prices or weather from a file. See "Files" in docs/energy-sources.md. */
 
 export interface TableFile {
   readonly path: string;
   /** Name of the column of the times. */
   readonly time: string;
   readonly stepMinutes: number;
+  /** The zone of times that name none. */
+  readonly timeZone?: string | undefined;
+  readonly dates?: DateOrder | undefined;
+  readonly decimal?: DecimalMark | undefined;
+}
+
+export interface SeriesContext {
+  /** Assumed if neither the file nor its settings give a zone. */
+  readonly siteTimeZone?: string | undefined;
+  /** Told once what was skipped, missing or assumed. */
+  readonly say?: ((sentence: string) => void) | undefined;
+  /** By path; see {@link readWorkbook}. */
+  readonly workbooks?: ReadonlyMap<string, RawTable> | undefined;
 }
 
 /** Rows in the order of their times. */
 export type TableRow = readonly [startMs: number, ...values: number[]];
 
-const MOST_BYTES = 2 ** 25;
+const MAX_BYTES = 2 ** 25;
+const MINUTE_MS = 60_000;
+/** Limit on the steps that intervals are split into. */
+const MAX_STEPS = 2 ** 21;
 
 const wrong = (what: string, remedy: string): HelioError => new HelioError('HELIO-6203', what, remedy);
+const sourceOf = (path: string): Source => ({ name: path, code: 'HELIO-6203' });
+const isJson = (path: string): boolean => /\.(?:json|jsonl|ndjson)$/i.test(path);
+
+/** Workbooks are read asynchronously, so {@link readTable} takes them from its context. */
+export const readWorkbook = (path: string, columns: readonly string[]): Promise<RawTable> =>
+  readTableFile(path, { source: sourceOf(path), expected: columns, maxBytes: 8 * MAX_BYTES });
 
 /**
- * Times and values of a CSV or JSON file. A cell that is empty, and a row that is not there, are gaps; a row that cannot be read, or is of
- * the same time as another or less than a step behind it, is refused.
+ * Times and values of a text table or a JSON file. A missing value is NaN.
  *
  * @param columns names of the columns of values
- * @throws HelioError HELIO-6203 with file and row
+ * @throws HelioError HELIO-6203 with file and line, for a row that is invalid or ambiguous, or less than a step after
+ *   another
  */
-export function readTable({ path, time, stepMinutes }: TableFile, columns: readonly string[]): readonly TableRow[] {
-  let text: string;
-  try {
-    if (statSync(path).size > MOST_BYTES) throw new Error(`it has more than ${MOST_BYTES} bytes`);
-    text = readFileSync(path, 'utf8');
-  } catch (error) {
-    throw wrong(`${path} cannot be read: ${(error as Error).message}.`, 'Check `path`.');
-  }
-  const names = [time, ...columns];
-  const cells = /\.json$/i.test(path) ? jsonCells(path, text, names) : csvCells(path, text, names);
-  const rows = cells.map(([at = '', ...said], i) => ({
-    row: i + 1,
-    values: [timeOf(at, path, i + 1), ...said.map((cell) => numberOf(cell, path, i + 1))] as const,
-  }));
-  rows.sort((a, b) => a.values[0] - b.values[0]);
-  for (const [i, { row, values }] of rows.entries()) {
-    const before = rows[i - 1];
-    if (before === undefined) continue;
-    const minutes = (values[0] - before.values[0]) / 60_000;
-    if (minutes === 0)
-      throw wrong(`${path}: rows ${before.row} and ${row} are of the same time.`, 'Keep the one that is right.');
-    if (minutes < stepMinutes)
+export function readTable(
+  file: TableFile,
+  columns: readonly string[],
+  context: SeriesContext = {},
+): readonly TableRow[] {
+  const { path, stepMinutes, timeZone, dates, decimal } = file;
+  const source = sourceOf(path);
+  const table = context.workbooks?.get(path) ?? openTable(path, columns);
+  const { header, rows } = table;
+  if (header.length === 0) return [];
+  const notices = [...table.notices];
+  const unit = isJson(path) ? 'row' : 'line';
+  const placeOf = (row: number): string => `${path}, ${unit} ${rows[row]!.line}`;
+  const absent = (name: string, remedy: string): never => {
+    const known = header.slice(0, 20).join(', ').slice(0, 600);
+    throw wrong(`${path} has no ${isJson(path) ? 'key' : 'column'} ${name}; it has ${known}.`, remedy);
+  };
+
+  const names = columns.map(
+    (name) => header[findColumn(header, name)] ?? absent(name, 'Name one in the site file: `value`, or `columns`.'),
+  );
+  const timeColumn = findTimeColumn(table, file.time, names) ?? absent(file.time, 'Set `time` in the site file.');
+  notices.push(...timeColumn.notices);
+  const values = names.map((column) => {
+    const cells = columnCells(table, header.indexOf(column));
+    const parsed = parseNumbers(cells, { source, column, table, decimalMark: decimal, setting: 'decimal' });
+    const [first, ...more] = parsed.invalid;
+    if (first !== undefined)
       throw wrong(
-        `${path}: rows ${before.row} and ${row} are ${minutes} min apart, and a row is to hold for ${stepMinutes} min.`,
-        `Set stepMinutes: ${minutes}, or mend the times.`,
+        `${placeOf(first)}: ${quoted(cells[first])} in ${column} is not a number${more.length === 0 ? '' : `, like ${counted(more.length, 'later cell')}`}.`,
+        'Leave a cell empty if its value is unknown.',
       );
-  }
-  return rows.map(({ values }) => values);
+    notices.push(...parsed.notices);
+    return parsed.values;
+  });
+
+  const stepMs = stepMinutes * MINUTE_MS;
+  const hasData = (row: number): boolean => values.some((column) => Math.abs(column[row]!) > 0);
+  const options = { source, stepMs, dates, timeZone, siteTimeZone: context.siteTimeZone, placeOf, hasData };
+  const times = rowTimes(timeColumn, options, notices).toSorted((a, b) => a.startMs - b.startMs || a.row - b.row);
+  const valuesOf = (row: number): readonly number[] => values.map((column) => column[row]!);
+  const pairOf = (a: number, b: number): string => `${path}: ${unit}s ${rows[a]!.line} and ${rows[b]!.line}`;
+  const steps = stepsOf(withoutRepeats(times, { stepMs, valuesOf, pairOf }, notices), stepMs, placeOf);
+  const series = steps.map(([startMs, row]): TableRow => [startMs, ...valuesOf(row)]);
+  notices.push(...gapNotices(series, stepMs));
+  if (notices.length > 0) context.say?.(`${path}: ${notices.join(' ')}`);
+  return series;
 }
 
-function timeOf(said: string, path: string, row: number): number {
-  // Without an offset a time means another moment on each machine.
-  const atMs = /T.*(Z|[+-]\d\d:?\d\d)$/.test(said) ? Date.parse(said) : Number.NaN;
-  if (!Number.isNaN(atMs)) return atMs;
-  throw wrong(`${path}, row ${row}: "${said.slice(0, 60)}" is no time.`, 'Write it like 2026-06-20T18:00Z.');
-}
-
-function numberOf(said: string, path: string, row: number): number {
-  if (said.trim() === '') return Number.NaN;
-  const value = Number(said);
-  if (Number.isFinite(value)) return value;
-  throw wrong(`${path}, row ${row}: "${said.slice(0, 60)}" is no number.`, 'Leave it empty if it is not known.');
-}
-
-type Cells = readonly (readonly string[])[];
-
-function csvCells(path: string, text: string, names: readonly string[]): Cells {
-  let rows: string[][];
+function openTable(path: string, columns: readonly string[]): RawTable {
+  const source = sourceOf(path);
+  if (!isJson(path)) return readTableFileSync(path, { source, expected: columns, maxBytes: MAX_BYTES });
+  let bytes: Uint8Array;
   try {
-    rows = parse(text, { bom: true, trim: true, skip_empty_lines: true });
+    if (statSync(path).size > MAX_BYTES) throw new Error(`it holds more than ${MAX_BYTES / 2 ** 20} MiB`);
+    bytes = readFileSync(path);
   } catch (error) {
-    throw wrong(`${path} cannot be read as CSV: ${(error as Error).message.replace(/\.$/, '')}.`, 'Mend it there.');
+    throw unreadable(source, (error as Error).message, 'Check `path`.');
   }
-  const [head = [], ...lines] = rows;
-  const places = names.map((name) => head.indexOf(name));
-  const missing = names[places.indexOf(-1)];
-  if (missing !== undefined)
-    throw wrong(
-      `${path} has no column ${missing}; it has ${head.slice(0, 20).join(', ').slice(0, 300)}.`,
-      'Name its columns in the site file, or in its first line. A comma stands between cells.',
-    );
-  return lines.map((row) => places.map((place) => row[place]!));
+  return parseJsonTable(decodeText(bytes, source).text, source);
 }
 
-function jsonCells(path: string, text: string, names: readonly string[]): Cells {
-  let rows: unknown;
-  try {
-    rows = JSON.parse(text.replace(/^\uFEFF/, ''));
-  } catch (error) {
-    throw wrong(`${path} is no JSON: ${(error as Error).message}.`, 'Mend it.');
-  }
-  if (!Array.isArray(rows)) throw wrong(`${path} is no array.`, 'Give an array of objects.');
-  const objects = rows.map((row: unknown) => new Map(Object.entries((row ?? {}) as Record<string, unknown>)));
-  // A misspelled key would otherwise make every row a gap.
-  const missing = names.slice(1).find((name) => objects.length > 0 && !objects.some((row) => row.has(name)));
-  if (missing !== undefined)
+interface Spacing {
+  readonly stepMs: number;
+  readonly valuesOf: (row: number) => readonly number[];
+  /** Like "prices.csv: lines 2 and 3". */
+  readonly pairOf: (a: number, b: number) => string;
+}
+
+/** Drops the exact repeats that overlapping exports leave. @throws HelioError for other rows within one step */
+function withoutRepeats(
+  times: readonly RowTime[],
+  { stepMs, valuesOf, pairOf }: Spacing,
+  notices: string[],
+): readonly RowTime[] {
+  const kept = times.filter(({ row, startMs }, i) => {
+    const before = times[i - 1];
+    if (before === undefined || startMs - before.startMs >= stepMs) return true;
+    const minutes = (startMs - before.startMs) / MINUTE_MS;
+    if (minutes > 0)
+      throw wrong(
+        `${pairOf(before.row, row)} are ${minutes} min apart, but stepMinutes is ${stepMs / MINUTE_MS}.`,
+        `Set stepMinutes: ${minutes}, or correct the times.`,
+      );
+    if (String(valuesOf(before.row)) === String(valuesOf(row))) return false;
     throw wrong(
-      `${path} has no key ${missing}; its first object has ${[...objects[0]!.keys()].slice(0, 20).join(', ').slice(0, 300)}.`,
-      'Name its keys in the site file.',
+      `${pairOf(before.row, row)} have the same time and different values.`,
+      'Keep the right one. If the clocks go back at that time, set timeZone beside path.',
     );
-  return objects.map((row) => names.map((name) => String(row.get(name) ?? '')));
+  });
+  if (kept.length < times.length) notices.push(`Skipped ${counted(times.length - kept.length, 'repeated row')}.`);
+  return kept;
+}
+
+/** An interval that is longer than a step fills several, as in a price file that changes from 60 to 15 minutes. */
+function stepsOf(
+  times: readonly RowTime[],
+  stepMs: number,
+  placeOf: (row: number) => string,
+): readonly (readonly [startMs: number, row: number])[] {
+  const steps: [number, number][] = [];
+  for (const [i, { row, startMs, lengthMs = stepMs }] of times.entries()) {
+    const untilNextMs = (times[i + 1]?.startMs ?? Infinity) - startMs;
+    // Some exports end an hour at :59.
+    const count = Math.max(1, Math.floor(Math.min(Math.round(lengthMs / stepMs), untilNextMs / stepMs)));
+    if (steps.length + count > MAX_STEPS)
+      throw wrong(`${placeOf(row)}: the series has more than ${counted(MAX_STEPS, 'step')}.`, 'Raise stepMinutes.');
+    for (let step = 0; step < count; step++) steps.push([startMs + step * stepMs, row]);
+  }
+  return steps;
+}
+
+function gapNotices(series: readonly TableRow[], stepMs: number): readonly string[] {
+  if (series.length === 0) return ['It has no rows.'];
+  const all = Math.floor((series.at(-1)![0] - series[0]![0]) / stepMs) + 1;
+  const empty = series.filter((row) => row.some(Number.isNaN)).length;
+  const causes = [
+    ...(empty === 0 ? [] : [`${empty.toLocaleString('en-US')} without a value`]),
+    ...(all === series.length ? [] : [`${(all - series.length).toLocaleString('en-US')} without a row`]),
+  ];
+  return causes.length === 0
+    ? []
+    : [`Gaps in ${counted(all, 'step')} of ${stepMs / MINUTE_MS} min: ${causes.join(', ')}.`];
 }

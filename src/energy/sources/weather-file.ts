@@ -1,6 +1,6 @@
 import { HelioError } from '../../errors.ts';
 import type { WeatherConfig } from '../site/sources-schema.ts';
-import { readTable } from './table-file.ts';
+import { readTable, type SeriesContext } from './table-file.ts';
 import { type WeatherTable, weatherTable } from './weather-table.ts';
 
 /** What is assumed where a file has no such column. */
@@ -13,12 +13,13 @@ const LEAST_PEAK_W_PER_M2 = 2;
 const LEAST_ROWS = 12;
 
 /** @throws HelioError HELIO-6203 for a file that is wrong */
-export function weatherFile(config: Extract<WeatherConfig, { kind: 'file' }>): WeatherTable {
+export function weatherFile(config: Extract<WeatherConfig, { kind: 'file' }>, context?: SeriesContext): WeatherTable {
   const { columns, path } = config;
   const named = Object.entries(columns).filter((entry): entry is [keyof typeof columns, string] => !!entry[1]);
   const table = readTable(
     config,
     named.map(([, column]) => column),
+    context,
   );
   const rows = table.map(([startMs, ...values]) => {
     const row = new Map(named.map(([quantity], i) => [quantity, values[i]!]));

@@ -155,8 +155,6 @@ describe('prices', () => {
   });
 
   it('a JSON file without the named key is refused, instead of being all gaps', () => {
-    expect(() => fileTariff([{ time: iso(NOW), price: 0.3 }])).toThrow(
-      /has no key value; its first object has time, price/,
-    );
+    expect(() => fileTariff([{ time: iso(NOW), price: 0.3 }])).toThrow(/has no key value; it has time, price/);
   });
 });

@@ -249,8 +249,8 @@ describe('a file', () => {
   });
 
   it.each([
-    ['a time without an offset', 'time,value\n2026-10-25T02:00,1', /row 1: "2026-10-25T02:00" is no time/],
-    ['a word for a number', 'time,value\n2026-10-25T02:00Z,much', /row 1: "much" is no number/],
+    ['a word for a time', 'time,value\nnoon,1', /line 2: "noon" is not a valid date and time/],
+    ['a word for a number', 'time,value\n2026-10-25T02:00Z,much', /line 2: "much" in value is not a number/],
     ['no such column', 'zeit,value\n', /no column time; it has zeit, value/],
   ])('with %s is refused', (_, text, words) => {
     const file = path.join(service.folder, 'ci.csv');

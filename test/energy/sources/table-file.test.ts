@@ -52,14 +52,10 @@ describe('a table of hours', () => {
     [
       'finer than its step',
       'time,value\n2026-03-10T12:00Z,1\n2026-03-10T12:15Z,2',
-      /rows 1 and 2 are 15 min apart.*60/,
+      /lines 2 and 3 are 15 min apart.*60/,
     ],
-    [
-      'twice the same',
-      'time,value\n2026-03-10T12:00Z,1\n2026-03-10T13:00+01:00,2',
-      /rows 1 and 2 are of the same time/,
-    ],
-    ['with a cell too many', 'time,value\n2026-03-10T12:00Z,1,5', /cannot be read as CSV/],
+    ['twice the same', 'time,value\n2026-03-10T12:00Z,1\n2026-03-10T13:00+01:00,2', /lines 2 and 3 have the same time/],
+    ['with a cell too many', 'time,value\n2026-03-10T12:00Z,1,5', /line 2 has 3 cells/],
   ])('%s is refused', (_, text, words) => {
     expect(() => of(text)).toThrow(words);
   });

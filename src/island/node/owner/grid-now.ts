@@ -8,6 +8,7 @@ import {
   openSources,
   type TariffFigures,
   type WeatherFigures,
+  withWorkbooks,
 } from '../../../energy/sources/index.ts';
 import { standInNotice } from './stand-in-notice.ts';
 
@@ -55,14 +56,14 @@ export async function watchGrid(site: Site, folder: string, say: (sentence: stri
   const { grid, location, weather } = site;
   const zone = grid.zone ?? 'unnamed';
   const sources = openSources(
-    {
+    await withWorkbooks({
       zone: grid.zone,
       place: location,
       timeZone: location.timeZone,
       intensity: grid.intensity,
       tariff: grid.tariff,
       weather,
-    },
+    }),
     {
       nowMs: Date.now,
       random: Math.random,

@@ -1,0 +1,135 @@
+import { type Cell, foldName } from './cells.ts';
+import { counted, type Source, unreadable } from './problems.ts';
+import type { RawTable } from './raw-table.ts';
+
+/**
+ * A table in JSON: an array of objects, JSON Lines, parallel arrays, or any `orient` of pandas that has column names.
+ * Each may stand under a key of an outer object, as in API responses. Nested objects give dotted column names.
+ */
+
+const MAX_JSON_DEPTH = 64;
+const MAX_JSON_CELLS = 2 ** 24;
+
+type JsonObject = Readonly<Record<string, unknown>>;
+
+const isObject = (value: unknown): value is JsonObject =>
+  typeof value === 'object' && value !== null && !Array.isArray(value);
+const isPrimitive = (value: unknown): boolean => typeof value !== 'object' || value === null;
+
+/**
+ * @returns a table whose `line`s count rows, not lines. Its preamble has the outer object's simple values.
+ * @throws HelioError for invalid JSON, JSON past the limits, or JSON that holds no table
+ */
+export function parseJsonTable(text: string, source: Source): RawTable {
+  checkDepth(text, source);
+  const root = parseJsonOrLines(text, source);
+  const objects = objectsOf(root);
+  if (objects === undefined)
+    throw unreadable(source, 'its JSON does not hold exactly one table', 'Give an array with one object for each row.');
+  const flat = objects.map((object) => new Map(flatten(object, '')));
+  // Keys that differ only in spelling are one column, unless an object has both.
+  const clashes = new Set(flat.flatMap((row) => duplicates([...row.keys()].map(foldName))));
+  const idOf = (key: string): string => (clashes.has(foldName(key)) ? key : foldName(key));
+  const columns = new Map<string, { readonly name: string; readonly index: number }>();
+  for (const row of flat)
+    for (const name of row.keys()) if (!columns.has(idOf(name))) columns.set(idOf(name), { name, index: columns.size });
+  if (columns.size * flat.length > MAX_JSON_CELLS)
+    throw unreadable(source, `it has more than ${counted(MAX_JSON_CELLS, 'cell')}`, 'Remove some rows or keys.');
+  const rows = flat.map((row, i) => {
+    const cells = new Array<Cell>(columns.size).fill('');
+    for (const [name, cell] of row) cells[columns.get(idOf(name))!.index] = cell;
+    return { line: i + 1, cells };
+  });
+  const details = isObject(root) ? Object.entries(root).filter(([, value]) => isPrimitive(value)) : [];
+  return {
+    header: [...columns.values()].map(({ name }) => name),
+    unnamed: [],
+    rows: rows.filter(({ cells }) => cells.some((cell) => cell !== '')),
+    preamble: details.map(([key, value]) => ({ line: 0, cells: [key, String(value)] })),
+    notices: [],
+  };
+}
+
+function duplicates(names: readonly string[]): readonly string[] {
+  const seen = new Set<string>();
+  return names.filter((name) => seen.has(name) || !seen.add(name));
+}
+
+function checkDepth(text: string, source: Source): void {
+  let [depth, line, isInString] = [0, 1, false];
+  for (let i = 0; i < text.length; i++) {
+    const character = text[i];
+    if (character === '\n') line++;
+    else if (character === '"') isInString = !isInString;
+    else if (isInString) i += character === '\\' ? 1 : 0;
+    else if (character === ']' || character === '}') depth--;
+    else if ((character === '[' || character === '{') && ++depth > MAX_JSON_DEPTH)
+      throw unreadable(
+        source,
+        `line ${line} has values nested more than ${MAX_JSON_DEPTH} levels deep`,
+        'Give an array with one object for each row.',
+      );
+  }
+}
+
+function parseJsonOrLines(text: string, source: Source): unknown {
+  // Python's json module writes NaN and Infinity, which JSON lacks.
+  const standard = /NaN|Infinity/.test(text)
+    ? text.replace(/([:,[]\s*)(?:NaN|-?Infinity)(?=\s*[,}\]])/g, '$1null')
+    : text;
+  try {
+    return JSON.parse(standard);
+  } catch (error) {
+    try {
+      const lines = standard.trim().split(/\s*[\r\n]\s*/);
+      return lines.map((line): unknown => JSON.parse(line));
+    } catch {
+      throw unreadable(source, `it is not valid JSON (${(error as Error).message})`, 'Correct it, or export it again.');
+    }
+  }
+}
+
+const startsWithDigit = (key: string): boolean => /^\d/.test(key);
+
+/** One object for each row, or undefined. The index of a pandas object becomes the column `index`. */
+function objectsOf(value: unknown): readonly JsonObject[] | undefined {
+  if (Array.isArray(value))
+    return value.every((row) => isObject(row) || row === null) ? value.map((row) => row ?? {}) : undefined;
+  if (!isObject(value)) return undefined;
+  const { columns, data, index, schema } = value;
+  if (isObject(schema) && Array.isArray(data)) return objectsOf(data);
+  if (Array.isArray(columns) && Array.isArray(data) && data.every(Array.isArray))
+    return data.map((cells, i) => ({
+      ...(Array.isArray(index) ? { index: index[i] } : {}),
+      ...Object.fromEntries(columns.map((name, j) => [String(name), cells[j]])),
+    }));
+  const entries = Object.entries(value);
+  if (entries.length === 0) return undefined;
+  if (entries.every(([key]) => startsWithDigit(key)))
+    return entries.map(([key, row]) => ({ index: key, ...(isObject(row) ? row : { value: row }) }));
+  const isColumn = (column: unknown): boolean =>
+    Array.isArray(column)
+      ? column.every(isPrimitive)
+      : isObject(column) && Object.entries(column).every(([key, cell]) => startsWithDigit(key) && isPrimitive(cell));
+  if (entries.every(([, column]) => isColumn(column))) {
+    const rows = new Map<string, [string, unknown][]>();
+    for (const [name, column] of entries)
+      for (const [key, cell] of Object.entries(column as JsonObject)) {
+        if (!rows.has(key)) rows.set(key, Array.isArray(column) ? [] : [['index', key]]);
+        rows.get(key)!.push([name, cell]);
+      }
+    return [...rows.values()].map((row) => Object.fromEntries(row));
+  }
+  const inner = entries.map(([, each]) => objectsOf(each) ?? []).filter((rows) => rows.length > 0);
+  return inner.length === 1 ? inner[0] : undefined;
+}
+
+const flatten = (object: JsonObject, prefix: string): readonly (readonly [string, Cell])[] =>
+  Object.entries(object).flatMap(([key, value]) =>
+    isObject(value) ? flatten(value, `${prefix}${key}.`) : [[prefix + key, cellOf(value)] as const],
+  );
+
+function cellOf(value: unknown): Cell {
+  if (typeof value === 'number') return value;
+  return typeof value === 'string' ? value.trim() : value === null || value === undefined ? '' : JSON.stringify(value);
+}

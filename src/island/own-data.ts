@@ -15,11 +15,12 @@ export type DataAccess =
     }
   | { readonly kind: 'shared'; readonly data: Job['data']; readonly folder: string };
 
-/** The files, folders and globs that a job names; of images the images, then their labels. Of a model that only PyTorch knows none. */
+/** The files, folders and globs that a job names; of images a folder, or the images, then their labels. Of a model that only PyTorch knows none. */
 export function namedData({ data }: Pick<Job, 'data'>): readonly string[] {
   if ('paths' in data) return data.paths;
   if ('table' in data) return data.table;
-  return 'images' in data ? [data.images, data.labels] : [];
+  if (!('images' in data)) return [];
+  return data.labels === undefined ? [data.images] : [data.images, data.labels];
 }
 
 /** The job with other files, in the order of {@link namedData}. */
@@ -28,16 +29,17 @@ export function withData(job: Job, files: readonly string[]): Job {
   if ('table' in job.data) return { ...job, data: { ...job.data, table: [...files] } };
   if (!('images' in job.data)) return job;
   const [images, labels] = files;
-  return { ...job, data: { ...job.data, images: images!, labels: labels! } };
+  const { labels: _, ...data } = job.data;
+  return { ...job, data: { ...data, images: images!, ...(labels === undefined ? {} : { labels }) } };
 }
 
 /** The job with the files of an island's owner instead of the run's. */
 export function withOwnData(job: Job, paths: readonly string[]): Job {
-  if ('images' in job.data && paths.length !== 2) {
+  if ('images' in job.data && (paths.length < 1 || paths.length > 2)) {
     throw new HelioError(
       'HELIO-1006',
-      `The run trains on images, and --data names ${paths.length} file${paths.length === 1 ? '' : 's'}.`,
-      'Give --data twice: the images, then their labels.',
+      `The run trains on images, and --data names ${paths.length} paths.`,
+      'Name one folder with a subfolder of PNG or JPEG images for each class. For IDX files, give --data twice: the images, then their labels.',
     );
   }
   return withData(job, paths);

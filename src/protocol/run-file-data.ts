@@ -70,9 +70,22 @@ const tableSchema = z.strictObject({
   private: isPrivate,
 });
 
+const imageSide = z.int().min(1).max(4_096);
+
 const imagesSchema = z.strictObject({
-  images: z.string().min(1).describe('Images in IDX format, as of MNIST, plain or gzipped.'),
-  labels: z.string().min(1).describe('Their labels, in IDX format too.'),
+  images: z
+    .string()
+    .min(1)
+    .describe(
+      'A folder with one subfolder of PNG or JPEG images for each class; or an IDX file of images, as of MNIST, plain or gzipped.',
+    ),
+  labels: z.string().min(1).optional().describe('Only with an IDX file of images: the IDX file of their labels.'),
+  size: z
+    .union([imageSide, z.strictObject({ height: imageSide, width: imageSide })])
+    .optional()
+    .describe(
+      'Only with a folder: the pixels that images are resized to, as one side of a square or as height and width. By default images of one size keep it up to 128 pixels a side; others get their median size, at most 64 a side.',
+    ),
   heldOut: heldOut.describe('Share of the images that is held out for validation.'),
   private: isPrivate,
 });

@@ -110,9 +110,10 @@ describe('data of an owner', () => {
     ).rejects.toMatchObject({ code: 'HELIO-1007', remedy: expect.stringContaining('join LINK --data') });
   });
 
-  it('of images are two files', async () => {
+  it('of images are a folder or two files', async () => {
     const images = jobOf({ images: 'i', labels: 'l' }, { model: { architecture: 'cnn' } });
-    expect(() => withOwnData(images, ['one'])).toThrow(/Give --data twice/);
+    expect(withOwnData(images, ['one']).data).toEqual({ images: 'one', heldOut: 0.1, private: false });
+    expect(() => withOwnData(images, ['one', 'two', 'three'])).toThrow(/give --data twice/);
   });
 });
 

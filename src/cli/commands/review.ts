@@ -52,8 +52,8 @@ async function lookAt(offer: Offer, { data, state }: ReviewOptions, context: Com
   }
   // Whatever keeps these data from being trained on is told as `join` would.
   const { rows, notices = [] } = await openOwnExamples(withOwnData(job, files), preparation, files);
-  if (!context.json)
-    print(`${'your data'.padEnd(14)} ${count(rows.length, 'example')}, in the columns that the run reads`);
+  const form = preparation.kind === 'table' ? 'in the columns' : 'in the size and classes';
+  if (!context.json) print(`${'your data'.padEnd(14)} ${count(rows.length, 'example')}, ${form} that the run reads`);
   if (!context.json) for (const notice of notices) print(sanitized(notice));
   return { examples: rows.length, columns, notices };
 }

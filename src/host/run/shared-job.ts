@@ -15,9 +15,11 @@ export function sharedJob(job: Job): Job {
   // What it would pay for islands is nothing that islands should know.
   const { market: _, ...told } = job;
   const { prompt: __, chat: ___, ...sample } = job.sample;
-  const hidden = 'paths' in job.data ? [WITHHELD] : namedData(job).map(() => WITHHELD);
+  // Islands of version 0.1.0 require `labels`, which a folder of images has not.
+  const paths = 'paths' in job.data ? 1 : 'images' in job.data ? 2 : namedData(job).length;
+  const hidden = Array.from({ length: paths }, () => WITHHELD);
   return {
-    ...withData({ ...told, data: withoutColumnSettings(job.data) }, hidden),
+    ...withData({ ...told, data: withoutReaderSettings(job.data) }, hidden),
     model: {
       ...model,
       ...(model.base === undefined ? {} : { base: hubNameOf(model.base) ?? (path.basename(model.base) || 'base') }),
@@ -29,8 +31,12 @@ export function sharedJob(job: Job): Job {
   };
 }
 
-/** Islands read a table by the run's preparation, and need not learn the names of columns that the host ignores. */
-function withoutColumnSettings(data: Job['data']): Job['data'] {
+/** Islands read tables and images by the run's preparation, and need not learn the names of columns that the host ignores. */
+function withoutReaderSettings(data: Job['data']): Job['data'] {
+  if ('images' in data) {
+    const { size: _, ...rest } = data;
+    return rest;
+  }
   if (!('table' in data)) return data;
   const { columns: _, decimal: __, dateOrder: ___, ...rest } = data;
   return rest;

@@ -1,4 +1,7 @@
 import path from 'node:path';
+import { namedData } from '../../island/own-data.ts';
+import { isFolder, listImages } from '../../ml/data/images/listing.ts';
+import { Tally } from '../../ml/data/images/tally.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import { permittedFiles } from '../folder/permitted-files.ts';
 import { parseRunFile, resolveRunFile } from '../folder/run-file.ts';
@@ -43,5 +46,8 @@ export async function submittedJob({ file, name, from }: Submission, roots: read
   const job = resolveRunFile(file, called, from ?? roots[0] ?? '/', { place });
   const texts = new Set('paths' in job.data ? job.data.paths : []);
   const moved = movePaths(job, (named) => find(named, texts.has(named)));
+  // A symbolic link inside a folder of images may lead anywhere.
+  for (const folder of 'images' in moved.data ? namedData(moved).filter(isFolder) : [])
+    listImages(folder, new Tally(), (link) => permittedFiles([link], roots, false));
   return 'path' in job.tokenizer ? { ...moved, tokenizer: { path: find(job.tokenizer.path, false) } } : moved;
 }

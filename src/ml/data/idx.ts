@@ -15,20 +15,25 @@ const UNSIGNED_BYTE = 0x08;
  * @throws HelioError HELIO-1003 when a file is unreadable, no IDX, cut short, or the two do not belong together
  */
 export function readIdx(imageFile: string, labelFile: string): ExampleSet {
-  const images = decode(imageFile);
+  const images = readIdxImages(imageFile);
   const labels = decode(labelFile);
-  const [count, ...sides] = images.shape;
-  if (sides.length !== 2 && sides.length !== 3)
-    throw foreign(imageFile, `it has ${images.shape.length} dimensions, and images have 3 or 4`);
+  const { count } = images;
   if (labels.shape.length !== 1 || labels.shape[0] !== count)
     throw foreign(labelFile, `it has ${labels.shape.join(' × ')} labels for ${count} images`);
   const outputs = labels.data.reduce((max, label) => Math.max(max, label), 0) + 1;
+  return { ...images, targets: BigInt64Array.from(labels.data, BigInt), outputs };
+}
+
+/** The images alone. @throws HelioError as {@link readIdx} */
+export function readIdxImages(file: string): Pick<ExampleSet, 'count' | 'shape'> & { readonly features: Float32Array } {
+  const images = decode(file);
+  const [count, ...sides] = images.shape;
+  if (sides.length !== 2 && sides.length !== 3)
+    throw foreign(file, `it has ${images.shape.length} dimensions, and images have 3 or 4`);
   return {
     count: count!,
     shape: sides.length === 3 ? sides : [1, ...sides],
     features: new Float32Array(images.data).map((byte) => byte / 255),
-    targets: BigInt64Array.from(labels.data, BigInt),
-    outputs,
   };
 }
 
@@ -62,5 +67,5 @@ const foreign = (file: string, detail: string): HelioError =>
   new HelioError(
     'HELIO-1003',
     `${file} is not an IDX file that can be used: ${detail}.`,
-    'Give images and labels as MNIST has them, plain or gzipped.',
+    'Give images and labels as MNIST has them, plain or gzipped; or a folder with one subfolder of PNG or JPEG images for each class.',
   );

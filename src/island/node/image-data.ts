@@ -1,0 +1,144 @@
+/** The images of a job: class folders of PNG and JPEG files, or two IDX files. */
+import { existsSync } from 'node:fs';
+import { HelioError } from '../../errors.ts';
+import { quoted } from '../../formats/problems.ts';
+import { type ExampleSet, isHeldOut, type Scaling } from '../../ml/data/examples.ts';
+import { readIdx } from '../../ml/data/idx.ts';
+import { type ImageFormat, readImageFolders } from '../../ml/data/images/image-folder.ts';
+import { isFolder } from '../../ml/data/images/listing.ts';
+import { heldOutShare } from '../../protocol/job.ts';
+import type { Job } from '../../protocol/run-file.ts';
+
+/** How a run's images become numbers. */
+export interface ImagePreparation {
+  readonly kind: 'images';
+  /** Of each channel. */
+  readonly scaling: Scaling;
+  /** [channels, height, width]; their product for an MLP. */
+  readonly shape: readonly number[];
+  readonly outputs: number;
+  /** Missing in runs of version 0.1.0. */
+  readonly format?: ImageFormat;
+}
+
+export interface JobImages {
+  /** In the shape of the model's input, not yet standardized. */
+  readonly set: ExampleSet;
+  readonly channels: number;
+  readonly format: ImageFormat | undefined;
+  readonly notices: readonly string[];
+}
+
+/** The stages of a CNN whose run file names none. */
+const DEFAULT_STAGES = 2;
+
+/**
+ * @param files folders, or an IDX file of images and one of labels
+ * @param given the preparation of an existing run
+ * @throws HelioError HELIO-1003 when the images cannot be read, or do not fit the run
+ */
+export async function readImages(job: Job, files: readonly string[], given?: ImagePreparation): Promise<JobImages> {
+  const { model, data } = job;
+  const size = 'images' in data ? data.size : undefined;
+  const read = files.every(isFolder)
+    ? await readImageFolders(files, {
+        format: given && imageFormatOf(given),
+        size: typeof size === 'number' ? { height: size, width: size } : size,
+        // Each stage of a CNN halves the sides.
+        sideMultiple: model.architecture === 'cnn' ? 2 ** (model.stages?.length ?? DEFAULT_STAGES) : 1,
+      })
+    : readIdxPair(files, given, size !== undefined);
+  const { set, format } = read;
+  return {
+    set: model.architecture === 'mlp' ? { ...set, shape: [productOf(set.shape)] } : set,
+    channels: format.channels,
+    format: given === undefined ? format : given.format,
+    notices: [...read.notices, ...(given === undefined ? splitNotices(job, set, format) : [])],
+  };
+}
+
+const productOf = (shape: readonly number[]): number => shape.reduce((product, side) => product * side, 1);
+const numbered = (count: number): readonly string[] => Array.from({ length: count }, (_, label) => String(label));
+
+/** Names of the classes, by label. */
+export const classesOf = ({ format, outputs }: ImagePreparation): readonly string[] =>
+  format?.classes ?? numbered(outputs);
+
+/**
+ * The format that new images are converted to.
+ *
+ * @throws HelioError HELIO-1003 for an MLP of version 0.1.0 whose images were not square: it stored only their area
+ */
+export function imageFormatOf({ format, shape, scaling, outputs }: ImagePreparation): ImageFormat {
+  if (format !== undefined) return format;
+  const channels = scaling.mean.length;
+  const area = productOf(shape) / channels;
+  const [height, width] = shape.length === 3 ? shape.slice(1) : [Math.sqrt(area), Math.sqrt(area)];
+  if (Number.isInteger(height)) return { channels, height: height!, width: width!, classes: numbered(outputs) };
+  throw new HelioError(
+    'HELIO-1003',
+    `The run reads images of ${area} pixels, and has not stored their height and width.`,
+    'Give the images as an IDX file, or train the run again with this version.',
+  );
+}
+
+function readIdxPair(files: readonly string[], given: ImagePreparation | undefined, hasSize: boolean) {
+  const [images, labels] = files;
+  if (labels === undefined || files.some(isFolder)) {
+    const missing = files.find((file) => !existsSync(file));
+    throw new HelioError(
+      'HELIO-1003',
+      missing === undefined
+        ? `${files.join(' with ')} is neither a folder of images nor a pair of IDX files.`
+        : `${missing} does not exist.`,
+      'Name a folder with one subfolder of PNG or JPEG images for each class, or two IDX files: the images, then their labels.',
+    );
+  }
+  if (hasSize && given === undefined)
+    throw new HelioError('HELIO-1003', 'data.size is set, and IDX images are not resized.', 'Remove data.size.');
+  const set = readIdx(images!, labels);
+  if (given !== undefined) {
+    if (set.outputs > given.outputs)
+      throw new HelioError(
+        'HELIO-1003',
+        `${labels} has the label ${set.outputs - 1}, and the run knows ${given.outputs} classes, 0 to ${given.outputs - 1}.`,
+        "Remove those images, or add some to the coordinator's own.",
+      );
+    checkIdxShape(images!, set.shape, given);
+  }
+  const [channels, height, width] = set.shape as [number, number, number];
+  const classes = given?.format?.classes ?? numbered(set.outputs);
+  const meanings = classes.slice(0, 10).map((name, label) => `${label} is ${quoted(name)}`);
+  const notices = classes.some((name, label) => name !== String(label))
+    ? [`IDX labels count the run's classes from 0: ${meanings.join(', ')}${classes.length > 10 ? ', …' : '.'}`]
+    : [];
+  return { set, format: { channels, height, width, classes }, notices };
+}
+
+/** @throws HelioError HELIO-1003 when IDX images have another shape than the run's */
+export function checkIdxShape(
+  file: string,
+  shape: readonly number[],
+  { format, shape: input }: ImagePreparation,
+): void {
+  const wanted = format === undefined ? input : [format.channels, format.height, format.width];
+  if (wanted.length === 1 ? productOf(shape) === wanted[0] : shape.join() === wanted.join()) return;
+  throw new HelioError(
+    'HELIO-1003',
+    `${file} has images of ${shape.join(' × ')} (channels × height × width), and the run reads ${wanted.join(' × ')}.`,
+    'Give IDX images of that shape, or PNG or JPEG files, which are resized.',
+  );
+}
+
+/** Every n-th image is held out, which takes whole classes where the files alternate between classes. */
+function splitNotices(job: Job, { targets }: ExampleSet, { classes }: ImageFormat): readonly string[] {
+  const share = heldOutShare(job);
+  const [trained, heldOut] = [new Set<number>(), new Set<number>()];
+  for (const [row, label] of targets.entries()) (isHeldOut(row, share) ? heldOut : trained).add(Number(label));
+  const untrained = [...heldOut].find((label) => !trained.has(label));
+  const remedy = 'Change data.heldOut, or add images.';
+  if (untrained !== undefined) return [`All images of the class ${quoted(classes[untrained])} are held out. ${remedy}`];
+  return heldOut.size === 1 && trained.size > 1 && !job.data.private
+    ? [`All held-out images are of the class ${quoted(classes[[...heldOut][0]!])}. ${remedy}`]
+    : [];
+}

@@ -1,0 +1,97 @@
+/** Turns image files into pixels of one size and channel count. */
+import { readFileSync, statSync } from 'node:fs';
+import { setImmediate } from 'node:timers/promises';
+import { decodeImage } from './decode.ts';
+import { DamagedImage, type ImageHeader, imageTypeOf, readHeader } from './header.ts';
+import { planesOf, resize, toGray, uprightSize } from './pixels.ts';
+import type { Tally } from './tally.ts';
+
+export const IMAGE_LIMITS = {
+  /** Of one image. A larger one is skipped before it is decoded. */
+  pixels: 2 ** 26,
+  fileBytes: 2 ** 28,
+  /** In one folder, with its subfolders. */
+  files: 1_000_000,
+} as const;
+
+export interface ImageSize {
+  readonly height: number;
+  readonly width: number;
+}
+
+/** Why a file is no usable image. */
+export type ImageProblem = 'damaged' | 'too large' | 'unreadable' | 'not PNG or JPEG';
+
+export const SKIPPED: Readonly<Record<ImageProblem, string>> = {
+  damaged: 'Skipped {damaged image}',
+  'too large': 'Skipped {image} over the limit of 67 megapixels or 256 MiB',
+  unreadable: 'Skipped {unreadable file}',
+  'not PNG or JPEG': 'Skipped {file} of another type than PNG or JPEG',
+};
+
+function open(file: string): { readonly bytes: Buffer; readonly header: ImageHeader } | ImageProblem {
+  try {
+    if (statSync(file).size > IMAGE_LIMITS.fileBytes) return 'too large';
+    const bytes = readFileSync(file);
+    if (imageTypeOf(bytes) === undefined) return bytes.length === 0 ? 'damaged' : 'not PNG or JPEG';
+    const header = readHeader(bytes);
+    return header.width * header.height > IMAGE_LIMITS.pixels ? 'too large' : { bytes, header };
+  } catch (error) {
+    if (error instanceof DamagedImage) return 'damaged';
+    if ((error as NodeJS.ErrnoException).code !== undefined) return 'unreadable';
+    throw error;
+  }
+}
+
+/** The upright size of an image, without decoding it; undefined for an unusable file. */
+export function sizeOfImage(file: string): ImageSize | undefined {
+  const opened = open(file);
+  return typeof opened === 'string' ? undefined : uprightSize(opened.header);
+}
+
+/**
+ * Decodes an image and converts it. Conversions are counted in `tally`; a problem is left to the caller.
+ *
+ * @param channels 1 converts color to grayscale
+ * @returns one [height, width] array for a grayscale image, three for a color image
+ */
+export async function loadImage(
+  file: string,
+  { height, width, channels }: ImageSize & { readonly channels?: number },
+  tally: Tally,
+): Promise<readonly Uint8Array[] | ImageProblem> {
+  // Decoding blocks the thread, and a host has other runs to serve.
+  await setImmediate();
+  const opened = open(file);
+  if (typeof opened === 'string') return opened;
+  const { bytes, header } = opened;
+  const rgba = await decodeImage(bytes, header).catch((error: unknown) => {
+    if (error instanceof DamagedImage) return undefined;
+    throw error;
+  });
+  if (rgba === undefined) return 'damaged';
+  const { planes, isTransparent } = planesOf(rgba, header);
+  const losesColor = channels === 1 && planes.length === 3;
+  if (header.orientation !== 1) tally.add('Rotated {image} by the Exif orientation');
+  if (header.isCmyk) tally.add('Converted {image} from CMYK to RGB');
+  if (header.is16Bit)
+    tally.add(
+      planes.every(({ data }) => data.every((value) => value < 16))
+        ? 'Reduced {image} from 16 to 8 bits, which leaves them almost black (no value exceeds 4,095; rescale them first)'
+        : 'Reduced {image} from 16 to 8 bits',
+    );
+  if (isTransparent) tally.add('Put {image} with transparency on a white background');
+  if (losesColor) tally.add("Converted {color image} to grayscale, as the run's images are");
+  if (planes[0]!.height !== height || planes[0]!.width !== width)
+    tally.add(`Resized {image} to ${width} × ${height} pixels`);
+  return (losesColor ? [toGray(planes)] : planes).map((plane) => resize(plane, height, width).data);
+}
+
+/** Writes the result of {@link loadImage} as [channels, height, width] in 0 … 1. Grayscale fills every channel. */
+export function writePixels(planes: readonly Uint8Array[], target: Float32Array): void {
+  const area = planes[0]!.length;
+  for (let channel = 0; channel * area < target.length; channel++) {
+    const plane = planes[channel % planes.length]!;
+    for (let i = 0; i < area; i++) target[channel * area + i] = plane[i]! / 255;
+  }
+}

@@ -1,0 +1,175 @@
+import { existsSync, readFileSync, type Stats, statSync } from 'node:fs';
+import { availableParallelism } from 'node:os';
+import path from 'node:path';
+import { HelioError } from '../../errors.ts';
+import { writePieces } from '../../files.ts';
+import { keptJobOf } from '../../host/folder/run-file.ts';
+import { findRun } from '../../host/folder/run-folder.ts';
+import { requireOwnModel, requireWeights, whyPartial } from '../../host/run/trained-model.ts';
+import { count } from '../../host/words/format.ts';
+import { json, plain } from '../../host/words/terminal-text.ts';
+import type { ExamplePreparation } from '../../island/node/run-data.ts';
+import { namedData } from '../../island/own-data.ts';
+import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
+import { openWeights } from '../../ml/models/hugging-face.ts';
+import { isLanguage } from '../../ml/models/model.ts';
+import { Predictor } from '../../ml/models/predictor.ts';
+import { isQuestion } from '../../protocol/question.ts';
+import type { Job } from '../../protocol/run-file.ts';
+import { type CommandContext, printJson, tell } from '../context.ts';
+import { imageFiles, predictImages } from '../predict/image-rows.ts';
+import { csvLines, jsonRows, jsonSummary, type Predictions } from '../predict/predictions.ts';
+import { predictRows, tableFiles } from '../predict/table-rows.ts';
+
+export interface PredictOptions {
+  readonly data: readonly string[];
+  readonly out?: string;
+}
+
+/** Writes a prediction for each new row or image. Notices go to stderr, so that stdout holds only the result. */
+export async function predict(run: string, { data, out }: PredictOptions, context: CommandContext): Promise<number> {
+  const folder = findRun(context.runs, run);
+  const predictions = await predictFiles(folder, data, out);
+  const summary = { run: folder, ...jsonSummary(predictions) };
+  const extension = path.extname(out ?? '').toLowerCase();
+  const isJson = extension === '.json' || (context.json && extension !== '.csv' && extension !== '.tsv');
+  const lines = isJson ? jsonLines(summary, predictions) : csvLines(predictions, extension === '.tsv' ? '\t' : ',');
+  if (out === undefined) await printLines(lines);
+  else writePieces(out, chunks(lines));
+  for (const notice of predictions.notices) tell(notice);
+  if (out === undefined) return 0;
+  if (context.json) printJson({ ...summary, out: path.resolve(out) });
+  else tell(`Wrote ${count(predictions.rows.filter(({ outputs }) => outputs).length, 'prediction')} to ${out}.`);
+  return 0;
+}
+
+/**
+ * @param folder of a run, a shared result, or a site's personal model
+ * @param out where the result will be written; it is checked before the work begins
+ * @throws HelioError HELIO-1006 when the folder has no model of tables or images; HELIO-1003 for unusable data
+ */
+export async function predictFiles(folder: string, data: readonly string[], out?: string): Promise<Predictions> {
+  const job = existsSync(path.join(folder, 'run.yaml')) ? keptJobOf(folder) : undefined;
+  const predictor = await openPredictor(folder, job);
+  try {
+    const preparation = readPreparation(folder);
+    const missing = data.find((place) => !existsSync(place));
+    if (missing !== undefined) throw new HelioError('HELIO-1003', `${missing} does not exist.`, 'Check --data.');
+    const { files, notices } =
+      preparation.kind === 'table' ? { files: tableFiles(data), notices: [] } : imageFiles(data);
+    const trainedOn = job === undefined ? [] : namedData(job).map((file) => path.resolve(folder, file));
+    if (out !== undefined) checkOut(out, folder, [...files, ...trainedOn]);
+    const predictions = await (preparation.kind === 'table'
+      ? predictRows(files, preparation, predictor)
+      : predictImages(files, preparation, predictor));
+    return withoutOverflows({ ...predictions, notices: [...notices, ...predictions.notices] });
+  } finally {
+    await predictor.release();
+  }
+}
+
+async function openPredictor(folder: string, job: Job | undefined): Promise<Predictor> {
+  const name = path.basename(folder);
+  if (job !== undefined && isQuestion(job))
+    throw new HelioError('HELIO-1006', `${name} asked a question, and trained no model.`, 'Name a training run.');
+  requireWeights(folder);
+  requireOwnModel(folder);
+  const partial = whyPartial(folder);
+  if (partial !== undefined)
+    throw new HelioError(
+      'HELIO-1006',
+      partial,
+      'Predict with the model of a site, on its machine: `heliotrope join` printed its folder at the end.',
+    );
+  const { model, parameters, close } = openWeights(folder);
+  try {
+    if (!isLanguage(model)) return await Predictor.create(model, parameters, nodeRuntime(), availableParallelism());
+    throw new HelioError(
+      'HELIO-1006',
+      `${name} is a language model, and predict works with models of tables and images.`,
+      'To generate text: `heliotrope sample RUN --prompt TEXT`.',
+    );
+  } finally {
+    close();
+  }
+}
+
+function readPreparation(folder: string): ExamplePreparation {
+  const file = path.join(folder, 'preparation.json');
+  try {
+    return JSON.parse(readFileSync(file, 'utf8')) as ExamplePreparation;
+  } catch (cause) {
+    const remedy = "It says how inputs are scaled. Copy it from the run's folder.";
+    throw new HelioError('HELIO-3001', `${file} is missing or damaged.`, remedy, { cause });
+  }
+}
+
+function statOf(file: string): Stats | undefined {
+  try {
+    return statSync(file);
+  } catch {
+    return undefined;
+  }
+}
+
+/** Compares inodes, so that links and other spellings of a path are recognized. */
+function checkOut(out: string, folder: string, inputs: readonly string[]): void {
+  const refuse = (why: string): HelioError =>
+    new HelioError('HELIO-1006', `--out ${out} ${why}.`, 'Name a new .csv, .tsv or .json file.');
+  const existing = statOf(out);
+  if (existing !== undefined) {
+    const isSame = (file: string, as = existing): boolean =>
+      statOf(file)?.ino === as.ino && statOf(file)?.dev === as.dev;
+    if (!existing.isFile()) throw refuse('is not a regular file');
+    if (inputs.some((file) => isSame(file))) throw refuse('would overwrite input or training data');
+    if (isSame(folder, statSync(path.dirname(out))) && !/\.[ct]sv$/i.test(out))
+      throw refuse("would overwrite a file in the run's folder");
+  }
+  if (/\.(xlsx?|ods|parquet|gz|zst|jsonl)$/i.test(out)) throw refuse('has a format that predict does not write');
+}
+
+/** Extreme inputs overflow float32. Such a row gets a warning instead of an arbitrary class. */
+function withoutOverflows(predictions: Predictions): Predictions {
+  let overflows = 0;
+  const rows = predictions.rows.map((row) => {
+    if (row.outputs?.every(Number.isFinite) !== false) return row;
+    overflows++;
+    return { ...row, outputs: undefined, warning: row.warning ?? 'the output is not a finite number' };
+  });
+  const notice = `No prediction for ${count(overflows, 'row')}: the model's output is not a finite number.`;
+  return { ...predictions, rows, notices: [...predictions.notices, ...(overflows === 0 ? [] : [notice])] };
+}
+
+/** One JSON object, with one prediction on each line. A single string could exceed the engine's limit. */
+function* jsonLines(summary: object, predictions: Predictions): Generator<string> {
+  yield `${json(summary).slice(0, -1)},"predictions":[`;
+  let separator = '\n';
+  for (const row of jsonRows(predictions)) {
+    yield separator + json(row);
+    separator = ',\n';
+  }
+  yield '\n]}\n';
+}
+
+const CHUNK_CHARACTERS = 2 ** 16;
+
+function* chunks(lines: Iterable<string>): Generator<Buffer> {
+  let chunk = '';
+  for (const line of lines) {
+    chunk += line;
+    if (chunk.length < CHUNK_CHARACTERS) continue;
+    yield Buffer.from(chunk);
+    chunk = '';
+  }
+  yield Buffer.from(chunk);
+}
+
+/** A pipe gets the cells as they are, and a terminal gets no control characters. */
+async function printLines(lines: Iterable<string>): Promise<void> {
+  const { stdout } = process;
+  for (const chunk of chunks(lines)) {
+    const text = stdout.isTTY ? plain(chunk.toString()) : chunk;
+    // A reader such as `head` may close the pipe early.
+    if (await new Promise((resolve) => stdout.write(text, resolve))) return;
+  }
+}

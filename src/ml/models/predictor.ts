@@ -1,0 +1,73 @@
+import { Tensor } from 'onnxruntime-common';
+import { floatsOf, type Runtime, type Session } from '../engine/session.ts';
+import { elementsOf, type ParameterArrays } from '../tensor/parameters.ts';
+import { outputsGraph } from '../training/training-graph.ts';
+import { type ExampleConfig, inputShapeOf, parametersOf } from './model.ts';
+
+const MAX_BATCH = 256;
+/** Input values of one batch. The activations of a CNN are many times larger. */
+const MAX_BATCH_VALUES = 2 ** 18;
+
+/** Runs a model of tables or images forward. It uses the graph that `export --format onnx` writes. */
+export class Predictor {
+  /** The most examples that one call of {@link run} takes. */
+  readonly batch: number;
+  readonly inputSize: number;
+  readonly #model: ExampleConfig;
+  readonly #session: Session;
+  readonly #weights: Readonly<Record<string, Tensor>>;
+
+  private constructor(model: ExampleConfig, batch: number, session: Session, weights: Record<string, Tensor>) {
+    this.batch = batch;
+    this.inputSize = inputSizeOf(model);
+    this.#model = model;
+    this.#session = session;
+    this.#weights = weights;
+  }
+
+  static async create(
+    model: ExampleConfig,
+    parameters: ParameterArrays,
+    runtime: Runtime,
+    threads: number,
+  ): Promise<Predictor> {
+    const batch = Math.max(1, Math.min(MAX_BATCH, Math.floor(MAX_BATCH_VALUES / inputSizeOf(model))));
+    const weights = Object.fromEntries(
+      parametersOf(model).map(({ name, shape }) => [name, new Tensor('float32', parameters.get(name)!, shape)]),
+    );
+    const session = await runtime.compile(outputsGraph(model, batch), 'predict', { threads });
+    return new Predictor(model, batch, session, weights);
+  }
+
+  /**
+   * @param inputs [count, inputSize], standardized as in training
+   * @returns for each example its logits, or its predicted numbers
+   */
+  async run(inputs: Float32Array | Float64Array): Promise<Float32Array[]> {
+    const count = inputs.length / this.inputSize;
+    const width = this.#model.outputs;
+    const rows: Float32Array[] = [];
+    for (let first = 0; first < count; first += this.batch) {
+      const padded = new Float32Array(this.batch * this.inputSize);
+      padded.set(inputs.subarray(first * this.inputSize, (first + this.batch) * this.inputSize));
+      const input = new Tensor('float32', padded, inputShapeOf(this.#model, this.batch));
+      const outputs = floatsOf((await this.#session.run({ ...this.#weights, input })).outputs!).slice();
+      for (let i = 0; i < Math.min(this.batch, count - first); i++)
+        rows.push(outputs.subarray(i * width, (i + 1) * width));
+    }
+    return rows;
+  }
+
+  release(): Promise<void> {
+    return this.#session.release();
+  }
+}
+
+const inputSizeOf = (model: ExampleConfig): number => elementsOf({ shape: inputShapeOf(model, 1) });
+
+export function softmax(logits: Float32Array): number[] {
+  const max = logits.reduce((a, b) => Math.max(a, b));
+  const weights = Array.from(logits, (logit) => Math.exp(logit - max));
+  const sum = weights.reduce((a, b) => a + b);
+  return weights.map((weight) => weight / sum);
+}

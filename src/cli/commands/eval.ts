@@ -11,6 +11,7 @@ import { count, integer } from '../../host/words/format.ts';
 import { sanitized } from '../../host/words/terminal-text.ts';
 import { trainingOf } from '../../island/layout.ts';
 import { ownFiles, trustedFiles } from '../../island/node/data-files.ts';
+import { classesOf } from '../../island/node/image-data.ts';
 import { heldOutBatches } from '../../island/node/island-data.ts';
 import { checkText, heldOutOf, type Preparation, readOptionsOf, textNotices } from '../../island/node/job-data.ts';
 import { openOwnExamples, openRunExamples, type SomeExamples } from '../../island/node/run-data.ts';
@@ -20,6 +21,8 @@ import type { Batch, BatchList } from '../../ml/data/batches.ts';
 import { textOf } from '../../ml/data/chat/conversation.ts';
 import { type Document, TEXT_READER_VERSION } from '../../ml/data/corpus.ts';
 import { exampleEvaluationBatches, rowsOfSet } from '../../ml/data/examples.ts';
+import { isClassOf } from '../../ml/data/images/image-folder.ts';
+import { findClassRoot, isFolder } from '../../ml/data/images/listing.ts';
 import { targetsIn } from '../../ml/data/token-stream.ts';
 import { tokenizePassages } from '../../ml/data/tokenized-text.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
@@ -230,10 +233,21 @@ async function heldOutExamples(job: Job, folder: string, data: readonly string[]
     return { parts: [partOf(run.heldOut())], tokensPerCharacter: null };
   }
   const parts = [];
-  for (const paths of 'table' in job.data ? data.map((file) => [file]) : [data]) {
+  for (const paths of partsOf(job, preparation, data)) {
     const examples = await openOwnExamples(job, preparation, ownFiles(job, { kind: 'own', paths }));
     for (const notice of examples.notices ?? []) tell(notice);
     parts.push(partOf(examples, paths[0]));
   }
   return { parts, tokensPerCharacter: null };
+}
+
+/** Tables and folders of images are measured one by one. Of a folder with splits, the test split is measured. */
+function partsOf(job: Job, preparation: Preparation, data: readonly string[]): readonly (readonly string[])[] {
+  if ('table' in job.data) return data.map((file) => [file]);
+  if (preparation.kind !== 'images' || !data.every(isFolder)) return [data];
+  return data.map((folder) => {
+    const { root, notices } = findClassRoot(folder, 'test', isClassOf(classesOf(preparation)));
+    for (const notice of notices) tell(notice);
+    return [root];
+  });
 }

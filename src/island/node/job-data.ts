@@ -23,7 +23,7 @@ import {
   type Scaling,
   splitExamples,
 } from '../../ml/data/examples.ts';
-import { readIdx } from '../../ml/data/idx.ts';
+import type { ImageFormat } from '../../ml/data/images/image-folder.ts';
 import type { TableLayout } from '../../ml/data/table.ts';
 import { readTableExamples } from '../../ml/data/tables/index.ts';
 import type { ColumnReading } from '../../ml/data/tables/infer-layout.ts';
@@ -38,6 +38,7 @@ import { heldOutShare, holdsOutOwn } from '../../protocol/job.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import type { DataSizes } from '../layout.ts';
 import { fetchNamed, trustedFiles } from './data-files.ts';
+import { type ImagePreparation, readImages } from './image-data.ts';
 import { stateFolder } from './state-folder.ts';
 
 /**
@@ -62,12 +63,7 @@ export type Preparation =
       /** Of a regression: what targets are trained as. Saved models predict in the targets' own units. */
       readonly targetScaling?: Scaling;
     }
-  | {
-      readonly kind: 'images';
-      readonly scaling: Scaling;
-      readonly shape: readonly number[];
-      readonly outputs: number;
-    };
+  | ImagePreparation;
 
 /** Targets of the loss in all training data, and on average in one step of one island. */
 export interface Targets {
@@ -133,7 +129,14 @@ export async function prepareData(
 }
 
 async function prepareExamples(job: Job, folder: string, given: Preparation | undefined): Promise<DataSummary> {
-  const { set, layout, channels, notices = [], readings } = await readExamples(job, trustedFiles(job, folder), given);
+  const {
+    set,
+    layout,
+    channels,
+    format,
+    notices = [],
+    readings,
+  } = await readExamples(job, trustedFiles(job, folder), given);
   const { training, validation } = splitExamples(set.count, heldOutShare(job));
   checkExamples(training, 'The training part');
   // With private data each site holds out its own examples, and the host's file may only describe the columns.
@@ -146,7 +149,7 @@ async function prepareExamples(job: Job, folder: string, given: Preparation | un
   const common = { scaling, shape: set.shape, outputs };
   const preparation: Preparation =
     layout === undefined
-      ? { kind: 'images', ...common }
+      ? { kind: 'images', ...common, ...(format === undefined ? {} : { format }) }
       : { kind: 'table', layout, ...common, ...targetScalingOf(set, training, known) };
   return {
     preparation,
@@ -431,32 +434,22 @@ const unpacked = (data: Job['data'], files: readonly string[], options: ReadOpti
 
 const fieldOf = (data: Job['data']): string | undefined => ('paths' in data ? data.field : undefined);
 
-/** @param files of images the images, then their labels */
+/** @param files of images: folders, or the IDX files of the images and of their labels */
 export async function readExamples(
-  { data, model }: Job,
+  job: Job,
   files: readonly string[],
   given: Preparation | undefined,
 ): Promise<{
   readonly set: ExampleSet;
   readonly layout: TableLayout | undefined;
   readonly channels?: number;
+  readonly format?: ImageFormat | undefined;
   readonly notices?: readonly string[];
   readonly readings?: readonly ColumnReading[];
 }> {
-  if ('images' in data) {
-    const [images, labels] = files;
-    const set = readIdx(images!, labels!);
-    if (given?.kind === 'images' && set.outputs > given.outputs) {
-      throw new HelioError(
-        'HELIO-1003',
-        `${labels} has the label ${set.outputs - 1}, and the run knows ${given.outputs} classes, 0 to ${given.outputs - 1}.`,
-        "Remove those images, or add some to the coordinator's own.",
-      );
-    }
-    // A perceptron reads an image as a row of numbers.
-    const shape = model.architecture === 'mlp' ? [set.shape.reduce((product, d) => product * d, 1)] : set.shape;
-    return { set: { ...set, shape }, layout: undefined, channels: set.shape[0]! };
-  }
+  const { data, model } = job;
+  if ('images' in data)
+    return { ...(await readImages(job, files, given?.kind === 'images' ? given : undefined)), layout: undefined };
   if (!('table' in data)) throw new TypeError('text is no set of examples');
   return readTableExamples(files, { ...data, task: model.task }, given?.kind === 'table' ? given.layout : undefined);
 }

@@ -23,6 +23,7 @@ export const HELP_GROUPS: readonly HelpGroup[] = [
     example: 'heliotrope sample latest --prompt "It is a truth"',
     commands: {
       sample: 'generate text from a prompt',
+      predict: 'write a prediction for each new row or image',
       eval: 'measure loss and accuracy on held-out or other data',
       export: 'write the model for transformers, PEFT, ONNX or llama.cpp',
       runs: 'list runs; export or import a whole run',

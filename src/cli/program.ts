@@ -32,6 +32,7 @@ import type { JoinOptions } from './commands/join.ts';
 import type { CheckOptions } from './commands/meters.ts';
 import type { OwnerOptions } from './commands/owner.ts';
 import type { PlanOptions } from './commands/plan.ts';
+import type { PredictOptions } from './commands/predict.ts';
 import type { ProvideOptions } from './commands/provide.ts';
 import type { QuickstartOptions } from './commands/quickstart.ts';
 import type { ReceiptsOptions } from './commands/receipts.ts';
@@ -64,6 +65,7 @@ const { join } = late(() => import('./commands/join.ts'));
 const { checkMeter, listMeters } = late(() => import('./commands/meters.ts'));
 const { owner } = late(() => import('./commands/owner.ts'));
 const { plan } = late(() => import('./commands/plan.ts'));
+const { predict } = late(() => import('./commands/predict.ts'));
 const { provide } = late(() => import('./commands/provide.ts'));
 const { quickstart } = late(() => import('./commands/quickstart.ts'));
 const { receipts } = late(() => import('./commands/receipts.ts'));
@@ -574,6 +576,14 @@ export function buildProgram(finish: (status: number) => void): Command {
     .action(async (run: string, options: { data?: readonly string[]; tokens?: number }) =>
       finish(await evaluate(run, options, context())),
     );
+  command(
+    'predict <run>',
+    'write a prediction for each new row or image, as CSV or JSON',
+    '  heliotrope predict latest --data new-rows.csv\n  heliotrope predict latest --data photos/ --out predictions.csv',
+  )
+    .requiredOption('--data <path...>', 'tables, PNG or JPEG images, or folders of them')
+    .option('--out <file>', 'a .csv, .tsv or .json file to write; default: stdout')
+    .action(async (run: string, options: PredictOptions) => finish(await predict(run, options, context())));
   const inFolder = command(
     'runs',
     'list the runs in the runs folder; export or import one',

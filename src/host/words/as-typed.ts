@@ -27,6 +27,7 @@ export const COMMANDS = [
   'sample',
   'export',
   'eval',
+  'predict',
   'runs',
   'dashboard',
   'token',

@@ -1,15 +1,15 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { coordinatorPlace } from '../../src/coordinator/server/paths.ts';
 import { ADMIN, type Hosted, hosted, Puppet } from '../coordinator/hosted.ts';
 import { fixturesOf, RELEASES } from './releases.ts';
 
 let run: Hosted;
-beforeEach(async () => {
+beforeAll(async () => {
   run = await hosted();
 });
-afterEach(() => run.close());
+afterAll(() => run.close());
 
 function island(name: string): Puppet {
   const puppet = new Puppet(run.server.port, name);
@@ -59,10 +59,10 @@ describe('/metrics', () => {
   });
 
   it('gives each deprecated gauge the value of the counter that replaced it', async () => {
-    const attic = island('attic');
-    await attic.untilPulled(run.invite());
-    await attic.contribute([1, 1, 1, 1, 1, 1]);
-    await attic.hears('receipt');
+    const barn = island('barn');
+    await barn.untilPulled(run.invite());
+    await barn.contribute([1, 1, 1, 1, 1, 1]);
+    await barn.hears('receipt');
     const text = await (await request('/metrics')).text();
     const value = (name: string): number => Number(new RegExp(`^${name}\\{.*\\} (\\S+)$`, 'm').exec(text)?.[1]);
     for (const name of ['merges', 'merged_tokens', 'sent_bytes', 'received_bytes'].map((end) => `heliotrope_${end}`)) {

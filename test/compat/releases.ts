@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { existsSync, mkdirSync, readFileSync, symlinkSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 
@@ -31,7 +31,9 @@ export const fixturesOf = (commit: string): string => path.join(ROOT, 'test/fixt
  */
 export function checkOut(commit: string): string {
   const folder = path.join(tmpdir(), 'heliotrope-releases', commit);
-  if (existsSync(path.join(folder, 'node_modules'))) return folder;
+  const complete = path.join(folder, '.complete');
+  if (existsSync(complete) && existsSync(path.join(folder, 'node_modules'))) return folder;
+  rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder, { recursive: true });
   const archive = execFileSync('git', ['archive', commit], { cwd: ROOT, maxBuffer: 2 ** 30 });
   execFileSync('tar', ['-x', '-C', folder], { input: archive });
@@ -42,6 +44,7 @@ export function checkOut(commit: string): string {
   if (Object.entries(manifest(folder).dependencies).every(isInstalled))
     symlinkSync(installed, path.join(folder, 'node_modules'), 'junction');
   else execFileSync('npm', ['ci', '--omit=dev', '--ignore-scripts'], { cwd: folder, stdio: 'inherit' });
+  writeFileSync(complete, '');
   return folder;
 }
 

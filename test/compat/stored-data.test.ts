@@ -1,75 +1,22 @@
-import { existsSync, globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import path from 'node:path';
+import { existsSync, globSync } from 'node:fs';
 import { DatabaseSync } from 'node:sqlite';
-import pg from 'pg';
-import { extract } from 'tar';
-import { describe, expect, it, onTestFinished, vi } from 'vitest';
-import { findPostgres } from '../../scripts/postgres.mjs';
-import { buildProgram } from '../../src/cli/program.ts';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { readSiteFile } from '../../src/cli/site-file.ts';
-import { s3Options } from '../../src/coordinator/store/s3-blobs.ts';
-import { S3Client } from '../../src/coordinator/store/s3-client.ts';
 import { readInterval } from '../../src/energy/accounting/index.ts';
 import { Grants } from '../../src/host/access/grants.ts';
 import { marketFolder } from '../../src/host/market/market-host.ts';
 import { writeHostAddress } from '../../src/host/network/host-address.ts';
 import type { Summary } from '../../src/host/run/records.ts';
 import { RunHost } from '../../src/host/run-host.ts';
-import { readLink, writeLink } from '../../src/protocol/invitation.ts';
+import { readLink } from '../../src/protocol/invitation.ts';
 import { hostOptions } from '../host/host-options.ts';
-import { startPostgres } from '../services/postgres.ts';
-import { startS3 } from '../services/s3.ts';
-import { CliProcess } from './cli-process.ts';
-import { FOLDER_PLACEHOLDER, fixturesOf, MOVE_RUN_FILES, RELEASES, ROOT } from './releases.ts';
+import { returningLink, unpack } from './release-data.ts';
+import { RELEASES } from './releases.ts';
 
 /**
  * Today's code opens data that the released commits wrote (scripts/write-release-data.ts). Expected values are what
  * those commits reported themselves. The keys in the fixtures are throwaway.
  */
-
-interface Expected {
-  readonly finished: Summary & { readonly folder: string };
-  readonly interrupted: Summary;
-  /** The invitation with which the island `attic` joined the interrupted run. */
-  readonly link: string;
-  readonly receipts: readonly object[];
-  readonly evaluation: { readonly loss: number };
-  readonly statements: Readonly<Record<'tenant' | 'provider', readonly { readonly balanceMicro: number }[]>>;
-  readonly cluster: { readonly link: string };
-}
-
-/** A fresh copy of a release's data. */
-function unpack(commit: string) {
-  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-release-'));
-  onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
-  extract({ file: path.join(fixturesOf(commit), 'data.tar.gz'), cwd: folder, sync: true });
-  const at = (file: string): string => path.join(folder, file);
-  const text = (file: string): string => readFileSync(at(file), 'utf8');
-  const start = (args: readonly string[], environment: NodeJS.ProcessEnv = {}): CliProcess => {
-    const started = new CliProcess(ROOT, folder, args, environment);
-    onTestFinished(() => started.stop());
-    return started;
-  };
-  /** Runs a short command in this process. @returns what it prints with --json */
-  const json = async (args: readonly string[], { runs = 'runs', home = 'home' } = {}) => {
-    const write = vi.spyOn(process.stdout, 'write').mockReturnValue(true);
-    vi.stubEnv('HELIOTROPE_HOME', at(home));
-    try {
-      const program = buildProgram((status) => expect(status).toBe(0));
-      await program.parseAsync([...args, '--json', '--runs', at(runs)], { from: 'user' });
-      return JSON.parse(write.mock.calls.map(([chunk]) => chunk).join(''));
-    } finally {
-      write.mockRestore();
-      vi.unstubAllEnvs();
-    }
-  };
-  return { folder, at, text, start, json, expected: JSON.parse(text('expected.json')) as Expected };
-}
-
-/** The old link at a new address, without its invitation, which has expired: the host must know the island's key. */
-const returningLink = (old: string, address: string): string =>
-  writeLink({ ...readLink(old), addresses: [address], invitation: null });
 
 function query(file: string, sql: string): unknown {
   using database = new DatabaseSync(file, { readOnly: true });
@@ -188,33 +135,5 @@ describe.each(RELEASES.filter(({ hasServices }) => hasServices))('service data w
     const balanceMicro = expected.statements.tenant.at(-1)!.balanceMicro + 1e6;
     expect((await ledger('tenant', 'statement')).at(-1)).toMatchObject({ amountMicro: 1e6, balanceMicro });
     expect(await json(['ledger', 'verify', '--operator'], { runs: 'market' })).toMatchObject({ isWhole: true });
-  });
-
-  it.skipIf(findPostgres() === undefined)('has its cluster tables taken over by a new host', async () => {
-    const { folder, at, text, start, expected } = unpack(commit);
-    const [database, s3] = await Promise.all([startPostgres(), startS3()]);
-    onTestFinished(async () => void (await Promise.all([database!.stop(), s3.stop()])));
-    const client = new pg.Client(database!.url);
-    await client.connect();
-    await client.query(text('cluster/tables.sql'));
-    await client.query(MOVE_RUN_FILES, [FOLDER_PLACEHOLDER, folder]);
-    await client.end();
-    const bucket = new S3Client(s3Options('s3://runs', s3.environment), {});
-    for (const key of globSync('**/blobs/*', { cwd: at('cluster/bucket') }))
-      await bucket.request({ method: 'PUT', at: `/${key}`, body: readFileSync(at(`cluster/bucket/${key}`)) });
-
-    const stores = ['--store', database!.url, '--blobs', 's3://runs/all', '--runs', 'new-host', '--data-root', '.'];
-    const host = start(['serve', ...stores, '--port', '0', '--no-lan', '--log', 'json'], s3.environment);
-    expect(Number(await host.prints(/"fromStep":(\d+)/))).toBeGreaterThanOrEqual(50);
-    const link = returningLink(expected.cluster.link, `127.0.0.1:${await host.prints(/"port":(\d+)/)}`);
-    const island = start(['join', link, '--name', 'barn', '--threads', '1', '--state', 'barn']);
-    await island.succeeds();
-    await expect
-      .poll(() => JSON.parse(text('new-host/shared/summary.json')), { timeout: 60_000 })
-      .toMatchObject({
-        status: 'finished',
-        steps: 300,
-        islandDetails: [{ island: 'barn', joins: 2 }],
-      });
   });
 });

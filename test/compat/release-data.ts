@@ -1,0 +1,53 @@
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { extract } from 'tar';
+import { expect, onTestFinished, vi } from 'vitest';
+import { buildProgram } from '../../src/cli/program.ts';
+import type { Summary } from '../../src/host/run/records.ts';
+import { readLink, writeLink } from '../../src/protocol/invitation.ts';
+import { CliProcess } from './cli-process.ts';
+import { fixturesOf, ROOT } from './releases.ts';
+
+interface Expected {
+  readonly finished: Summary & { readonly folder: string };
+  readonly interrupted: Summary;
+  /** The invitation with which the island `attic` joined the interrupted run. */
+  readonly link: string;
+  readonly receipts: readonly object[];
+  readonly evaluation: { readonly loss: number };
+  readonly statements: Readonly<Record<'tenant' | 'provider', readonly { readonly balanceMicro: number }[]>>;
+  readonly cluster: { readonly link: string };
+}
+
+/** A fresh copy of a release's data. */
+export function unpack(commit: string) {
+  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-release-'));
+  onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
+  extract({ file: path.join(fixturesOf(commit), 'data.tar.gz'), cwd: folder, sync: true });
+  const at = (file: string): string => path.join(folder, file);
+  const text = (file: string): string => readFileSync(at(file), 'utf8');
+  const start = (args: readonly string[], environment: NodeJS.ProcessEnv = {}): CliProcess => {
+    const started = new CliProcess(ROOT, folder, args, environment);
+    onTestFinished(() => started.stop());
+    return started;
+  };
+  /** Runs a short command in this process. @returns what it prints with --json */
+  const json = async (args: readonly string[], { runs = 'runs', home = 'home' } = {}) => {
+    const write = vi.spyOn(process.stdout, 'write').mockReturnValue(true);
+    vi.stubEnv('HELIOTROPE_HOME', at(home));
+    try {
+      const program = buildProgram((status) => expect(status).toBe(0));
+      await program.parseAsync([...args, '--json', '--runs', at(runs)], { from: 'user' });
+      return JSON.parse(write.mock.calls.map(([chunk]) => chunk).join(''));
+    } finally {
+      write.mockRestore();
+      vi.unstubAllEnvs();
+    }
+  };
+  return { folder, at, text, start, json, expected: JSON.parse(text('expected.json')) as Expected };
+}
+
+/** The old link at a new address, without its invitation, which has expired: the host must know the island's key. */
+export const returningLink = (old: string, address: string): string =>
+  writeLink({ ...readLink(old), addresses: [address], invitation: null });

@@ -1,0 +1,82 @@
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import type { Summary } from '../../src/host/run/records.ts';
+import { readLink, writeLink } from '../../src/protocol/invitation.ts';
+import { OLDEST_PROTOCOL } from '../../src/protocol/versions.ts';
+import { CliProcess, tinyRunFile } from '../compat/cli-process.ts';
+import { checkOut, RELEASES, ROOT } from '../compat/releases.ts';
+
+/** Hosts and islands of the released commits, taken from the git history, against today's. */
+
+const SITE = 'location: { latitudeDeg: 48, longitudeDeg: 8, timeZone: Europe/Berlin }\npolicy: { mode: always }\n';
+
+function workspace(islands: number) {
+  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-peers-'));
+  onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
+  const text = readFileSync(path.join(ROOT, 'data/austen/persuasion.txt'), 'utf8');
+  writeFileSync(path.join(folder, 'text.txt'), text.slice(0, 12_000));
+  // Every merge waits for all islands, so that each must take part whatever its speed.
+  const runFile = tinyRunFile(60, islands).replace('innerSteps: 10', `innerSteps: 10, quorum: ${islands}`);
+  writeFileSync(path.join(folder, 'mixed.yaml'), runFile);
+  writeFileSync(path.join(folder, 'site.yaml'), SITE);
+  const start = (checkout: string, ...args: string[]): CliProcess => {
+    const started = new CliProcess(checkout, folder, args);
+    onTestFinished(() => started.stop());
+    return started;
+  };
+  return {
+    start,
+    serve: (checkout: string) =>
+      start(checkout, 'serve', 'mixed.yaml', '--port', '0', '--no-lan', '--tls', 'self-signed', '--jsonl'),
+    join: (checkout: string, link: string, name: string, ...more: string[]) =>
+      start(checkout, 'join', link, '--name', name, '--state', name, '--threads', '1', ...more),
+    summary: (): Summary => JSON.parse(readFileSync(path.join(folder, 'runs/mixed/summary.json'), 'utf8')),
+  };
+}
+
+describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit', { timeout: 600_000 }, ({ commit }) => {
+  it.each(['released', 'current'])('trains with the current version when the host is the %s one', async (version) => {
+    const released = checkOut(commit);
+    const [ofHost, other] = version === 'released' ? [released, ROOT] : [ROOT, released];
+    const { start, serve, join, summary } = workspace(2);
+    const host = serve(ofHost);
+    const link = await host.link();
+    // The island of the other version has a site, so that its status and its energy cross the wire too.
+    const islands = [join(other, link, 'other', '--site', 'site.yaml'), join(ofHost, link, 'same')];
+    await Promise.all([host, ...islands].map((each) => each.succeeds()));
+
+    const { status, steps, merges, validationLoss, islandDetails } = summary();
+    expect({ status, steps, merges }).toEqual({ status: 'finished', steps: 60, merges: 6 });
+    expect(validationLoss.after).toBeLessThan(validationLoss.before! - 1);
+    expect(host.stdout).not.toMatch(/"kind":"(offence|fault|energy-refused|left-out)"/);
+    expect(islandDetails).toMatchObject([
+      { island: 'other', joins: 1 },
+      { island: 'same', joins: 1 },
+    ]);
+    expect(islandDetails[0]!.energy?.coveredS).toBeGreaterThan(0);
+    const receipts = JSON.parse(await start(other, 'receipts', 'other/receipts.jsonl', '--json').succeeds());
+    expect(receipts).toMatchObject(Array(6).fill({ island: 'other', valid: true }));
+  });
+});
+
+describe.each(RELEASES.filter(({ protocol }) => protocol < OLDEST_PROTOCOL))('$commit', ({ commit }) => {
+  it('is refused with a message about the version', { timeout: 600_000 }, async () => {
+    const { serve, join } = workspace(1);
+    // That version knows only links without the name of a run.
+    const link = (await serve(ROOT).link()).replace('/join/mixed', '/join');
+    await expect(join(checkOut(commit), link, 'old').succeeds()).rejects.toThrow(
+      'must run the same version of Heliotrope',
+    );
+  });
+});
+
+it('still reports a join request under its deprecated name', { timeout: 600_000 }, async () => {
+  const { start, serve, join } = workspace(1);
+  const host = serve(ROOT);
+  join(ROOT, writeLink({ ...readLink(await host.link()), invitation: null }), 'uninvited');
+  await host.prints(/"kind":"knock","island":"uninvited"/);
+  const status = JSON.parse(await start(ROOT, 'status', 'mixed', '--json').succeeds());
+  expect(status).toMatchObject({ knocks: [{ island: 'uninvited' }], joinRequests: [{ island: 'uninvited' }] });
+});

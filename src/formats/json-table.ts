@@ -21,8 +21,10 @@ const isPrimitive = (value: unknown): boolean => typeof value !== 'object' || va
  * @throws HelioError for invalid JSON, JSON past the limits, or JSON that holds no table
  */
 export function parseJsonTable(text: string, source: Source): RawTable {
-  checkDepth(text, source);
-  const root = parseJsonOrLines(text, source);
+  if (text.trim() === '') throw unreadable(source, 'it is empty', 'Export it again.');
+  const standard = standardJson(text);
+  checkDepth(standard, source);
+  const root = parseJsonOrLines(standard, source);
   const objects = objectsOf(root);
   if (objects === undefined)
     throw unreadable(source, 'its JSON does not hold exactly one table', 'Give an array with one object for each row.');
@@ -55,6 +57,13 @@ function duplicates(names: readonly string[]): readonly string[] {
   return names.filter((name) => seen.has(name) || !seen.add(name));
 }
 
+/** Strings are matched first, so that their content is left alone. */
+const NON_STANDARD = /"[^"\\\n]*(?:\\.[^"\\\n]*)*"?|\/\/.*|^```.*|,(?=\s*[\]}])|NaN|-?Infinity/gm;
+
+/** Removes comments, trailing commas and a code fence. NaN and Infinity, which Python writes, become null. */
+const standardJson = (text: string): string =>
+  text.replace(NON_STANDARD, (match) => (match[0] === '"' ? match : /^[NI-]/.test(match) ? 'null' : ''));
+
 function checkDepth(text: string, source: Source): void {
   let [depth, line, isInString] = [0, 1, false];
   for (let i = 0; i < text.length; i++) {
@@ -72,11 +81,7 @@ function checkDepth(text: string, source: Source): void {
   }
 }
 
-function parseJsonOrLines(text: string, source: Source): unknown {
-  // Python's json module writes NaN and Infinity, which JSON lacks.
-  const standard = /NaN|Infinity/.test(text)
-    ? text.replace(/([:,[]\s*)(?:NaN|-?Infinity)(?=\s*[,}\]])/g, '$1null')
-    : text;
+function parseJsonOrLines(standard: string, source: Source): unknown {
   try {
     return JSON.parse(standard);
   } catch (error) {

@@ -71,6 +71,10 @@ describe('two hours from 09:00 UTC on 4 March 2026', () => {
       'JSON with keys in any case',
       `\ufeff[{"Time":"2026-03-04T09:00Z","Value":312.5},{"time":"2026-03-04T10:00Z","VALUE":"298"}]`,
     ],
+    [
+      'JSON edited by hand',
+      `[ // "prices\n{"time":${first},"value":312.5,"x":NaN},{"time":${second},"url":"a://b,]","value":298,},\n]`,
+    ],
     ['JSON Lines', `{"time":${first},"value":312.5}\r\n{"time":${second},"value":298}\r\n`],
     ['pandas, orient columns', `{"value":{"${first}":312.5,"${second}":298}}`],
     ['pandas, orient index', `{"${first}":{"value":312.5},"${second}":{"value":298}}`],

@@ -3,6 +3,7 @@ import pc from 'picocolors';
 import { explainSystemError, HelioError } from '../errors.ts';
 import { asTyped } from '../host/words/as-typed.ts';
 import { json, plain } from '../host/words/terminal-text.ts';
+import { explainAllocationFailure } from '../ml/engine/machine-memory.ts';
 import { buildProgram } from './program.ts';
 
 /** What is wrong with a file is the same whichever command meets it. */
@@ -11,7 +12,9 @@ const OF_A_FILE = /^(ENOENT|EISDIR|ENOTDIR|EACCES|EPERM|EROFS|ENOSPC|EDQUOT|ELOO
 function foreseen(error: unknown): HelioError | undefined {
   if (error instanceof HelioError) return error;
   const { code = '', path } = (error ?? {}) as NodeJS.ErrnoException;
-  return OF_A_FILE.test(code) ? explainSystemError(error, `use ${path ?? 'a file that was named'}`) : undefined;
+  return OF_A_FILE.test(code)
+    ? explainSystemError(error, `use ${path ?? 'a file that was named'}`)
+    : explainAllocationFailure(error);
 }
 
 /** Says an error once, in three parts, and returns the exit status that goes with it. */

@@ -1,4 +1,4 @@
-import type { Provider } from '../ml/engine/session.ts';
+import type { MemoryNeed, Provider } from '../ml/engine/session.ts';
 import type { EnergyHandIn } from '../protocol/energy.ts';
 import type { GridPlan, SiteShare } from '../protocol/forecast.ts';
 import type { Packed, Transfer } from '../protocol/frame.ts';
@@ -44,6 +44,8 @@ export interface IslandHost {
   readonly upBitsPerS?: number | null;
   /** Told what each exchange of the model will take of its link, once it knows the run. */
   welcomed?(bytes: ExchangeBytes): void;
+  /** Absent where the limits are unknown, as in a browser. @throws HelioError HELIO-2003 */
+  requireMemory?(need: MemoryNeed): void;
   /** What runs it: a hidden tab may keep silent for longer than a process. */
   readonly kind: 'process' | 'tab' | 'cluster';
   /** Keeps what the host has signed of its merged work. */

@@ -13,6 +13,7 @@ import { exchangeBytesOf } from './exchange-bytes.ts';
 import { helloOf } from './hello.ts';
 import type { CoordinatorConnection, Incoming, IslandHost, Span } from './host.ts';
 import { activity, isWanted, reactIsland } from './machine.ts';
+import { islandMemoryNeed } from './memory-need.ts';
 import { modelText } from './model-text.ts';
 import { Outbox, type Outgoing, type Round } from './outbox.ts';
 import { dataArePrivate } from './own-data.ts';
@@ -246,6 +247,8 @@ export class IslandSession {
     }
     // Before a model is sent for nothing.
     if (welcome.data.kind === 'private' && this.#host.data.kind === 'delivered') throw dataArePrivate();
+    const need = this.#state.prepared ? undefined : islandMemoryNeed(welcome.job, fragmentsIn(welcome.manifest));
+    if (need !== undefined) this.#host.requireMemory?.(need);
     const left = unknown.join(', ');
     if (left !== '') this.#host.say(`this version of Heliotrope does not know, and leaves out, ${left} of the run`);
     if (this.#state.prepared) this.#inBackground(async () => this.#trainer.renewData?.(welcome.data));

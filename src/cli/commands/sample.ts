@@ -3,9 +3,12 @@ import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { findModel } from '../../host/folder/find-model.ts';
 import { keptJobOf } from '../../host/folder/run-file.ts';
-import { loadLanguageModel } from '../../host/run/trained-model.ts';
+import { openLanguageModel, type TrainedLanguageModel } from '../../host/run/trained-model.ts';
 import { plain } from '../../host/words/terminal-text.ts';
+import { requireMemory } from '../../ml/engine/machine-memory.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
+import { parametersOf } from '../../ml/models/model.ts';
+import { countParameters } from '../../ml/tensor/parameters.ts';
 import { Generator, generateText, promptIds, withRoomFor } from '../../ml/training/generate.ts';
 import { type CommandContext, printJson, tell } from '../context.ts';
 
@@ -22,7 +25,7 @@ export interface SampleCommandOptions {
 
 /** Lets a trained model continue a prompt, or answer it, and prints the text as it comes. */
 export async function sample(run: string, options: SampleCommandOptions, context: CommandContext): Promise<number> {
-  const { folder, model, parameters, tokenizer } = loadLanguageModel(context.runs, await findModel(context.runs, run));
+  const { folder, model, parameters, tokenizer } = loadIfItFits(context.runs, await findModel(context.runs, run));
   const threads = availableParallelism();
   const prompt = options.prompt ?? promptOf(folder);
   const { length } = promptIds(tokenizer, { ...options, prompt });
@@ -46,6 +49,18 @@ export async function sample(run: string, options: SampleCommandOptions, context
   await generator.release();
   if (context.json) printJson({ run: folder, ...options, prompt, text });
   return 0;
+}
+
+/** @throws HelioError HELIO-2003 before any weights are read, if they cannot fit in memory */
+function loadIfItFits(runs: string, run: string): TrainedLanguageModel {
+  const { parameters, close, ...trained } = openLanguageModel(runs, run);
+  try {
+    const count = countParameters(parametersOf(trained.model));
+    requireMemory({ task: 'Sampling', parameters: count, residentBytes: 4 * count, allocatedBytes: 4 * count });
+    return { ...trained, parameters: new Map(parameters) };
+  } finally {
+    close();
+  }
 }
 
 /** Of a folder that is no run of ours nobody knows what it is about. */

@@ -16,6 +16,7 @@ import type { ClientData, Lessons } from '../../simulate/learning/learner.ts';
 import { Learning } from '../../simulate/learning/learning.ts';
 import { SharedTrainer } from '../../simulate/learning/shared-trainer.ts';
 import type { SimulatedRun } from '../../simulate/world/description.ts';
+import { checkLocalRunMemory } from '../run/memory-checks.ts';
 import { frozenFile, initialParameters, type OwnRun, prepareRun } from '../run/prepare-run.ts';
 import { settingsOf } from '../run/run-life.ts';
 import { clientData } from './client-data.ts';
@@ -48,7 +49,10 @@ export async function openLearning(
   dealing: Dealing | undefined,
   leaseMs: number,
 ): Promise<OpenedLearning> {
-  const prepared = await prepareRun(simulated(read, names.length), folder);
+  const asked = simulated(read, names.length);
+  // Simulated islands take turns on one trainer.
+  checkLocalRunMemory(asked, folder, 1);
+  const prepared = await prepareRun(asked, folder);
   const { job, fragments } = prepared;
   const { dataOf, heldOut } = await clientData(prepared, trustedFiles(job, folder), dealing);
   const seeds = new Map(await Promise.all(names.map(async (name) => [name, await seedOf(job, name)] as const)));

@@ -1,4 +1,5 @@
 import { HelioError } from '../../errors.ts';
+import { requireMemory } from '../../ml/engine/machine-memory.ts';
 import { type Fragment, fragmentsIn } from '../../outer/fragments.ts';
 import { decodeFloats } from '../../protocol/frame.ts';
 import { contentHash } from '../../protocol/hash.ts';
@@ -7,6 +8,7 @@ import { LEFT_AFTER_REVIEW } from '../../protocol/standing.ts';
 import type { Terms } from '../contract.ts';
 import { helloOf, type Introduced } from '../hello.ts';
 import type { IslandHost } from '../host.ts';
+import { islandMemoryNeed } from '../memory-need.ts';
 import { ReconnectingConnection, type ReconnectingConnectionOptions } from '../reconnecting-connection.ts';
 import { SecureSite } from '../secure-site.ts';
 import type { Welcome } from '../state.ts';
@@ -58,7 +60,10 @@ export async function readModel(
   signal: AbortSignal,
 ): Promise<WholeOffer | undefined> {
   const offer = await read(host, options, signal, ({ welcome, preparation, base, parameters }) => {
-    const { fragments, job } = welcome!;
+    const { fragments, job, manifest } = welcome!;
+    // First called when the preparation has arrived, which is before the weights.
+    const need = islandMemoryNeed(job, fragmentsIn(manifest));
+    if (need !== undefined) requireMemory(need);
     const hasBase = job.model.lora === undefined || base !== null;
     return preparation !== undefined && hasBase && fragments.every((fragment) => parameters[fragment] !== undefined);
   });

@@ -30,12 +30,26 @@ export interface CompileOptions {
 }
 
 /** One way to run graphs: ONNX Runtime in Node or in a browser, on one provider. */
+/** A lower bound on the memory that a task takes. */
+export interface MemoryNeed {
+  /** The subject of the error message, such as "Training". */
+  readonly task: string;
+  readonly parameters: number;
+  /** Memory that is written, in all processes together. */
+  readonly residentBytes: number;
+  /** Address space of the largest process, including arrays that are never written. */
+  readonly allocatedBytes: number;
+  readonly remedy?: string;
+}
+
 export interface Runtime {
   readonly provider: Provider;
   /** Tensors are views of ordinary memory, so that parameters of one kind can lie in one array and update in place. */
   readonly sharedMemory: boolean;
   /** @throws HelioError HELIO-2001 when ONNX Runtime refuses the graph */
   compile(graph: Graph, name: string, options: CompileOptions): Promise<Session>;
+  /** Absent where the limits are unknown, as in a browser. @throws HelioError HELIO-2003 */
+  requireMemory?(need: MemoryNeed): void;
 }
 
 export function floatTensor(data: Float32Array, shape: readonly number[]): Tensor {

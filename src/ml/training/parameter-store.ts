@@ -3,12 +3,19 @@ import {
   fetchFloats,
   floatsOf,
   floatTensor,
+  type MemoryNeed,
   type Runtime,
   type Session,
   scalarTensor,
   type Tensor,
 } from '../engine/session.ts';
-import { elementsOf, type ParameterArrays, type ParameterSpec } from '../tensor/parameters.ts';
+import {
+  countParameters,
+  elementsOf,
+  type ParameterArrays,
+  type ParameterSpec,
+  trainable,
+} from '../tensor/parameters.ts';
 import { type AdamwArrays, type SgdArrays, updateAdamw, updateSgd } from './adamw.ts';
 import {
   asideOf,
@@ -321,6 +328,16 @@ export class ParameterStore {
     });
     return { rule, decay, specs, runs };
   }
+}
+
+/** Gradients and moments are allocated, but a trainer that only evaluates never writes them. */
+export function storeMemoryNeed(optimizer: InnerOptimizer, specs: readonly ParameterSpec[]): MemoryNeed {
+  const parameters = countParameters(specs);
+  const allocated = trainable(specs).reduce(
+    (sum, spec) => sum + elementsOf(spec) * (2 + momentsOf(optimizer, ruleOf(optimizer, spec)).length),
+    parameters - countParameters(trainable(specs)),
+  );
+  return { task: 'The model', parameters, residentBytes: 4 * parameters, allocatedBytes: 4 * allocated };
 }
 
 /** In ordinary memory AdamW and SGD have loops of their own; with FedProx's pull AdamW is a graph. */

@@ -15,7 +15,7 @@ import { isLanguage, type ModelConfig, parametersOf } from '../models/model.ts';
 import { type ParameterArrays, type ParameterSpec, trainable } from '../tensor/parameters.ts';
 import { seededRandom } from '../tensor/random.ts';
 import type { InnerOptimizer } from './optimizer.ts';
-import { ParameterStore } from './parameter-store.ts';
+import { ParameterStore, storeMemoryNeed } from './parameter-store.ts';
 import { type Schedule, scheduleFactor } from './schedule.ts';
 import {
   DROPOUT_PRIME,
@@ -149,12 +149,14 @@ export class Trainer {
 
   /**
    * @param parameters every parameter of the model; the trainer copies what it changes
-   * @throws HelioError HELIO-2001 when the runtime refuses the graphs
+   * @throws HelioError HELIO-2001 when the runtime refuses the graphs, HELIO-2003 when the model cannot fit in memory
    */
   static async create(options: TrainerOptions, parameters: ParameterArrays): Promise<Trainer> {
     const { runtime, model, batchSize, threads, microBatches = 1, profile } = options;
     const { precision = 'float32', recompute = false, dropout = 0, labelSmoothing = 0 } = options;
     const { privacy } = options;
+    const specs = parametersOf(model);
+    runtime.requireMemory?.(storeMemoryNeed(options.optimizer, specs));
     const { graph, sites } = gradientGraph(model, {
       batchSize: privacy?.rows ?? batchSize,
       clipExamples: privacy?.clip,
@@ -164,7 +166,6 @@ export class Trainer {
       labelSmoothing,
       accumulate: microBatches > 1 || privacy !== undefined,
     });
-    const specs = parametersOf(model);
     const resident = trainable(specs).map((spec) => gradientName(spec.name));
     const gradients = await runtime.compile(graph, 'loss and gradients', {
       threads,

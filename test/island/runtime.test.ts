@@ -4,6 +4,8 @@ import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
 import type { CoordinatorConnection, Incoming } from '../../src/island/host.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
 import type { IslandExchange } from '../../src/island/trainer-interface.ts';
+import { requireMemory } from '../../src/ml/engine/machine-memory.ts';
+import type { MemoryNeed } from '../../src/ml/engine/session.ts';
 import type { Content } from '../../src/protocol/frame.ts';
 import { type CoordinatorMessage, islandMessageSchema, parseMessage } from '../../src/protocol/messages.ts';
 import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/protocol/versions.ts';
@@ -204,4 +206,13 @@ it('what is on its way already is not sent again when the coordinator asks again
   await expect.poll(() => sent).toBe(2);
   script.push(told({ kind: 'stop', reason: 'finished' }));
   expect(await over).toBe('finished');
+});
+
+it('an island without the memory for the model leaves before it reads the weights', async () => {
+  const script = joining('');
+  const limits = { resident: { bytes: 15, description: 'it has 15 bytes' }, allocated: undefined };
+  const small = { ...host, requireMemory: (need: MemoryNeed) => requireMemory(need, limits) };
+  const connection = connectionOf({ next: async () => script.shift() ?? null });
+  await expect(new IslandSession(small, connection, trainer, exchange).run()).rejects.toThrow(/it has 15 bytes/);
+  expect(script.at(-1)).toMatchObject({ content: { kind: 'global' } });
 });

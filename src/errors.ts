@@ -48,7 +48,7 @@ export const ERROR_CODES = {
   'HELIO-1012': 2, // energy accounting: a meter that goes backwards or jumps, a record or factor that cannot be
   'HELIO-2001': 1, // engine: graph or session could not be built or run
   'HELIO-2002': 1, // training diverged (loss or gradient is not finite)
-  'HELIO-2003': 2, // engine: a device or precision that this machine does not have
+  'HELIO-2003': 2, // engine: a device, precision or amount of memory that this machine does not have
   'HELIO-2004': 1, // outer step: a rule of averaging or an optimizer threw, or made numbers that are not finite
   'HELIO-3001': 1, // checkpoint or weights: truncated, foreign or inconsistent
   'HELIO-3002': 1, // file system: no space left

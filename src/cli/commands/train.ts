@@ -3,6 +3,7 @@ import path from 'node:path';
 import { HelioError } from '../../errors.ts';
 import { readRunFile } from '../../host/folder/run-file.ts';
 import { findRun } from '../../host/folder/run-folder.ts';
+import { checkLocalRunMemory } from '../../host/run/memory-checks.ts';
 import { count, duration, integer } from '../../host/words/format.ts';
 import { requireProvider } from '../../ml/engine/node-runtime.ts';
 import type { Provider } from '../../ml/engine/session.ts';
@@ -59,6 +60,7 @@ export async function train(file: string | undefined, options: TrainOptions, con
     throw new HelioError('HELIO-1006', '--speed is given without --homes.', 'It is the speed of the clock of homes.');
   if (options.torch !== undefined && options.homes !== undefined)
     throw new HelioError('HELIO-1006', '--torch is given with --homes.', 'Simulated homes have islands in Node.');
+  requireRoom(file ?? path.join(findRun(context.runs, options.resume!), 'run.yaml'), options);
   if (options.dryRun === true && file !== undefined) return dryRun(file, options, context);
   const { summary, folder } = await trainLocally(file, options, context, stopSignal());
   if (summary === undefined) return leftPaused(folder);
@@ -89,6 +91,14 @@ function requireOwnIslands(file: string): void {
     `${file} trains a model that only PyTorch knows, and \`train\` starts islands that do not know it.`,
     `Host the run, and join it from your PyTorch loops: \`heliotrope serve ${path.basename(file)}\`; docs/pytorch.md.`,
   );
+}
+
+/** @throws HelioError HELIO-2003 if the run cannot fit in this machine's memory */
+function requireRoom(file: string, { islands, dryRun, homes, torch = 0 }: TrainOptions): void {
+  if (!existsSync(file)) return;
+  const { job, folder } = readRunFile(file, islands);
+  // A dry run has one island, homes may take turns, and PyTorch may train on a GPU.
+  checkLocalRunMemory(job, folder, dryRun === true || homes !== undefined ? 1 : job.islands - torch);
 }
 
 /** Runs `serve` and its islands, with progress on stderr. */

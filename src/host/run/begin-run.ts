@@ -9,6 +9,7 @@ import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { HelioError } from '../../errors.ts';
 import { isEndless, stepText } from '../../protocol/endless.ts';
 import { readJson } from '../folder/run-folder.ts';
+import { checkCoordinatorMemory } from './memory-checks.ts';
 import { checkContinued } from './outer-checks.ts';
 import { initialParameters, type PreparedRun } from './prepare-run.ts';
 import type { Summary } from './records.ts';
@@ -61,6 +62,8 @@ export async function beginRun({ prepared, folder, store, blobs, settings, resum
   }
   const last = history.sessions.at(-1);
   if (last !== undefined) checkContinued(last.settings.outer, settings.outer);
+  // Only here for a resumed run: a finished one is served without loading its weights.
+  checkCoordinatorMemory(prepared.job, prepared.dataFolder, prepared.trainedCount);
   const from =
     history.checkpoint === undefined
       ? { parameters: initialParameters(prepared) }

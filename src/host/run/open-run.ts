@@ -17,6 +17,7 @@ import { separateSecretsOnResume } from '../folder/run-secrets.ts';
 import { fetchHubModel, hubNameOf, placeOfModel } from '../hub-model.ts';
 import { prepareQuestion } from '../question/prepare-question.ts';
 import { hasCosts } from './costs.ts';
+import { checkCoordinatorMemory } from './memory-checks.ts';
 import { prepareAside } from './prepare-aside.ts';
 import { folderPreparation, type PreparedRun, prepareRun } from './prepare-run.ts';
 import { savePreparation } from './trained-model.ts';
@@ -63,7 +64,9 @@ export async function openRun(origin: RunOrigin, islands?: number): Promise<Open
       ? await readRunFileAndBase(origin.file, islands)
       : { job: origin.job, folder: origin.dataFolder };
   const chosen = { ...job, islands: islands ?? job.islands };
+  checkCoordinatorMemory(chosen, dataFolder);
   const prepared = await prepare(chosen, dataFolder, origin.kind === 'job');
+  checkCoordinatorMemory(chosen, dataFolder, prepared?.trainedCount);
   const made = createRunFolder(origin.runs, chosen.name, origin.kind === 'job' ? origin.keepAs : undefined);
   const { folder, keptAs } = made;
   // Paths in the folder's own run.yaml are relative to that folder, so that the run can be resumed from there.

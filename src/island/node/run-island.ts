@@ -1,4 +1,5 @@
 import { operatorsOnProcessor } from '../../ml/engine/capabilities.ts';
+import { requireMemory } from '../../ml/engine/machine-memory.ts';
 import type { Provider } from '../../ml/engine/session.ts';
 import type { Content, Sink } from '../../protocol/frame.ts';
 import type { Identity } from '../../protocol/identity.ts';
@@ -119,6 +120,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     rules: options.rules,
     books: options.books,
     kind: 'process',
+    requireMemory,
     get upBitsPerS() {
       return options.link?.up.share.bitsPerS ?? null;
     },

@@ -1,6 +1,7 @@
 import { HelioError } from '../../errors.ts';
 import type { Graph } from './graph.ts';
 import type { Dialect } from './ir.ts';
+import { requireMemory } from './machine-memory.ts';
 import { onnxRuntime } from './native-library.ts';
 import { toOnnx } from './onnx.ts';
 import { type CompileOptions, floatsOf, type Provider, type Runtime, type Session, type Tensor } from './session.ts';
@@ -20,6 +21,7 @@ export function nodeRuntime(provider: Provider = 'cpu'): Runtime {
     provider,
     sharedMemory: true,
     compile: (graph, name, options) => compile(provider, graph, name, options),
+    requireMemory,
   };
 }
 

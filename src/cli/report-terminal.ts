@@ -117,6 +117,10 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
             'is as it was at first: each island has trained one of its own, and has a whole model',
           ),
     ),
+    ...when(
+      hasModel && s.personal === undefined && commandFor(s) === 'eval',
+      fact('use it', `heliotrope predict ${path.basename(folder)} --data NEW_DATA`),
+    ),
   ];
 }
 

@@ -4,6 +4,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { readIdx } from '../../../src/ml/data/idx.ts';
+import { decodeImage } from '../../../src/ml/data/images/decode.ts';
+import { readHeader } from '../../../src/ml/data/images/header.ts';
 import { type ImageFolderOptions, readImageFolders } from '../../../src/ml/data/images/image-folder.ts';
 import { findClassRoot } from '../../../src/ml/data/images/listing.ts';
 import { loadImage } from '../../../src/ml/data/images/load.ts';
@@ -51,6 +53,13 @@ describe('an image file', () => {
     for (const length of [0, 20, 200, sample(name).length - 30])
       expect(await load(sample(name).subarray(0, length), width, height), `${length} bytes`).toBe('damaged');
     expect(await load(Buffer.concat([sample(name), Buffer.from('trailer')]), width, height)).toEqual(whole);
+  });
+
+  it('is still decoded after many malformed ones', async () => {
+    const short = grayPng(pattern(1), 4, 9);
+    // The stack that these errors leak would overflow in a single WebAssembly instance.
+    for (let i = 0; i < 1_000; i++) await decodeImage(short, readHeader(short)).catch(() => {});
+    expect(await load(grayPng([[7]]), 1, 1, 1)).toEqual(Buffer.of(7));
   });
 
   it('is damaged with a flipped bit or too few rows, and too large by its header alone', async () => {

@@ -9,7 +9,7 @@ import { DamagedImage, type ImageHeader, withoutPngMetadata } from './header.ts'
 
 // Node's type definitions lack this global.
 declare const WebAssembly: {
-  readonly Module: new (bytes: Uint8Array) => object;
+  readonly Module: { new (bytes: Uint8Array): object; imports(module: object): { readonly name: string }[] };
   readonly Instance: new (module: object, imports: object) => { readonly exports: object };
 };
 
@@ -36,13 +36,58 @@ type Decoder = (bytes: Buffer) => { readonly data: Rgba; readonly width: number;
 const load = createRequire(import.meta.url);
 const compile = (file: string): object => new WebAssembly.Module(readFileSync(load.resolve(file)));
 
-let pngModule: object | undefined;
+interface PngExports {
+  readonly memory: { readonly buffer: ArrayBuffer };
+  __wbindgen_malloc(bytes: number, alignment: number): number;
+  __wbindgen_free(pointer: number, bytes: number, alignment: number): void;
+  /** Takes ownership of the file's bytes, and passes the pixels to an imported function. */
+  decode(pointer: number, bytes: number): number;
+}
 
-async function pngDecoder(): Promise<Decoder> {
-  const { initSync, decode } = await import('@jsquash/png/codec/pkg/squoosh_png.js');
+let pngModule: object | undefined;
+let pngInstance: Decoder | undefined;
+
+function pngDecoder(): Decoder {
+  pngInstance ??= startPng();
+  return pngInstance;
+}
+
+/**
+ * The package's own wrapper keeps one instance for ever. Each error leaks that instance's stack and heap, until it fails
+ * on valid files too. So the module is instantiated here, and replaced after an error.
+ */
+function startPng(): Decoder {
   pngModule ??= compile('@jsquash/png/codec/pkg/squoosh_png_bg.wasm');
-  initSync(pngModule);
-  return (bytes) => decode(withoutPngMetadata(bytes));
+  let image: ReturnType<Decoder> | undefined;
+  const takePixels = (pointer: number, length: number, width: number, height: number): number => {
+    image = { data: new Uint8Array(wasm.memory.buffer, pointer >>> 0, length).slice(), width, height };
+    wasm.__wbindgen_free(pointer, length, 1);
+    return 0;
+  };
+  const fail = (): never => {
+    throw new Error('invalid PNG data');
+  };
+  const wbg = Object.fromEntries(
+    WebAssembly.Module.imports(pngModule).map(({ name }) => [
+      name,
+      name.startsWith('__wbg_newwithownedu8clampedarray') ? takePixels : fail,
+    ]),
+  );
+  const wasm = new WebAssembly.Instance(pngModule, { wbg }).exports as PngExports;
+  return (bytes) => {
+    const file = withoutPngMetadata(bytes);
+    try {
+      const pointer = wasm.__wbindgen_malloc(file.length, 1) >>> 0;
+      new Uint8Array(wasm.memory.buffer).set(file, pointer);
+      wasm.decode(pointer, file.length);
+      return image ?? fail();
+    } catch (error) {
+      pngInstance = undefined;
+      throw error;
+    } finally {
+      image = undefined;
+    }
+  };
 }
 
 async function cmykDecoder({ width, height }: ImageHeader): Promise<Decoder> {

@@ -18,6 +18,7 @@ export async function saveResult(
     const files = await fetchResult({ ...options, patienceS: SAVING_S });
     if (files.includes('answer.json')) say(`the answer is in ${out}`);
     else say(`the trained model is downloaded; to evaluate it: heliotrope eval ${out} --data YOUR_DATA`);
+    if (files.includes('preparation.json')) say(`to use it: heliotrope predict ${out} --data NEW_DATA`);
     return out;
   } catch (error) {
     if (!signal.aborted && !(error instanceof HelioError)) throw error;

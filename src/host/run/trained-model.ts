@@ -90,7 +90,7 @@ export function openLanguageModel(runs: string, run: string): TrainedLanguageMod
     throw new HelioError(
       'HELIO-1006',
       `${folder} is a ${model.architecture}, which writes no text.`,
-      'Name a run that trained a language model. For others there are `heliotrope eval` and `heliotrope export RUN --format onnx`.',
+      'Name a run that trained a language model. For others there are `heliotrope predict`, `heliotrope eval` and `heliotrope export RUN --format onnx`.',
     );
   } catch (error) {
     close();

@@ -160,7 +160,9 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     ending = await session.run();
     const own = ending === 'finished' ? await trainer.keep() : null;
     if (own !== null)
-      options.log(`its own model, whose last layer never left this machine: ${own} · heliotrope eval ${own}`);
+      options.log(
+        `its own model, whose last layer never left this machine: ${own} · heliotrope eval ${own} · heliotrope predict ${own} --data NEW_DATA`,
+      );
     if (ending === 'finished' && session.resultOf !== undefined) {
       // The host writes the result after islands have disconnected, and must not be dialled again meanwhile.
       connection.close();

@@ -14,6 +14,7 @@ import { resolveInner } from './inner-defaults.ts';
 import { asOftenInShortRounds, resolveOuter, suitsTwoBits } from './outer-defaults.ts';
 import { questionFile, questionJob } from './question-file.ts';
 import { readSource } from './source-file.ts';
+import { withTableDefaults } from './table-defaults.ts';
 
 /**
  * Reads and validates a run file, and makes every choice that it leaves open.
@@ -78,7 +79,13 @@ const withAnyRules = runFileSchemaOf();
 
 /** @param source YAML text; @param file its name, for messages */
 export const parseRunFile = (source: string, file: string, schema = runFileSchema): RunFile =>
-  parseYaml(source, { file, schema, code: 'HELIO-1001', published: 'schema/run.schema.json' });
+  parseYaml(source, {
+    file,
+    schema,
+    code: 'HELIO-1001',
+    published: 'schema/run.schema.json',
+    withDefaults: withTableDefaults,
+  });
 
 interface OfModel {
   /** Of the base, where there is one and it can be read. */

@@ -4,8 +4,9 @@ import { openDocuments } from '../src/ml/data/corpus.ts';
 import { tokenize } from '../src/ml/data/tokenized-text.ts';
 import { loadTokenizer } from '../src/ml/data/tokenizer.ts';
 import { type Figure, median, publish } from './figures.ts';
+import { tableFigures } from './table-reading.ts';
 
-/** How fast a tokenizer is learned and text becomes tokens, on six novels. */
+/** How fast a tokenizer is learned and text becomes tokens, on six novels; and how fast tables are read. */
 export async function data({
   short,
   json,
@@ -52,6 +53,7 @@ export async function data({
       },
     );
   }
+  figures.push(...(await tableFigures(short)));
   publish('data', startedAt, figures, json);
   return true;
 }

@@ -3,12 +3,13 @@ export type Cell = string | number;
 
 const PLAIN_ASCII = /^[!-~]*$/;
 
-/** Text without differences that a reader cannot see: Unicode forms, invisible characters, kinds and runs of spaces. */
+/** Text without differences that a reader cannot see: Unicode forms, invisible characters and color codes, kinds and runs of spaces. */
 export const normalizeText = (text: string): string =>
   PLAIN_ASCII.test(text)
     ? text
     : text
         .normalize('NFKC')
+        .replace(/\p{Cc}\[[\d;]*m/gu, '')
         .replace(/[\0\u00ad\u200b\u200e\u200f\u202a-\u202e\u2060\ufeff]/g, '')
         .replace(/\s+/g, ' ')
         .trim();

@@ -1,6 +1,7 @@
 import { CsvError, parse } from 'csv-parse/sync';
 import { type Source, TABLE_LIMITS, unreadable } from './problems.ts';
 import {
+  checkTableMemory,
   checkTableSize,
   hasNames,
   isBlankRecord,
@@ -27,11 +28,12 @@ export function parseDelimited(input: string, options: TableOptions): RawTable {
   text = text.replace(/^#TYPE .*/, '');
   checkLineLengths(text, options.source);
   const separator = declared?.index === 0 ? declared[1]! : detectSeparator(text, options);
+  checkSize(text, separator, options);
   return toRawTable(recordsOf(text, separator, options.source), options, separator);
 }
 
 /** @throws HelioError if a line is longer than the limit */
-export function checkLineLengths(text: string, source: Source): void {
+function checkLineLengths(text: string, source: Source): void {
   for (let start = 0, line = 1; start < text.length; line++) {
     const end = text.indexOf('\n', start);
     if ((end === -1 ? text.length : end) - start > TABLE_LIMITS.lineBytes) throw lineTooLong(source, `line ${line}`);
@@ -46,6 +48,25 @@ export const lineTooLong = (source: Source, line: string): Error =>
     'A table has one row in each line.',
   );
 
+/** Counts lines and cells before any is allocated. */
+function checkSize(text: string, separator: string, options: TableOptions): void {
+  const [quote, lineEnd, between] = ['"', '\n', separator].map((character) => character.charCodeAt(0));
+  let [rows, cells, isQuoted, previous] = [0, 0, false, lineEnd];
+  for (let i = 0; i < text.length && cells <= TABLE_LIMITS.cells; i++) {
+    const code = text.charCodeAt(i);
+    if (code === quote) isQuoted = !isQuoted;
+    else if (code === lineEnd) {
+      rows++;
+      cells++;
+      // A stray quote must not hide the rest of the file from the count.
+      isQuoted = false;
+    } else if (code === between && !isQuoted && (separator !== ' ' || previous !== between)) cells++;
+    previous = code;
+  }
+  checkTableSize(0, cells, options.source);
+  checkTableMemory(rows, cells, options);
+}
+
 /** The separator that gives the most records the same number of cells. */
 function detectSeparator(text: string, { source, expected = [] }: TableOptions): string {
   const end = text.indexOf('\n', SAMPLE_CHARACTERS);
@@ -53,6 +74,8 @@ function detectSeparator(text: string, { source, expected = [] }: TableOptions):
   const score = (separator: string): number => {
     if (!sample.includes(separator)) return 0;
     const records = recordsOf(sample, separator, source, true).filter((record) => !isBlankRecord(record));
+    // R's write.table gives the header no cell for the row names.
+    if (separator === ' ' && sample[0] === '"' && records[1]?.cells[0] === '1') records.shift();
     const counts = new Map<number, number>();
     for (const { cells } of records)
       if (cells.length > 1) counts.set(cells.length, (counts.get(cells.length) ?? 0) + 1);

@@ -35,6 +35,8 @@ export interface TableOptions {
   readonly expected?: readonly string[] | undefined;
   /** Whether the file has a header. Detected by default. */
   readonly hasHeader?: boolean | undefined;
+  /** Memory that the cells may take. `table-file.ts` sets it from the size of the JavaScript heap. */
+  readonly memoryBytes?: number | undefined;
 }
 
 /** The header and the separator are found from this many records, and about this many cells, at the start. */
@@ -176,6 +178,7 @@ export function toRawTable(all: readonly TableRecord[], options: TableOptions, s
     if (rows.length < count) notices.push(`Skipped ${counted(count - rows.length, 'repetition')} of the header.`);
   }
   if (hasHeader && hasRowNames(rows, names.length)) names = ['', ...names];
+  if (hasHeader) rows = withOmittedCells(rows, names, expected, notices);
 
   const kept = names.flatMap((name, i) =>
     name !== '' || rows.some(({ cells }) => (cells[i] ?? '') !== '') ? [i] : [],
@@ -209,6 +212,29 @@ export function toRawTable(all: readonly TableRecord[], options: TableOptions, s
   };
 }
 
+/** Some exports omit empty cells at the end of their rows. One short row among many is damage, and stays short. */
+function withOmittedCells(
+  rows: TableRecord[],
+  names: readonly string[],
+  expected: readonly string[],
+  notices: string[],
+): TableRecord[] {
+  const width = names.findLastIndex((name) => name !== '') + 1;
+  const short = rows.filter(({ cells }) => cells.length < width);
+  const length = short[0]?.cells.length ?? 0;
+  const isRegular =
+    short.length > 1 && short.length >= rows.length / 2 && short.every(({ cells }) => cells.length === length);
+  const omitted = names.slice(length, width);
+  if (!isRegular || length < width / 2 || expected.some((name) => hasNames({ line: 0, cells: omitted }, [name])))
+    return rows;
+  notices.push(
+    `${counted(short.length, 'row')} end before column ${quoted(omitted[0])}; the remaining cells count as empty.`,
+  );
+  return rows.map((row) =>
+    row.cells.length < width ? { ...row, cells: [...row.cells, ...omitted.map(() => '')] } : row,
+  );
+}
+
 /** R's write.table gives every row a distinct name, and the header no cell for it. */
 const hasRowNames = (rows: readonly TableRecord[], width: number): boolean =>
   rows.length > 1 &&
@@ -236,3 +262,18 @@ export function checkTableSize(columns: number, cells: number, source: Source): 
 /** The cells of one column, from top to bottom. */
 export const columnCells = ({ rows }: Pick<RawTable, 'rows'>, index: number): readonly Cell[] =>
   rows.map(({ cells }) => cells[index]!);
+
+/** Measured on Node 24: a short string and its slot, and a row's record and array. */
+const BYTES_PER_CELL = 32;
+const BYTES_PER_ROW = 160;
+
+/** @throws HelioError if the table would exhaust the heap, which would end the process without a message */
+export function checkTableMemory(rows: number, cells: number, { source, memoryBytes = Infinity }: TableOptions): void {
+  const megabytes = Math.ceil((rows * BYTES_PER_ROW + cells * BYTES_PER_CELL) / 2 ** 20);
+  if (megabytes * 2 ** 20 <= memoryBytes) return;
+  throw unreadable(
+    source,
+    `its ${counted(rows, 'line')} need about ${megabytes} MiB of memory`,
+    `Use fewer rows or columns, or allow more memory: NODE_OPTIONS=--max-old-space-size=${2 * megabytes}.`,
+  );
+}

@@ -1,4 +1,5 @@
 import { closeSync, fstatSync, openSync, readFileSync, readSync } from 'node:fs';
+import { getHeapStatistics } from 'node:v8';
 import { gunzipSync, zstdDecompressSync } from 'node:zlib';
 import { lineTooLong, parseDelimited } from './delimited.ts';
 import { type Source, TABLE_LIMITS, unreadable } from './problems.ts';
@@ -6,6 +7,9 @@ import type { RawTable, TableOptions } from './raw-table.ts';
 import { binaryFormatOf, decodeText } from './text-encoding.ts';
 
 /** Opens a table. Its content decides the format, whatever the file's name ends with. */
+
+/** The rest of the heap holds the text, and the columns that are being converted. */
+const HEAP_SHARE = 0.6;
 
 export interface TableFileOptions extends TableOptions {
   /** Largest size after decompression, if the caller allows less than {@link TABLE_LIMITS}. */
@@ -34,7 +38,7 @@ export function parseTableBytes(bytes: Uint8Array, options: TableFileOptions): R
   const plain = decompress(bytes, options);
   checkFirstLine(plain, options.source);
   const { text, encoding } = decodeText(plain, options.source);
-  const table = parseDelimited(text, options);
+  const table = parseDelimited(text, { memoryBytes: HEAP_SHARE * getHeapStatistics().heap_size_limit, ...options });
   if (encoding !== 'windows-1252') return table;
   return { ...table, notices: ['The file is not UTF-8; it is read as Windows-1252.', ...table.notices] };
 }

@@ -69,12 +69,16 @@ function isUtf8(bytes: Uint8Array, isCut: boolean): boolean {
   }
 }
 
+const isLetter = (byte = 0): boolean => (byte | 0x20) >= 0x61 && (byte | 0x20) <= 0x7a;
+/** Unassigned or very rare in Windows-1252, and the first byte of most characters in Shift_JIS. */
+const UNUSUAL: ReadonlySet<number> = new Set([0x81, 0x82, 0x83, 0x88, 0x8d, 0x8f, 0x90, 0x9d]);
+
 /**
  * Any bytes are valid Windows-1252, so look at the runs of non-ASCII bytes. Western text has single accents among ASCII
  * letters. Other scripts have whole words of such bytes, and damaged UTF-8 has mostly valid sequences.
  */
 function checkWestern(bytes: Uint8Array, source: Source): void {
-  let [high, inLongRuns, runs, utf8Runs] = [0, 0, 0, 0];
+  let [high, foreign, runs, utf8Runs] = [0, 0, 0, 0];
   for (let start = 0; start < bytes.length && runs < 10_000; start++) {
     if (bytes[start]! < 0x80) continue;
     let end = start;
@@ -82,10 +86,10 @@ function checkWestern(bytes: Uint8Array, source: Source): void {
     runs++;
     high += end - start;
     if (end - start > 1 && isUtf8(bytes.subarray(start, end), false)) utf8Runs++;
-    else if (end - start > 3) inLongRuns += end - start;
+    else if (end - start > (isLetter(bytes[start - 1]) ? 6 : 3) || UNUSUAL.has(bytes[start]!)) foreign += end - start;
     start = end;
   }
-  if (inLongRuns > high / 3)
+  if (foreign > high / 3)
     throw unreadable(
       source,
       'it is not UTF-8, and looks like an encoding of another alphabet, such as Windows-1251, Shift_JIS or GB18030',

@@ -20,6 +20,8 @@ export interface TableRequest extends Pick<TableFormat, 'decimal' | 'dateOrder'>
   readonly columns?: readonly string[] | Readonly<Record<string, ColumnType>> | undefined;
   /** Share of the rows that is held out, and so has no part in the values that fill gaps. */
   readonly heldOut: number;
+  /** Whether the table only describes the columns of the sites' tables, in which a constant column may vary. */
+  readonly private?: boolean | undefined;
 }
 
 /** How one column of the host's table was read. It is shown to the host only. */
@@ -45,6 +47,7 @@ interface Context {
   readonly parts: readonly TablePart[];
   readonly files: string;
   readonly format: TableFormat;
+  readonly keepsConstants: boolean;
 }
 
 interface Decision {
@@ -63,7 +66,7 @@ export function inferLayout(parts: readonly TablePart[], request: TableRequest):
     ...(decimal === undefined ? {} : { decimal, separator }),
     ...(dateOrder === undefined ? {} : { dateOrder }),
   };
-  const context = { parts, files, format };
+  const context = { parts, files, format, keepsConstants: request.private === true || header.length === 2 };
   const find = columnFinder(header);
   const resolve = (name: string, purpose: string, key: string): string => {
     if (find(name) !== -1) return header[find(name)]!;
@@ -243,6 +246,11 @@ function decideFeature(
 
   const typed = typeColumn(parts, name, cells, declared, format);
   if (typed.kind === 'empty') return ignore('empty');
+  const isConstant =
+    typed.kind === 'number'
+      ? typed.parsed.values.every((value, _, all) => value === all[0])
+      : cells.every((cell) => cell === cells[0]);
+  if (isConstant && !isNamed && !context.keepsConstants) return ignore('constant');
   const isCode = declared === undefined && isNamedId(name);
   if (typed.kind === 'number') {
     const { values } = typed.parsed;

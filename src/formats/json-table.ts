@@ -57,12 +57,23 @@ function duplicates(names: readonly string[]): readonly string[] {
   return names.filter((name) => seen.has(name) || !seen.add(name));
 }
 
-/** Strings are matched first, so that their content is left alone. */
-const NON_STANDARD = /"[^"\\\n]*(?:\\.[^"\\\n]*)*"?|\/\/.*|^```.*|,(?=\s*[\]}])|NaN|-?Infinity/gm;
-
 /** Removes comments, trailing commas and a code fence. NaN and Infinity, which Python writes, become null. */
-const standardJson = (text: string): string =>
-  text.replace(NON_STANDARD, (match) => (match[0] === '"' ? match : /^[NI-]/.test(match) ? 'null' : ''));
+function standardJson(text: string): string {
+  const token = /"|\/\/.*|^```.*|,(?=\s*[\]}])|NaN|-?Infinity/gm;
+  let [result, copied] = ['', 0];
+  for (let match = token.exec(text); match !== null; match = token.exec(text)) {
+    if (match[0] === '"') {
+      // A pattern for whole strings would overflow the stack on a long one.
+      let end = token.lastIndex;
+      while (end < text.length && text[end] !== '"') end += text[end] === '\\' ? 2 : 1;
+      token.lastIndex = end + 1;
+    } else {
+      result += text.slice(copied, match.index) + (/^[NI-]/.test(match[0]) ? 'null' : '');
+      copied = token.lastIndex;
+    }
+  }
+  return result + text.slice(copied);
+}
 
 function checkDepth(text: string, source: Source): void {
   let [depth, line, isInString] = [0, 1, false];
@@ -86,7 +97,7 @@ function parseJsonOrLines(standard: string, source: Source): unknown {
     return JSON.parse(standard);
   } catch (error) {
     try {
-      const lines = standard.trim().split(/\s*[\r\n]\s*/);
+      const lines = standard.split(/[\r\n]+/).filter((line) => line.trim() !== '');
       return lines.map((line): unknown => JSON.parse(line));
     } catch {
       throw unreadable(source, `it is not valid JSON (${(error as Error).message})`, 'Correct it, or export it again.');

@@ -176,6 +176,7 @@ it.each<[string, string, RegExp, Settings?]>([
   ['seconds from the start', csv('time', ['0', '3600']), /line 2: "0" is not a valid date/],
   ['two columns of times', csv('issued,valid', ['2026-03-04T09:00Z,2026-03-04T10:00Z']), /no column time; it has/],
   ['deep nesting', `[\n{"time":${'['.repeat(100_000)}${']'.repeat(100_000)},"value":1}]`, /series.json.*line 2 has/],
+  ['a long string that is not closed', `["${'\\"'.repeat(1e7)}`, /not valid JSON/],
   ['an interval of centuries', csv('time', ['1000-01-01 00:00 - 9000-01-01 00:00']), /more than 2,097,152 steps/],
 ])('refuses %s', (_, content, message, settings) => expect(() => read(content, settings)).toThrow(message));
 

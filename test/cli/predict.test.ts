@@ -140,6 +140,8 @@ describe('predict on a table', () => {
     linkSync(file, `${file}.hard.csv`);
     for (const out of [file, `${file}.soft.csv`, `${file}.hard.csv`, path.join(people.folder, 'config.json')])
       await expect(write(out)).rejects.toThrow(/would overwrite/);
+    symlinkSync(`${file}.json`, `${file}.link.csv`);
+    await expect(write(`${file}.link.csv`)).rejects.toThrow(/is a symbolic link/);
     expect(readFileSync(file, 'utf8')).toBe('age,city\n58,Oslo\n');
   });
 

@@ -1,4 +1,4 @@
-import { existsSync, readFileSync, type Stats, statSync } from 'node:fs';
+import { existsSync, lstatSync, readFileSync, type Stats, statSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { HelioError } from '../../errors.ts';
@@ -104,9 +104,9 @@ function readPreparation(folder: string): ExamplePreparation {
   }
 }
 
-function statOf(file: string): Stats | undefined {
+function statOf(file: string, stat: (file: string) => Stats = statSync): Stats | undefined {
   try {
-    return statSync(file);
+    return stat(file);
   } catch {
     return undefined;
   }
@@ -115,7 +115,11 @@ function statOf(file: string): Stats | undefined {
 /** Compares inodes, so that links and other spellings of a path are recognized. */
 function checkOut(out: string, folder: string, inputs: readonly string[]): void {
   const refuse = (why: string): HelioError =>
-    new HelioError('HELIO-1006', `--out ${out} ${why}.`, 'Name a new .csv, .tsv or .json file.');
+    new HelioError(
+      'HELIO-1006',
+      `--out ${out} ${why}.`,
+      'Name a new .csv, .tsv or .json file, or omit --out for stdout.',
+    );
   const existing = statOf(out);
   if (existing !== undefined) {
     const isSame = (file: string, as = existing): boolean =>
@@ -125,6 +129,8 @@ function checkOut(out: string, folder: string, inputs: readonly string[]): void 
     if (isSame(folder, statSync(path.dirname(out))) && !/\.[ct]sv$/i.test(out))
       throw refuse("would overwrite a file in the run's folder");
   }
+  // The result is renamed into place, which would replace the link itself, even /dev/stdout.
+  if (statOf(out, lstatSync)?.isSymbolicLink()) throw refuse('is a symbolic link');
   if (/\.(xlsx?|ods|parquet|gz|zst|jsonl)$/i.test(out)) throw refuse('has a format that predict does not write');
 }
 

@@ -9,16 +9,12 @@ import {
   type MergeRule,
   mergeFragment,
   type PseudoGradient,
+  stepFragment,
 } from '../outer/merge.ts';
-import {
-  freshFragment,
-  type GlobalFragment,
-  outerStep,
-  outerStepAlong,
-  type Target,
-} from '../outer/outer-optimizer.ts';
+import { freshFragment, type GlobalFragment, outerStepAlong, type Target } from '../outer/outer-optimizer.ts';
 import { type OuterSettings, sendsWhole } from '../outer/settings.ts';
 import { mergeRuleOf } from '../outer/shared-momentum.ts';
+import { statisticsOffset } from '../outer/statistics.ts';
 import { type Exchanging, upCodecsOf } from '../outer/up-codecs.ts';
 import { maskedBytes, openSum, openWithinClip } from '../privacy/secure-sum/masked.ts';
 import type { Mask } from '../privacy/secure-sum/masks.ts';
@@ -330,7 +326,7 @@ export class Aggregation {
     const direction = this.#direct(fragment, delta);
     const correlation = before === undefined ? null : cosineOf(direction, before);
     return {
-      length: Math.sqrt(squaresOf(delta)),
+      length: Math.sqrt(squaresOf(delta.subarray(0, statisticsOffset(this.fragments[fragment]!)))),
       islands: samples.map(({ island, squares, sample }) => ({
         island,
         length: Math.sqrt(squares),
@@ -344,7 +340,7 @@ export class Aggregation {
   /** Remembers where a merge went, for the next one. */
   #direct(fragment: number, delta: Float32Array): Sample {
     const direction = new Sample(delta.length);
-    direction.take(delta, 0);
+    direction.take(delta.subarray(0, statisticsOffset(this.fragments[fragment]!)), 0);
     this.#directions[fragment] = direction;
     return direction;
   }
@@ -391,7 +387,7 @@ export class Aggregation {
     const rule = mergeRuleOf(this.#settings, fragment);
     this.#direct(fragment, delta);
     this.#averaging(fragment, () =>
-      this.#adopt(fragment, state, outerStep(state.global, delta, rule, this.#target(state))),
+      this.#adopt(fragment, state, stepFragment(state.layout, state.global, delta, rule, this.#target(state))),
     );
   }
 

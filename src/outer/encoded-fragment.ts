@@ -35,9 +35,9 @@ export function packUpdate(codec: Codec, update: Update, errorFeedback = true): 
  */
 export function openFragment(encoded: EncodedFragment, codec: Codec, base: Float32Array): Float32Array {
   const parameters = new Float32Array(codec.elements);
-  eachChunk(encoded, codec, (chunk, offset) => {
+  eachChunk(encoded, codec, (chunk, offset, whole) => {
     requireFinite(squaresOf(chunk));
-    if (encoded.form === 'parameters') parameters.set(chunk, offset);
+    if (whole) parameters.set(chunk, offset);
     else for (let i = 0; i < chunk.length; i++) parameters[offset + i] = base[offset + i]! + chunk[i]!;
   });
   return parameters;
@@ -51,9 +51,11 @@ export function openFragment(encoded: EncodedFragment, codec: Codec, base: Float
  */
 export function openContribution(encoded: EncodedFragment, codec: Codec, theta: Float32Array): PseudoGradient {
   let squares = 0;
-  eachChunk(encoded, codec, (chunk, offset) => {
-    if (encoded.form === 'parameters') differenceTo(theta, chunk, offset);
-    squares += squaresOf(chunk);
+  eachChunk(encoded, codec, (chunk, offset, whole) => {
+    if (whole) differenceTo(theta, chunk, offset);
+    // Statistics have another scale than parameters, and would dominate the norm.
+    if (isStatistic(codec, offset)) requireFinite(squaresOf(chunk));
+    else squares += squaresOf(chunk);
   });
   requireFinite(squares);
   return { squares, addTo: (sum, scale) => addContribution(encoded, codec, theta, sum, scale) };
@@ -68,9 +70,8 @@ export function addContribution(
   scale: number,
   sample?: Sample,
 ): void {
-  const whole = encoded.form === 'parameters';
-  eachChunk(encoded, codec, (chunk, offset) => {
-    sample?.take(chunk, offset, whole ? theta : undefined);
+  eachChunk(encoded, codec, (chunk, offset, whole) => {
+    if (!isStatistic(codec, offset)) sample?.take(chunk, offset, whole ? theta : undefined);
     if (whole) addDifference(sum, theta, chunk, offset, scale);
     else addChunk(sum, chunk, offset, scale);
   });
@@ -82,11 +83,22 @@ function requireFinite(squares: number): void {
   throw new HelioError('HELIO-4008', what, 'Training diverged where it comes from: lower inner.rate.');
 }
 
+const isStatistic = ({ statisticsOffset }: Codec, offset: number): boolean =>
+  statisticsOffset !== undefined && offset >= statisticsOffset;
+
+/** No chunk has both parameters and statistics. `whole`: the chunk has values and not differences. */
 function eachChunk(
   { form, payload }: Pick<EncodedFragment, 'form' | 'payload'>,
   codec: Codec,
-  visit: (chunk: Float32Array, offset: number) => void,
+  visit: (chunk: Float32Array, offset: number, whole: boolean) => void,
 ): void {
-  if (form === 'parameters') readNumbers('f32', codec.elements, payload, visit);
-  else codec.read(payload, visit);
+  if (form !== 'parameters') return codec.read(payload, (chunk, at) => visit(chunk, at, isStatistic(codec, at)));
+  readNumbers('f32', codec.elements, payload, (chunk, at) => {
+    const cut = (codec.statisticsOffset ?? codec.elements) - at;
+    if (cut <= 0 || cut >= chunk.length) return visit(chunk, at, true);
+    // The visitor may reuse the memory that the chunk is in.
+    const statistics = chunk.slice(cut);
+    visit(chunk.subarray(0, cut), at, true);
+    visit(statistics, at + cut, true);
+  });
 }

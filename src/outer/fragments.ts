@@ -1,5 +1,5 @@
 import { HelioError } from '../errors.ts';
-import { elementsOfShape, type Manifest } from '../protocol/manifest.ts';
+import { elementsOfShape, type Manifest, type Statistic } from '../protocol/manifest.ts';
 import type { Fragmentation } from './settings.ts';
 
 /** A named array, all that the outer room knows of a parameter. */
@@ -14,6 +14,8 @@ export interface TensorLayout {
   readonly layer?: number;
   /** Embeddings (and heads) merge by mean and are packed apart from the rest. */
   readonly role: 'embedding' | 'other';
+  /** Set for running statistics (`statistics.ts`). */
+  readonly statistic?: Statistic;
 }
 
 /** A part of the parameters that is exchanged at once: its tensors laid end to end in this order. */
@@ -132,7 +134,8 @@ export const manifestOf = (fragments: readonly Fragment[]): Manifest => ({
     return tensors.map((tensor) => {
       const offset = end;
       end += tensor.elements;
-      return { name: tensor.name, shape: [...shapeOf(tensor)], role: tensor.role, fragment, offset };
+      const { name, role, statistic } = tensor;
+      return { name, shape: [...shapeOf(tensor)], role, fragment, offset, ...(statistic && { statistic }) };
     });
   }),
 });
@@ -140,11 +143,18 @@ export const manifestOf = (fragments: readonly Fragment[]): Manifest => ({
 /** @param manifest whose fragments have no gaps (`faultOf`) */
 export function fragmentsIn({ tensors }: Manifest): readonly Fragment[] {
   const fragments: { index: number; tensors: TensorLayout[]; elements: number }[] = [];
-  for (const { name, shape, role, fragment } of tensors) {
+  for (const { name, shape, role, fragment, statistic } of tensors) {
     fragments[fragment] ??= { index: fragment, tensors: [], elements: 0 };
     const elements = elementsOfShape(shape);
     const [rows, ...rest] = shape;
-    fragments[fragment].tensors.push({ name, shape, elements, role, ...(rest.length > 0 ? { rows: rows! } : {}) });
+    fragments[fragment].tensors.push({
+      name,
+      shape,
+      elements,
+      role,
+      ...(rest.length > 0 ? { rows: rows! } : {}),
+      ...(statistic && { statistic }),
+    });
     fragments[fragment].elements += elements;
   }
   return fragments;

@@ -4,6 +4,8 @@ import type { Fragment } from './fragments.ts';
 import { normFactors } from './norm-bound.ts';
 import { type GlobalFragment, type OuterStep, outerStep, type Target } from './outer-optimizer.ts';
 import type { OuterSettings, Weighting } from './settings.ts';
+import { mergedStatistics, splitStatistics, statisticsOffset } from './statistics.ts';
+import { JUDGES_NOBODY } from './up-codecs.ts';
 
 /** Where one island is with a fragment, as its pseudo-gradient Δₘ = θ − θₘ, which need not be unpacked yet. */
 export interface PseudoGradient {
@@ -94,8 +96,58 @@ export function mergeFragment(
   const present = contributions.filter(({ weight }) => weight > 0);
   if (present.length === 0) return { merged: current, delta: new Float32Array(fragment.elements) };
   const momentum = rule.hidesMomentum ? new Float32Array(fragment.elements) : current.velocity;
-  const delta = pseudoGradient(fragment, present, rule, momentum);
-  return { merged: outerStep(current, delta, rule, into), delta };
+  const hasStatistics = statisticsOffset(fragment) < fragment.elements;
+  const delta = (hasStatistics ? pseudoGradientWithStatistics : pseudoGradient)(fragment, present, rule, momentum);
+  return { merged: stepFragment(fragment, current, delta, rule, into), delta };
+}
+
+/** The outer step on a fragment's parameters. Its statistics move by exactly Δ, and gather no momentum. */
+export function stepFragment(
+  fragment: Fragment,
+  current: GlobalFragment,
+  delta: Float32Array,
+  step: OuterStep,
+  into?: Target,
+): GlobalFragment {
+  const offset = statisticsOffset(fragment);
+  // Before the step, which may overwrite θ.
+  const statistics = mergedStatistics(fragment, current.parameters, delta);
+  const merged = outerStep(current, delta, step, into);
+  merged.parameters.set(statistics, offset);
+  merged.velocity.fill(0, offset);
+  return merged;
+}
+
+/** Parameters are averaged by the run's rule; statistics by the weighted mean, or by that rule where it guards against Byzantine islands. */
+function pseudoGradientWithStatistics(
+  fragment: Fragment,
+  contributions: readonly Contribution[],
+  rule: MergeRule,
+  momentum: Float32Array,
+): Float32Array {
+  const [parameters, statistics] = splitStatistics(fragment);
+  const offset = parameters.elements;
+  const whole = new Float32Array(fragment.elements);
+  const ofStatistics: Contribution[] = [];
+  // Each contribution is decoded once: its statistics are set aside when its parameters are added.
+  const ofParameters = contributions.map(
+    ({ weight, squares, addTo }): Contribution => ({
+      weight,
+      squares,
+      addTo(sum, scale) {
+        addTo(whole.fill(0), 1);
+        addChunk(sum, whole.subarray(0, offset), 0, scale);
+        ofStatistics.push(contributionOf(whole.slice(offset), weight));
+      },
+    }),
+  );
+  whole.set(pseudoGradient(parameters, ofParameters, rule, momentum.subarray(0, offset)));
+  const merged = whole.subarray(offset).fill(0);
+  if (JUDGES_NOBODY.has(rule.averaging)) {
+    const total = contributions.reduce((sum, { weight }) => sum + weight, 0);
+    for (const { addTo, weight } of ofStatistics) addTo(merged, weight / total);
+  } else merged.set(pseudoGradient(statistics, ofStatistics, rule, new Float32Array(statistics.elements)));
+  return whole;
 }
 
 /** What each pseudo-gradient is multiplied with in the plain mean: its share of the weight, and less where it is too long. */

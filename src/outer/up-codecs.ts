@@ -29,7 +29,8 @@ export function upCodecsOf(outer: Exchanging, fragments: readonly Fragment[]): r
   return mayDiffer ? [usual, ...THRIFTY.map(inCodec).filter((each) => bytesOf(each) < bytesOf(usual))] : [];
 }
 
-const JUDGES_NOBODY: ReadonlySet<string> = new Set(['mean', 'radial-directional', 'onwards', 'heloco']);
+/** Averaging rules that do not try to exclude Byzantine islands. */
+export const JUDGES_NOBODY: ReadonlySet<string> = new Set(['mean', 'radial-directional', 'onwards', 'heloco']);
 
 /** Of the whole model. */
 export const bytesOf = ({ bytes }: UpCodec): number => bytes.reduce((sum, each) => sum + each, 0);

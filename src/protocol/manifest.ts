@@ -9,12 +9,18 @@ import { NUMBER_CODECS } from './codec-names.ts';
 const MAX_TENSORS = 100_000;
 const MAX_ELEMENTS = 2 ** 40;
 
+/** Kinds of running statistics. Both are merged by a weighted mean; a variance also stays positive. */
+export const STATISTICS = ['mean', 'variance'] as const;
+export type Statistic = (typeof STATISTICS)[number];
+
 const tensorSchema = z.object({
   name: z.string().min(1).max(512),
   /** Empty for a single number. */
   shape: z.array(z.int().min(1).max(MAX_ELEMENTS)).max(8),
   /** Embeddings (and heads) are merged by their mean. */
   role: z.enum(['embedding', 'other']),
+  /** Set for running statistics, which are the last tensors of their fragment. */
+  statistic: z.enum(STATISTICS).exactOptional(),
   fragment: z.int().min(0).max(999),
   /** Place of its first number in the fragment, in numbers. */
   offset: z.int().min(0).max(MAX_ELEMENTS),
@@ -33,12 +39,16 @@ export const elementsOfShape = (shape: readonly number[]): number => shape.reduc
 export function faultOf({ tensors }: Manifest, fragments: number): string | undefined {
   const names = new Set<string>();
   const ends: number[] = Array.from({ length: fragments }, () => 0);
-  for (const { name, shape, fragment, offset } of tensors) {
+  const withStatistics = new Set<number>();
+  for (const { name, shape, fragment, offset, statistic } of tensors) {
     if (names.has(name)) return `it names ${name} twice`;
     names.add(name);
     if (fragment >= fragments) return `it puts ${name} into fragment ${fragment} of ${fragments}`;
     if (offset !== ends[fragment])
       return `${name} begins at ${offset} of fragment ${fragment}, where ${ends[fragment]} belongs`;
+    if (statistic !== undefined && offset === 0) return `fragment ${fragment} has no parameter before ${name}`;
+    if (statistic !== undefined) withStatistics.add(fragment);
+    else if (withStatistics.has(fragment)) return `${name} follows the statistics of fragment ${fragment}`;
     ends[fragment] = offset + elementsOfShape(shape);
     if (ends[fragment] > MAX_ELEMENTS) return `fragment ${fragment} has more than ${MAX_ELEMENTS} numbers`;
   }

@@ -214,6 +214,8 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
     signature: z.string().regex(SIGNATURE_PATTERN),
     invitation: z.string().max(MAX_INVITATION_CHARS),
     software: z.string().max(64),
+    /** It sums fragments that have running statistics; earlier versions would read those as differences. */
+    statistics: z.literal(true).optional(),
   }),
   /** A relay, on each connection that it opens for an island of its region, before anything of the island's. */
   z.object({ kind: z.literal('through'), token: tokenSchema }),

@@ -122,7 +122,7 @@ class FragmentExchange:
             for start, chunk in codec.read(encoded.payload):
                 _require_finite(chunk)
                 place = slice(start, start + chunk.size)
-                if whole:
+                if whole or start >= codec.statistics_offset:
                     into[place] = chunk
                 else:
                     np.add(newest[place], chunk, out=into[place])

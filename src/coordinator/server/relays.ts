@@ -125,6 +125,13 @@ export class Relays {
     peer.stage = 'checking';
     agreedVersion(OWN_VERSIONS, greeting, 'relay');
     requireMean(this.#options.settings.outer);
+    const hasStatistics = this.#options.aggregation.fragments.some(({ tensors }) => tensors.at(-1)?.statistic);
+    if (hasStatistics && greeting.statistics === undefined)
+      throw new HelioError(
+        'HELIO-4006',
+        'The run merges running statistics (batch normalization), which this relay cannot sum.',
+        'Install a newer Heliotrope on the relay.',
+      );
     this.#requireWelcome(peer, greeting)
       .then((relay) => {
         if (peer.socket.readyState !== peer.socket.OPEN) return;

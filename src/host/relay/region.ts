@@ -12,6 +12,7 @@ import {
 import type { Fragment } from '../../outer/fragments.ts';
 import { scalesOf } from '../../outer/merge.ts';
 import type { OuterSettings } from '../../outer/settings.ts';
+import { mergedStatistics, statisticsOffset } from '../../outer/statistics.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
 import type { Content, EncodedFragment } from '../../protocol/frame.ts';
 import type { SumRequest } from '../../protocol/relay.ts';
@@ -152,7 +153,10 @@ export class Region {
       // Heartbeats go on.
       await nextTurn();
     }
-    const update = { parameters: new Float32Array(layout.elements), base: mean, sign: -1, ...settled } as const;
+    // Statistics travel as values; the codec reads them from `parameters`, which is zero elsewhere.
+    const values = new Float32Array(layout.elements);
+    values.set(mergedStatistics(layout, parameters, mean), statisticsOffset(layout));
+    const update = { parameters: values, base: mean, sign: -1, ...settled } as const;
     const { encoded, residual, memory } = packUpdate(codecOf(state, codec), update, this.#outer.errorFeedback);
     state.pending = { residual, memory };
     return encoded;

@@ -227,7 +227,7 @@ export class Relay {
     const { name, identity, invitation, software } = this.#options;
     const signature = await identity.sign(helloText(nonce, run, name));
     const key = identity.publicKey;
-    this.#connection.send({ kind: 'relay', ...own, name, key, signature, invitation, software });
+    this.#connection.send({ kind: 'relay', ...own, name, key, signature, invitation, software, statistics: true });
   }
 
   async #sum(request: SumRequest): Promise<void> {

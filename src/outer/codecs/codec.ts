@@ -9,6 +9,8 @@ export interface Codec {
   readonly name: CodecName;
   /** Numbers of the fragment. */
   readonly elements: number;
+  /** From this index on, a payload has the values of running statistics and not differences. Left out where there are none. */
+  readonly statisticsOffset?: number;
   /** Bytes that a payload may have; for most codecs always the same. */
   readonly leastBytes: number;
   readonly mostBytes: number;

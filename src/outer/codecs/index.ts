@@ -1,15 +1,21 @@
 import { type CodecName, codecParts } from '../../protocol/codec-names.ts';
 import type { Fragment } from '../fragments.ts';
+import { splitStatistics } from '../statistics.ts';
 import type { Codec } from './codec.ts';
 import { lowRankCodec } from './low-rank.ts';
 import { numberCodec } from './numbers.ts';
 import { topCodec } from './top.ts';
+import { withStatisticsCodec } from './with-statistics.ts';
 
 export { type Codec, decodeAll, malformed, type Sent, type Update } from './codec.ts';
 export { addChunk, addDifference, differenceTo, squaresOf } from './sums.ts';
 
 /** The codec of that name for a fragment. */
 export function codecFor(name: CodecName, fragment: Fragment): Codec {
+  if (fragment.tensors.at(-1)?.statistic !== undefined) {
+    const [parameters, statistics] = splitStatistics(fragment);
+    return withStatisticsCodec(codecFor(name, parameters), statistics.elements);
+  }
   const parts = codecParts(name);
   switch (parts.kind) {
     case 'numbers':

@@ -9,6 +9,7 @@ from heliotrope.codecs.codec import Buffer, Codec, Numbers, Sent, Update, malfor
 from heliotrope.codecs.low_rank import LowRankCodec
 from heliotrope.codecs.numbers import NumberCodec, encode_numbers
 from heliotrope.codecs.top import TopCodec
+from heliotrope.codecs.with_statistics import WithStatistics
 from heliotrope.protocol.manifest import Fragment
 
 __all__ = ["Buffer", "Codec", "Numbers", "Sent", "Update", "codec_for", "encode_numbers", "malformed"]
@@ -20,6 +21,10 @@ _NAME: Final = re.compile(
 
 def codec_for(name: str, fragment: Fragment) -> Codec:
     """The codec of that name for a fragment. Raises HELIO-4004 when there is none."""
+    parameters = tuple(tensor for tensor in fragment.tensors if tensor.statistic is None)
+    if len(parameters) < len(fragment.tensors):
+        inner = Fragment(sum(tensor.elements for tensor in parameters), parameters)
+        return WithStatistics(fragment.elements, codec_for(name, inner))
     parts = _NAME.fullmatch(name)
     one_in, rank = (int(parts[1] or 2), int(parts[2] or 1)) if parts else (0, 0)
     if parts is None or not 2 <= one_in <= 4_096 or rank > 256:

@@ -60,6 +60,11 @@ class Codec(ABC):
     elements: int
 
     @property
+    def statistics_offset(self) -> int:
+        """From this index on, a payload has the values of running statistics and not differences."""
+        return self.elements
+
+    @property
     def memory_elements(self) -> int:
         """Numbers that a sender keeps from one payload to the next, beside its residual."""
         return 0

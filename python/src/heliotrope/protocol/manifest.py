@@ -5,7 +5,7 @@ An island works from this, and not from the order of its own parameters.
 
 import math
 from dataclasses import dataclass
-from typing import Annotated, Final, Literal, TypedDict
+from typing import Annotated, Final, Literal, NotRequired, TypedDict
 
 from heliotrope.protocol.schema import Limits
 
@@ -14,6 +14,8 @@ _MOST_FRAGMENTS: Final = 1_000
 
 FragmentNumber = Annotated[int, Limits(0, _MOST_FRAGMENTS - 1)]
 Role = Literal["embedding", "other"]
+# Kinds of running statistics. Both are merged by a weighted mean; a variance also stays positive.
+Statistic = Literal["mean", "variance"]
 
 
 class ManifestTensor(TypedDict):
@@ -22,6 +24,7 @@ class ManifestTensor(TypedDict):
     role: Role
     fragment: FragmentNumber
     offset: Annotated[int, Limits(0, _MOST_ELEMENTS)]
+    statistic: NotRequired[Statistic]
 
 
 class Manifest(TypedDict):
@@ -39,6 +42,7 @@ class Tensor:
     role: Role
     fragment: int
     offset: int
+    statistic: Statistic | None = None
 
     @property
     def elements(self) -> int:
@@ -57,6 +61,7 @@ def fault_of(manifest: Manifest, fragments: int) -> str | None:
     """What is wrong with a manifest of the right form: a gap, a name that comes twice. None: nothing."""
     names: set[str] = set()
     ends = [0] * fragments
+    with_statistics: set[int] = set()
     for entry in manifest["tensors"]:
         name, fragment, offset = entry["name"], entry["fragment"], entry["offset"]
         if name in names:
@@ -66,6 +71,12 @@ def fault_of(manifest: Manifest, fragments: int) -> str | None:
             return f"it puts {name} into fragment {fragment} of {fragments}"
         if offset != ends[fragment]:
             return f"{name} begins at {offset} of fragment {fragment}, where {ends[fragment]} belongs"
+        if "statistic" in entry:
+            if offset == 0:
+                return f"fragment {fragment} has no parameter before {name}"
+            with_statistics.add(fragment)
+        elif fragment in with_statistics:
+            return f"{name} follows the statistics of fragment {fragment}"
         ends[fragment] = offset + math.prod(entry["shape"])
         if ends[fragment] > _MOST_ELEMENTS:
             return f"fragment {fragment} has more than {_MOST_ELEMENTS} numbers"
@@ -79,7 +90,12 @@ def fragments_in(manifest: Manifest) -> tuple[Fragment, ...]:
     ]
     for entry in manifest["tensors"]:
         tensor = Tensor(
-            entry["name"], tuple(entry["shape"]), entry["role"], entry["fragment"], entry["offset"]
+            entry["name"],
+            tuple(entry["shape"]),
+            entry["role"],
+            entry["fragment"],
+            entry["offset"],
+            entry.get("statistic"),
         )
         tensors[tensor.fragment].append(tensor)
     return tuple(Fragment(sum(tensor.elements for tensor in each), tuple(each)) for each in tensors)

@@ -1,10 +1,18 @@
+import type { IncomingMessage } from 'node:http';
+import { allIslands } from '../coordinator/roster.ts';
 import { HelioError } from '../errors.ts';
+import { isExternal, MODEL_AWAITED } from '../protocol/external.ts';
 import { RefusedForNow } from '../protocol/refusal.ts';
-import { AwaitedModel } from './external/awaited-model.ts';
+import { AwaitedModel, anotherIslandSends } from './external/awaited-model.ts';
+import type { ExternalRun } from './external/prepare-external.ts';
+import { Refused } from './external/receive-model.ts';
+import { type DescriptionAnswer, requireInvited, takeDescription } from './external/take-description.ts';
+import { runIdentity } from './folder/run-identity.ts';
 import { LiveRun } from './live/live-run.ts';
 import type { HostPort } from './network/port.ts';
 import { countFromNow, type SharedCpu } from './run/costs.ts';
 import type { AwaitedRun, OpenedRun } from './run/open-run.ts';
+import type { PreparedRun } from './run/prepare-run.ts';
 import type { ServeLine, Summary } from './run/records.ts';
 import { beginLife, type LifeOptions, type RunLife } from './run/run-life.ts';
 
@@ -52,6 +60,9 @@ export class HostedRun {
   /** Settled when the life that is going on is over, and its folder is free. */
   #rest: Promise<void> = Promise.resolve();
   #isInterrupted = false;
+  #isBeingDescribed = false;
+  /** What the run begins again with, once its coordinator has closed. */
+  #described: PreparedRun | undefined;
   readonly #concluded = Promise.withResolvers<Summary>();
 
   constructor(run: string, options: HostedRunOptions) {
@@ -143,6 +154,49 @@ export class HostedRun {
     });
   }
 
+  /**
+   * The first island describes its model. A run with `model.weights` is live before that, for islands of earlier versions, which describe nothing: it begins
+   * again with the described model, unless one of those has joined.
+   *
+   * @throws Refused why the description is not accepted
+   */
+  async describe(request: IncomingMessage): Promise<DescriptionAnswer> {
+    const stage = this.#stage;
+    if (stage.kind === 'awaiting') return stage.model.describe(request);
+    if (stage.kind === 'over') return { state: 'settled' };
+    if (stage.kind !== 'live') throw new Refused(409, MODEL_AWAITED, this.absence.what, 'Ask again.', 1);
+    const { life } = stage;
+    const { folder } = life.opened;
+    const prepared: PreparedRun & Partial<ExternalRun> = life.opened.prepared;
+    const { job, dataFolder } = prepared;
+    await requireInvited(request, life.identity.publicKey, runIdentity(job.name, folder));
+    if (this.#isBeingDescribed || this.#described !== undefined) throw anotherIslandSends();
+    const isOpen = (): boolean =>
+      this.#stage === stage &&
+      isExternal(job) &&
+      job.model.weights !== undefined &&
+      prepared.described === undefined &&
+      life.server.state.fragments.every(({ version }) => version === 0) &&
+      allIslands(life.server.state.islands).every(({ status }) => status === 'gone');
+    this.#isBeingDescribed = true;
+    try {
+      return await takeDescription(request, {
+        job,
+        folder,
+        dataFolder,
+        config: prepared.beside?.get('config.json'),
+        isOpen,
+        expectBody: () => this.#options.port.listener.expectBody(request.socket),
+        begin: (described) => {
+          this.#described = described;
+          life.discard();
+        },
+      });
+    } finally {
+      this.#isBeingDescribed = false;
+    }
+  }
+
   /** It ends with a checkpoint, and a report. */
   stop(): void {
     if (this.#stage.kind === 'live') this.#stage.life.stop();
@@ -216,19 +270,25 @@ export class HostedRun {
     });
   }
 
-  async #watch(life: RunLife, { unlock }: OpenedRun): Promise<void> {
+  async #watch(life: RunLife, opened: OpenedRun): Promise<void> {
+    let again: OpenedRun | undefined;
     try {
       const summary = await life.over;
+      if (summary === undefined && this.#described !== undefined) again = { ...opened, prepared: this.#described };
       // It may have come to its end at this very moment.
       const goesOn = summary === undefined || (this.#isInterrupted && summary.status === 'interrupted');
-      this.#enter(goesOn ? { kind: 'paused' } : { kind: 'over', summary });
+      if (again !== undefined) this.#enter({ kind: 'preparing' });
+      else this.#enter(goesOn ? { kind: 'paused' } : { kind: 'over', summary });
       if (summary !== undefined) this.#concluded.resolve(summary);
     } catch (error) {
       this.#fail(error);
     } finally {
-      unlock();
+      this.#described = undefined;
+      if (again === undefined) opened.unlock();
       this.#options.cpu.end();
     }
+    // A failure shows in the stage.
+    if (again !== undefined) await this.#begin(async () => again).catch(() => {});
   }
 
   #fail(cause: unknown): void {

@@ -25,6 +25,7 @@ import { RunTaking } from './cluster/taking.ts';
 import { EndedRuns } from './ended/ended-runs.ts';
 import { answerGift } from './external/awaited-model.ts';
 import { Refused } from './external/receive-model.ts';
+import type { DescriptionAnswer } from './external/take-description.ts';
 import { type Hosting, readHosting, writeHosting } from './folder/hosting-file.ts';
 import { latestRun, listRuns } from './folder/run-folder.ts';
 import { lockFolder } from './folder/run-lock.ts';
@@ -171,7 +172,7 @@ export class RunHost implements Runs {
         }
         const [, ended, file] = (request.method === 'GET' && RESULT_PATH.exec(path)) || [];
         if (ended !== undefined) return this.results.answer(request, response, ended, file);
-        const run = request.method === 'PUT' ? MODEL.exec(path)?.[1] : undefined;
+        const run = request.method === 'PUT' || request.method === 'POST' ? MODEL.exec(path)?.[1] : undefined;
         if (run === undefined) await answer(request, response);
         else await answerGift(request, response, this.#takeModel(run, request));
       },
@@ -450,9 +451,11 @@ export class RunHost implements Runs {
   }
 
   /** What an island gives a run that has all but its model. @throws Refused where it has one, or is not here */
-  async #takeModel(run: string, request: IncomingMessage): Promise<void> {
-    const stage = this.#runs.get(run)?.stage;
-    if (stage?.kind === 'awaiting') return stage.model.take(request);
+  async #takeModel(run: string, request: IncomingMessage): Promise<DescriptionAnswer | undefined> {
+    const hosted = this.#runs.get(run);
+    if (hosted !== undefined && request.method === 'POST') return hosted.describe(request);
+    const stage = hosted?.stage;
+    if (stage?.kind === 'awaiting') return stage.model.take(request).then(() => undefined);
     throw stage === undefined
       ? new Refused(404, 'HELIO-1005', `There is no run ${run} here.`, 'Ask its host for a new invitation.')
       : new Refused(409, 'HELIO-1006', `The run ${run} awaits no model.`, 'Join it: it sends its own.');

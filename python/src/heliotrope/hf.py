@@ -30,6 +30,8 @@ class HeliotropeCallback(TrainerCallback):
     def on_train_begin(
         self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **parts: Any
     ) -> None:
+        # With auto_find_batch_size the Trainer begins again, with a new optimizer and without on_train_end.
+        self._island.__exit__(None, None, None)
         self._island = join(self._link, parts["model"], parts["optimizer"], **self._options)
         kept = _checkpoint(args, state) / _STATE
         if state.global_step > 0 and kept.exists():

@@ -7,6 +7,7 @@ from typing import Any
 
 import lightning
 import torch
+from lightning.pytorch.callbacks import BaseFinetuning
 from torch import nn
 
 from heliotrope.torch.island import Island, join
@@ -39,7 +40,11 @@ class HeliotropeCallback(lightning.Callback):
         self._kept: dict[str, Any] = {}
 
     def on_train_start(self, trainer: lightning.Trainer, module: lightning.LightningModule) -> None:
-        self._island = join(self._link, self._model(module), trainer.optimizers, **self._options)
+        self._island.__exit__(None, None, None)
+        # Such a callback unfreezes parameters later, and does not say which.
+        unfreezes = any(isinstance(each, BaseFinetuning) for each in trainer.callbacks)  # type: ignore[attr-defined]
+        options = {"trainable_later": ["*"], **self._options} if unfreezes else self._options
+        self._island = join(self._link, self._model(module), trainer.optimizers, **options)
         self._island.load_state_dict(self._kept)
         self._island.__enter__()
 
@@ -53,7 +58,9 @@ class HeliotropeCallback(lightning.Callback):
     ) -> None:
         loss = outputs["loss"] if isinstance(outputs, Mapping) else outputs
         if loss is not None:
-            self._island.loss(loss)
+            # Lightning has divided what training_step returned by the number of accumulated batches.
+            batches = trainer.accumulate_grad_batches if module.automatic_optimization else 1
+            self._island.loss(loss if batches == 1 else loss * batches)
         trainer.should_stop = trainer.should_stop or self._island.is_over
 
     def on_train_end(self, trainer: lightning.Trainer, module: lightning.LightningModule) -> None:

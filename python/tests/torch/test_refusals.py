@@ -62,11 +62,6 @@ def test_a_model_of_which_nothing_is_trained() -> None:
     assert "no parameter that is trained" in str(refused(trained.requires_grad_(False), optimizer))
 
 
-def test_statistics_that_would_stay_behind() -> None:
-    trained = nn.Sequential(nn.Linear(4, 4), nn.BatchNorm1d(4))
-    assert "1 is a batch norm" in str(refused(trained, torch.optim.SGD(trained.parameters())))
-
-
 def test_an_invitation_that_is_none() -> None:
     trained = model()
     with (

@@ -5,7 +5,7 @@ import { makeFolder, writePieces } from '../../files.ts';
 import { findModel } from '../../host/folder/find-model.ts';
 import { isOfModel } from '../../host/folder/model-files.ts';
 import { keptJobOf } from '../../host/folder/run-file.ts';
-import { findRun } from '../../host/folder/run-folder.ts';
+import { findRun, readJson } from '../../host/folder/run-folder.ts';
 import { hubNameOf, placeOfModel } from '../../host/hub-model.ts';
 import {
   asUsed,
@@ -72,10 +72,31 @@ function copyExternal(folder: string, out: string | undefined): string {
   return place;
 }
 
-const useInPyTorch = (out: string, shown: string): string =>
-  existsSync(path.join(out, 'config.json'))
+/** The adapter that PEFT islands trained, as the run wrote it. */
+function copyExternalAdapter(folder: string, out: string | undefined): string {
+  requireWeights(folder);
+  const files = ['adapter_config.json', 'adapter_model.safetensors'];
+  if (!files.every((name) => existsSync(path.join(folder, name))))
+    throw new HelioError(
+      'HELIO-1006',
+      `${folder} has no adapter: its first island had no PEFT model, or an earlier version of the Python package.`,
+      'Export the trained tensors with --format transformers.',
+    );
+  const place = path.resolve(out ?? path.join(folder, 'adapter'));
+  makeFolder(place);
+  for (const name of files) copyFileSync(path.join(folder, name), path.join(place, name));
+  return place;
+}
+
+function useInPyTorch(out: string, shown: string): string {
+  if (existsSync(path.join(out, 'adapter_config.json'))) return USE.peft(shown);
+  const config = readJson<Readonly<Record<string, unknown>>>(path.join(out, 'config.json'));
+  if (config?.pretrained_cfg !== undefined && config.model_type === undefined)
+    return `timm.create_model(${JSON.stringify(`local-dir:${shown}`)}, pretrained=True)`;
+  return existsSync(path.join(out, 'config.json'))
     ? `AutoModel.from_pretrained(${JSON.stringify(shown)})`
     : `safetensors.torch.load_file(${JSON.stringify(path.join(shown, 'model.safetensors'))})`;
+}
 
 /** @returns where it is now */
 function write(run: string, { format, type, out }: ExportOptions, runs: string): string {
@@ -137,6 +158,7 @@ function writeGguf(trained: TrainedLanguageModel, type: GgufType, out?: string):
 
 /** The adapters of a run that trained some, for the base that it names. */
 function writePeft(folder: string, runs: string, out: string | undefined): string {
+  if (isExternalRun(folder)) return copyExternalAdapter(folder, out);
   const adapter = path.join(folder, 'adapter');
   if (!existsSync(path.join(adapter, 'adapter_config.json'))) {
     throw new HelioError(

@@ -20,7 +20,7 @@ const OF_A_RUN: readonly RegExp[] = [
   /^blobs\/[0-9a-f]{64}$/,
   /^(summary|costs|preparation|answer)\.json$/,
   /^answer\.csv$/,
-  /^initial\.safetensors$/,
+  /^initial\.(safetensors|json)$/,
   /^adapter\/adapter_(config\.json|model(-\d+-of-\d+)?\.safetensors(\.index\.json)?)$/,
   /^metrics(\.[12])?\.jsonl$/,
   /^events(\.[12])?\.log$/,

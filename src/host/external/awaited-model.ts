@@ -3,7 +3,6 @@ import type { IncomingMessage, ServerResponse } from 'node:http';
 import path from 'node:path';
 import { HelioError } from '../../errors.ts';
 import { MODEL_AWAITED } from '../../protocol/external.ts';
-import { readInvitation } from '../../protocol/invitation.ts';
 import { RefusedForNow } from '../../protocol/refusal.ts';
 import { removeLocalToken, writeLocalToken } from '../folder/admin-token.ts';
 import { adminTokenOf, runIdentity } from '../folder/run-identity.ts';
@@ -12,8 +11,9 @@ import { standingLink } from '../network/addresses.ts';
 import type { HostPort } from '../network/port.ts';
 import type { AwaitedRun } from '../run/open-run.ts';
 import type { PreparedRun } from '../run/prepare-run.ts';
-import { givenModelIn, prepareExternal } from './prepare-external.ts';
+import { givenModelIn, matchedModelIn, prepareExternal } from './prepare-external.ts';
 import { announcedOf, Refused, receiveModel } from './receive-model.ts';
+import { type DescriptionAnswer, partIn, requireInvited, takeDescription } from './take-description.ts';
 
 /** When islands are to ask again: while nobody gives the model, and while one does. */
 const AGAIN_S = 3;
@@ -32,6 +32,7 @@ export class AwaitedModel {
   readonly #given = Promise.withResolvers<PreparedRun | undefined>();
   #timer: NodeJS.Timeout | undefined;
   #isReceiving = false;
+  #hasModel = false;
 
   private constructor(opened: AwaitedRun, port: HostPort, run: string, hostKey: string, link: string, waitS: number) {
     this.#opened = opened;
@@ -80,44 +81,58 @@ export class AwaitedModel {
     this.#given.resolve(undefined);
   }
 
-  /** Takes the model of an island that was invited. @throws Refused why not: the run waits on */
-  async take(request: IncomingMessage): Promise<void> {
+  /** Takes the parameters of an island that was invited, and does not describe its model. @throws Refused why not: the run waits on */
+  take(request: IncomingMessage): Promise<void> {
     const { folder, awaits } = this.#opened;
-    await this.#requireInvited(request);
-    if (this.#isReceiving)
-      throw new Refused(
-        409,
-        MODEL_AWAITED,
-        'Another island sends the model at this moment.',
-        'Join as soon as it is there.',
-        GIVEN_AGAIN_S,
-      );
-    this.#isReceiving = true;
-    clearTimeout(this.#timer);
-    const part = partIn(folder);
-    try {
-      const announced = await announcedOf(request, folder);
-      this.#port.listener.expectBody(request.socket);
-      await receiveModel(request, announced, part);
-      const prepared = prepareGiven(awaits, folder, part);
-      renameSync(part, givenModelIn(folder));
-      this.#given.resolve(prepared);
-    } catch (error) {
-      rmSync(part, { force: true });
-      this.#isReceiving = false;
-      this.#wait();
-      throw error;
-    }
+    return this.#receive(request, async () => {
+      const part = partIn(folder);
+      try {
+        const announced = await announcedOf(request, folder);
+        this.#port.listener.expectBody(request.socket);
+        await receiveModel(request, announced, part);
+        const prepared = prepareGiven(awaits, folder, part);
+        // Left by a host that was killed before it had accepted a description.
+        rmSync(matchedModelIn(folder), { force: true });
+        renameSync(part, givenModelIn(folder));
+        this.#begin(prepared);
+      } finally {
+        rmSync(part, { force: true });
+      }
+    });
   }
 
-  /** As for an island that joins; no use of it is counted. */
-  async #requireInvited({ headers }: IncomingMessage): Promise<void> {
-    const invitation = /^Bearer ([\w.-]+)$/.exec(headers.authorization ?? '')?.[1] ?? '';
+  /** The same for an island that describes its model. */
+  describe(request: IncomingMessage): Promise<DescriptionAnswer> {
+    const { folder, awaits } = this.#opened;
+    return this.#receive(request, () =>
+      takeDescription(request, {
+        job: awaits,
+        folder,
+        dataFolder: folder,
+        config: undefined,
+        isOpen: () => true,
+        expectBody: () => this.#port.listener.expectBody(request.socket),
+        begin: (prepared) => this.#begin(prepared),
+      }),
+    );
+  }
+
+  #begin(prepared: PreparedRun): void {
+    this.#hasModel = true;
+    this.#given.resolve(prepared);
+  }
+
+  /** One island at a time; the run's timeout stops meanwhile. */
+  async #receive<T>(request: IncomingMessage, receive: () => Promise<T>): Promise<T> {
+    await requireInvited(request, this.#hostKey, this.#run);
+    if (this.#isReceiving) throw anotherIslandSends();
+    this.#isReceiving = true;
+    clearTimeout(this.#timer);
     try {
-      await readInvitation(invitation, this.#hostKey, this.#run, Date.now() / 1000);
-    } catch (error) {
-      if (!(error instanceof HelioError)) throw error;
-      throw new Refused(401, error.code, error.what, error.remedy);
+      return await receive();
+    } finally {
+      this.#isReceiving = this.#hasModel;
+      if (!this.#hasModel) this.#wait();
     }
   }
 
@@ -132,8 +147,14 @@ export class AwaitedModel {
   }
 }
 
-/** Where a model is while it comes. */
-const partIn = (folder: string): string => path.join(folder, 'initial.part.safetensors');
+export const anotherIslandSends = (): Refused =>
+  new Refused(
+    409,
+    MODEL_AWAITED,
+    'Another island sends the model at this moment.',
+    'Join as soon as it is there.',
+    GIVEN_AGAIN_S,
+  );
 
 /** Everything that is wrong with it shows before it is the run's. */
 function prepareGiven(job: AwaitedRun['awaits'], folder: string, place: string): PreparedRun {
@@ -148,15 +169,16 @@ function prepareGiven(job: AwaitedRun['awaits'], folder: string, place: string):
 /** How long whoever was refused may go on sending: some read an answer only after that. */
 const SENDS_ON_MS = 10_000;
 
-/** Answers an island that gives a model: 201, or a problem (RFC 9457). */
+/** Answers an island that gives a model: 201, 200 with the answer to a description, or a problem (RFC 9457). */
 export async function answerGift(
   request: IncomingMessage,
   response: ServerResponse,
-  taking: Promise<void>,
+  taking: Promise<DescriptionAnswer | undefined>,
 ): Promise<void> {
   try {
-    await taking;
-    response.writeHead(201).end();
+    const answer = await taking;
+    if (answer === undefined) response.writeHead(201).end();
+    else response.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify(answer));
   } catch (error) {
     if (!(error instanceof Refused)) throw error;
     const { status, code, what, remedy, retryAfterS } = error;

@@ -18,6 +18,8 @@ export interface Exchanged {
   /** In the order of their names: however files are written, the run is cut the same. */
   readonly tensors: readonly TensorLayout[];
   readonly sources: ReadonlyMap<string, TensorSource>;
+  /** Tensors that are not exchanged, and reach the result unchanged. */
+  readonly kept: ReadonlyMap<string, TensorSource>;
   /** What was left out, a sentence each. */
   readonly notices: readonly string[];
 }
@@ -41,7 +43,7 @@ const MOST = { tensors: 100_000, nameCharacters: 512, dimensions: 8 };
  */
 export function exchangedTensors(files: readonly Safetensors[], place: string, origin: Origin): Exchanged {
   const sources = new Map<string, TensorSource>();
-  const beside: string[] = [];
+  const kept = new Map<string, TensorSource>();
   for (const file of files)
     for (const [name, source] of file.tensors) {
       const type = file.types.get(name)!;
@@ -49,7 +51,7 @@ export function exchangedTensors(files: readonly Safetensors[], place: string, o
       if (!isNumeric && /weight$/.test(name)) throw untrainable(place, `${name} is of type ${type}: it is quantized`);
       const isBuffer = origin === 'state' && (BUFFER.test(name) || isMask(name, source));
       if (isNumeric && !isBuffer && elementsOf(source) > 0) sources.set(name, source);
-      else beside.push(name);
+      else kept.set(name, source);
     }
   const tied = origin === 'state' ? tiedNames(sources) : new Map<string, string>();
   for (const name of tied.keys()) sources.delete(name);
@@ -58,10 +60,11 @@ export function exchangedTensors(files: readonly Safetensors[], place: string, o
   return {
     tensors: names.map((name) => layoutOf(name, sources.get(name)!)),
     sources: new Map(names.map((name) => [name, sources.get(name)!])),
+    kept,
     notices: [
-      ...(beside.length === 0
+      ...(kept.size === 0
         ? []
-        : [`Not trained, as they are no parameters (integers, buffers, or empty): ${severalOf(beside)}.`]),
+        : [`Not trained, as they are no parameters (integers, buffers, or empty): ${severalOf([...kept.keys()])}.`]),
       ...Array.from(tied, ([name, other]) => `${name} is the same as ${other}, and is trained by that name alone.`),
     ],
   };
@@ -77,7 +80,7 @@ function requireBounds(names: readonly string[], sources: Exchanged['sources'], 
   if (deep !== undefined) throw untrainable(place, `${deep} has more than ${MOST.dimensions} dimensions`);
 }
 
-function layoutOf(name: string, source: TensorSource): TensorLayout {
+export function layoutOf(name: string, source: TensorSource): TensorLayout {
   const { shape } = source;
   const layer = layerOf(name);
   return {

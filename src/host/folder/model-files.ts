@@ -1,13 +1,13 @@
 /** What lies beside a model's weights and belongs to it: what `transformers` writes, and code that a model brings along. */
 const BESIDE: readonly RegExp[] = [
-  /^(config|generation_config|tokenizer|tokenizer_config|special_tokens_map|added_tokens|vocab|chat_template)\.json$/,
+  /^(config|adapter_config|generation_config|tokenizer|tokenizer_config|special_tokens_map|added_tokens|vocab|chat_template)\.json$/,
   /^(preprocessor|processor|image_processor|video_preprocessor|feature_extractor)_config\.json$/,
   /^(merges|vocab)\.txt$/,
   /^(tokenizer|spiece|sentencepiece\.bpe)\.model$/,
   /^chat_template\.jinja$/,
   /^(configuration|modeling|tokenization|processing|image_processing)_\w+\.py$/,
 ];
-const WEIGHTS = /^model(-\d+-of-\d+)?\.safetensors(\.index\.json)?$/;
+const WEIGHTS = /^(adapter_)?model(-\d+-of-\d+)?\.safetensors(\.index\.json)?$/;
 
 export const isBesideWeights = (name: string): boolean => BESIDE.some((each) => each.test(name));
 

@@ -64,8 +64,11 @@ export async function beginRun({ prepared, folder, store, blobs, settings, resum
   if (last !== undefined) checkContinued(last.settings.outer, settings.outer);
   // Only here for a resumed run: a finished one is served without loading its weights.
   checkCoordinatorMemory(prepared.job, prepared.dataFolder, prepared.trainedCount);
+  // A checkpoint from before the first merge may also be from before an island described the model, and have other tensors.
+  const isInitial =
+    prepared.model === null && history.checkpoint?.state.fragments.every(({ version }) => version === 0);
   const from =
-    history.checkpoint === undefined
+    history.checkpoint === undefined || isInitial
       ? { parameters: initialParameters(prepared) }
       : await openCheckpoint(blobs, history.checkpoint.blobs, prepared.fragments);
   const aggregation = await WorkerAggregation.begin(prepared.fragments, prepared.job.outer, from);

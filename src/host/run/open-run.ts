@@ -8,7 +8,7 @@ import { namedData, withData } from '../../island/own-data.ts';
 import { isExternal } from '../../protocol/external.ts';
 import { isQuestion } from '../../protocol/question.ts';
 import type { Job } from '../../protocol/run-file.ts';
-import { checkExternal, initialModelOf, prepareExternal } from '../external/prepare-external.ts';
+import { checkExternal, initialModelOf, prepareExternal, reopenDescribed } from '../external/prepare-external.ts';
 import { readRunFileAndBase } from '../folder/find-model.ts';
 import { readRunFile, writeRunFile } from '../folder/run-file.ts';
 import { createRunFolder, type NewRunFolder } from '../folder/run-folder.ts';
@@ -129,7 +129,7 @@ function reopenExternal(job: Job, folder: string): OpenedRun | AwaitedRun {
     if (initial === undefined) return { awaits: job, ...opened };
     // A process that was killed as soon as it had the model may have begun with nothing yet.
     const isResumed = job.model.weights !== undefined || hasCosts(folder);
-    return { prepared: prepareExternal(job, folder, initial), ...opened, isResumed };
+    return { prepared: reopenDescribed(job, folder) ?? prepareExternal(job, folder, initial), ...opened, isResumed };
   } catch (error) {
     unlock();
     throw error;

@@ -97,10 +97,12 @@ export interface RunLife {
   handOver(): void;
   /** The same, and its islands train no step until then. */
   pause(): void;
+  /** It ends here without a checkpoint: nothing was trained, and it begins again with other tensors. */
+  discard(): void;
 }
 
 /** Parts that outlast the coordinator, or have to be closed after it. */
-interface Parts extends Omit<RunLife, 'over' | 'stop' | 'interrupt' | 'handOver' | 'pause'> {
+interface Parts extends Omit<RunLife, 'over' | 'stop' | 'interrupt' | 'handOver' | 'pause' | 'discard'> {
   readonly journal: Journal;
   readonly aggregation: WorkerAggregation;
   readonly shards: DeliveredShards | undefined;
@@ -140,6 +142,7 @@ export async function beginLife(
       left.resolve('handed-over');
     },
     handOver: () => left.resolve('handed-over'),
+    discard: () => left.resolve('discarded'),
   };
 }
 
@@ -311,8 +314,11 @@ function webFiles(job: Job): readonly WebFile[] | undefined {
   return named.every(isWebFile) ? named.map(webFileOf) : undefined;
 }
 
+/** WebSocket close code after which islands reconnect (RFC 6455 registry). */
+const SERVICE_RESTART = 1012;
+
 /** How a run ends here that goes on elsewhere, or later. */
-type Leaving = 'handed-over' | 'interrupted';
+type Leaving = 'handed-over' | 'interrupted' | 'discarded';
 
 async function live(parts: Parts, left: Promise<Leaving>): Promise<Summary | undefined> {
   const { opened, server, store, costs, journal, aggregation, shards, checks, hide, checkpoints } = parts;
@@ -329,11 +335,11 @@ async function live(parts: Parts, left: Promise<Leaving>): Promise<Summary | und
     const ending = await Promise.race([server.ended, left]).finally(() => checkpoints.close());
     isOver = typeof ending !== 'string';
     if (typeof ending === 'string') {
-      await server.suspend();
+      await (ending === 'discarded' ? server.close(SERVICE_RESTART) : server.suspend());
       costs.close();
       await journal.close();
       await store.close();
-      if (ending === 'handed-over') return undefined;
+      if (ending !== 'interrupted') return undefined;
       return await concluded({ kind: 'end', status: 'interrupted', reason: 'its host was stopped' });
     }
     // Before whoever pays the islands asks what was found.

@@ -38,7 +38,7 @@ export function writeShards(folder: string, tensors: Tensors, shardBytes: number
 }
 
 const digits = (number: number): string => String(number).padStart(5, '0');
-const bytesOf = (tensor: TensorSource): number => 4 * elementsOf(tensor);
+const bytesOf = (tensor: TensorSource): number => tensor.stored?.byteLength ?? 4 * elementsOf(tensor);
 
 /** Neighbouring tensors, until the next one would make the file too large. */
 function cutIntoShards(tensors: Tensors, shardBytes: number): readonly Tensors[] {

@@ -11,7 +11,7 @@ export interface StoredTensor {
 const PIECE_BYTES = 2 ** 26;
 
 /**
- * A safetensors file of float32 tensors that is written nowhere yet: 8 bytes of header length (little-endian), a JSON header, then the raw
+ * A safetensors file of float32 tensors (and copied ones of other types) that is written nowhere yet: 8 bytes of header length (little-endian), a JSON header, then the raw
  * tensors. Any part of it can be had without the rest, so that it may be larger than memory.
  */
 export interface SafetensorsLayout {
@@ -37,9 +37,15 @@ export function layOutSafetensors(
   const places: [string, unknown][] = [['__metadata__', metadata]];
   const sources: { readonly source: TensorSource; readonly offset: number; readonly bytes: number }[] = [];
   let offset = 0;
-  for (const [name, source] of tensors) {
-    const bytes = 4 * elementsOf(source);
-    places.push([name, { dtype: 'F32', shape: source.shape, data_offsets: [offset, offset + bytes] }]);
+  // Widest elements first, as in the reference writer: each tensor is then aligned.
+  const width = (source: TensorSource): number =>
+    source.stored === undefined ? 4 : source.stored.byteLength / Math.max(1, elementsOf(source));
+  for (const [name, source] of [...tensors].sort(([, a], [, b]) => width(b) - width(a))) {
+    const bytes = source.stored?.byteLength ?? 4 * elementsOf(source);
+    places.push([
+      name,
+      { dtype: source.stored?.type ?? 'F32', shape: source.shape, data_offsets: [offset, offset + bytes] },
+    ]);
     sources.push({ source, offset, bytes });
     offset += bytes;
   }
@@ -91,6 +97,7 @@ function firstEndingAfter(parts: readonly Part[], at: number): number {
 
 /** Bytes of a tensor, which need not begin or end between two numbers. */
 function bytesOf(source: TensorSource, begin: number, end: number): Uint8Array {
+  if (source.stored !== undefined) return source.stored.read(begin, end);
   const first = Math.floor(begin / 4);
   const data = source.read(first, Math.ceil(end / 4));
   return new Uint8Array(data.buffer, data.byteOffset, data.byteLength).subarray(begin - 4 * first, end - 4 * first);

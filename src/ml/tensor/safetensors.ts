@@ -27,7 +27,7 @@ const WIDEN_ELEMENTS = 2 ** 24;
 
 /** Bytes of a number of each type of the format. */
 const BYTES: ReadonlyMap<unknown, number> = new Map([
-  ...['F64', 'I64', 'U64'].map((type) => [type, 8] as const),
+  ...['F64', 'I64', 'U64', 'C64'].map((type) => [type, 8] as const),
   ...['F32', 'I32', 'U32'].map((type) => [type, 4] as const),
   ...['F16', 'BF16', 'I16', 'U16'].map((type) => [type, 2] as const),
   ...['BOOL', 'U8', 'I8', 'F8_E4M3', 'F8_E5M2', 'F8_E8M0'].map((type) => [type, 1] as const),
@@ -103,12 +103,13 @@ export function openBytes(bytes: ByteSource, source: string): Safetensors {
   };
 }
 
-function tensorAt(bytes: ByteSource, { dtype, shape, begin }: Entry, name: string, source: string): TensorSource {
+function tensorAt(bytes: ByteSource, { dtype, shape, begin, end }: Entry, name: string, source: string): TensorSource {
   if (!FLOAT_TYPES.includes(dtype)) {
     const read = (): never => {
       throw damaged(source, `tensor ${name} has type ${dtype}, and only ${FLOAT_TYPES.join(', ')} are read`);
     };
-    return { shape, read };
+    const copy = (from: number, to: number): Uint8Array => bytes.read(begin + from, begin + to);
+    return { shape, read, stored: { type: dtype, byteLength: end - begin, read: copy } };
   }
   if (dtype === 'F32')
     return { shape, read: (from, to) => new Float32Array(bytes.read(begin + 4 * from, begin + 4 * to).buffer) };

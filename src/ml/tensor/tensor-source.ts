@@ -5,6 +5,15 @@ export interface TensorSource {
   readonly shape: readonly number[];
   /** Its elements from `begin` until `end`, row-major; a view or a copy, not to be changed. */
   read(begin: number, end: number): Float32Array;
+  /** Set for a tensor of a file that is not read as float32, such as integers: it can only be copied. */
+  readonly stored?: StoredBytes;
+}
+
+export interface StoredBytes {
+  /** As safetensors calls it: I64, BOOL … */
+  readonly type: string;
+  readonly byteLength: number;
+  read(begin: number, end: number): Uint8Array;
 }
 
 export const inMemory = (shape: readonly number[], data: Float32Array): TensorSource => ({

@@ -36,6 +36,17 @@ class Options:
     # The owner's site file, whose rules it keeps; None where it may always train.
     site: Path | None = None
     quiet: bool = False
+    # Whether its loop has a model of its own, which it can describe to a run.
+    describes: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class HostWeights:
+    """What the host says of `model.weights` before an island describes its model."""
+
+    are_named: bool = False
+    # The text of their config.json.
+    config: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +76,9 @@ class Trainer(Protocol):
         """Writes what is trained into a safetensors file: the run begins with it.
 
         :raises HelioError: HELIO-4006 when it has no model of its own"""
+
+    def write_description(self, file: Path, weights: HostWeights, names: tuple[str, ...]) -> None:
+        """Writes a safetensors file with the description of its model, and the named saved tensors."""
 
     def prepare(self, assignment: Assignment) -> None:
         """:raises HelioError: HELIO-4006 when its model is not the one that the fragments are made of"""

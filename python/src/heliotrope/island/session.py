@@ -12,13 +12,13 @@ from typing import Any, TypeVar, cast
 import numpy as np
 
 from heliotrope.assignment import Assignment
-from heliotrope.connection import Connected, CoordinatorConnection, Incoming, Lost, Received, Told
+from heliotrope.connection import Connected, CoordinatorConnection, Incoming, Lost, Received, Route, Told
 from heliotrope.errors import HelioError, explain_os_error
 from heliotrope.exchange import EncodedFragment, ExchangeState, FragmentExchange
 from heliotrope.island import state as decided
 from heliotrope.island.background import Background
-from heliotrope.island.calls import Options
-from heliotrope.island.first_model import give_model
+from heliotrope.island.calls import HostWeights, Options
+from heliotrope.island.first_model import TAKEN, Answer, give_model, send_description
 from heliotrope.island.globals import GlobalArrays
 from heliotrope.island.handing_in import HandingIn
 from heliotrope.island.hello import hello_of
@@ -42,6 +42,7 @@ T = TypeVar("T")
 
 # Longest single wait: signs of life and reports go on beside it.
 _IDLE_S = 1.0
+_MAX_FAILED_OFFERS = 5
 # The handshake of a connection that broke and was opened again is answered while the trainer computes.
 _HANDSHAKE = ("challenge", "admitted", "standing", "alive")
 
@@ -84,6 +85,9 @@ class Session:
         self._kept: tuple[Floats, ...] | None = None
         self._preparation = ""
         self._base: Path | None = None
+        # Whether the run may still take a description of its model, and how often asking has failed.
+        self._may_describe = options.describes and link.invitation is not None
+        self._failed_offers = 0
         self._host_key = ""
         # A message that came during work, and is handled after it. None: the connection is closed.
         self._left: list[Incoming | None] = []
@@ -212,7 +216,11 @@ class Session:
                 await self._dispatch(decided.Lost())
             case Told(message):
                 if message["kind"] == "refused" and message["code"] == MODEL_AWAITED:
-                    await self._give_model()
+                    if not await self._offer_description():
+                        await self._give_model()
+                    return
+                is_external = message["kind"] == "challenge" and message.get("model") == "external"
+                if is_external and await self._offer_description():
                     return
                 if message["kind"] == "welcome":
                     await self._welcomed(message)
@@ -237,6 +245,51 @@ class Session:
                 self._payloads[content["fragment"], content["version"]] = payload
         await self._dispatch(decided.Received(content))
 
+    async def _offer_description(self) -> bool:
+        """Describes its model, if it is the run's first island.
+
+        :returns: whether it connects anew; otherwise it goes on with this connection"""
+        if not self._may_describe:
+            return False
+        answer = await asyncio.to_thread(
+            send_description, self._connection.route, self._link.invitation, None
+        )
+        self._failed_offers = self._failed_offers + 1 if answer.state == "unreachable" else 0
+        # A proxy may pass on WebSockets alone.
+        if answer.state in ("settled", "unsupported") or self._failed_offers >= _MAX_FAILED_OFFERS:
+            self._may_describe = False
+            return False
+        route = self._connection.route
+        self._connection.sleep()
+        if answer.state == "open":
+            answer = await self._describe(route, answer.weights)
+        if answer.state == "taken":
+            self._say(TAKEN)
+        elif answer.state != "settled":
+            await asyncio.sleep(_IDLE_S)
+        self._connection.awaken()
+        return True
+
+    async def _describe(self, route: Route, weights: HostWeights) -> Answer:
+        """First the description alone, then with the tensors that the host lacks."""
+        file = self._options.state / "islands" / f"{self._options.name}.safetensors"
+        try:
+            file.parent.mkdir(parents=True, exist_ok=True)
+            await self._trainer.call("write_description", file, weights, ())
+            answer = await asyncio.to_thread(send_description, route, self._link.invitation, file)
+            if answer.state != "incomplete":
+                return answer
+            self._say(f"the run lacks {len(answer.missing):,} tensors of this model: they are uploaded")
+            await self._trainer.call("write_description", file, weights, answer.missing)
+            answer = await asyncio.to_thread(send_description, route, self._link.invitation, file)
+            if answer.state == "unreachable":
+                self._say("the model did not arrive: it is sent again")
+            return answer
+        except OSError as error:
+            raise explain_os_error(error, f"write {file}") from None
+        finally:
+            file.unlink(missing_ok=True)
+
     async def _give_model(self) -> None:
         """The run has no model yet, and begins with this island's."""
         route = self._connection.route
@@ -245,6 +298,8 @@ class Session:
         try:
             file.parent.mkdir(parents=True, exist_ok=True)
             self._say("the run has no model yet: it is given this one")
+            if self._options.describes:
+                self._say("its host takes no description of a model: it saves the trained parameters alone")
             await self._trainer.call("write_model", file)
             self._say(await asyncio.to_thread(give_model, route, self._link.invitation, file))
         except OSError as error:
@@ -260,6 +315,11 @@ class Session:
             raise HelioError(
                 "HELIO-4004", f"The run's manifest is wrong: {fault}.", "Report it to the host of the run."
             )
+        if self._state.prepared and fragments_in(manifest) != self._layout:
+            raise HelioError(
+                "HELIO-4006", "The run exchanges other tensors than when this island joined.", "Join again."
+            )
+        self._may_describe = False
         self._layout = fragments_in(manifest)
         self._handing_in.outbox.welcomed(welcome["beginnings"])
         self._host_key = welcome["hostKey"]

@@ -54,6 +54,7 @@ class Challenge(TypedDict):
     oldest: NotRequired[Counter]
     nonce: Annotated[str, Limits(pattern="[A-Za-z0-9_-]{22,64}")]
     run: NotRequired[Run]
+    model: NotRequired[Annotated[str, Limits(most=32)]]
 
 
 class StandingTold(Standing):

@@ -5,12 +5,11 @@ A fragment passes through rank 0 alone: each rank has its own part in memory, an
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import numpy as np
 import torch
-from torch import nn
 
 from heliotrope.errors import HelioError
 from heliotrope.island.shared import Floats
@@ -23,7 +22,7 @@ from heliotrope.torch.ranks import Ranks
 class ModelFragments:
     def __init__(
         self,
-        named: dict[str, nn.Parameter],
+        named: Mapping[str, torch.Tensor],
         fragments: Sequence[Fragment],
         ranks: Ranks,
         copies: BackgroundCopies | None = None,
@@ -32,6 +31,9 @@ class ModelFragments:
         self._named = named
         self._ranks = ranks
         self._copies = copies
+        self._statistics = {
+            each.name for fragment in fragments for each in fragment.tensors if each.statistic
+        }
         mine = [[part_of(named[tensor.name]) for tensor in fragment.tensors] for fragment in fragments]
         # By rank, fragment and tensor.
         self._parts: list[list[list[Part]]] = ranks.gathered(mine)
@@ -89,10 +91,14 @@ class ModelFragments:
     def write(
         self, new: dict[str, torch.Tensor], share: float, moved_from: dict[str, torch.Tensor] | None
     ) -> None:
-        """θ ← share · θ + (1 − share) · global, or θ ← global + (θ − moved_from)."""
+        """θ ← share · θ + (1 − share) · global, or θ ← global + (θ − moved_from).
+
+        Statistics are replaced: a difference added to a variance could make it negative."""
         for name, part in new.items():
             local = local_of(self._named[name])
-            if moved_from is not None:
+            if name in self._statistics:
+                local.copy_(part)
+            elif moved_from is not None:
                 local.sub_(moved_from[name]).add_(part)
             elif share == 0:
                 local.copy_(part)

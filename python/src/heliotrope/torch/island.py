@@ -19,7 +19,8 @@ from heliotrope.island.calls import Options, Work
 from heliotrope.island.naming import IslandName, state_folder
 from heliotrope.island.process import ExchangeProcess
 from heliotrope.torch.loop import Loop
-from heliotrope.torch.parameters import require_no_statistics, trained_parameters
+from heliotrope.torch.model_state import ModelState
+from heliotrope.torch.parameters import trained_parameters
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.tokens import TokenCounter
 from heliotrope.torch.user_loop import Measure, State, UserLoop
@@ -42,6 +43,9 @@ def join(
     patience_s: float = 3600.0,
     step_timeout_s: float = 1800.0,
     local_statistics: bool = False,
+    trainable_later: Sequence[str] = (),
+    merged_buffers: Sequence[str] = (),
+    local_buffers: Sequence[str] = (),
     quiet: bool = False,
 ) -> Island:
     """Makes a training loop an island of a run, as a context around it::
@@ -71,17 +75,27 @@ def join(
     :param state: folder of its key and receipts; default: HELIOTROPE_STATE, or a folder of the user's
     :param patience_s: how long to look for a coordinator that does not answer (any more)
     :param step_timeout_s: how long a step may take, on every rank; then the island gives up
-    :param local_statistics: keeps statistics of batch norms on this island
+    :param local_statistics: keeps running statistics of batch norms on this island; by default they are
+        averaged over the islands
+    :param trainable_later: parameters that are frozen now and will be trained, so that they are exchanged
+        from the start. Each entry is a name, a module's name, or a pattern with `*`
+    :param merged_buffers: other buffers that training changes, to be averaged over the islands
+    :param local_buffers: buffers that may differ between islands; the result has their initial values
     :raises HelioError: with what was wrong, and what to do
     """
     invitation = link or os.environ.get("HELIOTROPE_INVITATION")
     if not invitation:
         return Island(None)
     explain_errors()
-    if not local_statistics:
-        require_no_statistics(model)
     optimizers = _plain_optimizers(optimizer)
-    named = trained_parameters(model, optimizers)
+    named = trained_parameters(model, optimizers, trainable_later)
+    model_state = ModelState(
+        model,
+        named,
+        local_statistics=local_statistics,
+        merged_buffers=merged_buffers,
+        local_buffers=local_buffers,
+    )
     ranks = Ranks(step_timeout_s)
     device = next(iter(named.values())).device.type
     folder = state_folder(state)
@@ -99,8 +113,9 @@ def join(
         step_timeout_s=step_timeout_s,
         site=None if site is None else Path(site),
         quiet=quiet,
+        describes=True,
     )
-    loop = UserLoop(model, named, optimizers, ranks, evaluate)
+    loop = UserLoop(model, named, optimizers, ranks, evaluate, model_state)
     return Island(Parts(options, island, loop, ranks, TokenCounter(model, tokens), optimizers))
 
 

@@ -13,7 +13,7 @@ from torch import nn
 
 from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
-from heliotrope.island.calls import Evaluation
+from heliotrope.island.calls import Evaluation, HostWeights
 from heliotrope.island.clocks import Clock
 from heliotrope.island.shared import Floats
 from heliotrope.torch.copies import BackgroundCopies
@@ -63,12 +63,17 @@ class Loop(ABC):
         self._tell("write_model", None)
         self._write_model(file)
 
+    def write_description(self, file: Path, weights: HostWeights, names: tuple[str, ...]) -> None:
+        self._tell("write_description", None, weights, names)
+        self._write_description(file, weights, names)
+
     def prepare(self, assignment: Assignment) -> None:
         self._tell("prepare", assignment)
         self._prepare(assignment)
 
     def read(self, fragment: int, into: Floats) -> bool:
         self._tell("read", fragment)
+        self._before_read()
         return self._of_model.read(fragment, into)
 
     def take(self, fragment: int, parameters: Floats, share: float, moved_from: Floats | None) -> None:
@@ -103,8 +108,8 @@ class Loop(ABC):
     # What each rank does of it.
 
     @abstractmethod
-    def _opened(self, assignment: Assignment) -> tuple[nn.Module, dict[str, nn.Parameter]]:
-        """The model, and what of it is trained, by name."""
+    def _opened(self, assignment: Assignment) -> tuple[nn.Module, Mapping[str, torch.Tensor]]:
+        """The model, and what of it is exchanged, by name."""
 
     @abstractmethod
     def _own_parameters(self) -> dict[str, nn.Parameter]:
@@ -122,6 +127,13 @@ class Loop(ABC):
     def _write_model(self, file: Path | None) -> None:
         write_model(self._own_parameters(), self._ranks, file)
 
+    def _write_description(self, file: Path | None, weights: HostWeights, names: tuple[str, ...]) -> None:
+        """Only a loop with a model of its own is asked (`Options.describes`)."""
+        raise NotImplementedError
+
+    def _before_read(self) -> None:  # noqa: B027
+        """:raises HelioError: when an update of this island would not be one of the run's model"""
+
     def _prepare(self, assignment: Assignment) -> None:
         def open_model() -> None:
             self._model, self._named = self._opened(assignment)
@@ -132,6 +144,7 @@ class Loop(ABC):
         self._count = len(assignment.fragments)
 
     def _read(self, fragment: int) -> None:
+        self._before_read()
         self._of_model.read(fragment, None)
 
     def _take(

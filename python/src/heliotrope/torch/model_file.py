@@ -1,54 +1,93 @@
-"""Writes what is trained into a safetensors file, tensor by tensor: the model may fill half of the memory."""
+"""Writes a model into a safetensors file, tensor by tensor: the model may fill half of the memory."""
 
 from __future__ import annotations
 
 import json
 import math
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
 import numpy as np
-from torch import nn
+import torch
 
-from heliotrope.errors import explain_os_error
+from heliotrope.errors import HelioError, explain_os_error
 from heliotrope.protocol.manifest import Fragment, Tensor
+from heliotrope.torch.description import Saved
 from heliotrope.torch.fragments import ModelFragments
+from heliotrope.torch.model_state import bytes_of
 from heliotrope.torch.ranks import Ranks
 
+# PyTorch's types by their names in the safetensors format.
+_TYPES = {
+    **{f"float{bits}": f"F{bits}" for bits in (16, 32, 64)},
+    **{f"int{bits}": f"I{bits}" for bits in (8, 16, 32, 64)},
+    **{f"uint{bits}": f"U{bits}" for bits in (8, 16, 32, 64)},
+    **{"bfloat16": "BF16", "bool": "BOOL", "complex64": "C64"},
+    **{"float8_e4m3fn": "F8_E4M3", "float8_e5m2": "F8_E5M2", "float8_e8m0fnu": "F8_E8M0"},
+}
 
-def write_model(named: dict[str, nn.Parameter], ranks: Ranks, file: Path | None) -> None:
-    """All ranks call it, as each may have parts of a parameter; rank 0 names the file.
+_Entry = tuple[str, torch.dtype, tuple[int, ...]]
+
+
+def write_model(named: Mapping[str, torch.Tensor], ranks: Ranks, file: Path | None) -> None:
+    """The trained parameters alone, for a host that takes no description.
+
+    All ranks call it, as each may have parts of a parameter; rank 0 names the file.
 
     :param named: parameters of 32 bits
     :raises HelioError: HELIO-3002 … when the disk does not take it
     """
     tensors = [Tensor(name, tuple(each.shape), "other", i, 0) for i, (name, each) in enumerate(named.items())]
     model = ModelFragments(named, [Fragment(each.elements, (each,)) for each in tensors], ranks)
-    if file is None:
-        for number in range(len(tensors)):
-            model.read(number, None)
-        return
-    header: dict[str, object] = {}
+
+    def read(number: int) -> memoryview:
+        numbers = np.empty(0 if file is None else tensors[number].elements, np.float32)
+        model.read(number, None if file is None else numbers)
+        return numbers.data
+
+    entries = [(tensor.name, torch.float32, tensor.shape) for tensor in tensors]
+    _write(file, entries, map(read, range(len(tensors))), {})
+
+
+def write_described(description: str, tensors: Sequence[Saved], file: Path | None) -> None:
+    """A model's description, and some of its tensors. Called as :func:`write_model` is.
+
+    :raises HelioError: also HELIO-2003 for a type that safetensors does not have"""
+    entries = [(each.name, each.tensor.dtype, each.shape) for each in tensors]
+    _write(file, entries, (bytes_of(each.values()) for each in tensors), {"heliotrope": description})
+
+
+def _write(
+    file: Path | None, entries: Sequence[_Entry], contents: Iterable[memoryview], metadata: Mapping[str, str]
+) -> None:
+    header: dict[str, object] = {"__metadata__": metadata} if metadata else {}
     end = 0
-    for tensor in tensors:
-        begin, end = end, end + 4 * math.prod(tensor.shape)
-        header[tensor.name] = {"dtype": "F32", "shape": tensor.shape, "data_offsets": [begin, end]}
+    for name, dtype, shape in entries:
+        kind = _TYPES.get(str(dtype).removeprefix("torch."))
+        if kind is None:
+            raise HelioError(
+                "HELIO-2003",
+                f"{name} is of type {dtype}, which safetensors cannot store.",
+                "Convert it, or register it as a buffer with persistent=False.",
+            )
+        begin, end = end, end + dtype.itemsize * math.prod(shape)
+        header[name] = {"dtype": kind, "shape": shape, "data_offsets": [begin, end]}
     text = json.dumps(header).encode()
     text += b" " * (-len(text) % 8)
     error: OSError | None = None
     with ExitStack() as opened:
         try:
-            written = opened.enter_context(file.open("wb"))
-            written.write(len(text).to_bytes(8, "little") + text)
+            if file is not None:
+                written = opened.enter_context(file.open("wb"))
+                written.write(len(text).to_bytes(8, "little") + text)
         except OSError as raised:
             error = raised
-        for number, tensor in enumerate(tensors):
-            numbers = np.empty(tensor.elements, np.float32)
-            # Also when the disk is full: the other ranks send on, and are told in the end.
-            model.read(number, numbers)
+        # Also when the disk is full: the other ranks send on, and are told in the end.
+        for content in contents:
             try:
-                if error is None:
-                    written.write(numbers.data)
+                if file is not None and error is None:
+                    written.write(content)
             except OSError as raised:
                 error = raised
     if error is not None:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any, cast
 
 import torch
@@ -17,37 +18,50 @@ if TYPE_CHECKING:
 
 # What wrappers put into names: torch.compile, activation checkpointing, FSDP1, PEFT.
 _WRAPPERS = ("_orig_mod.", "_checkpoint_wrapped_module.", "_fsdp_wrapped_module.")
-_PEFT_PREFIX = "base_model.model."
+PEFT_PREFIX = "base_model.model."
 _PEFT_ADAPTER = ".default."
-_DDP_PREFIX = "module."
 
 # As many names as a sentence has room for.
 _MOST_NAMED = 3
 
 
-def plain_name(name: str) -> str:
-    """A parameter's name in the model itself, whatever it is wrapped in."""
+def without_wrappers(name: str) -> str:
     for wrapper in _WRAPPERS:
         name = name.replace(wrapper, "")
-    return name.removeprefix(_PEFT_PREFIX).replace(_PEFT_ADAPTER, ".")
+    return name
+
+
+def plain_name(name: str) -> str:
+    """A parameter's name in the model itself, whatever it is wrapped in."""
+    return without_wrappers(name).removeprefix(PEFT_PREFIX).replace(_PEFT_ADAPTER, ".")
+
+
+def unwrapped(model: nn.Module) -> nn.Module:
+    """The model inside DDP and torch.compile, in whichever order they wrap it."""
+    if isinstance(model, nn.parallel.DistributedDataParallel | nn.DataParallel):
+        return unwrapped(model.module)
+    compiled = model._modules.get("_orig_mod")
+    return model if compiled is None else unwrapped(compiled)
 
 
 def trained_parameters(
-    model: nn.Module, optimizers: Sequence[torch.optim.Optimizer]
+    model: nn.Module, optimizers: Sequence[torch.optim.Optimizer], trainable_later: Sequence[str] = ()
 ) -> dict[str, nn.Parameter]:
     """What the optimizers train of a model, by its plain names. A tensor that two layers share is there once.
 
-    :raises HelioError: HELIO-2003 for what cannot be an island: other parameters, too few bits, buffers that
-        are trained
+    :param trainable_later: patterns of frozen parameters that count as trained
+    :raises HelioError: HELIO-2003 for what cannot be an island: other parameters, too few bits
     """
-    inner = model.module if isinstance(model, nn.parallel.DistributedDataParallel) else model
+    inner = unwrapped(model)
     reshard(inner)
-    named = {plain_name(name): p for name, p in inner.named_parameters() if p.requires_grad}
+    every = {plain_name(name): p for name, p in inner.named_parameters()}
+    later = matching(trainable_later, every, "parameter")
+    named = {name: p for name, p in every.items() if p.requires_grad or name in later}
     if not named:
         raise HelioError(
             "HELIO-2003", "The model has no parameter that is trained.", "Set requires_grad before joining."
         )
-    _require_same(named, optimizers)
+    _require_same({name: p for name, p in named.items() if name not in later}, optimizers)
     for name, parameter in named.items():
         if parameter.dtype != torch.float32:
             dtype = str(parameter.dtype).removeprefix("torch.")
@@ -60,18 +74,38 @@ def trained_parameters(
     return named
 
 
-def require_no_statistics(model: nn.Module) -> None:
-    """Batch norm's statistics are no parameters: they would stay on this island, and the run's model would
-    lack them."""
-    for name, module in model.named_modules():
-        if isinstance(module, nn.modules.batchnorm._BatchNorm) and module.track_running_stats:
+def matching(patterns: Sequence[str], names: Mapping[str, object], kind: str) -> set[str]:
+    """:raises HelioError: HELIO-2003 for a pattern that matches no name"""
+    found: set[str] = set()
+    for pattern in [patterns] if isinstance(patterns, str) else patterns:
+        matched = {name for name in names if fnmatchcase(name, pattern) or name.startswith(f"{pattern}.")}
+        if not matched:
             raise HelioError(
                 "HELIO-2003",
-                f"{plain_name(name)} is a batch norm, whose statistics are not exchanged: "
-                "the run's model would lack them.",
-                "Use a layer or group norm; or join with local_statistics=True, "
-                "and set them anew on the saved model.",
+                f"No {kind} of the model matches {pattern!r}.",
+                f"Correct the pattern. The model has {listed(list(names)) or 'none'}.",
             )
+        found |= matched
+    return found
+
+
+def require_no_statistics(model: nn.Module) -> None:
+    """For runs that do not merge running statistics.
+
+    :raises HelioError: HELIO-2003 when the model has a batch norm that keeps some"""
+    for name, module in model.named_modules():
+        if isinstance(module, nn.modules.batchnorm._BatchNorm) and module.track_running_stats:
+            raise statistics_not_merged(f"{plain_name(name)} is a batch norm, whose statistics")
+
+
+def statistics_not_merged(subject: str) -> HelioError:
+    return HelioError(
+        "HELIO-2003",
+        f"{subject} this run does not merge: the run's model would lack them. Its host or its first island "
+        "has an earlier version of Heliotrope, or joined with other options.",
+        "Update both and begin a new run; or join with local_statistics=True (or local_buffers), and compute "
+        "the statistics anew on the saved model.",
+    )
 
 
 def _require_same(named: dict[str, nn.Parameter], optimizers: Sequence[torch.optim.Optimizer]) -> None:
@@ -80,13 +114,13 @@ def _require_same(named: dict[str, nn.Parameter], optimizers: Sequence[torch.opt
     if missing:
         raise HelioError(
             "HELIO-2003",
-            f"No optimizer that was given trains {_listed(missing)}.",
+            f"No optimizer that was given trains {listed(missing)}.",
             "Give all optimizers, made from this model's parameters after it was wrapped; "
             "freeze what is not trained (requires_grad_(False)).",
         )
 
 
-def require_manifest(named: dict[str, nn.Parameter], fragments: Iterable[Fragment]) -> None:
+def require_manifest(named: Mapping[str, torch.Tensor], fragments: Iterable[Fragment]) -> None:
     """What is exchanged has to be what is trained here; in which order is the run's affair.
 
     :raises HelioError: HELIO-4006, naming the first tensor that differs
@@ -107,7 +141,7 @@ def _is(shape: tuple[int, ...] | None) -> str:
     return "is missing" if shape is None else f"is {' × '.join(map(str, shape)) or 'a single number'}"
 
 
-def _listed(names: Sequence[str]) -> str:
+def listed(names: Sequence[str]) -> str:
     more = len(names) - _MOST_NAMED
     return ", ".join(names[:_MOST_NAMED]) + (f" and {more} more" if more > 0 else "")
 
@@ -150,6 +184,12 @@ def local_of(parameter: torch.Tensor) -> torch.Tensor:
     sharded = _as_sharded(parameter)
     detached = parameter.detach()
     return detached if sharded is None else cast(Any, detached).to_local()
+
+
+def whole_of(tensor: torch.Tensor) -> torch.Tensor:
+    """All of a tensor. All ranks call it together, as each may have a part."""
+    detached = tensor.detach()
+    return detached if _as_sharded(tensor) is None else cast(Any, detached).full_tensor()
 
 
 def _as_sharded(parameter: torch.Tensor) -> DTensor | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -12,10 +13,14 @@ from torch.utils.hooks import RemovableHandle
 
 from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
-from heliotrope.island.calls import Evaluation
+from heliotrope.island.calls import Evaluation, HostWeights
 from heliotrope.island.clocks import Clock
 from heliotrope.island.shared import Floats
+from heliotrope.torch.description import Saved, describe
 from heliotrope.torch.loop import Loop
+from heliotrope.torch.model_checks import require_model_of_run
+from heliotrope.torch.model_file import write_described
+from heliotrope.torch.model_state import ModelState
 from heliotrope.torch.parameters import local_of
 from heliotrope.torch.ranks import Ranks
 
@@ -33,9 +38,15 @@ class UserLoop(Loop):
         optimizers: Sequence[torch.optim.Optimizer],
         ranks: Ranks,
         measure: Measure | None,
+        state: ModelState | None = None,
     ) -> None:
         super().__init__(ranks)
         self._given = model, named
+        self._state = state or ModelState(model, named)
+        self._description: tuple[str, list[Saved]] | None = None
+        # Parameters and statistics, by the run's names: the model's own after this prefix.
+        self._exchanged: dict[str, torch.Tensor] = {}
+        self._prefix = ""
         self._optimizers = optimizers
         # Where the run asks for FedProx (Li et al. 2020): global parameters that each step is pulled towards.
         self._pull = 0.0
@@ -68,21 +79,44 @@ class UserLoop(Loop):
         clocks = tuple(Clock(**clock) for clock in state["clocks"])
         return clocks if tuple(clock.version for clock in clocks) == versions else None
 
-    def _opened(self, assignment: Assignment) -> tuple[nn.Module, dict[str, nn.Parameter]]:
-        model, named = self._given
-        if assignment.job["model"].get("lora") is not None and not any("lora_" in name for name in named):
-            raise HelioError(
-                "HELIO-4006",
-                "The run trains adapters (LoRA), and the model here has none.",
-                "Add them with peft.get_peft_model, with the rank and targets of the run file.",
-            )
+    def _write_description(self, file: Path | None, weights: HostWeights, names: tuple[str, ...]) -> None:
+        if self._description is None or not names:
+            self._description = describe(self._state, weights.are_named, weights.config)
+        text, tensors = self._description
+        wanted = set(names)
+        write_described(text, [each for each in tensors if each.name in wanted], file)
+
+    def _opened(self, assignment: Assignment) -> tuple[nn.Module, Mapping[str, torch.Tensor]]:
+        self._description = None
+        self._prefix = require_model_of_run(self._state, assignment)
+        self._state.watch()
+        self._find_exchanged()
         self._run = assignment.run
         self._pull = assignment.job["outer"].get("proximal", 0.0)
         if self._pull > 0:
             self._hooks = [each.register_step_pre_hook(self._pull_back) for each in self._optimizers]
-        return model, named
+        return self._given[0], self._exchanged
+
+    def _find_exchanged(self) -> None:
+        """Before each use, as a module may have replaced a buffer."""
+        state = self._state
+        if self._exchanged and not state.statistics:
+            return
+        tensors = state.tensors()
+        self._exchanged |= {
+            self._prefix + name: tensors[name] for name in (*state.trained, *state.statistics)
+        }
+
+    def _before_read(self) -> None:
+        self._ranks.together(self._state.require_unchanged)
+        self._find_exchanged()
+
+    def _evaluate(self, *arguments: Any) -> Evaluation:
+        self._find_exchanged()
+        return super()._evaluate(*arguments)
 
     def _take(self, *arguments: Any) -> dict[str, torch.Tensor]:
+        self._find_exchanged()
         new = super()._take(*arguments)
         if self._pull > 0:
             self._anchors |= {name: part.clone() for name, part in new.items()}
@@ -92,7 +126,7 @@ class UserLoop(Loop):
     def _pull_back(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
         mine = {id(p) for group in optimizer.param_groups for p in group["params"]}
         for name, anchor in self._anchors.items():
-            parameter = self._given[1][name]
+            parameter = self._exchanged[name]
             if id(parameter) in mine and parameter.grad is not None:
                 local_of(parameter.grad).add_(local_of(parameter) - anchor, alpha=self._pull)
 

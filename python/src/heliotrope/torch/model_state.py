@@ -1,0 +1,232 @@
+"""Sorts a model's tensors by what a run does with them, and checks that the frozen ones stay as they are."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cached_property
+from typing import Any
+
+import torch
+from torch import nn
+
+from heliotrope.errors import HelioError
+from heliotrope.fingerprint import ADAPTER_SCALING, Fingerprint
+from heliotrope.protocol.manifest import Statistic
+from heliotrope.torch.parameters import listed, local_of, matching, plain_name, reshard, unwrapped, whole_of
+
+# Types that the host reads as float32.
+FLOATS = (torch.float32, torch.float16, torch.bfloat16, torch.float64)
+# PEFT keeps the layer that `modules_to_save` replaces, and does not compute with it.
+REPLACED_BY_PEFT = ".original_module."
+
+_NORM_STATISTICS: Mapping[str, Statistic] = {"running_mean": "mean", "running_var": "variance"}
+# Attributes of layers that change their function and no shape.
+_LAYER_SETTINGS = (
+    *("eps", "variance_epsilon", "stride", "padding", "dilation"),
+    *("num_heads", "negative_slope", "approximate"),
+)
+# Keys of a config that concern only training, generation or saving.
+_NOT_OF_THE_FUNCTION = re.compile(
+    r"^_|^output_|drop|_token_ids?$|^initializer_|^(torch_)?dtype$|^transformers_version$|^use_cache$"
+    r"|^architectures$|^problem_type$|^return_dict$|^gradient_checkpointing$|^quantization_config$"
+)
+
+
+class ModelState:
+    """Each tensor is trained, a statistic (merged by its mean), local (may differ between islands) or frozen.
+
+    Under torchrun all ranks use it together.
+    """
+
+    def __init__(
+        self,
+        model: nn.Module,
+        trained: Mapping[str, torch.Tensor],
+        *,
+        local_statistics: bool = False,
+        merged_buffers: Sequence[str] = (),
+        local_buffers: Sequence[str] = (),
+    ) -> None:
+        """:raises HelioError: HELIO-2003 for an unmatched pattern, or a buffer that cannot be merged"""
+        self.model = unwrapped(model)
+        self.trained = trained
+        self.statistics: dict[str, Statistic] = {}
+        self.local: set[str] = set()
+        # Buffers that `state_dict` leaves out.
+        self._unsaved: set[str] = set()
+        buffers = {plain_name(name): (name, buffer) for name, buffer in self.model.named_buffers()}
+        merged, local = (
+            matching(merged_buffers, buffers, "buffer"),
+            matching(local_buffers, buffers, "buffer"),
+        )
+        for name, (path, buffer) in buffers.items():
+            owner, _, attribute = path.rpartition(".")
+            module = self.model.get_submodule(owner)
+            is_saved = attribute not in module._non_persistent_buffers_set
+            statistic = _NORM_STATISTICS.get(attribute) if is_saved else None
+            if not is_saved:
+                self._unsaved.add(name)
+            if name in local or attribute == "num_batches_tracked" or (statistic and local_statistics):
+                self.local.add(name)
+            elif (statistic or name in merged) and buffer.dtype == torch.float32 and buffer.numel() > 0:
+                self.statistics[name] = statistic or "mean"
+            elif name in merged:
+                raise HelioError(
+                    "HELIO-2003",
+                    f"{name} is in merged_buffers, and is empty or not float32.",
+                    "Keep it in float32, or name it in local_buffers.",
+                )
+        # Of this rank's part of each frozen tensor: a quick checksum, and the hash that decides.
+        self._watched: dict[str, tuple[int, str]] = {}
+        self._scaling: dict[str, Any] = {}
+
+    def tensors(self) -> dict[str, torch.Tensor]:
+        """All parameters and buffers as they are now: a module may replace a buffer with a new tensor."""
+        reshard(self.model)
+        every = (*self.model.named_parameters(), *self.model.named_buffers())
+        return {plain_name(name): tensor for name, tensor in every}
+
+    def frozen(self) -> dict[str, torch.Tensor]:
+        others = {*self.trained, *self.statistics, *self.local, *self._unsaved}
+        return {
+            name: tensor
+            for name, tensor in self.tensors().items()
+            if name not in others and REPLACED_BY_PEFT not in f".{name}" and not tensor.is_meta
+        }
+
+    @cached_property
+    def fingerprint(self) -> Fingerprint:
+        hashes = {name: sha256_of(whole_of(tensor)) for name, tensor in self.frozen().items()}
+        sketches = {
+            name: _sketch(whole_of(tensor))
+            for name, tensor in self.tensors().items()
+            if not isinstance(tensor, nn.Parameter)
+            and tensor.dtype in FLOATS
+            and not tensor.is_meta
+            and (name in hashes or name in self._unsaved - self.local - self.statistics.keys())
+        }
+        return Fingerprint(hashes, sketches, self.adapter_scaling() | dict(self._settings()))
+
+    def adapter_scaling(self) -> dict[str, float]:
+        """What each PEFT layer multiplies its adapter with."""
+        found = {}
+        for name, module in self.model.named_modules():
+            scaling = vars(module).get("scaling")
+            if isinstance(scaling, dict) and hasattr(module, "active_adapters"):
+                active = [float(scaling[each]) for each in module.active_adapters if each in scaling]  # type: ignore[union-attr]
+                for number, value in enumerate(active):
+                    which = f" (adapter {number + 1})" if number else ""
+                    found[f"{ADAPTER_SCALING} of {_layer(name)}{which}"] = value
+        return found
+
+    def configs(self) -> Iterator[dict[str, Any]]:
+        """Those of the `transformers` models in it, the outermost first."""
+        seen = set()
+        for module in self.model.modules():
+            config = vars(module).get("config")
+            if hasattr(config, "model_type") and hasattr(config, "to_dict") and id(config) not in seen:
+                seen.add(id(config))
+                yield config.to_dict()  # type: ignore[union-attr]
+
+    def _settings(self) -> Iterator[tuple[str, Any]]:
+        yield from _flattened("setting ", next(self.configs(), {}))
+        for name, module in self.model.named_modules():
+            if type(module).__module__ == nn.modules.activation.__name__:
+                yield f"type of {_layer(name)}", type(module).__name__
+            for attribute in _LAYER_SETTINGS:
+                value = vars(module).get(attribute)
+                if isinstance(value, int | float | str | tuple):
+                    yield f"{attribute} of {_layer(name)}", value
+
+    def watch(self) -> None:
+        """Remembers the frozen tensors and the adapter scaling, for :meth:`require_unchanged`."""
+        self._scaling = self.adapter_scaling()
+        frozen = self.frozen()
+        for (name, tensor), checksum in zip(frozen.items(), _checksums(frozen), strict=True):
+            is_whole = local_of(tensor).shape == tensor.shape and "fingerprint" in vars(self)
+            digest = self.fingerprint.hashes[name] if is_whole else sha256_of(local_of(tensor))
+            self._watched[name] = checksum, digest
+
+    def require_unchanged(self) -> None:
+        """Reads each frozen tensor once on its device, which costs less than a forward pass.
+
+        :raises HelioError: HELIO-2003 when the loop has changed what the run's result would lack"""
+        frozen, changed = self.frozen(), []
+        for (name, tensor), checksum in zip(frozen.items(), _checksums(frozen), strict=True):
+            before, digest = self._watched.get(name, (None, None))
+            # A tensor that was only cast to a wider type is still the same.
+            if checksum != before and sha256_of(local_of(tensor)) == digest:
+                self._watched[name] = checksum, digest
+            elif checksum != before:
+                changed.append(name)
+        if parameters := [name for name in changed if isinstance(frozen[name], nn.Parameter)]:
+            raise HelioError(
+                "HELIO-2003",
+                f"{listed(parameters)} changed after this island joined, and only parameters that were "
+                "trainable then are exchanged: the run's model would lack the change.",
+                f'Name them when you join, on every island of a new run: trainable_later=["{parameters[0]}", '
+                "…], where * matches any text.",
+            )
+        if changed:
+            raise HelioError(
+                "HELIO-2003",
+                f"The loop changes the buffer {listed(changed)}, which is not exchanged: the run's model "
+                "would lack the change.",
+                f'In a new run, join with merged_buffers=["{changed[0]}", …] to average it over the islands, '
+                "or with local_buffers=[…] where the model's outputs do not depend on it.",
+            )
+        for name, value in self.adapter_scaling().items():
+            if value != self._scaling.get(name):
+                raise HelioError(
+                    "HELIO-2003",
+                    f"The {name} changed to {value:g} after this island joined.",
+                    "Set it before joining, and keep it: the run saves one adapter_config.json.",
+                )
+
+
+def bytes_of(tensor: torch.Tensor) -> memoryview:
+    flat = tensor.detach().cpu().contiguous().reshape(-1)
+    return flat.view(torch.uint8).numpy().data if flat.numel() > 0 else memoryview(b"")
+
+
+def sha256_of(tensor: torch.Tensor) -> str:
+    """As the host computes it: floats as float32, so that a file in half precision matches its model."""
+    tensor = tensor.detach()
+    return hashlib.sha256(bytes_of(tensor.cpu().float() if tensor.dtype in FLOATS else tensor)).hexdigest()
+
+
+def _checksums(tensors: Mapping[str, torch.Tensor]) -> list[int]:
+    """Sums of the bit patterns as integers, which wrap around and so lose no small change to rounding."""
+    sums = []
+    for tensor in tensors.values():
+        flat = local_of(tensor).reshape(-1)
+        kind = {1: torch.uint8, 2: torch.int16, 4: torch.int32}.get(flat.element_size(), torch.int64)
+        bits = flat.contiguous().view(kind) if flat.numel() > 0 else flat.new_zeros(1, dtype=kind)
+        # Four bytes at a time where possible: a sum of one or two bytes would often collide.
+        if bits.element_size() < 4 and (bits.nbytes % 4, bits.storage_offset() % 4) == (0, 0):
+            bits = bits.view(torch.int32)
+        sums.append(bits.sum(dtype=bits.dtype if bits.element_size() >= 4 else torch.int64))
+    return [int(each) for each in sums]
+
+
+def _sketch(buffer: torch.Tensor) -> list[float]:
+    # Masks hold infinities.
+    values = buffer.detach().cpu().double().reshape(-1).nan_to_num(0.0, 1e30, -1e30)
+    direction = torch.arange(values.numel(), dtype=torch.float64, device="cpu").square().cos()
+    return [values.numel(), float(values.norm()), float(values @ direction)]
+
+
+def _layer(name: str) -> str:
+    return plain_name(f"{name}.").removesuffix(".") or "the model"
+
+
+def _flattened(prefix: str, config: Mapping[Any, Any]) -> Iterator[tuple[str, Any]]:
+    for key, value in config.items():
+        if _NOT_OF_THE_FUNCTION.search(str(key)):
+            continue
+        if isinstance(value, Mapping):
+            yield from _flattened(f"{prefix}{key}.", value)
+        else:
+            yield f"{prefix}{key}", value

@@ -4,6 +4,6 @@
  */
 import { preparePython } from './python.mjs';
 
-const python = preparePython('[torch,hf,lightning]', ['peft']);
+const python = preparePython('[torch,hf,lightning]', ['peft', 'timm']);
 if (python === undefined) process.exitCode = 1;
 else process.stdout.write(`PyTorch is in ${python}\n`);

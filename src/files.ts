@@ -2,15 +2,17 @@ import {
   closeSync,
   existsSync,
   fsyncSync,
+  lstatSync,
   mkdirSync,
   openSync,
+  readlinkSync,
   renameSync,
   rmSync,
   statSync,
   writeSync,
 } from 'node:fs';
 import path from 'node:path';
-import { explainSystemError } from './errors.ts';
+import { explainSystemError, HelioError } from './errors.ts';
 
 /**
  * Makes a folder and those above it. (Node's own recursive mkdir reports a read-only disk as ENOENT, and never
@@ -45,6 +47,14 @@ export const bytesOf = (file: string): number => statSync(file, { throwIfNoEntry
 /** Most bytes of one call: the system takes less than 2 GiB, and smaller ones cost nothing. */
 const WRITE_BYTES = 2 ** 26;
 
+/** A rename would replace a device, a pipe or a link such as `/dev/stdout` with a regular file, for every program. */
+function requireReplaceable(file: string): void {
+  const found = lstatSync(file, { throwIfNoEntry: false });
+  if (found === undefined || found.isFile() || found.isDirectory()) return;
+  if (found.isSymbolicLink() && !/^(\/dev\/|\/proc\/|fd\/)/.test(readlinkSync(file))) return;
+  throw new HelioError('HELIO-3004', `${file} is a device or a pipe, not a regular file.`, 'Name a file to write.');
+}
+
 /**
  * Writes a file whole or not at all: to a temporary name beside it, synced, then renamed.
  *
@@ -63,6 +73,7 @@ export function writeWhole(file: string, content: string | Uint8Array, mode?: nu
 export function writePieces(file: string, pieces: Iterable<Uint8Array>, mode = 0o666): void {
   const temporary = `${file}.${process.pid}.tmp`;
   try {
+    requireReplaceable(file);
     makeFolder(path.dirname(file));
     const descriptor = openSync(temporary, 'w', mode);
     try {

@@ -1,12 +1,30 @@
-import { spawn } from 'node:child_process';
-import { existsSync, mkdtempSync, writeFileSync } from 'node:fs';
+import { execFileSync, spawn } from 'node:child_process';
+import { existsSync, lstatSync, mkdtempSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { makeFolder } from '../src/files.ts';
+import { makeFolder, writeWhole } from '../src/files.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-files-'));
 const FILES = path.resolve(import.meta.dirname, '../src/files.ts');
+
+describe.skipIf(process.platform === 'win32')('writing a file', () => {
+  it('does not replace a pipe, or a link such as /dev/stdout', () => {
+    const [pipe, link] = [path.join(folder, 'pipe'), path.join(folder, 'stdout')];
+    execFileSync('mkfifo', [pipe]);
+    symlinkSync('/proc/self/fd/1', link);
+    for (const file of [pipe, link]) expect(() => writeWhole(file, 'text')).toThrow(/is a device or a pipe/);
+    expect([lstatSync(pipe).isFIFO(), lstatSync(link).isSymbolicLink()]).toEqual([true, true]);
+  });
+
+  it('replaces any other link, and leaves its target alone', () => {
+    const [target, link] = [path.join(folder, 'target'), path.join(folder, 'link')];
+    writeFileSync(target, 'kept');
+    symlinkSync(target, link);
+    writeWhole(link, 'new');
+    expect([readFileSync(target, 'utf8'), readFileSync(link, 'utf8')]).toEqual(['kept', 'new']);
+  });
+});
 
 describe('making folders', () => {
   it('makes those above, and takes one that is there', () => {

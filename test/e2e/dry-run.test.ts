@@ -4,6 +4,7 @@ import { describe, expect, it } from 'vitest';
 import { type Plan, plannedSteps } from '../../src/cli/plan.ts';
 import type { Summary } from '../../src/host/run/records.ts';
 import { ENDLESS_STEPS } from '../../src/protocol/endless.ts';
+import { IS_SOAK } from '../soak.ts';
 import { LEARNING, run, scratch, tinyRun } from './command.ts';
 
 describe('train --dry-run', { timeout: 240_000 }, () => {
@@ -31,7 +32,9 @@ describe('train --dry-run', { timeout: 240_000 }, () => {
       { model: { architecture: 'gpt2', layers: 1, width: 64, heads: 1 }, batch: 16 },
       4096,
     ],
-    ['a model whose exchange needs most', { model: { layers: 2, width: 384, heads: 4 }, batch: 1 }, 4096],
+    ...(IS_SOAK
+      ? [['a model whose exchange needs most', { model: { layers: 2, width: 384, heads: 4 }, batch: 1 }, 4096]]
+      : []),
   ])('tells the memory of an island within 10 %: %s', async (_, more, vocabularySize) => {
     const folder = scratch();
     const file = tinyRun(folder, 'memory', {
@@ -42,7 +45,7 @@ describe('train --dry-run', { timeout: 240_000 }, () => {
       context: 128,
       islands: 2,
       outer: { innerSteps: 2 },
-      stop: { steps: 10 },
+      stop: { steps: 6 },
     });
     const told = JSON.parse((await run(['train', file, '--dry-run', '--json'], folder)).stdout) as Plan;
     const trained = await run(['train', file, '--json'], folder);

@@ -37,7 +37,10 @@ describe('every strategy and rule trains a real model', { timeout: 120_000 }, ()
     ['multi-krum', { averaging: 'multi-krum', innerSteps: 10 }],
   ])('%s', async (name, outer) => {
     // Robust averaging needs enough islands to leave one out.
-    const file = tinyRun(folder, name, { outer, islands: 'averaging' in outer ? 4 : 2, stop: { steps: 60 } });
+    const islands = 'averaging' in outer ? 4 : 2;
+    // Three fragments of whole layers need two layers.
+    const model = { layers: 'fragments' in outer ? 2 : 1, width: 32, heads: 2 };
+    const file = tinyRun(folder, name, { outer, islands, model, stop: { steps: 60 } });
     const { status, stdout, stderr } = await trainInOneProcess(file, folder);
     expect(status, stderr).toBe(0);
     const { validationLoss, steps } = JSON.parse(stdout) as Summary;

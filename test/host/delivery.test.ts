@@ -18,6 +18,7 @@ import { PieceFiles } from '../../src/island/node/piece-files.ts';
 import type { DataOffer } from '../../src/protocol/delivery.ts';
 import type { Job } from '../../src/protocol/run-file.ts';
 import { type Hosted, hosted, Puppet } from '../coordinator/hosted.ts';
+import { cases } from '../soak.ts';
 
 /** The way of a run's data from the host's files to the batches of an island that has only a link: a real coordinator, and real requests. */
 
@@ -248,7 +249,7 @@ describe('who may have data', { timeout: 300_000 }, () => {
     expect((await get(host, 'training', token)).status).toBe(401);
   });
 
-  it('is asked for patience that asks 10,000 times, and the others are served', async () => {
+  it('is asked for patience that asks thousands of times, and the others are served', async () => {
     const host = await serve(jobOf(NOVEL));
     const [greedy, other] = [await offerTo(host, 'island-1'), await offerTo(host, 'island-2')];
     const [piece] = (await indexOf(host, greedy.token)).tokens.pieces;
@@ -259,12 +260,12 @@ describe('who may have data', { timeout: 300_000 }, () => {
       await response.arrayBuffer();
       statuses.set(response.status, (statuses.get(response.status) ?? 0) + 1);
     };
-    for (let i = 0; i < 500; i++) {
+    for (let i = 0; i < cases(500); i++) {
       await Promise.all(Array.from({ length: 20 }, ask));
       if (i % 100 === 0) expect((await get(host, `pieces/${own}`, other.token)).status).toBe(200);
     }
     expect([...statuses.keys()].sort()).toEqual([200, 429]);
-    expect(statuses.get(429)).toBeGreaterThan(5_000);
+    expect(statuses.get(429)).toBeGreaterThan(cases(500) * 10);
   });
 
   it('is told that there is nothing where data stay with their owners', async () => {

@@ -36,7 +36,8 @@ const tooDeep = ({ name, code }: Source): HelioError =>
   );
 
 /**
- * Parses one record. `NaN`, which Python and pandas write for a missing value, is read as null.
+ * Parses one record. `NaN`, which Python and pandas write for a missing value, is read as null, and a comma
+ * before a closing bracket is skipped.
  *
  * @param source names the file and the line
  * @returns undefined if the text is not JSON
@@ -44,8 +45,17 @@ const tooDeep = ({ name, code }: Source): HelioError =>
  */
 export function parseJsonRecord(text: string, source: Source, reviver?: Parameters<typeof JSON.parse>[1]): unknown {
   let [depth, values, copied, repaired] = [0, 0, 0, ''];
+  let last = -1;
+  const replace = (at: number, length: number, by: string): void => {
+    repaired += text.slice(copied, at) + by;
+    copied = at + length;
+  };
   for (let i = 0; i < text.length; i++) {
     const code = text.charCodeAt(i);
+    if (code <= SPACE) continue;
+    if (closes(code) && text.charCodeAt(last) === COMMA) replace(last, 1, '');
+    const previous = last;
+    last = i;
     if (code === QUOTE) i = endOfString(text, i);
     else if (closes(code)) depth--;
     else if (opens(code) && ++depth > JSON_LIMITS.depth) throw tooDeep(source);
@@ -55,10 +65,7 @@ export function parseJsonRecord(text: string, source: Source, reviver?: Paramete
         `${source.name} has more than ${JSON_LIMITS.values.toLocaleString('en-US')} values.`,
         'Split or remove the record.',
       );
-    else if (text.startsWith('NaN', i) && copied <= i && values++ < JSON_LIMITS.values) {
-      repaired += `${text.slice(copied, i)}null`;
-      copied = i + 3;
-    }
+    else if (text.startsWith('NaN', i) && /[:,[]/.test(text[previous] ?? '')) replace(i, 3, 'null');
   }
   try {
     return JSON.parse(repaired + text.slice(copied), reviver);
@@ -66,6 +73,9 @@ export function parseJsonRecord(text: string, source: Source, reviver?: Paramete
     return undefined;
   }
 }
+
+/** How a comment or a Markdown code fence begins. */
+export const COMMENT = /^(#|\/\/|```)/;
 
 export interface JsonRecord {
   /** The line on which the record begins, from 1. */
@@ -79,15 +89,17 @@ export interface JsonRecord {
  *
  * @param chunks text with LF line ends
  * @param unwrapsArrays whether the elements of a top-level array are the records, rather than the array
+ * @param onComment called for each comment between records, which is skipped up to the end of its line
  * @throws HelioError with the line of a record that is cut off or past {@link JSON_LIMITS}
  */
 export function* splitJsonRecords(
   chunks: Iterable<string>,
   source: Source,
   unwrapsArrays: boolean,
+  onComment: () => void = () => {},
 ): Generator<JsonRecord> {
   let [line, firstLine, depth, pending] = [1, 0, 0, ''];
-  let [inArray, inString, isEscaped] = [false, false, false];
+  let [inArray, inString, isEscaped, inComment] = [false, false, false, false];
   const here = (at: number): Source => ({ ...source, name: `${source.name}:${at}` });
   const invalid = (at: number, what: string, remedy = 'Correct or remove the record.'): HelioError =>
     new HelioError(source.code, `${here(at).name} ${what}.`, remedy);
@@ -98,10 +110,17 @@ export function* splitJsonRecords(
       if (code === NEWLINE) {
         if (inString) throw invalid(line, 'is not JSON: a string does not end on its line');
         line++;
+        inComment = false;
         continue;
       }
       if (firstLine === 0) {
-        if (code <= SPACE || code === COMMA || code === 0xfeff) continue;
+        if (inComment || code <= SPACE || code === COMMA || code === 0xfeff) continue;
+        // One character decides, as a chunk may end after it. `/*` would hide records on later lines.
+        inComment = '#/`'.includes(chunk[i]!) && chunk[i + 1] !== '*';
+        if (inComment) {
+          onComment();
+          continue;
+        }
         if (unwrapsArrays && chunk[i] === (inArray ? ']' : '[')) {
           inArray = !inArray;
           continue;

@@ -3,7 +3,7 @@ import { type CorpusKind, filesOf, kindOf } from './corpus-files.ts';
 import { heldOutOfFirst, isHeldOut } from './examples.ts';
 import { type NormalizedFile, normalizeFile } from './normalize-file.ts';
 import { ReadingReport } from './reading-report.ts';
-import { type Document, documentOf, type RecordOptions } from './records.ts';
+import { COMMENTS_SKIPPED, type Document, documentOf, type RecordOptions } from './records.ts';
 import { documentOfV1 } from './records-v1.ts';
 import { countLines, cutAt, lineStart, readPieces, sizeOf, type TextFile } from './text-file.ts';
 
@@ -134,9 +134,10 @@ export function readingNotices(
   options: ReadOptions = {},
 ): readonly string[] {
   const report = new ReadingReport();
-  for (const { name, isWindows1252, changedLineEnds = 0 } of files) {
+  for (const { name, isWindows1252, changedLineEnds = 0, comments = 0 } of files) {
     if (isWindows1252 === true) report.add('Text that is not UTF-8 is read as Windows-1252', name, 'file');
     if (changedLineEnds > 0) report.add('CRLF and CR line ends are read as LF', name, 'line', changedLineEnds);
+    if (comments > 0) report.add(COMMENTS_SKIPPED, name, 'line', comments);
   }
   const parts = files.filter(({ kind }) => kind === 'lines').map((file) => wholePart(file, field, options));
   for (const _ of readParts(parts, false, 0, SURVEYED_BYTES, report));

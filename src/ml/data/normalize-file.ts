@@ -17,7 +17,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { explainSystemError, HelioError } from '../../errors.ts';
 import { writeWhole } from '../../files.ts';
-import { splitJsonRecords } from '../../formats/json-records.ts';
+import { COMMENT, splitJsonRecords } from '../../formats/json-records.ts';
 import type { Source } from '../../formats/problems.ts';
 import {
   binaryFormatOf,
@@ -43,6 +43,8 @@ export interface NormalizedFile extends TextFile {
   readonly isWindows1252?: boolean;
   /** How many CRLF or CR line ends of a text became LF. */
   readonly changedLineEnds?: number;
+  /** How many comments between records were skipped. */
+  readonly comments?: number;
 }
 
 /** What is known about a file, kept beside its copy. */
@@ -80,17 +82,17 @@ export function normalizeFile(text: TextFile, folder?: string): NormalizedFile {
 
   const cache = folder ?? temporaryFolder();
   const [copy, meta] = filesIn(cache);
-  const counts = { changedLineEnds: 0 };
+  const counts = { changedLineEnds: 0, comments: 0 };
   try {
     // One sweep serves a corpus of thousands of small files.
     if (!preparedCaches.has(cache) || !existsSync(cache)) prepareCache(cache);
     preparedCaches.add(cache);
     const chunks = withLineFeeds(decodedChunks(text, size, encoding, source), counts);
-    if (isCopied) writeCopy(copy, isLines ? placedRecords(chunks, source, !MESSAGE_LIST.test(start)) : chunks);
+    if (isCopied) writeCopy(copy, isLines ? placedRecords(chunks, source, !MESSAGE_LIST.test(start), counts) : chunks);
     const conversion: Conversion = {
       isCopied,
       isWindows1252: encoding === 'windows-1252',
-      ...(isLines ? { hasPlaces: isCopied } : counts),
+      ...(isLines ? { hasPlaces: isCopied, comments: counts.comments } : counts),
     };
     writeWhole(meta, JSON.stringify(conversion));
   } catch (error) {
@@ -126,7 +128,7 @@ const MESSAGE_LIST = /^\s*\[\s*\{[^{}[]*?"(role|from)"\s*:\s*"(system|user|human
 /** Whether the first line is one whole object. An array or an indented object has to be split into records. */
 function isOnePerLine(start: string): boolean {
   const text = start.trimStart();
-  if (text[0] !== '{') return text[0] !== '[';
+  if (text[0] !== '{') return text[0] !== '[' && !COMMENT.test(text);
   const end = text.indexOf('\n');
   const line = end === -1 ? text : text.slice(0, end);
   try {
@@ -191,9 +193,14 @@ function* withLineFeeds(chunks: Iterable<string>, counts: { changedLineEnds: num
   }
 }
 
-function* placedRecords(chunks: Iterable<string>, source: Source, unwrapsArrays: boolean): Generator<string> {
+function* placedRecords(
+  chunks: Iterable<string>,
+  source: Source,
+  unwrapsArrays: boolean,
+  counts: { comments: number },
+): Generator<string> {
   let [number, lastLine] = [0, 0];
-  for (const { line, json } of splitJsonRecords(chunks, source, unwrapsArrays)) {
+  for (const { line, json } of splitJsonRecords(chunks, source, unwrapsArrays, () => counts.comments++)) {
     number++;
     yield `${line}${line === lastLine ? ` (record ${number})` : ''}\t${json}\n`;
     lastLine = line;

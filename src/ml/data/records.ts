@@ -1,5 +1,5 @@
 import { HelioError } from '../../errors.ts';
-import { parseJsonRecord } from '../../formats/json-records.ts';
+import { COMMENT, parseJsonRecord } from '../../formats/json-records.ts';
 import { ASSISTANT, type Conversation, isTrained, textOf } from './chat/conversation.ts';
 import { CHAT_FIELDS, readConversation } from './chat/read-conversation.ts';
 import { asList, REASONING_FIELDS } from './chat/read-messages.ts';
@@ -45,6 +45,8 @@ const MASKS = ['loss_mask', 'completion_mask', 'assistant_masks', 'train_on_turn
 const MEDIA = ['image', 'images', 'audio', 'audios', 'video', 'videos'];
 const CHOICES = ['choices', 'options'];
 
+export const COMMENTS_SKIPPED = 'Comments and code fences are skipped';
+
 /** The fields that version 1 of the reader reads of a record. */
 export const fieldsOf = (field: string | undefined): readonly string[] =>
   field === undefined ? ['text', 'prompt', 'completion', 'messages', 'tools'] : [field, 'tools'];
@@ -76,12 +78,22 @@ export function documentOf(
   options: RecordOptions = {},
 ): Document | undefined {
   const json = line.trim().replace(/,$/, '');
+  if (COMMENT.test(json)) {
+    options.report?.add(COMMENTS_SKIPPED, source, 'line');
+    return undefined;
+  }
   const where = { name: source, code: 'HELIO-1003' } as const;
   const value = parseJsonRecord(json, where);
   if (typeof value === 'string') return documentOfRecord({ text: value }, source, undefined, options);
   if (Array.isArray(value)) return documentOfRecord({ messages: value }, source, undefined, options);
   if (!isObject(value))
-    throw new HelioError('HELIO-1003', `${source} is not JSON.`, 'Each record has to be one JSON object.');
+    throw new HelioError(
+      'HELIO-1003',
+      `${source} is not JSON.`,
+      /^\{\s*['“]/.test(json)
+        ? 'JSON needs straight double quotes. In Python, write each record with json.dumps.'
+        : 'Each record has to be one JSON object.',
+    );
   const numbers = Object.keys(value).filter((name) => typeof value[name] === 'number' && isTextField(name, field));
   if (numbers.length === 0) return documentOfRecord(value, source, field, options);
   // A number is trained on as it is written: 1.50 keeps its zero, and a long integer its digits.
@@ -239,7 +251,12 @@ const SHOWN_FIELDS = 12;
 
 function noText(reading: Reading, record: JsonObject, wanted: string, remedy: string): HelioError {
   const names = Object.keys(record).slice(0, SHOWN_FIELDS).map(shownName).join(', ');
-  return refusal(reading, `has no ${wanted}; it has ${names || 'nothing'}`, remedy);
+  const nested = Object.entries(record).find(([, value]) => Array.isArray(value) && isObject(value[0]))?.[0];
+  const unwrap =
+    nested !== undefined && /^\w{1,64}$/.test(nested)
+      ? ` If "${nested}" holds the records: jq '.${nested}' OLD > NEW.json.`
+      : '';
+  return refusal(reading, `has no ${wanted}; it has ${names || 'nothing'}`, remedy + unwrap);
 }
 
 function refusePreferences(reading: Reading): void {

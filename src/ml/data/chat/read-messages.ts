@@ -68,7 +68,8 @@ export function readMessage(given: unknown, place: MessagePlace): readonly Messa
   const fields = new RecordFields(isObject(given) ? given : {}, source);
   const spelling = fields.take(['role', 'from', 'speaker'])?.value;
   if (typeof spelling !== 'string') throw invalid(place, 'has no "role"');
-  const role = ROLES.get(foldField(spelling)) ?? spelling;
+  const folded = foldField(spelling.normalize('NFKC')).replace(/[.:]$/, '');
+  const role = ROLES.get(folded) ?? spelling;
   if (role !== spelling) report?.add(`The role ${shownName(spelling)} is read as "${role}"`, source, 'message');
   else if (!ROLES.has(role)) report?.add(`The unknown role ${shownName(role)} is not trained on`, source, 'message');
   const unsupported = fields.peek(UNSUPPORTED_FIELDS);
@@ -79,11 +80,13 @@ export function readMessage(given: unknown, place: MessagePlace): readonly Messa
       'Messages can hold only text and tool calls. To exclude a whole message from the loss, give it "weight": 0.',
     );
 
-  const { text, reasoning, calls, results } = readContent(fields, role, /call$/.test(foldField(spelling)), place);
+  const { text, reasoning, calls, results } = readContent(fields, role, /^(function|tool)call$/.test(folded), place);
   const isSaid = text !== '' || reasoning !== '' || calls.length > 0;
   if (!isSaid && results.length === 0 && !fields.has(CONTENT_FIELDS)) throw invalid(place, 'has no "content"');
   const isWanted = readTrainFlags(fields, role, place);
   if (role === ASSISTANT && isWanted && !isSaid) report?.add('Empty answers are not trained on', source, 'message');
+  if (role === 'user' && !isSaid && results.length === 0)
+    report?.add('Empty messages of the user are kept', source, 'message');
   const others = fields.unread();
   for (const { name } of others)
     if (name !== 'tool_call_id' && !(name === 'name' && role === 'tool'))

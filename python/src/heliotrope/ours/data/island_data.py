@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import ssl
 from collections.abc import Mapping
 from concurrent.futures import Future
@@ -102,6 +103,8 @@ def _own_batches(data: Path, job: Mapping[str, Any], preparation: Mapping[str, A
         )
     rows, context, packed = job["batch"], job["context"], job["data"]["packing"]
     text = read_own_text(data, job["data"].get("field"), preparation)
+    for notice in text.notices:
+        logging.getLogger("heliotrope").warning("%s", notice)
     needed = context + 1 if packed else 2
     if len(text.tokens) < needed:
         raise HelioError(

@@ -7,6 +7,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -16,6 +17,9 @@ from numpy.typing import NDArray
 
 from heliotrope.errors import HelioError
 from heliotrope.ours.data.batches import MASKED
+from heliotrope.ours.data.records import Document as _Document
+from heliotrope.ours.data.records import RecordOptions, document_of
+from heliotrope.ours.data.text_files import decode_text, json_records
 from heliotrope.ours.data.tokenizer import tokenizer_json
 
 if TYPE_CHECKING:
@@ -25,6 +29,9 @@ if TYPE_CHECKING:
 _TEXTS = re.compile(r"^(?!(.*/)?\.).*\.((txt|md|jsonl|ndjson|parquet)|(txt|md|jsonl|ndjson|json)\.(gz|zst))$")
 _LINES = re.compile(r"\.(jsonl|ndjson|json)(\.gz)?$", re.IGNORECASE)
 _ELSEWHERE = re.compile(r"\.(zst|parquet)$", re.IGNORECASE)
+
+# The newest version of the text reader. A run keeps the one that it began with.
+_READER_VERSION = 2
 
 # Characters of a piece: a long text is encoded piece by piece, so that no single call sees megabytes.
 _PIECE = 16_384
@@ -42,19 +49,33 @@ class OwnText:
     tokens: NDArray[np.uint32]
     # Where each document begins.
     starts: NDArray[np.int64]
+    # What was dropped, converted or guessed.
+    notices: tuple[str, ...] = ()
 
 
 def read_own_text(data: Path, field: str | None, preparation: Mapping[str, Any]) -> OwnText:
     """
     :param data: a file of text or JSON Lines, or a folder of such
-    :param field: of JSON Lines, the one that is the text; None: `text`, or `prompt` and `completion`
+    :param field: of JSON Lines, the one that is the text; None: `text`, or a prompt and its completion
     :raises HelioError: HELIO-1003 when there is no text, HELIO-1006 without the package `tokenizers`
     """
     encoder = _Encoder(preparation)
     blocks: list[NDArray[np.uint32]] = []
     starts: list[int] = []
     length = 0
-    documents = (document for file in _files(data) for document in _documents(file, field))
+    reader = preparation.get("reader", 1)
+    if reader > _READER_VERSION:
+        raise HelioError(
+            "HELIO-4006",
+            f"The run reads its text with reader {reader}, and this island has {_READER_VERSION}.",
+            "Install the version that the host has.",
+        )
+    options = RecordOptions(field, _has_chat_template(preparation), encoder.begin, preparation["endOfText"])
+    documents = (
+        document
+        for file in _files(data)
+        for document in (_documents_v1(file, field) if reader == 1 else read_documents(file, options))
+    )
     while some := list(islice(documents, _AT_ONCE)):
         parts = [encoder.parts(document) for document in some]
         ids = iter(encoder.encode([part for document in parts for part in document]))
@@ -64,15 +85,37 @@ def read_own_text(data: Path, field: str | None, preparation: Mapping[str, Any])
             blocks.append(whole)
             length += len(whole)
     if not blocks:
-        raise HelioError("HELIO-1003", f"{data} holds no text.", "Point --data at files with text in them.")
-    return OwnText(np.concatenate(blocks), np.array(starts, np.int64))
+        what = " ".join([f"{data} holds no text.", *options.report.notices()])
+        raise HelioError("HELIO-1003", what, "Point --data at files with text in them.")
+    return OwnText(np.concatenate(blocks), np.array(starts, np.int64), tuple(options.report.notices()))
 
 
-@dataclass(frozen=True)
-class _Document:
-    text: str
-    # Precedes the text; it is masked in the loss.
-    prompt: str = ""
+def read_documents(file: Path, options: RecordOptions) -> Iterator[_Document]:
+    """One document of a text file, or one for each record of JSON."""
+    text, encoding = decode_text(_unpacked(file), str(file))
+    if encoding == "windows-1252":
+        options.report.add("Text that is not UTF-8 is read as Windows-1252", str(file), "file")
+    text, changed = re.subn(r"\r\n?", "\n", text)
+    if _LINES.search(file.name):
+        skipped = partial(options.report.add, "Comments and code fences are skipped", str(file), "line")
+        records = json_records(text, str(file), skipped)
+        documents = (document_of(record, source, options) for source, record in records)
+        yield from (document for document in documents if document is not None)
+    elif text:
+        if changed:
+            options.report.add("CRLF and CR line ends are read as LF", str(file), "line", changed)
+        yield _Document(text)
+
+
+def _unpacked(file: Path) -> bytes:
+    packed = file.read_bytes()
+    return gzip.decompress(packed) if file.suffix.lower() == ".gz" else packed
+
+
+def _has_chat_template(preparation: Mapping[str, Any]) -> bool:
+    beside = preparation.get("beside") or {}
+    config = json.loads(beside.get("tokenizer_config.json", "{}"))
+    return "chat_template.jinja" in beside or config.get("chat_template") is not None
 
 
 @dataclass(frozen=True)
@@ -99,6 +142,7 @@ class _Encoder:
         parts = {key: _going_on(plain.get(key)) for key in ("normalizer", "pre_tokenizer")}
         self._later = Tokenizer.from_str(json.dumps({**plain, **parts}))
         self.before, self.after = _around(self._first, preparation["endOfText"])
+        self.begin = self._first.id_to_token(int(self.before[0]) - MASKED) if len(self.before) == 1 else None
         # Whether words are cut apart first, so that each of them gets a space in front.
         words = (plain.get("pre_tokenizer") or {}).get("pretokenizers", [])
         self._spaces_words = any(part["type"] == "Metaspace" for part in words[1:])
@@ -208,15 +252,10 @@ def _files(data: Path) -> list[Path]:
     return files
 
 
-def _documents(file: Path, field: str | None) -> Iterator[_Document]:
-    """One document a text file, or a line of JSON Lines."""
-    packed = file.read_bytes()
+def _documents_v1(file: Path, field: str | None) -> Iterator[_Document]:
+    """Version 1 of the reader, for runs that began with it. Do not correct it."""
     try:
-        text = (
-            (gzip.decompress(packed) if file.suffix.lower() == ".gz" else packed)
-            .decode()
-            .removeprefix("\ufeff")
-        )
+        text = _unpacked(file).decode().removeprefix("\ufeff")
     except UnicodeDecodeError as error:
         raise HelioError(
             "HELIO-1003", f"{file} is not UTF-8.", "Convert it with iconv, or leave it out."
@@ -227,12 +266,12 @@ def _documents(file: Path, field: str | None) -> Iterator[_Document]:
         return
     for number, line in enumerate(text.split("\n")):
         if line.strip():
-            document = _document_of(line, f"{file}:{number + 1}", field)
+            document = _document_of_v1(line, f"{file}:{number + 1}", field)
             if document is not None:
                 yield document
 
 
-def _document_of(line: str, source: str, field: str | None) -> _Document | None:
+def _document_of_v1(line: str, source: str, field: str | None) -> _Document | None:
     """None where the field is null."""
     try:
         record = json.loads(line)

@@ -123,7 +123,7 @@ function temporaryFolder(): string {
 const hasByteOrderMark = (head: Uint8Array): boolean => head[0] === 0xef && head[1] === 0xbb && head[2] === 0xbf;
 
 /** A file of conversations that are bare lists of messages, rather than one array of records. */
-const MESSAGE_LIST = /^\s*\[\s*\{[^{}[]*?"(role|from)"\s*:\s*"(system|user|human)"/i;
+export const MESSAGE_LIST = /^\s*\[\s*\{[^{}[]*?"(role|from)"\s*:\s*"(system|user|human)"/i;
 
 /** Whether the first line is one whole object. An array or an indented object has to be split into records. */
 function isOnePerLine(start: string): boolean {

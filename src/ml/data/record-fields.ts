@@ -7,7 +7,17 @@ export const isObject = (value: unknown): value is JsonObject =>
   typeof value === 'object' && value !== null && !Array.isArray(value);
 
 /** Field names match in any case, with or without spaces, `_` and `-`. */
-export const foldField = (name: string): string => name.toLowerCase().replace(/[\s_-]/g, '');
+export function foldField(name: string): string {
+  let folded = FOLDED.get(name);
+  if (folded === undefined) {
+    folded = name.toLowerCase().replace(/[\s_-]/g, '');
+    if (FOLDED.size < 1_000 && name.length < 64) FOLDED.set(name, folded);
+  }
+  return folded;
+}
+
+/** Every record is asked for the same few dozen names. */
+const FOLDED = new Map<string, string>();
 
 /** Merged data sets fill the fields of the other layouts with null, "" or []. */
 export const isEmpty = (value: unknown): boolean =>
@@ -47,7 +57,8 @@ export class RecordFields {
    */
   peek(names: readonly string[]): Field | undefined {
     for (const name of names) {
-      const filled = this.#byFolded.get(foldField(name))?.filter(({ value }) => !isEmpty(value)) ?? [];
+      const filled = this.#byFolded.get(foldField(name))?.filter(({ value }) => !isEmpty(value));
+      if (filled === undefined) continue;
       const exact = filled.find((field) => field.name === name);
       if (exact === undefined && filled.length > 1)
         throw new HelioError(

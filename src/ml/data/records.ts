@@ -47,6 +47,15 @@ const CHOICES = ['choices', 'options'];
 
 export const COMMENTS_SKIPPED = 'Comments and code fences are skipped';
 
+/** What the column names of a Parquet file say that it holds; undefined for a table. */
+export function layoutOfColumns(columns: readonly string[]): 'text' | 'conversations' | undefined {
+  const fields = new RecordFields(Object.fromEntries(columns.map((name) => [name, null])), '');
+  if (fields.has(TEXT)) return 'text';
+  if (fields.has(MESSAGES)) return 'conversations';
+  // "input" and "output" alone are as likely the columns of a table.
+  return fields.has(['prompt', ...INSTRUCTIONS]) && fields.has(COMPLETIONS) ? 'text' : undefined;
+}
+
 /** The fields that version 1 of the reader reads of a record. */
 export const fieldsOf = (field: string | undefined): readonly string[] =>
   field === undefined ? ['text', 'prompt', 'completion', 'messages', 'tools'] : [field, 'tools'];

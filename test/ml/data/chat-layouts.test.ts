@@ -112,6 +112,11 @@ describe.each([
       CALLED,
     ],
     [
+      'arguments of other tools, which Arrow adds as null',
+      calling({ ...CALL, arguments: { of: 'oak', city: null } }),
+      CALLED,
+    ],
+    [
       "OpenAI's older function calls",
       {
         ...chat(user('Hi'), { role: 'assistant', function_call: asString }, said('function', '9'), assistant('Ho')),
@@ -190,6 +195,12 @@ describe('a conversation is refused with its line', () => {
       { ...hello, system: 'Be brief' },
       /leaves out the "content" of message 1 \(role "system"\)/,
       FULL.replace('in messages', "in messages if m.role != 'system'"),
+    ],
+    [
+      'reasoning that the template cuts out of the answer',
+      chat(user('Hi'), assistant('<think>Hm</think>Ho')),
+      /leaves out the reasoning of message 2/,
+      FULL.replace('m.content', "m.content.split('</think>')[-1]"),
     ],
     ['an unknown template argument', { ...hello, chat_template_kwargs: { mood: 1 } }, /argument "mood"/],
     ['a reserved template argument', { ...hello, chat_template_kwargs: { messages: 1 } }, /argument "messages"/],

@@ -42,9 +42,20 @@ export function templateFitter(template: ChatTemplate): (conversation: Conversat
 
 const callsOf = ({ tool_calls: calls }: Message): readonly ToolCall[] => (Array.isArray(calls) ? calls : []);
 
+/** DeepSeek-R1's template cuts such reasoning out of every answer, even the last. */
+const hasInlineReasoning = (message: Message): boolean =>
+  isTrained(message) && typeof message.content === 'string' && message.content.includes('</think>');
+
 const shapeOf = ({ messages, tools, chat_template_kwargs: variables = {} }: Conversation): string =>
   JSON.stringify([
-    messages.map((each) => [each.role, !each.content, !each.reasoning_content, callsOf(each).length, isTrained(each)]),
+    messages.map((each) => [
+      each.role,
+      !each.content,
+      hasInlineReasoning(each),
+      !each.reasoning_content,
+      callsOf(each).length,
+      isTrained(each),
+    ]),
     Array.isArray(tools) ? tools.length : 0,
     Object.entries(variables).map(([name, value]) => [name, typeof value === 'boolean' ? value : null]),
   ]);
@@ -97,11 +108,12 @@ function withMarkers(conversation: Conversation, mark: (what: string) => string)
         arguments: { value: mark(`the "arguments" of the tool call in message ${i + 1}`) },
       },
     }));
+    const inline = hasInlineReasoning(message) ? `<think>${mark(`the reasoning of message ${i + 1}`)}</think>` : '';
     return {
       ...message,
       ...(calls.length === 0 ? {} : { tool_calls: calls }),
       ...(content && typeof content === 'string'
-        ? { content: mark(`the "content" of message ${i + 1} (role ${shownName(role)})`) }
+        ? { content: inline + mark(`the "content" of message ${i + 1} (role ${shownName(role)})`) }
         : {}),
       // Templates drop the reasoning of earlier turns on purpose. It has to appear only where it is trained on.
       ...(reasoning && isTrained(message) ? { reasoning_content: mark(`the reasoning of message ${i + 1}`) } : {}),

@@ -1,6 +1,6 @@
 import { type ReadingReport, shownName } from '../reading-report.ts';
-import { isObject, type RecordFields } from '../record-fields.ts';
-import { ASSISTANT, type Conversation, MAX_MESSAGES, type Message } from './conversation.ts';
+import { isObject, type JsonObject, type RecordFields } from '../record-fields.ts';
+import { ASSISTANT, type Conversation, MAX_MESSAGES, type Message, type ToolCall } from './conversation.ts';
 import { asList, decoded, invalidConversation, REASONING_FIELDS, readMessage } from './read-messages.ts';
 
 /** Assembles a conversation from its messages and the fields beside them: system prompt, history, tools and so on. */
@@ -40,7 +40,7 @@ export function readConversation(
   addReasoning(messages, fields, source);
   const [tools, variables] = [toolsOf(fields, source), argumentsOf(fields, source)];
   return {
-    messages,
+    messages: messages.map((message) => withoutForeignArguments(message, tools, source, report)),
     ...(tools.length === 0 ? {} : { tools }),
     ...(variables.length === 0 ? {} : { chat_template_kwargs: Object.fromEntries(variables) }),
   };
@@ -111,6 +111,30 @@ function withoutNulls(value: unknown): unknown {
   if (!isObject(value)) return value;
   const kept = Object.entries(value).filter(([key, each]) => each != null || key === 'default' || key === 'const');
   return Object.fromEntries(kept.map(([key, each]) => [key, withoutNulls(each)]));
+}
+
+/** Arrow also gives every call the arguments of all tools, as nulls. The tool's schema says which are its own. */
+function withoutForeignArguments(
+  message: Message,
+  tools: readonly unknown[],
+  source: string,
+  report: ReadingReport | undefined,
+): Message {
+  if (message.tool_calls === undefined) return message;
+  type Tool = {
+    readonly function?: { readonly name?: unknown; readonly parameters?: { readonly properties?: unknown } };
+  };
+  const calls = (message.tool_calls as readonly ToolCall[]).map((call) => {
+    const tool = (tools as readonly Tool[]).find((each) => each?.function?.name === call.function.name);
+    const own = tool?.function?.parameters?.properties;
+    if (!isObject(own)) return call;
+    const given = Object.entries(call.function.arguments as JsonObject);
+    const kept = given.filter(([name, value]) => value != null || Object.hasOwn(own, name));
+    if (kept.length < given.length)
+      report?.add('Null arguments that the tool does not have are left out', source, 'call');
+    return { ...call, function: { ...call.function, arguments: Object.fromEntries(kept) } };
+  });
+  return { ...message, tool_calls: calls };
 }
 
 function argumentsOf(fields: RecordFields, source: string): readonly (readonly [string, unknown])[] {

@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
 # Files that are taken from a folder, unless they or a folder in it are hidden.
 _TEXTS = re.compile(r"^(?!(.*/)?\.).*\.((txt|md|jsonl|ndjson|parquet)|(txt|md|jsonl|ndjson|json)\.(gz|zst))$")
+# Taken only from a folder without other text: beside it, these are more often metadata.
+_PLAIN_JSON = re.compile(r"^(?!(.*/)?\.).*\.json$")
 _LINES = re.compile(r"\.(jsonl|ndjson|json)(\.gz)?$", re.IGNORECASE)
 _ELSEWHERE = re.compile(r"\.(zst|parquet)$", re.IGNORECASE)
 
@@ -236,12 +238,11 @@ def _around(tokenizer: Tokenizer, end_of_text: str) -> tuple[NDArray[np.uint32],
 def _files(data: Path) -> list[Path]:
     if not data.exists():
         raise HelioError("HELIO-1003", f"{data} (--data) is not there.", "Correct the path.")
-    inside = (
-        (path.relative_to(data).as_posix() for path in data.rglob("*") if path.is_file())
-        if data.is_dir()
-        else ()
-    )
-    files = [data / name for name in sorted(inside) if _TEXTS.search(name)] if data.is_dir() else [data]
+    files = [data]
+    if data.is_dir():
+        inside = sorted(path.relative_to(data).as_posix() for path in data.rglob("*") if path.is_file())
+        names = list(filter(_TEXTS.search, inside)) or list(filter(_PLAIN_JSON.search, inside))
+        files = [data / name for name in names]
     for file in files:
         if _ELSEWHERE.search(file.name):
             raise HelioError(

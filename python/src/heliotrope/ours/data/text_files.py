@@ -45,7 +45,7 @@ def decode_text(data: bytes, name: str) -> tuple[str, str]:
         if encoding is not None or even + odd > 0:
             raise _undecodable(name, "it has bytes that are not text") from error
     _require_western(data, name)
-    return codecs.charmap_decode(data, "strict", _WINDOWS_1252)[0], "windows-1252"  # type: ignore[arg-type]
+    return codecs.charmap_decode(data, "strict", _WINDOWS_1252)[0], "windows-1252"
 
 
 def _require_western(data: bytes, name: str) -> None:

@@ -1,0 +1,77 @@
+/** Tells from the first bytes of a text or JSON file how a run would read it. */
+import { HelioError } from '../../errors.ts';
+import { parseJsonRecord, splitJsonRecords } from '../../formats/json-records.ts';
+import { chunkDecoder, detectEncoding } from '../../formats/text-encoding.ts';
+import { MESSAGE_LIST } from '../../ml/data/normalize-file.ts';
+import { ReadingReport } from '../../ml/data/reading-report.ts';
+import { isObject, type JsonObject } from '../../ml/data/record-fields.ts';
+import { documentOf, layoutOfColumns } from '../../ml/data/records.ts';
+
+export type TextContent =
+  /** `field` is set where the text is not in a field that is read by default. */
+  | { readonly kind: 'text' | 'conversations'; readonly field?: string }
+  | { readonly kind: 'unusable'; readonly reason: string };
+
+/** A shorter string in a record is more likely a name or an identifier than the text. */
+const MIN_TEXT_LENGTH = 40;
+/** The messages of the readers begin with a name, which `init` replaces with the file's. */
+const SOURCE = { name: 'it', code: 'HELIO-1003' } as const;
+
+const unusable = (reason: string): TextContent => ({ kind: 'unusable', reason });
+
+function explained(inspect: () => TextContent): TextContent {
+  try {
+    return inspect();
+  } catch (error) {
+    if (!(error instanceof HelioError)) throw error;
+    return unusable(error.what.replace(/^it(:\d+)? |\.$/g, ''));
+  }
+}
+
+const decoded = (head: Uint8Array, isCut: boolean): string =>
+  chunkDecoder(detectEncoding(head, SOURCE, isCut), SOURCE)(head).replace(/\r\n?/g, '\n');
+
+/** @param isCut whether the file goes on after `head` */
+export const inspectText = (head: Uint8Array, isCut: boolean): TextContent =>
+  explained(() => (decoded(head, isCut).trim() === '' && !isCut ? unusable('is empty') : { kind: 'text' }));
+
+/** The first record that has something to learn decides. @param isCut whether the file goes on after `head` */
+export const inspectRecords = (head: Uint8Array, isCut: boolean): TextContent =>
+  explained(() => {
+    const text = decoded(head, isCut);
+    for (const { json } of splitJsonRecords([text], SOURCE, !MESSAGE_LIST.test(text))) {
+      const record = parseJsonRecord(json, SOURCE);
+      // An array of strings is more often a list of names than a corpus.
+      if (typeof record === 'string' && record.length < MIN_TEXT_LENGTH) return NO_TEXT;
+      const field =
+        isObject(record) && layoutOfColumns(Object.keys(record)) === undefined ? guessField(record) : undefined;
+      // A file that is one indented object holds settings, even if one of them is long.
+      if (field === null || (field !== undefined && /^\s*\{\s*\n/.test(text) && !/\n\}\s*\{/.test(text)))
+        return NO_TEXT;
+      const document = documentOf(json, SOURCE.name, field, { report: new ReadingReport() });
+      if (document === undefined) continue;
+      return {
+        kind: document.conversation === undefined ? 'text' : 'conversations',
+        ...(field === undefined ? {} : { field }),
+      };
+    }
+    return unusable('is empty');
+  });
+
+const NO_TEXT = unusable('has no field with text or messages');
+
+/** @returns undefined where the reader knows the layout or refuses it by name; null where nothing looks like text */
+function guessField(record: JsonObject): string | null | undefined {
+  const fields = Object.entries(record);
+  const isString = (name: string): boolean => typeof record[name] === 'string';
+  if ((isString('input') && isString('output')) || 'rejected' in record) return undefined;
+  const chat = fields.find(
+    ([, value]) => Array.isArray(value) && typeof (value[0]?.role ?? value[0]?.from) === 'string',
+  );
+  if (chat !== undefined) return chat[0];
+  const strings = fields.flatMap(([field, value]) => (typeof value === 'string' ? [{ field, value }] : []));
+  const [longest] = strings.sort((a, b) => b.value.length - a.value.length);
+  return longest !== undefined && (fields.length === 1 || longest.value.length >= MIN_TEXT_LENGTH)
+    ? longest.field
+    : null;
+}

@@ -59,13 +59,16 @@ describe('init on text', () => {
       'README.md': passage(10),
       'empty.txt': '',
       'latin.txt': Buffer.from(`café ${passage(11).replace(/[^ -~]/g, '')}`, 'latin1'),
+      'russian.txt': Buffer.of(0xcf, 0xf0, 0xe8, 0xe2, 0xe5, 0xf2, 0x20),
       'runs/old/notes.txt': passage(12),
       '.git/notes.txt': passage(13),
     });
     symlinkSync(folder, path.join(folder, 'loop'));
     const result = await initIn(folder);
-    expect(result.names).toEqual([...names, 'packed.txt.gz'].sort());
-    expect(result.printed).toMatch(/README\.md" is a project file.*empty\.txt" is empty.*latin\.txt" is not UTF-8/s);
+    expect(result.names).toEqual([...names, 'latin.txt', 'packed.txt.gz'].sort());
+    expect(result.printed).toMatch(
+      /README\.md" is a project file.*empty\.txt" is empty.*russian\.txt" .*is not UTF-8/s,
+    );
   });
 
   it('uses a pattern for many files, but not one that also matches a skipped file', async () => {
@@ -81,6 +84,13 @@ describe('init on text', () => {
     const { job, printed } = await initIn(folderWith({ 'posts.jsonl': posts }));
     expect(job.data).toMatchObject({ field: 'body' });
     expect(printed).toContain('Only the field "body" is read');
+  });
+
+  it('reads an Alpaca array in UTF-16 without naming a field', async () => {
+    const records = Array.from({ length: 20 }, (_, index) => ({ Instruction: `${index}?`, Output: passage(index) }));
+    const saved = Buffer.from(`\ufeff${JSON.stringify(records, null, 2)}`, 'utf16le');
+    const { job, files } = await initIn(folderWith({ 'alpaca.json': saved }));
+    expect([...(await corpusOf(job, files)).training.documents()][0]).toMatchObject({ prompt: '0?', text: passage(0) });
   });
 
   it('fine-tunes a chat model on conversations', async () => {
@@ -145,7 +155,8 @@ describe('init writes nothing', () => {
   it.each<[string, Record<string, string | Uint8Array>, Partial<InitOptions>, RegExp]>([
     ['in an empty folder', {}, {}, /has no training data\./],
     ['for pictures', { 'cat.jpg': 'x' }, {}, /cat\.jpg" is a picture/],
-    ['for a JSON array', { 'a.json': '[{"text": "a"}]' }, {}, /is a JSON array/],
+    ['for settings', { 'a.json': JSON.stringify({ about: passage(0), n: 1 }, null, 2) }, {}, /has no field with text/],
+    ['for preference pairs', { 'a.json': '[{"chosen": "a", "rejected": "b"}]' }, {}, /is a preference pair/],
     ['for a damaged archive', { 'a.txt.gz': 'no gzip' }, {}, /cannot be read/],
     ['for images without labels', { 'a.idx': idx([4, 2, 2], () => 1) }, {}, /no IDX file has as many labels/],
     ['for too little text', { 'a.txt': 'Hello.' }, {}, /tokens/],

@@ -3,7 +3,8 @@ import { createReadStream } from 'node:fs';
 import { pipeline, type Readable } from 'node:stream';
 import { createGunzip, createZstdDecompress } from 'node:zlib';
 import { asyncBufferFromFile, parquetMetadataAsync, parquetSchema } from 'hyparquet';
-import { encodingOf } from '../../ml/data/encoding.ts';
+import { layoutOfColumns } from '../../ml/data/records.ts';
+import { inspectRecords, inspectText } from './inspect-text.ts';
 
 export type FileContent =
   /** `field` is set where the text is not in a field that is read by default. */
@@ -16,8 +17,7 @@ export type FileContent =
 
 const HEAD_BYTES = 2 ** 14;
 const MAX_LINE_BYTES = 2 ** 24;
-/** A shorter string in a record is more likely a name or an identifier than the text. */
-const MIN_TEXT_LENGTH = 40;
+const MAX_RECORD_BYTES = 2 ** 22;
 
 const unusable = (reason: string): FileContent => ({ kind: 'unusable', reason });
 
@@ -26,8 +26,8 @@ export async function inspectFile(file: string): Promise<FileContent | undefined
   const name = file.toLowerCase().replace(/\.(gz|zst)$/, '');
   const isCompressed = name.length < file.toLowerCase().length;
   try {
-    if (/\.(txt|md|rst)$/.test(name)) return inspectText(await readHead(file));
-    if (/\.(jsonl|ndjson|json)$/.test(name)) return inspectRecord(await readFirstLine(file));
+    if (/\.(txt|md|rst)$/.test(name)) return await inspectStart(file, inspectText, HEAD_BYTES);
+    if (/\.(jsonl|ndjson|json)$/.test(name)) return await inspectJson(file);
     if (/\.(csv|tsv|parquet)$/.test(name) && isCompressed) return unusable('is compressed; unpack it');
     if (/\.(csv|tsv)$/.test(name)) return inspectHeader(await readFirstLine(file));
     if (name.endsWith('.parquet')) return await inspectParquet(file);
@@ -63,43 +63,25 @@ async function readFirstLine(file: string): Promise<string> {
   return text(head).split('\n', 1)[0]!.trim();
 }
 
-function inspectText(head: Buffer): FileContent {
-  const encoding = encodingOf(head.subarray(0, HEAD_BYTES), head.length >= HEAD_BYTES);
-  if (encoding !== undefined) return unusable(`is not UTF-8 (it looks like ${encoding})`);
-  return head.length < HEAD_BYTES && head.toString().trim() === '' ? unusable('is empty') : { kind: 'text' };
-}
-
 const inspectHeader = (header: string): FileContent =>
   header === '' ? unusable('is empty') : { kind: 'table', header };
 
-function inspectRecord(line: string): FileContent {
-  if (line === '') return unusable('is empty');
-  if (line.startsWith('[')) return unusable("is a JSON array; convert it with jq -c '.[]'");
-  let record: Readonly<Record<string, unknown>>;
-  try {
-    record = Object(JSON.parse(line));
-  } catch {
-    return unusable('does not have one JSON object per line');
-  }
-  const fields = Object.entries(record);
-  if (typeof record.text === 'string' || record.text === null) return { kind: 'text' };
-  if (Array.isArray(record.messages)) return { kind: 'conversations' };
-  if (typeof record.prompt === 'string' && typeof record.completion === 'string') return { kind: 'text' };
-  const chat = fields.find(([, value]) => Array.isArray(value) && typeof value[0]?.role === 'string');
-  if (chat !== undefined) return { kind: 'conversations', field: chat[0] };
-  const strings = fields.flatMap(([field, value]) => (typeof value === 'string' ? [{ field, value }] : []));
-  const [longest] = strings.sort((a, b) => b.value.length - a.value.length);
-  if (longest !== undefined && (fields.length === 1 || longest.value.length >= MIN_TEXT_LENGTH))
-    return { kind: 'text', field: longest.field };
-  return unusable('has no field with text or messages');
+async function inspectStart(file: string, inspect: typeof inspectText, bytes: number): Promise<FileContent> {
+  const head = await readHead(file, ({ length }) => length >= bytes);
+  return inspect(head, head.length >= bytes);
+}
+
+/** The first record may be longer than the usual sample. */
+async function inspectJson(file: string): Promise<FileContent> {
+  const content = await inspectStart(file, inspectRecords, HEAD_BYTES);
+  return content.kind === 'unusable' ? inspectStart(file, inspectRecords, MAX_RECORD_BYTES) : content;
 }
 
 async function inspectParquet(file: string): Promise<FileContent> {
   const metadata = await parquetMetadataAsync(await asyncBufferFromFile(file));
   const columns = parquetSchema(metadata).children.map(({ element }) => element.name);
-  if (columns.includes('text')) return { kind: 'text' };
-  if (columns.includes('messages')) return { kind: 'conversations' };
-  if (columns.includes('prompt') && columns.includes('completion')) return { kind: 'text' };
+  const kind = layoutOfColumns(columns);
+  if (kind !== undefined) return { kind };
   if (columns.includes('content')) return { kind: 'text', field: 'content' };
   return { kind: 'table', header: columns.join(',') };
 }

@@ -10,7 +10,7 @@ export const GLOB = /[*?[{]/;
 /** What a file holds: one text, or a document a line. */
 export type CorpusKind = 'text' | 'lines';
 
-/** By the ending. `.json` is read as JSON Lines, as large corpora use it; anything unknown is one text. */
+/** By the ending. `.json` holds records, in an array or one per line; anything unknown is one text. */
 export const kindOf = (file: string): CorpusKind =>
   /\.(jsonl|ndjson|json)(\.(gz|zst))?$|\.parquet$/i.test(file) ? 'lines' : 'text';
 
@@ -44,7 +44,9 @@ export function filesOf(
     const stat = statSync(file, { throwIfNoEntry: false });
     if (stat === undefined) return [];
     if (!stat.isDirectory()) return [file];
-    const inside = globSync(IN_FOLDERS, { cwd: file }).sort();
+    const usual = globSync(IN_FOLDERS, { cwd: file });
+    // Beside other text, plain .json files are more often metadata than data.
+    const inside = (usual.length > 0 ? usual : globSync('**/*.json', { cwd: file })).sort();
     return inside.map((each) => path.join(file, each));
   });
   if (files.length > 0 || none === 'may be none') return files;
@@ -53,7 +55,7 @@ export function filesOf(
     throw new HelioError(
       'HELIO-1003',
       `The corpus ${named} is a folder without text.`,
-      'Of a folder, files are read that end in .txt, .md, .jsonl, .ndjson or .parquet, and packed ones (.gz, .zst). Name others one by one, or with a pattern such as texts/*.rst.',
+      'Of a folder, files are read that end in .txt, .md, .jsonl, .ndjson, .json or .parquet, and packed ones (.gz, .zst). Name others one by one, or with a pattern such as texts/*.rst.',
     );
   throw new HelioError(
     'HELIO-1003',

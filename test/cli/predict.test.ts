@@ -116,13 +116,14 @@ describe('predict on a table', () => {
   });
 
   it('joins several files by column name', async () => {
-    const [a, b] = [fileWith('age,city\n58,Oslo\n'), fileWith('note,city,age\nhello,Oslo,58\n')];
+    const [a, b] = [fileWith('age,city\n58,Oslo\n'), fileWith('note,City,AGE\nhello,Oslo,58\n')];
     const { rows } = await predicted(people.folder, a, b);
     expect(rows[0]).toMatchObject({ file: a, age: '58', note: '' });
     expect(rows[1]).toEqual({ ...rows[0], file: b, note: 'hello' });
   });
 
-  it('names a missing column', async () => {
+  it('names a missing column, and data of the wrong kind', async () => {
+    await expect(predicted(people.folder, fileWith(grayPng([[0]]), 'a.png'))).rejects.toThrow(/trained on a table/);
     await expect(predicted(people.folder, fileWith('age,town\n58,Oslo\n'))).rejects.toThrow(
       /no column city.*age, town/,
     );

@@ -2,9 +2,10 @@
 import { readdirSync } from 'node:fs';
 import path from 'node:path';
 import { HelioError } from '../../errors.ts';
+import { columnFinder } from '../../formats/cells.ts';
 import { counted, quoted } from '../../formats/problems.ts';
 import type { Preparation } from '../../island/node/job-data.ts';
-import { compareNames, isFolder } from '../../ml/data/images/listing.ts';
+import { compareNames, IMAGE_EXTENSION, isFolder } from '../../ml/data/images/listing.ts';
 import type { TableLayout } from '../../ml/data/table.ts';
 import { inputCount, readCategories } from '../../ml/data/tables/encode-rows.ts';
 import { encodeNewRows, type NewRows } from '../../ml/data/tables/index.ts';
@@ -17,15 +18,15 @@ import { distinctName, type InputCell, type Predictions, type Task } from './pre
 /** Not hidden files, nor the lock files of Excel. */
 const TABLE_FILE = /^(?!\.|~\$).*\.(?:[ct]sv(?:\.gz|\.zst)?|xlsx|parquet)$/is;
 
-/** The named files, and the tables directly in the named folders. @throws HelioError HELIO-1003 for a folder without any */
+/** The named files, and the tables directly in the named folders. @throws HelioError HELIO-1003 for an image, or a folder without any */
 export function tableFiles(named: readonly string[]): readonly string[] {
   return named.flatMap((place) => {
-    if (!isFolder(place)) return [place];
-    const names = readdirSync(place).filter((name) => TABLE_FILE.test(name));
+    if (!isFolder(place) && !IMAGE_EXTENSION.test(place)) return [place];
+    const names = isFolder(place) ? readdirSync(place).filter((name) => TABLE_FILE.test(name)) : [];
     if (names.length > 0) return names.sort(compareNames).map((name) => path.join(place, name));
     throw new HelioError(
       'HELIO-1003',
-      `The run was trained on a table, and the folder ${place} has none.`,
+      `The run was trained on a table, and ${place} is no table and holds none.`,
       'Name a CSV, TSV, xlsx or Parquet file.',
     );
   });
@@ -39,11 +40,11 @@ export async function predictRows(
 ): Promise<Predictions> {
   const encoded = await encodeNewRows(files, preparation);
   const { parts } = encoded;
-  const names = [...new Set(parts.flatMap(({ header }) => header))];
+  const { names, spellings } = joinHeaders(parts.map(({ header }) => header));
   const hasFileColumn = files.length > 1;
-  const inputs = parts.flatMap((part) => {
-    const own = new Set(part.header);
-    const columns = names.map((name) => (own.has(name) ? part.column(name) : undefined));
+  const inputs = parts.flatMap((part, i) => {
+    const own = spellings[i]!;
+    const columns = names.map((name) => (own.has(name) ? part.column(own.get(name)!) : undefined));
     return Array.from({ length: part.rowCount }, (_, row) => [
       ...(hasFileColumn ? [part.file] : []),
       ...columns.map((cells) => inputCell(cells?.[row])),
@@ -57,6 +58,24 @@ export async function predictRows(
     rows: inputs.map((input, row) => ({ input, outputs: outputs[row], warning: warnings.get(row) })),
     notices: [...encoded.notices, ...notices],
   };
+}
+
+/** The columns of all files, and each file's own name for them. `Age` joins `age`, unless a file has both. */
+function joinHeaders(headers: readonly (readonly string[])[]) {
+  const names = new Set<string>();
+  const spellings = headers.map((header) => {
+    const earlier = [...names];
+    const [findEarlier, findOwn] = [columnFinder(earlier), columnFinder(header)];
+    return new Map(
+      header.map((own, i) => {
+        const match = earlier[findEarlier(own)];
+        const name = match !== undefined && findOwn(match) === i ? match : own;
+        names.add(name);
+        return [name, own];
+      }),
+    );
+  });
+  return { names: [...names], spellings };
 }
 
 function taskOf({ targets }: TableLayout): Task {

@@ -18,6 +18,8 @@ export interface InitOptions {
 
 /** Checking text trains a tokenizer, which is too slow for more. */
 const MAX_CHECKED_TEXT_BYTES = 2 ** 21;
+/** Checking a folder decodes all its images. */
+const MAX_CHECKED_IMAGE_BYTES = 2 ** 25;
 const MAX_SHOWN = 8;
 
 /**
@@ -66,7 +68,7 @@ function chooseSet(found: FoundData, place: string, { kind, target }: InitOption
   throw new HelioError(
     'HELIO-1003',
     `${place} has no ${wanted ?? 'training data'}${seen.length === 0 ? '' : `: ${shortened(seen).join('; ')}`}.`,
-    'Add text (.txt, .md, .jsonl), conversations (.jsonl), a table (.csv, .tsv, .parquet) or IDX images with labels. To try the included data, run `heliotrope quickstart`.',
+    'Add text (.txt, .md, .jsonl), conversations (.jsonl), a table (.csv, .tsv, .parquet) or PNG or JPEG images in one subfolder for each class. To try the included data, run `heliotrope quickstart`.',
   );
 }
 
@@ -77,8 +79,10 @@ async function checkedDraft(set: DataSet, others: readonly DataSet[], file: stri
     const job = resolveRunFile(draft.text, file, path.dirname(file));
     // Checking conversations would download the base model.
     const isCheckable = set.kind !== 'conversations' && (set.kind !== 'text' || set.bytes <= MAX_CHECKED_TEXT_BYTES);
-    if (isCheckable) await prepareRun(job, path.dirname(file));
-    return draft;
+    const isImageFolder = set.kind === 'images' && set.files.length === 1;
+    if (!isCheckable || (isImageFolder && set.bytes > MAX_CHECKED_IMAGE_BYTES)) return draft;
+    const { notices } = await prepareRun(job, path.dirname(file));
+    return isImageFolder ? { ...draft, notes: [...draft.notes, ...notices] } : draft;
   } catch (error) {
     if (!(error instanceof HelioError)) throw error;
     const alternative =
@@ -97,7 +101,7 @@ function runName(place: string): string {
   return name === '' || name === 'latest' ? 'my-run' : name;
 }
 
-const shownPath = (file: string): string => quoted(path.relative('', file));
+const shownPath = (file: string): string => quoted(path.relative('', file) || '.');
 
 function describeSet({ kind, files, bytes: size }: DataSet): string {
   const more = files.length === 1 ? '' : ` and ${count(files.length - 1, 'more file')}`;

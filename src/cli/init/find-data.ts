@@ -4,16 +4,17 @@ import path from 'node:path';
 import { HelioError } from '../../errors.ts';
 import { editDistance } from '../../yaml-document.ts';
 import type { DataKind } from '../choices.ts';
+import { findImageFolder } from './image-folder.ts';
 import { type FileContent, inspectFile } from './inspect-file.ts';
 
 export interface DataSet {
   readonly kind: DataKind;
-  /** Absolute paths. Of images: the images, then their labels. */
+  /** Absolute paths. Of images: a folder, or the IDX files of the images and of their labels. */
   readonly files: readonly string[];
   readonly bytes: number;
   /** The field of JSON Lines or Parquet that is read, where it is not the default. */
   readonly field?: string | undefined;
-  /** Of images: count, optionally channels, height and width. */
+  /** Of images: their count; of IDX files also the channels (optional), height and width. */
   readonly shape?: readonly number[];
 }
 
@@ -56,8 +57,14 @@ export async function findData(place: string, runs: string): Promise<FoundData> 
         `${place} has more than ${MAX_FILES.toLocaleString('en-US')} files.`,
         'Name the folder that holds the data: `heliotrope init FOLDER`.',
       );
+  const images = findImageFolder(
+    place,
+    names.filter((file) => /\.(png|jpe?g)$/i.test(file)),
+  );
+  const inImageFolder = new Set(images?.files);
   const files: DataFile[] = [];
   for (const file of names) {
+    if (inImageFolder.has(file)) continue;
     const content = await inspectFile(file);
     if (content === undefined) continue;
     if (file !== place && PROJECT_FILE.test(path.basename(file))) skipped.push({ file, reason: 'is a project file' });
@@ -65,6 +72,8 @@ export async function findData(place: string, runs: string): Promise<FoundData> 
     else files.push({ file, bytes: statSync(file).size, content });
   }
   const sets = [...groupFiles(files), ...pairImages(files, skipped)];
+  if (images !== undefined)
+    sets.push({ kind: 'images', files: [images.folder], bytes: images.bytes, shape: [images.files.length] });
   return { sets: sets.sort((a, b) => b.bytes - a.bytes), skipped };
 }
 

@@ -32,7 +32,8 @@ export async function inspectFile(file: string): Promise<FileContent | undefined
     if (/\.(csv|tsv)$/.test(name)) return inspectHeader(await readFirstLine(file));
     if (name.endsWith('.parquet')) return await inspectParquet(file);
     if (/[.-](idx\d?|ubyte)$/.test(name)) return inspectIdx(await readHead(file));
-    if (/\.(png|jpe?g|webp|gif|bmp|tiff?)$/.test(name)) return unusable('is a picture; images are read as IDX files');
+    if (/\.(png|jpe?g|webp|gif|bmp|tiff?)$/.test(name))
+      return unusable('is a picture; images are read as PNG or JPEG, in one subfolder for each class');
     if (/\.(xlsx?|ods)$/.test(name)) return unusable('is a spreadsheet; save it as CSV');
     if (/\.(pdf|docx?|odt|epub)$/.test(name)) return unusable('is a document; save it as plain text');
     return undefined;

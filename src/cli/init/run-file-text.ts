@@ -55,7 +55,7 @@ export async function draftRunFile(set: DataSet, file: string, name: string, tar
     '# The result is saved in a folder of this name under runs/.',
     `name: ${quoted(name)}`,
     '',
-    `# ${count(set.files.length, 'file')}, ${bytes(set.bytes)}. Paths are relative to this file.`,
+    `# ${set.shape === undefined ? count(set.files.length, 'file') : count(set.shape[0]!, 'image')}, ${bytes(set.bytes)}. Paths are relative to this file.`,
   ];
   return { text: `${[...header, ...lines].join('\n')}\n`, notes };
 }
@@ -210,13 +210,16 @@ const isIdentifier = (rows: readonly Row[], column: string): boolean =>
 
 function imageSection({ files, shape = [] }: DataSet, folder: string): Section {
   const examples = shape[0]!;
-  // Each stage halves both sides.
-  const stages = [16, 32].filter((_, stage) => shape.slice(-2).every((side) => side % 2 ** (stage + 1) === 0));
+  // Each stage halves both sides. The images of a folder are resized to fit.
+  const sides = shape.slice(1).slice(-2);
+  const stages = [16, 32].filter((_, stage) => sides.every((side) => side % 2 ** (stage + 1) === 0));
   return {
     lines: [
       'data:',
       `  images: ${quoted(relativePath(folder, files[0]!))}`,
-      `  labels: ${quoted(relativePath(folder, files[1]!))}`,
+      files[1] === undefined
+        ? '  # Each subfolder is a class. To choose the size that images are resized to: size: 64'
+        : `  labels: ${quoted(relativePath(folder, files[1]))}`,
       heldOutLine(examples),
       '',
       ...(stages.length === 0

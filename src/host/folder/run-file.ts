@@ -10,6 +10,7 @@ import { isQuestion } from '../../protocol/question.ts';
 import { type Job, jobSchema, type RunFile, runFileSchemaOf } from '../../protocol/run-file.ts';
 import { parseYaml } from '../../yaml-document.ts';
 import { asNamed, placeOfModel } from '../hub-model.ts';
+import { withImageShorthand } from './image-shorthand.ts';
 import { resolveInner } from './inner-defaults.ts';
 import { asOftenInShortRounds, resolveOuter, suitsTwoBits } from './outer-defaults.ts';
 import { questionFile, questionJob } from './question-file.ts';
@@ -35,7 +36,8 @@ function readJob(file: string, instead: Instead) {
     where: 'Check its name; `heliotrope train --help` shows a file to start from.',
   });
   const folder = path.dirname(path.resolve(file));
-  return { job: resolveRunFile(source, file, folder, instead), folder };
+  const expand = (document: unknown): unknown => withImageShorthand(document, folder);
+  return { job: resolveRunFile(source, file, folder, { ...instead, expand }), folder };
 }
 
 interface Instead {
@@ -43,6 +45,8 @@ interface Instead {
   readonly place?: (named: string) => string;
   readonly islands?: number | undefined;
   readonly schema?: typeof runFileSchema;
+  /** Rewrites shorthands in the document before it is validated. */
+  readonly expand?: (document: unknown) => unknown;
 }
 
 /**
@@ -55,13 +59,13 @@ export function resolveRunFile(
   source: string,
   file: string,
   folder: string,
-  { place = (named) => asNamed(named, folder), islands, schema }: Instead = {},
+  { place = (named) => asNamed(named, folder), islands, schema, expand }: Instead = {},
 ): Job {
   const name = path
     .basename(file)
     .replace(/\.ya?ml$/, '')
     .replace(/[^A-Za-z0-9._-]/g, '-');
-  const read = withNamedModels(parseRunFile(source, file, schema), place);
+  const read = withNamedModels(parseRunFile(source, file, schema, expand), place);
   const base = read.model.base === undefined ? undefined : lookAtBase(read.model.base, folder);
   const context = read.context ?? (base === undefined ? FRESH_CONTEXT : Math.min(base.contextLength, BASE_CONTEXT));
   return resolveJob({ ...read, context, islands: islands ?? read.islands }, name, { baseWidth: base?.width });
@@ -78,13 +82,18 @@ export const runFileSchema = runFileSchemaOf({ averagings: AVERAGINGS.names, opt
 const withAnyRules = runFileSchemaOf();
 
 /** @param source YAML text; @param file its name, for messages */
-export const parseRunFile = (source: string, file: string, schema = runFileSchema): RunFile =>
+export const parseRunFile = (
+  source: string,
+  file: string,
+  schema = runFileSchema,
+  expand = (document: unknown): unknown => document,
+): RunFile =>
   parseYaml(source, {
     file,
     schema,
     code: 'HELIO-1001',
     published: 'schema/run.schema.json',
-    withDefaults: withTableDefaults,
+    withDefaults: (document) => withTableDefaults(expand(document)),
   });
 
 interface OfModel {

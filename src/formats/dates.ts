@@ -27,6 +27,7 @@ const YEAR_MONTH = /^(\d{4})-(\d\d)$/;
 const YEAR_LAST = /^(\d\d?)([-/.]) ?(\d\d?)\2 ?(\d{4}|\d\d)(?!\d)/;
 const DAY_MONTH_NAME = /^(\d\d?)(?:st|nd|rd|th|\.)?[ -]?([a-z]{3,9})\.?,?[ -]?(\d{4}|\d\d)(?!\d)/;
 const MONTH_NAME_DAY = /^([a-z]{3,9})\.?[ -](\d\d?)(?:st|nd|rd|th)?,?[ -](\d{4})(?!\d)/;
+const SHORT_YEAR = /^\d\d?[-/. ]\w+[-/. ]\d\d(?![\d:])/;
 const TIME =
   /^(?:t|,? )(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)?(?: ?([ap])\.?m\.?)? ?(?:\(?([a-z]{1,4})\)?)? ?(?:([+-])(\d\d?)(?::?(\d\d))?)?$/;
 
@@ -149,7 +150,7 @@ export function dateOrderOf(
   throw unreadable(
     source,
     `in column ${column}, the date ${quoted(ambiguous)} can be ${iso('day-first')} or ${iso('month-first')}`,
-    `Set ${setting}: day-first or ${setting}: month-first.`,
+    `Set ${setting}: day-first or ${setting}: month-first. Or write the dates like 2026-03-04.`,
   );
 }
 
@@ -169,5 +170,12 @@ export function parseDates(cells: readonly unknown[], options: DateOptions): Par
     else if (isMissingNumber(cell)) missing++;
     else invalid.push(i);
   }
-  return { values, missing, invalid, notices: [] };
+  const row = cells.findIndex(
+    (cell, i) => !Number.isNaN(values[i]) && typeof cell === 'string' && SHORT_YEAR.test(cell),
+  );
+  const notices =
+    row === -1
+      ? []
+      : [`Column ${options.column}: two-digit years, as in ${quoted(cells[row])}, are read as 1969 to 2068.`];
+  return { values, missing, invalid, notices };
 }

@@ -157,6 +157,6 @@ function inferMark(
     `in column ${column}, ${quoted(example)} can be ${readings[written]} or ${readings[other]}`,
     setting === undefined
       ? 'Save the table with commas between its cells, and without thousands separators.'
-      : `Set ${setting}: "${written}" for ${readings[written]}, or ${setting}: "${other}" for ${readings[other]}.`,
+      : `Set ${setting}: "${written}" for ${readings[written]}, or ${setting}: "${other}" for ${readings[other]}. Or save the table with commas between its cells, and without thousands separators.`,
   );
 }

@@ -43,7 +43,7 @@ export interface TableOptions {
 export const SAMPLE_RECORDS = 200;
 const SAMPLE_CELLS = 50_000;
 const MAX_PREAMBLE_RECORDS = 60;
-const TOTAL = /^(?:(?:grand |sub)?totals?|sum|summe|gesamt(?:summe|ergebnis)?|totale|totaal|average|mean|合计|合計):?$/;
+const TOTAL = /^(?:(?:grand |sub)?totals?|sum|summe|gesamt(?:summe|ergebnis)?|totale|totaal|合计|合計):?$/;
 
 const filledCount = ({ cells }: TableRecord): number => cells.reduce<number>((n, cell) => (cell === '' ? n : n + 1), 0);
 export const isBlankRecord = ({ cells }: TableRecord): boolean => cells.every((cell) => cell === '');
@@ -134,8 +134,10 @@ function dropFooter(rows: TableRecord[], width: number, body: Body, notices: str
     const last = rows.at(-1)!;
     const at = last.cells.findIndex((cell) => cell !== '');
     const label = last.cells[at]!;
+    const word = foldName(String(label));
     const isTotal =
-      TOTAL.test(foldName(String(label))) &&
+      // Among a few rows, "average" is more likely a category.
+      (TOTAL.test(word) || (rows.length > 20 && /^(?:average|mean):?$/.test(word))) &&
       last.cells.every((cell, i) => i === at || !isWord(cell)) &&
       !rows.some((row) => row !== last && row.cells[at] === label);
     const isApart = last.line > rows.at(-2)!.line + 1;

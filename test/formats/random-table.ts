@@ -11,8 +11,9 @@ export interface RandomRow {
   readonly note: string;
 }
 
+// Accents stand beside ASCII letters, as in Western languages. Long runs of them look like another alphabet.
 const note = fc
-  .string({ unit: fc.constantFrom(...'abcXYZ éöß€,;|\t"\n'), maxLength: 12 })
+  .string({ unit: fc.constantFrom(...'abcXYZ ,;|\t"\n', 'ét', 'ößt', '€5'), maxLength: 12 })
   // A letter at both ends keeps the text from being trimmed, or taken for a number or a missing value.
   .map((text) => `q${text}z`);
 

@@ -72,6 +72,7 @@ describe('the header and rows', () => {
     ['country,2019,2020\nChad,1.5,1.6\nPeru,2.5,2.4\n', 'country,2019,2020'],
     ['dose, mg;age\n7,25;61\n1,9;34\n', 'dose, mg,age'],
     ['"age" "dose"\n"1" 61 7.25\n"2" 34 1.9\n', 'column1,age,dose'],
+    ['rating,age\ngood,61\naverage,34\n', 'rating,age'],
     ['age,dose,notes\n61,7.25\n34,1.9\n', 'age,dose,notes'],
   ])('of %j are %s and two rows', (text, header) => {
     const table = read(text);
@@ -131,6 +132,12 @@ describe('dates', () => {
     expect(parseDates([cell], { source, column: 'd', order: 'day-first', setting: 's' }).values[0]).toBe(
       Date.parse(iso),
     );
+  });
+
+  it('with a two-digit year come with a notice', () => {
+    const { values, notices } = parseDates(['14.02.64', '14.02.69'], { source, column: 'd', setting: 's' });
+    expect([...values]).toEqual([Date.UTC(2064, 1, 14), Date.UTC(1969, 1, 14)]);
+    expect(notices).toEqual(['Column d: two-digit years, as in "14.02.64", are read as 1969 to 2068.']);
   });
 
   it.each(['30.02.2026', '2026-13-01', '2026-03-04 25:00', '1.2.10'])('%s is not one', (cell) => {

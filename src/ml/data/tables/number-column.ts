@@ -66,7 +66,10 @@ function readDates(part: TablePart, { name }: NumberColumn, { dateOrder }: Table
   const isAssumed = part.dateOrder === undefined && parsed.values.some((ms, i) => !Object.is(ms, other.values[i]));
   return inDays({
     ...parsed,
-    notices: isAssumed ? [`Column ${name}: dates are read ${dateOrder}, as in the run's table.`] : [],
+    notices: [
+      ...parsed.notices,
+      ...(isAssumed ? [`Column ${name}: dates are read ${dateOrder}, as in the run's table.`] : []),
+    ],
   });
 }
 

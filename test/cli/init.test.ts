@@ -124,7 +124,13 @@ describe('init on tables and images', () => {
     const folder = folderWith({ 'homes.parquet': new Uint8Array(table) });
     const { job, printed } = await initIn(folder, { target: 'price: €' });
     expect([job.data, job.model]).toMatchObject([{ target: ['price: €'] }, { task: 'regression' }]);
-    expect(printed).toContain('"id" looks like an identifier');
+    expect(printed).toContain('Not used as features: "id" (IDs)');
+  });
+
+  it('accepts a compressed spreadsheet export with a title, decimal commas and gaps', async () => {
+    const rows = IRIS.replaceAll(',', ';').replaceAll('.', ',');
+    const { job, names } = await initIn(folderWith({ 'a.csv.gz': gzipSync(`Irises\n\n${rows}1;;1;NA;setosa\n`) }));
+    expect([names, job.data]).toMatchObject([['a.csv.gz'], { target: ['species'] }]);
   });
 
   it('takes the largest data of a mixed folder, or the kind that is asked for', async () => {

@@ -352,12 +352,12 @@ describe('models that cannot be', () => {
 
   it('a number that is none, in the middle of a table', async () => {
     const table = readFileSync(iris.table, 'utf8').split('\n');
-    table[77] = table[77]!.replace(/^[^,]+/, 'NaN');
+    table[77] = table[77]!.replace(/^[^,]+/, 'long');
     writeFileSync(path.join(folder, 'nan.csv'), table.join('\n'));
     const [status, stderr] = await refused({ data: { ...iris, table: 'nan.csv' }, model: { architecture: 'mlp' } });
     expect([status, stderr]).toEqual([
       2,
-      expect.stringMatching(/HELIO-1003 .*nan\.csv, row 77: sepal_length_cm is "NaN"/),
+      expect.stringMatching(/HELIO-1003 .*nan\.csv, line 78: sepal_length_cm is "long"/),
     ]);
   });
 

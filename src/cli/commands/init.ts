@@ -68,7 +68,7 @@ function chooseSet(found: FoundData, place: string, { kind, target }: InitOption
   throw new HelioError(
     'HELIO-1003',
     `${place} has no ${wanted ?? 'training data'}${seen.length === 0 ? '' : `: ${shortened(seen).join('; ')}`}.`,
-    'Add text (.txt, .md, .jsonl), conversations (.jsonl), a table (.csv, .tsv, .parquet) or PNG or JPEG images in one subfolder for each class. To try the included data, run `heliotrope quickstart`.',
+    'Add text (.txt, .md, .jsonl), conversations (.jsonl), a table (.csv, .tsv, .xlsx, .parquet) or PNG or JPEG images in one subfolder for each class. To try the included data, run `heliotrope quickstart`.',
   );
 }
 

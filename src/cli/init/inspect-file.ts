@@ -3,6 +3,9 @@ import { createReadStream } from 'node:fs';
 import { pipeline, type Readable } from 'node:stream';
 import { createGunzip, createZstdDecompress } from 'node:zlib';
 import { asyncBufferFromFile, parquetMetadataAsync, parquetSchema } from 'hyparquet';
+import { HelioError } from '../../errors.ts';
+import { foldName } from '../../formats/cells.ts';
+import { readTableFile } from '../../formats/table-file.ts';
 import { layoutOfColumns } from '../../ml/data/records.ts';
 import { inspectRecords, inspectText } from './inspect-text.ts';
 
@@ -16,7 +19,6 @@ export type FileContent =
   | { readonly kind: 'unusable'; readonly reason: string };
 
 const HEAD_BYTES = 2 ** 14;
-const MAX_LINE_BYTES = 2 ** 24;
 const MAX_RECORD_BYTES = 2 ** 22;
 
 const unusable = (reason: string): FileContent => ({ kind: 'unusable', reason });
@@ -28,13 +30,13 @@ export async function inspectFile(file: string): Promise<FileContent | undefined
   try {
     if (/\.(txt|md|rst)$/.test(name)) return await inspectStart(file, inspectText, HEAD_BYTES);
     if (/\.(jsonl|ndjson|json)$/.test(name)) return await inspectJson(file);
-    if (/\.(csv|tsv|parquet)$/.test(name) && isCompressed) return unusable('is compressed; unpack it');
-    if (/\.(csv|tsv)$/.test(name)) return inspectHeader(await readFirstLine(file));
+    if (/\.(xlsx|parquet)$/.test(name) && isCompressed) return unusable('is compressed; unpack it');
+    if (/\.(csv|tsv|data|xlsx)$/.test(name)) return await inspectTable(file);
     if (name.endsWith('.parquet')) return await inspectParquet(file);
     if (/[.-](idx\d?|ubyte)$/.test(name)) return inspectIdx(await readHead(file));
     if (/\.(png|jpe?g|webp|gif|bmp|tiff?)$/.test(name))
       return unusable('is a picture; images are read as PNG or JPEG, in one subfolder for each class');
-    if (/\.(xlsx?|ods)$/.test(name)) return unusable('is a spreadsheet; save it as CSV');
+    if (/\.(xls|ods)$/.test(name)) return unusable('is a spreadsheet; save it as .xlsx or CSV');
     if (/\.(pdf|docx?|odt|epub)$/.test(name)) return unusable('is a document; save it as plain text');
     return undefined;
   } catch (error) {
@@ -57,15 +59,16 @@ async function readHead(file: string, isEnough = (head: Buffer) => head.length >
   return head;
 }
 
-/** The first line that is not blank. */
-async function readFirstLine(file: string): Promise<string> {
-  const text = (head: Buffer): string => head.toString().trimStart();
-  const head = await readHead(file, (bytes) => bytes.length >= MAX_LINE_BYTES || text(bytes).includes('\n'));
-  return text(head).split('\n', 1)[0]!.trim();
+/** Files whose columns differ only in case and order are parts of one table. */
+async function inspectTable(file: string): Promise<FileContent> {
+  try {
+    const { header } = await readTableFile(file, { source: { name: '', code: 'HELIO-1003' } });
+    return { kind: 'table', header: header.map(foldName).sort().join(',') };
+  } catch (error) {
+    if (error instanceof HelioError) return unusable(error.what.trim().replace(/\.$/, ''));
+    throw error;
+  }
 }
-
-const inspectHeader = (header: string): FileContent =>
-  header === '' ? unusable('is empty') : { kind: 'table', header };
 
 async function inspectStart(file: string, inspect: typeof inspectText, bytes: number): Promise<FileContent> {
   const head = await readHead(file, ({ length }) => length >= bytes);

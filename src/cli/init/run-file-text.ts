@@ -2,9 +2,12 @@
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { HelioError } from '../../errors.ts';
+import { TABLE_INNER } from '../../host/folder/table-defaults.ts';
 import { bytes, count } from '../../host/words/format.ts';
 import { filesOf, GLOB } from '../../ml/data/corpus-files.ts';
-import { isBlank, numberOf, type Row, readRows } from '../../ml/data/table.ts';
+import { encodeTargets } from '../../ml/data/tables/encode-rows.ts';
+import { inferLayout } from '../../ml/data/tables/infer-layout.ts';
+import { listed, openTable } from '../../ml/data/tables/table-parts.ts';
 import { PACKAGE_FOLDER } from '../../package.ts';
 import type { DataSet } from './find-data.ts';
 
@@ -24,8 +27,6 @@ const CHAT_MODEL = 'HuggingFaceTB/SmolLM2-135M-Instruct';
 const MAX_LISTED_FILES = 12;
 /** The limit of `data.paths` and `data.table`. */
 const MAX_PATHS = 10_000;
-/** A target with more distinct numbers than this is a quantity. */
-const MAX_NUMERIC_CLASSES = 10;
 const SHORT_TEXT_BYTES = 100_000;
 const TARGET_NAMES = /^(target|label|class|outcome|y)$/i;
 
@@ -152,12 +153,12 @@ function conversationSection(set: DataSet, folder: string): Section {
 }
 
 /** Settings for a table or images, with about twenty epochs. */
-function exampleLines(examples: number): readonly string[] {
+function exampleLines(examples: number, inner = 'rate: 0.005'): readonly string[] {
   const islands = examples >= 1_000 ? 2 : 1;
   const batch = clamp(examples / 8, 2, 32);
   return [
     `batch: ${batch} # examples per step`,
-    'inner: { optimizer: adamw, rate: 0.005 } # rate is the peak learning rate',
+    `inner: { optimizer: adamw, ${inner} } # rate is the peak learning rate`,
     ...scheduleLines(islands, clamp((20 * examples) / (batch * islands), 100, 1_000)),
   ];
 }
@@ -166,11 +167,14 @@ const heldOutLine = (examples: number): string =>
   `  heldOut: ${examples < 5 ? 0.5 : examples < 1_000 ? 0.2 : 0.1} # the share that is used for validation, not for training`;
 
 async function tableSection(set: DataSet, folder: string, named: string | undefined): Promise<Section> {
-  const rows = await readRows(set.files);
-  const columns = Object.keys(rows[0]!);
-  const target = named ?? columns.find((column) => TARGET_NAMES.test(column)) ?? columns.at(-1)!;
-  const task = isQuantity(rows, target) ? 'regression' : 'classification';
-  const identifiers = columns.filter((column) => column !== target && isIdentifier(rows, column));
+  const parts = await openTable(set.files, named === undefined ? [] : [named]);
+  const { header } = parts[0]!;
+  const target = named ?? header.find((column) => TARGET_NAMES.test(column)) ?? header.at(-1)!;
+  const { layout, readings } = inferLayout(parts, { target: [target], task: 'auto', heldOut: 0 });
+  const task = layout.targets[0]!.kind === 'number' ? 'regression' : 'classification';
+  const rows = encodeTargets(parts, layout).rows.length;
+  const ignored = readings.filter(({ role }) => role === 'ignored');
+  const { rate, weightDecay, dropout } = TABLE_INNER;
   return {
     lines: [
       'data:',
@@ -178,35 +182,27 @@ async function tableSection(set: DataSet, folder: string, named: string | undefi
         'table',
         set.files.map((file) => relativePath(folder, file)),
       ),
-      `  target: ${quoted(target)} # the column to predict; all other columns are inputs`,
-      heldOutLine(rows.length),
+      `  target: ${quoted(target)} # the column to predict`,
+      '  # Column types are inferred; `train --dry-run` shows them. To change some:',
+      '  # columns: { zip: category, notes: ignore }',
+      heldOutLine(rows),
       '',
       '# A multilayer perceptron. The task is classification for categories, and regression for quantities.',
-      `model: { architecture: mlp, hidden: [64, 64], task: ${task} }`,
-      ...exampleLines(rows.length),
+      `model: { architecture: mlp, hidden: [128], task: ${task} }`,
+      ...exampleLines(rows, `rate: ${rate}, weightDecay: ${weightDecay}, dropout: ${dropout}`),
     ],
     notes: [
       `The model predicts the column ${quoted(target)} (${task}).${
         named === undefined ? ' That is a guess: for another column, change data.target and model.task.' : ''
       }`,
-      ...identifiers.map(
-        (column) => `The column ${quoted(column)} looks like an identifier. Remove it from the table.`,
-      ),
+      ...(ignored.length === 0
+        ? []
+        : [
+            `Not used as features: ${listed(ignored.map(({ name, description }) => `${quoted(name)} (${description})`))}.`,
+          ]),
     ],
   };
 }
-
-function isQuantity(rows: readonly Row[], column: string): boolean {
-  const values = rows.map((row) => row[column]).filter((value) => !isBlank(value));
-  const numbers = values.map(numberOf).filter(Number.isFinite);
-  if (numbers.length <= values.length / 2) return false;
-  return new Set(numbers).size > MAX_NUMERIC_CLASSES || !numbers.every(Number.isInteger);
-}
-
-/** A column with another value in every row, which is text or is named like a key. */
-const isIdentifier = (rows: readonly Row[], column: string): boolean =>
-  (/^$|(^|[_ ])id$/i.test(column) || Number.isNaN(numberOf(rows[0]![column]))) &&
-  new Set(rows.map((row) => row[column])).size === rows.length;
 
 function imageSection({ files, shape = [] }: DataSet, folder: string): Section {
   const examples = shape[0]!;

@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { IS_SOAK } from '../soak.ts';
 import { findChromium } from '../../scripts/chromium.mjs';
 import { trainBpe } from '../../src/ml/data/bpe-training.ts';
 import { tokenize } from '../../src/ml/data/tokenized-text.ts';
@@ -62,8 +63,9 @@ describe.skipIf(findChromium() === undefined)('the engine in a browser', () => {
   });
 
   it.each([
-    ['GPT-2 with AdamW', { ...gpt2, steps: 8 }],
-    ['Llama with Muon and micro-batches', { ...llama, steps: 6, batchSize: 2, microBatches: 2 }],
+    // Without a GPU, Chromium emulates one: a step takes seconds.
+    ...(IS_SOAK ? [['GPT-2 with AdamW', { ...gpt2, steps: 8 }] as const] : []),
+    ['Llama with Muon and micro-batches', { ...llama, steps: IS_SOAK ? 6 : 2, batchSize: 2, microBatches: 2 }],
   ])(
     'computes %s on WebGPU as in Node, with parameters that stay on the device',
     { timeout: 240_000 },

@@ -2,6 +2,7 @@ import { connect, Socket } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
+import { cases } from '../soak.ts';
 import { WebSocket } from 'ws';
 import { countedAs, networksOf } from '../../src/coordinator/server/address.ts';
 import { ConnectionGuard } from '../../src/coordinator/server/connection-guard.ts';
@@ -129,7 +130,7 @@ describe('a request that makes no sense', () => {
         if (reset) socket.resetAndDestroy();
         else socket.destroy();
       }),
-      { numRuns: 200 },
+      { numRuns: cases(200) },
     );
     await honest();
   });

@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
+import { cases } from '../soak.ts';
 import { has } from '../../src/coordinator/persistent-map.ts';
 import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { LIES, type Lie, type LieName } from './liars.ts';
@@ -55,7 +56,7 @@ function politeFor(count: number, lie: Lie): Lie {
 }
 
 const names = Object.keys(LIES) as LieName[];
-const RUNS = Number(process.env.RUNS ?? 60);
+const RUNS = Number(process.env.RUNS ?? cases(60));
 it('a run of any outer settings with liars among its islands ends, and bans nobody honest', () => {
   fc.assert(
     fc.property(

@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
+import { cases } from '../soak.ts';
 import type { Event } from '../../src/coordinator/events.ts';
 import { initialState, react } from '../../src/coordinator/run.ts';
 import type { RunSettings, RunState } from '../../src/coordinator/state.ts';
@@ -240,7 +241,7 @@ function finite(value: unknown, path = ''): void {
     for (const [key, each] of Object.entries(value)) finite(each, `${path}.${key}`);
 }
 
-const RUNS = Number(process.env.RUNS ?? 150);
+const RUNS = Number(process.env.RUNS ?? cases(150));
 it('the machine takes any events in any order, counts right, and goes on from its JSON alike', () => {
   fc.assert(
     fc.property(

@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { cases } from '../soak.ts';
 import type { RunRecord } from '../../src/coordinator/events.ts';
 import { type Bucket, bucketOf, Downsampler, type Point, RESOLUTIONS } from '../../src/coordinator/store/downsample.ts';
 import type { RunStore } from '../../src/coordinator/store/run-store.ts';
@@ -70,7 +71,7 @@ describe('values that are gathered into buckets of time', () => {
           expect(new Map(found.map((bucket) => [bucket.bucketS, bucket.points.loss]))).toEqual(expected);
         }
       }),
-      { numRuns: 300 },
+      { numRuns: cases(300) },
     );
   });
 

@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { cases } from '../soak.ts';
 import { keysOf } from '../../src/coordinator/persistent-map.ts';
 import { islandOf } from '../../src/coordinator/roster.ts';
 import { standingOf } from '../../src/coordinator/standing.ts';
@@ -398,7 +399,7 @@ describe('whatever comes over the network', () => {
           fuzzer.close();
         },
       ),
-      { numRuns: 150 },
+      { numRuns: cases(150) },
     );
     const attic = puppet('attic');
     await attic.untilPulled(run.invite({ id: 'other' }));

@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
+import { cases } from '../soak.ts';
 import { Aggregation, type AggregationSettings } from '../../src/coordinator/aggregation.ts';
 import { WorkerAggregation } from '../../src/coordinator/server/worker-aggregation.ts';
 import {
@@ -109,7 +110,7 @@ describe('the tensors of a run’s checkpoint', () => {
           const resumed = await begun(FRAGMENTS, settings, await openCheckpoint(blobs, named, FRAGMENTS));
           expect(resumed.state()).toEqual(saved.state());
         }),
-        { numRuns: 6 },
+        { numRuns: cases(6) },
       );
     },
   );

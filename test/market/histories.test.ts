@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
+import { cases } from '../soak.ts';
 import { JournalCheck } from '../../src/market/ledger/journal.ts';
 import { imbalanceOf } from '../../src/market/ledger/ledger.ts';
 import { checkMarket, moves, play, WHAT } from './histories.ts';
@@ -24,7 +25,7 @@ it('whatever people do in whatever order: the books add up, nothing is billed wi
         Object.fromEntries([...ledger.accounts.entries()].map(([name, { balanceMicro }]) => [name, balanceMicro]));
       expect(balances(check.ledger)).toEqual(balances(world.market));
     }),
-    { numRuns: 400 },
+    { numRuns: cases(400) },
   );
   // The histories get nearly everywhere; some of what is rare may be missing.
   expect(done.size).toBeGreaterThan(0.7 * new Set(WHAT).size);

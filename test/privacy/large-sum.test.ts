@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { cases } from '../soak.ts';
 import { SEAL_BYTES } from '../../src/privacy/secure-sum/keys.ts';
 import { addMasks } from '../../src/privacy/secure-sum/masks.ts';
 import { fewestInReach, holdsTogether, partnersOf, reachOf, ringOf } from '../../src/privacy/secure-sum/ring.ts';
@@ -33,7 +34,7 @@ describe('the ring of a large sum', () => {
           expect(own.every((other) => partners[other]!.includes(site))).toBe(true);
         }
       }),
-      { numRuns: 5 },
+      { numRuns: cases(5) },
     );
   });
 
@@ -110,7 +111,7 @@ describe('a sum of 140 sites', () => {
           expect(value).toBeCloseTo(plain, 4);
         }
       }),
-      { numRuns: 2 },
+      { numRuns: cases(2) },
     );
   });
 

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest';
 import { openWeights } from '../../src/ml/models/hugging-face.ts';
 import { PACKAGE_FOLDER } from '../../src/package.ts';
 import type { WorldOutcome } from '../../src/simulate/world/description.ts';
-import { ROOT, run, scratch, tinyRun } from '../e2e/command.ts';
+import { ROOT, run, scratch, tinyRun, trainInOneProcess } from '../e2e/command.ts';
 
 const digits = {
   data: { images: path.join(ROOT, 'data/digits/images.idx.gz'), labels: path.join(ROOT, 'data/digits/labels.idx.gz') },
@@ -56,7 +56,7 @@ describe('heliotrope simulate, of a run file', () => {
     'ends with the same model as real islands do, to the bit: %s',
     async (name, more) => {
       const file = tinyRun(folder, name.replaceAll(/\W+/g, '-'), { stop: { steps: 20 }, ...more });
-      const real = await run(['train', file, '--json'], folder);
+      const real = await trainInOneProcess(file, folder);
       expect(real.status, real.stderr).toBe(0);
       const simulated = await run(['simulate', file, '--out', 'simulated', '--json'], folder);
       expect(simulated.status, simulated.stderr).toBe(0);

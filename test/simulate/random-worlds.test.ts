@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
+import { cases } from '../soak.ts';
 import { STRATEGIES } from '../../src/outer/settings.ts';
 import type { WorldDescription } from '../../src/simulate/world/description.ts';
 import { simulateWorld } from '../../src/simulate/world/world.ts';
@@ -72,6 +73,6 @@ it('any world comes to its end, merges no token that was not trained, and is the
       }
       expect(simulateWorld(description)).toEqual(outcome);
     }),
-    { numRuns: 40, seed: 1, endOnFailure: true },
+    { numRuns: cases(40), seed: 1, endOnFailure: true },
   );
 }, 60_000);

@@ -8,7 +8,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { findChromium } from '../../scripts/chromium.mjs';
 import { type OpenDashboard, openDashboard } from '../../scripts/open-dashboard.mjs';
 import type { EndedSummary } from '../../src/host/ended/summary.ts';
-import { run, scratch, tinyRun } from '../e2e/command.ts';
+import { scratch, tinyRun, trainInOneProcess } from '../e2e/command.ts';
 
 /** The dashboard in a browser, with a run that was really trained. */
 
@@ -37,7 +37,7 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
     ] as const) {
       // A curve has a point a second: steps large enough for several of them, also on a fast machine.
       const file = tinyRun(folder, name, { name, islands: 2, batch: 32, stop: { steps } });
-      const { status, stderr } = await run(['train', file], folder);
+      const { status, stderr } = await trainInOneProcess(file, folder);
       expect(status, stderr).toBe(0);
     }
     summary = JSON.parse(readFileSync(path.join(folder, 'runs/second/summary.json'), 'utf8'));
@@ -135,16 +135,18 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
   });
 
   it.each(Object.entries(PAGES))('can be read by everybody, and fits a phone: %s', async (_, at) => {
+    const [page, complaints] = await show(at, { colorScheme: 'light', viewport: { width: 360, height: 740 } });
+    await page.evaluate(AXE);
     for (const colorScheme of ['light', 'dark'] as const) {
-      const [page, complaints] = await show(at, { colorScheme, viewport: { width: 360, height: 740 } });
+      await page.emulateMedia({ colorScheme });
       await page.waitForTimeout(500);
-      const { violations } = (await page.evaluate(`${AXE}; axe.run()`)) as AxeResults;
+      const { violations } = (await page.evaluate("axe.run({ resultTypes: ['violations'] })")) as AxeResults;
       const found = violations.map(({ id, nodes }) => `${id}: ${nodes.map(({ html }) => html).join(' ')}`);
       expect(found).toEqual([]);
       expect(await page.evaluate('document.documentElement.scrollWidth')).toBeLessThanOrEqual(360);
       expect(complaints).toEqual([]);
-      await page.close();
     }
+    await page.close();
   });
 
   it('is used with the keyboard alone', async () => {

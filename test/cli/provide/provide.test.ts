@@ -13,6 +13,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { cases } from '../../soak.ts';
 import { dayChart } from '../../../src/cli/provide/chart.ts';
 import { parseEnergy, parseFacing, parseHours, parsePower, parseWatts } from '../../../src/cli/provide/quantities.ts';
 import { askAll } from '../../../src/cli/provide/questions.ts';
@@ -113,7 +114,7 @@ it('whatever is answered is a site file that is right, and can be lived', async 
         if (site.policy.mode === 'off' || flags.quiet === '0:00-24:00') expect(trainedHours).toBe(0);
       },
     ),
-    { numRuns: 40 },
+    { numRuns: cases(40) },
   );
 }, 60_000);
 

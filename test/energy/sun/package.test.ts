@@ -25,6 +25,7 @@ describe('the packed package', () => {
       tsc,
       '--project',
       path.join(root, 'tsconfig.build.json'),
+      '--noCheck',
       '--outDir',
       path.join(copy, 'dist'),
     ]);

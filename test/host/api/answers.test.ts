@@ -2,6 +2,7 @@ import { symlinkSync } from 'node:fs';
 import path from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { cases } from '../../soak.ts';
 import { isFalling } from '../../../src/host/api/answers/run.ts';
 import { ANSWERS, CHANGES, OTHERS } from '../../../src/host/api/routes.ts';
 import type { Curve, Events, EventView, IslandView, Run, Timeline } from '../../../src/host/api/schema.ts';
@@ -221,7 +222,7 @@ describe('the API', () => {
           if (answer.status >= 400) expect(JSON.parse(text)).toMatchObject({ status: answer.status });
         },
       ),
-      { numRuns: 300 },
+      { numRuns: cases(300) },
     );
     expect(faults).toEqual([]);
   }, 60_000);

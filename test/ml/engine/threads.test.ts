@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 import { describe, expect, it } from 'vitest';
+import { IS_SOAK } from '../../soak.ts';
 import { differentiate } from '../../../src/ml/engine/differentiate.ts';
 import { sumAll } from '../../../src/ml/engine/functions.ts';
 import { Graph } from '../../../src/ml/engine/graph.ts';
@@ -16,7 +17,7 @@ import { Trainer } from '../../../src/ml/training/trainer.ts';
  * threads, with odd remainders; places repeat as words do in text.
  */
 const THREADS = [1, 2, 4];
-const REPEATS = 3;
+const REPEATS = IS_SOAK ? 3 : 1;
 
 interface Case {
   readonly name: string;
@@ -27,11 +28,8 @@ interface Case {
 
 const sizeOf = (shape: Shape): number => shape.reduce((product, d) => product * d, 1);
 /** Numbers of all magnitudes around 1, so that the order of a sum shows in its bits. */
-const floats = (...shape: number[]): Tensor =>
-  floatTensor(
-    Float32Array.from({ length: sizeOf(shape) }, (_, i) => Math.sin(i * 12.9898) * (1 + ((i * 7919) % 1013) / 97)),
-    shape,
-  );
+const NUMBERS = new Float32Array(3 * 1031 * 4099).map((_, i) => Math.sin(i * 12.9898) * (1 + ((i * 7919) % 1013) / 97));
+const floats = (...shape: number[]): Tensor => floatTensor(NUMBERS.slice(0, sizeOf(shape)), shape);
 const positive = (...shape: number[]): Tensor => floatTensor(floatsOf(floats(...shape)).map(Math.abs), shape);
 const places = (of: number, shape: readonly number[], at: (i: number) => number): Tensor =>
   intTensor(

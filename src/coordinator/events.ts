@@ -133,6 +133,8 @@ export type Event =
   /** The run was moved to another host without anyone's keys. */
   | { readonly kind: 'keys-forgotten' }
   | { readonly kind: 'stop-requested' }
+  /** The host is about to save the model and exit, while its islands train on. */
+  | { readonly kind: 'validation-requested' }
   | { readonly kind: 'tick' };
 
 /** What of a merge lies at one relay. */

@@ -221,6 +221,8 @@ function accept(step: Step, event: Exclude<Event, { readonly kind: 'recovered' |
       return revoke(step, event.invitation, event.islands);
     case 'offended':
       return offend(step, event.island, event.reason, event.bans);
+    case 'validation-requested':
+      return step.state.phase === 'training' || step.state.phase === 'paused' ? validateBeforeStop(step) : undefined;
     case 'stop-requested':
       return step.update({ stopRequested: true });
     case 'tick':

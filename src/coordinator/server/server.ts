@@ -1,6 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { randomBytes } from 'node:crypto';
 import type { Socket } from 'node:net';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { getRequestListener } from '@hono/node-server';
 import type { WebSocket } from 'ws';
 import { HelioError } from '../../errors.ts';
@@ -289,6 +290,22 @@ export class RunServer {
   /** The run ends with this as its cause: an error of its own that nobody caught. */
   fail(error: unknown): void {
     this.#fail(error);
+  }
+
+  /**
+   * Resolves once the newest merge is validated, so that the report of an interrupted host describes the model that it
+   * saves. It gives up after one heartbeat timeout, or when no island can validate.
+   */
+  async validateNewest(): Promise<void> {
+    const { merges } = this.state;
+    const untilMs = this.#options.nowMs() + this.settings.leaseMs;
+    const isWaiting = (): boolean => this.state.lastLossMerges < merges && this.#options.nowMs() < untilMs;
+    while (isWaiting()) {
+      // A merge can overtake a validation, which is then dropped.
+      if (this.state.evaluation === null) this.#machine.take({ kind: 'validation-requested' });
+      if (this.state.evaluation === null || this.state.islands.training.size === 0) return;
+      await sleep(50);
+    }
   }
 
   requestStop(): void {

@@ -335,6 +335,7 @@ async function live(parts: Parts, left: Promise<Leaving>): Promise<Summary | und
     const ending = await Promise.race([server.ended, left]).finally(() => checkpoints.close());
     isOver = typeof ending !== 'string';
     if (typeof ending === 'string') {
+      if (ending === 'interrupted') await server.validateNewest();
       await (ending === 'discarded' ? server.close(SERVICE_RESTART) : server.suspend());
       costs.close();
       await journal.close();

@@ -26,8 +26,16 @@ import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 export const ROOT = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..');
+/** A service account, or a container's arbitrary user, may have no home folder. */
+function homeFolder() {
+  try {
+    return homedir();
+  } catch {
+    return ROOT;
+  }
+}
 /** In the home folder, not a shared one, because its contents are executed. */
-export const CACHE_FOLDER = path.join(process.env.XDG_CACHE_HOME || path.join(homedir(), '.cache'), 'heliotrope');
+export const CACHE_FOLDER = path.join(process.env.XDG_CACHE_HOME || path.join(homeFolder(), '.cache'), 'heliotrope');
 /** The platforms for which `onnxruntime-node` contains a binary. */
 export const ONNX_PLATFORMS = ['linux-x64', 'linux-arm64', 'darwin-arm64', 'win32-x64', 'win32-arm64'];
 

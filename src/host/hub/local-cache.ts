@@ -19,7 +19,7 @@ export interface RepoFile {
 const HASH = /^(?:[0-9a-f]{40}|[0-9a-f]{64})$/;
 
 const isTrue = (value: string | undefined): boolean => /^(1|on|yes|true)$/i.test(value ?? '');
-const expanded = (file: string): string => file.replace(/^~(?=$|[/\\])/, homedir());
+const expanded = (file: string): string => file.replace(/^~(?=$|[/\\])/, () => ifReadable(homedir) ?? '/nonexistent');
 
 const homeOf = ({ HF_HOME, XDG_CACHE_HOME }: NodeJS.ProcessEnv): string =>
   expanded(HF_HOME || path.join(XDG_CACHE_HOME || '~/.cache', 'huggingface'));

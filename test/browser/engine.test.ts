@@ -1,12 +1,12 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { IS_SOAK } from '../soak.ts';
 import { findChromium } from '../../scripts/chromium.mjs';
 import { trainBpe } from '../../src/ml/data/bpe-training.ts';
 import { tokenize } from '../../src/ml/data/tokenized-text.ts';
 import { loadTokenizer } from '../../src/ml/data/tokenizer.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
+import { IS_SOAK } from '../soak.ts';
 import { type BrowserPage, openPage } from './browser.ts';
 import { type Outcome, train, type Work } from './training.ts';
 

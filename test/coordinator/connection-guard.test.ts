@@ -2,7 +2,6 @@ import { connect, Socket } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
-import { cases } from '../soak.ts';
 import { WebSocket } from 'ws';
 import { countedAs, networksOf } from '../../src/coordinator/server/address.ts';
 import { ConnectionGuard } from '../../src/coordinator/server/connection-guard.ts';
@@ -11,6 +10,7 @@ import { type ConnectionLimits, connectionLimits } from '../../src/coordinator/s
 import { refusalOf } from '../../src/coordinator/server/origin-check.ts';
 import type { Hello, Peer } from '../../src/coordinator/server/peer.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
+import { cases } from '../soak.ts';
 import { ADMIN, type Hosted, helloOf, hosted, Puppet, patientLimits, resetInQueue } from './hosted.ts';
 
 const USUAL = patientLimits(connectionLimits({ most: 20_000, open: 50 }));

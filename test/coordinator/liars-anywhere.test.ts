@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { cases } from '../soak.ts';
 import { has } from '../../src/coordinator/persistent-map.ts';
 import { seededRandom } from '../../src/ml/tensor/random.ts';
+import { cases } from '../soak.ts';
 import { LIES, type Lie, type LieName } from './liars.ts';
 import { settingsFor, World } from './world.ts';
 

@@ -1,6 +1,5 @@
 import fc from 'fast-check';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
-import { cases } from '../soak.ts';
 import type { RunRecord } from '../../src/coordinator/events.ts';
 import { type Bucket, bucketOf, Downsampler, type Point, RESOLUTIONS } from '../../src/coordinator/store/downsample.ts';
 import type { RunStore } from '../../src/coordinator/store/run-store.ts';
@@ -8,6 +7,7 @@ import { prune } from '../../src/coordinator/store/series.ts';
 import { SqlRunStore } from '../../src/coordinator/store/sql-store.ts';
 import { type Lost, Telemetry } from '../../src/coordinator/store/telemetry.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';
+import { cases } from '../soak.ts';
 import { storePlaces } from './places.ts';
 
 /** A Thursday at ten, on a whole hour. */

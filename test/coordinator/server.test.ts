@@ -1,7 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { cases } from '../soak.ts';
 import { keysOf } from '../../src/coordinator/persistent-map.ts';
 import { islandOf } from '../../src/coordinator/roster.ts';
 import { standingOf } from '../../src/coordinator/standing.ts';
@@ -9,6 +8,7 @@ import { encodeFrames, joined } from '../../src/protocol/frame.ts';
 import { contentHash } from '../../src/protocol/hash.ts';
 import { helloText, type Identity, isSignedBy, newIdentity, updateText } from '../../src/protocol/identity.ts';
 import { isGenuine, receiptText } from '../../src/protocol/receipts.ts';
+import { cases } from '../soak.ts';
 import { ADMIN, type Hosted, hosted, Puppet, patientLimits, RUN } from './hosted.ts';
 import { settingsFor } from './world.ts';
 

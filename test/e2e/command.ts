@@ -8,8 +8,9 @@ import type { CommandRequest, Task } from './command-server.ts';
 /** Runs the real command in processes of its own, as a user would. */
 
 export const ROOT = path.resolve(import.meta.dirname, '../..');
+export const SOURCE_CLI = path.join(ROOT, 'src/cli/main.ts');
 /** The CLI under test: the bundle that `npm test` builds (scripts/bundle-cli.ts), or else the source. */
-export const MAIN = process.env.TEST_CLI ?? path.join(ROOT, 'src/cli/main.ts');
+export const MAIN = process.env.TEST_CLI ?? SOURCE_CLI;
 const NODE_FLAGS = ['--disable-warning=ExperimentalWarning'];
 
 export interface Outcome {
@@ -43,7 +44,7 @@ const environmentIn = (cwd: string): NodeJS.ProcessEnv => ({
 });
 
 export function start(args: readonly string[], cwd: string, env: NodeJS.ProcessEnv = {}): Running {
-  const child = spawn(process.execPath, [...NODE_FLAGS, MAIN, ...args], {
+  const child = spawn(process.execPath, [...NODE_FLAGS, env.TEST_CLI ?? MAIN, ...args], {
     cwd,
     env: { ...environmentIn(cwd), ...env },
     stdio: ['ignore', 'pipe', 'pipe'],

@@ -4,7 +4,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import type { Findings } from '../../src/host/checks/findings-file.ts';
 import type { Mine } from '../../src/host/market/schema.ts';
 import type { Rented } from '../../src/host/market/tenant.ts';
-import { run, scratch, start, tinyRun } from './command.ts';
+import { run, SOURCE_CLI, scratch, start, tinyRun } from './command.ts';
 
 const LAZY = pathToFileURL(path.join(import.meta.dirname, 'lazy-trainer.ts')).href;
 
@@ -27,7 +27,7 @@ it('an island that trains one step of four is found out and not paid, and the bo
     onTestFinished(() => void provider.child.kill('SIGKILL'));
     return provider.said('offered as');
   };
-  await Promise.all([provide('honest'), provide('lazy', { NODE_OPTIONS: `--import ${LAZY}` })]);
+  await Promise.all([provide('honest'), provide('lazy', { NODE_OPTIONS: `--import ${LAZY}`, TEST_CLI: SOURCE_CLI })]);
 
   const tenant = (await mineOf('tenant')).key;
   expect((await run(['ledger', 'top-up', `funds:${tenant}`, '5', ...books], folder)).status).toBe(0);

@@ -50,6 +50,8 @@ describe('a coordinator as a service', { timeout: 300_000 }, () => {
       islands: 1,
       stop: { steps: 600 },
       outer: { innerSteps: 10, graceS: 60 },
+      // A checkpoint prunes the merges before it, which this test looks for.
+      checkpoints: { everyMerges: 1_000 },
     });
     writeFileSync(
       path.join(folder, 'serve.yaml'),

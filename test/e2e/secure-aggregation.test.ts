@@ -185,7 +185,8 @@ it('a site leaves when its approval is taken back, and can show what it sent', {
   expect(tried.stdout).toMatch(/WHAT THE HOST CAN READ/);
   const [shown] = JSON.parse(readFileSync(path.join(folder, 'dry-run/messages.json'), 'utf8')) as [{ sha256: string }];
   const site = start(['join', link, ...own, '--threads', '1', '--contract', 'contract.json'], folder);
-  await site.said('training from step');
+  const metrics = path.join(folder, 'runs/open/metrics.jsonl');
+  await expect.poll(() => readFileSync(metrics, 'utf8'), { timeout: 90_000 }).toContain('"kind":"merge"');
   expect((await run(['site', 'revoke', 'contract.json'], folder)).status).toBe(0);
   const { status, stderr } = await site.done;
   expect([status, /its approval was taken back/.test(stderr)]).toEqual([130, true]);

@@ -3,7 +3,6 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
-import { cases } from '../soak.ts';
 import { Aggregation, type AggregationSettings } from '../../src/coordinator/aggregation.ts';
 import { WorkerAggregation } from '../../src/coordinator/server/worker-aggregation.ts';
 import {
@@ -21,6 +20,7 @@ import { encodeSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
 import { packUpdate } from '../../src/outer/encoded-fragment.ts';
 import { type Fragment, shapeOf, type TensorLayout } from '../../src/outer/fragments.ts';
 import { STRATEGIES, type Strategy } from '../../src/outer/settings.ts';
+import { cases } from '../soak.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-checkpoint-'));
 afterAll(() => rmSync(folder, { recursive: true }));

@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { cases } from '../soak.ts';
 import { JournalCheck } from '../../src/market/ledger/journal.ts';
 import { imbalanceOf } from '../../src/market/ledger/ledger.ts';
+import { cases } from '../soak.ts';
 import { checkMarket, moves, play, WHAT } from './histories.ts';
 import { World } from './world.ts';
 

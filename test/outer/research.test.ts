@@ -20,7 +20,7 @@ describe('a copy of the source with the files and lines that docs/research.md sh
     });
 
   beforeAll(() => {
-    for (const part of ['src', 'package.json'])
+    for (const part of ['src', 'bin', 'package.json'])
       cpSync(path.join(ROOT, part), path.join(copy, part), { recursive: true });
     symlinkSync(path.join(ROOT, 'node_modules'), path.join(copy, 'node_modules'), 'junction');
     const page = readFileSync(path.join(ROOT, 'docs/research.md'), 'utf8');

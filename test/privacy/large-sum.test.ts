@@ -1,11 +1,11 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { cases } from '../soak.ts';
 import { SEAL_BYTES } from '../../src/privacy/secure-sum/keys.ts';
 import { addMasks } from '../../src/privacy/secure-sum/masks.ts';
 import { fewestInReach, holdsTogether, partnersOf, reachOf, ringOf } from '../../src/privacy/secure-sum/ring.ts';
 import { MAX_WELCOME_BYTES } from '../../src/protocol/messages.ts';
 import { MAX_SEEDS, MAX_SUM_SITES, SEED_BYTES } from '../../src/protocol/secure-sum.ts';
+import { cases } from '../soak.ts';
 import { federation, handIn, opened, random, unmasked } from './federation.ts';
 
 /** log₂ of n choose k. */

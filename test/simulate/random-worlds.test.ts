@@ -1,9 +1,9 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { cases } from '../soak.ts';
 import { STRATEGIES } from '../../src/outer/settings.ts';
 import type { WorldDescription } from '../../src/simulate/world/description.ts';
 import { simulateWorld } from '../../src/simulate/world/world.ts';
+import { cases } from '../soak.ts';
 
 const STEPS = 40;
 

@@ -13,7 +13,6 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { cases } from '../../soak.ts';
 import { dayChart } from '../../../src/cli/provide/chart.ts';
 import { parseEnergy, parseFacing, parseHours, parsePower, parseWatts } from '../../../src/cli/provide/quantities.ts';
 import { askAll } from '../../../src/cli/provide/questions.ts';
@@ -26,6 +25,7 @@ import { newIdentity } from '../../../src/protocol/identity.ts';
 import { signInvitation, writeLink } from '../../../src/protocol/invitation.ts';
 import { run } from '../../e2e/command.ts';
 import { httpDevice } from '../../services/http-device.ts';
+import { cases } from '../../soak.ts';
 
 describe('quantities as people write them', () => {
   it.each([

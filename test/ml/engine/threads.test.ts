@@ -1,6 +1,5 @@
 import { createHash } from 'node:crypto';
 import { describe, expect, it } from 'vitest';
-import { IS_SOAK } from '../../soak.ts';
 import { differentiate } from '../../../src/ml/engine/differentiate.ts';
 import { sumAll } from '../../../src/ml/engine/functions.ts';
 import { Graph } from '../../../src/ml/engine/graph.ts';
@@ -11,6 +10,7 @@ import { type Feeds, floatsOf, floatTensor, intTensor, type Tensor } from '../..
 import { parametersOf } from '../../../src/ml/models/model.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
 import { Trainer } from '../../../src/ml/training/trainer.ts';
+import { IS_SOAK } from '../../soak.ts';
 
 /**
  * The same bits with any number of threads. Sizes are beyond those from which ONNX Runtime divides an operator's work among

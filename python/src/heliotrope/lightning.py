@@ -42,7 +42,7 @@ class HeliotropeCallback(lightning.Callback):
     def on_train_start(self, trainer: lightning.Trainer, module: lightning.LightningModule) -> None:
         self._island.__exit__(None, None, None)
         # Such a callback unfreezes parameters later, and does not say which.
-        unfreezes = any(isinstance(each, BaseFinetuning) for each in trainer.callbacks)  # type: ignore[attr-defined]
+        unfreezes = any(isinstance(each, BaseFinetuning) for each in getattr(trainer, "callbacks", ()))
         options = {"trainable_later": ["*"], **self._options} if unfreezes else self._options
         self._island = join(self._link, self._model(module), trainer.optimizers, **options)
         self._island.load_state_dict(self._kept)

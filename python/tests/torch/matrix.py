@@ -144,6 +144,23 @@ def lora_with_batch_norm(folder: Path) -> Subject:
     return _adapted(base, target_modules=["convolution"], modules_to_save=["classifier"])
 
 
+def injected_lora(folder: Path) -> Subject:
+    """With `add_adapter` of `transformers`, on a base with fused experts."""
+    import peft
+
+    base = experts(folder)
+    base.model.add_adapter(peft.LoraConfig(r=2, lora_alpha=12, target_modules=["q_proj", "v_proj"]))
+    return Subject(base.model, IDS, type(base.model).from_pretrained, base.weights)
+
+
+def saved_lora(folder: Path) -> Subject:
+    """The host's weights are an adapter."""
+    subject = lora(folder)
+    subject.weights = folder / "adapter"
+    subject.model.save_pretrained(subject.weights)
+    return subject
+
+
 def timm_resnet(folder: Path) -> Subject:
     import timm
 

@@ -19,6 +19,7 @@ from torch import nn
 from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
 from heliotrope.protocol.manifest import Fragment, Tensor
+from heliotrope.torch.description import describe
 from heliotrope.torch.model_state import ModelState
 from heliotrope.torch.parameters import trained_parameters
 from heliotrope.torch.ranks import Ranks
@@ -94,6 +95,15 @@ def test_a_layer_with_another_setting() -> None:
     other.norm.eps = 1e-3
     with pytest.raises(HelioError, match=r"eps of norm is 1e-05 in the run, and 0\.001 in the model here"):
         joined(state_of(other), state_of(net()))
+
+
+def test_a_sparse_buffer_cannot_be_saved_and_may_be_left_out() -> None:
+    model = net()
+    model.register_buffer("graph", torch.eye(3).to_sparse())
+    with pytest.raises(HelioError, match="graph is offloaded, sparse or quantized"):
+        describe(state_of(model), False, None)
+    model.register_buffer("graph", model.graph, persistent=False)
+    assert "graph" not in describe(state_of(model), False, None)[0]
 
 
 def test_a_pattern_that_matches_nothing() -> None:

@@ -44,6 +44,8 @@ pytestmark = needs_host
         pytest.param(matrix.llama, (), lightning_loop, True, id="lightning-shards-bfloat16"),
         pytest.param(matrix.lora, (compiled,), own_loop, False, id="peft-compile"),
         pytest.param(matrix.lora, (), trainer_loop, True, id="peft-trainer-weights"),
+        pytest.param(matrix.injected_lora, (), own_loop, True, id="add-adapter-weights"),
+        pytest.param(matrix.saved_lora, (), own_loop, True, id="adapter-as-weights"),
         pytest.param(matrix.lora_with_batch_norm, (), lightning_loop, False, id="peft-lightning-batch-norm"),
     ],
 )

@@ -64,7 +64,9 @@ export function exchangedTensors(files: readonly Safetensors[], place: string, o
     notices: [
       ...(kept.size === 0
         ? []
-        : [`Not trained, as they are no parameters (integers, buffers, or empty): ${severalOf([...kept.keys()])}.`]),
+        : [
+            `Not trained, as they are no parameters (they are saved, and running statistics are averaged where islands support that): ${severalOf([...kept.keys()])}.`,
+          ]),
       ...Array.from(tied, ([name, other]) => `${name} is the same as ${other}, and is trained by that name alone.`),
     ],
   };

@@ -35,7 +35,8 @@ export async function matchWeights(description: ModelDescription, weights: Weigh
     .map((tensor): MatchedTensor => ({ ...tensor, source: sources.get(tensor.name) }));
   const used = new Set(sources.values());
   const added = matched.filter(({ source }) => source === undefined);
-  const unused = [...weights.tensors.keys()].filter((name) => !used.has(name));
+  const ownNames = new Set(matched.flatMap(namesOf));
+  const unused = [...weights.tensors.keys()].filter((name) => !used.has(name) && !ownNames.has(name));
   requireSameModel(matched, weights.tensors, unused);
   return {
     ...description,
@@ -49,6 +50,8 @@ export async function matchWeights(description: ModelDescription, weights: Weigh
     ],
   };
 }
+
+const namesOf = ({ name, aliases = [] }: MatchedTensor): readonly string[] => [name, ...aliases];
 
 const notice = (names: readonly string[], what: string): readonly string[] =>
   names.length === 0 ? [] : [`Tensors that are ${what} (${names.length}): ${severalOf(names)}.`];
@@ -100,7 +103,6 @@ function requireSameModel(
     [...all].reduce((total, tensor) => total + elementsOf(tensor), 0);
   const found = matched.filter(({ source }) => source !== undefined);
   const added = matched.filter(({ source }) => source === undefined);
-  const namesOf = ({ name, aliases = [] }: MatchedTensor): readonly string[] => [name, ...aliases];
   const difference = (tensor: MatchedTensor): string => {
     const other = namesOf(tensor).flatMap((name) => weights.get(name) ?? [])[0];
     const there = other === undefined ? 'is missing' : `is ${other.shape.join(' × ')}`;
@@ -111,12 +113,11 @@ function requireSameModel(
 
   const anyLayer = (name: string): string => name.replaceAll(/\d+/g, '#');
   const repeated = new Set(found.flatMap(({ name, source }) => [anyLayer(name), anyLayer(source!)]));
-  const ownNames = new Set(matched.flatMap(namesOf));
   const extra = added.find((each) => repeated.has(anyLayer(each.name)) && !namesOf(each).some((n) => weights.has(n)));
   // A fused tensor of a base cannot be loaded from an adapter's file.
   const lacking = extra ?? added.find(({ base, view }) => base !== undefined && view !== undefined);
   if (lacking !== undefined) throw refusal(difference(lacking), SAME_FILES);
-  const surplus = unused.find((name) => repeated.has(anyLayer(name)) && !ownNames.has(name));
+  const surplus = unused.find((name) => repeated.has(anyLayer(name)));
   if (surplus !== undefined) throw refusal(`${surplus} is in model.weights, and is missing on this island`, SAME_FILES);
 }
 

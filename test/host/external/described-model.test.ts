@@ -191,9 +191,10 @@ describe("matching an island's model with model.weights", () => {
   }
 
   it('says which tensors are new, and which are left out', async () => {
-    expect((await matched(DESCRIPTION)).notices).toEqual([
+    const tensors = DESCRIPTION.saved.filter(({ name }) => name !== 'norm.running_var');
+    expect((await matched({ ...DESCRIPTION, saved: tensors })).notices).toEqual([
       expect.stringMatching(/not in model\.weights with their shape.*\(1\): head\.weight/),
-      expect.stringMatching(/the result lacks them \(1\): head\.weight/),
+      expect.stringMatching(/the result lacks them \(1\): norm\.running_var/),
     ]);
   });
 

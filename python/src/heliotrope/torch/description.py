@@ -14,6 +14,7 @@ import tempfile
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +22,7 @@ import torch
 from torch import nn
 
 from heliotrope.errors import HelioError
-from heliotrope.torch.model_state import REPLACED_BY_PEFT, ModelState, sha256_of
+from heliotrope.torch.model_state import REPLACED_BY_PEFT, ModelState, is_dense, sha256_of
 from heliotrope.torch.parameters import PEFT_PREFIX, plain_name, whole_of, without_wrappers
 
 Tensors = Mapping[str, torch.Tensor]
@@ -67,23 +68,23 @@ def describe(state: ModelState, has_weights: bool, host_config: str | None) -> t
     :param has_weights: whether the run file names `model.weights`
     :param host_config: the config.json of those
     :returns: the description as JSON, and the tensors that it lists
-    :raises HelioError: HELIO-2003 for a tensor that has no values
+    :raises HelioError: HELIO-2003 for a tensor that safetensors cannot store
     """
     tensors = state.tensors()
     names = {id(tensor): name for name, tensor in tensors.items()}
     exchanged = {name: tensors[name] for name in (*state.trained, *state.statistics)}
     model = _saved_model(state.model, exchanged, has_weights, host_config)
     present = {id(each.tensor) for each in model.tensors}
-    saved = [each for each in model.tensors if not (each.is_of_base and each.tensor.is_meta)]
+    saved = [each for each in model.tensors if is_dense(each.tensor) or not each.is_of_base]
     saved += [Saved(name, name, tensor) for name, tensor in exchanged.items() if id(tensor) not in present]
     repeats = Counter(id(each.tensor) for each in saved if each.view is None)
     entries = []
     for each in saved:
-        if each.tensor.is_meta:
+        if not is_dense(each.tensor):
             raise HelioError(
                 "HELIO-2003",
-                f"{each.name} is on the meta device, so the run cannot save it.",
-                "Load the whole model, without offloading.",
+                f"{each.name} is offloaded, sparse or quantized, so the run cannot save it.",
+                "Load it as a dense tensor, or register it as a buffer with persistent=False.",
             )
         name = names.get(id(each.tensor), each.name)
         known = state.fingerprint.hashes.get(name) if each.view is None else None
@@ -257,8 +258,7 @@ def _view_of(part: torch.Tensor, indices: torch.Tensor) -> tuple[tuple[int, ...]
 
 def _adapter(model: Any, exchanged: Tensors, has_weights: bool) -> SavedModel | None:
     """None where PEFT's file cannot hold what is trained: with several adapters, or prompt learning."""
-    import peft
-
+    peft = import_module("peft")
     (adapter, config), *others = model.peft_config.items()
     if others or config.is_prompt_learning:
         return None
@@ -306,12 +306,10 @@ def _adapter(model: Any, exchanged: Tensors, has_weights: bool) -> SavedModel | 
 
 
 def _timm_files(model: nn.Module) -> dict[str, str]:
-    from timm.models._hub import save_config_for_hf
-
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder) / "config.json"
         try:
-            save_config_for_hf(model, file)
+            import_module("timm.models._hub").save_config_for_hf(model, file)
         except ValueError:
             # Built with arguments that are no JSON: only the user's code can build it again.
             return {}

@@ -93,7 +93,7 @@ class ModelState:
         return {
             name: tensor
             for name, tensor in self.tensors().items()
-            if name not in others and REPLACED_BY_PEFT not in f".{name}" and not tensor.is_meta
+            if name not in others and REPLACED_BY_PEFT not in f".{name}" and is_dense(tensor)
         }
 
     @cached_property
@@ -104,7 +104,7 @@ class ModelState:
             for name, tensor in self.tensors().items()
             if not isinstance(tensor, nn.Parameter)
             and tensor.dtype in FLOATS
-            and not tensor.is_meta
+            and is_dense(tensor)
             and (name in hashes or name in self._unsaved - self.local - self.statistics.keys())
         }
         return Fingerprint(hashes, sketches, self.adapter_scaling() | dict(self._settings()))
@@ -184,6 +184,12 @@ class ModelState:
                     f"The {name} changed to {value:g} after this island joined.",
                     "Set it before joining, and keep it: the run saves one adapter_config.json.",
                 )
+
+
+def is_dense(tensor: torch.Tensor) -> bool:
+    """Whether its values are a plain array: not offloaded, sparse, or wrapped by a quantization library."""
+    local = local_of(tensor)
+    return not (local.is_meta or local.layout != torch.strided or hasattr(local, "__tensor_flatten__"))
 
 
 def bytes_of(tensor: torch.Tensor) -> memoryview:

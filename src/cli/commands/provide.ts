@@ -19,6 +19,7 @@ import { evccAt } from '../provide/evcc-address.ts';
 import { forgetIsland, type Remaining } from '../provide/forget-island.ts';
 import { type MeterOptions, metersFrom } from '../provide/meter-options.ts';
 import { parseMode } from '../provide/parse-mode.ts';
+import { longitudeWarning } from '../provide/place.ts';
 import { previewOf } from '../provide/preview.ts';
 import { askAll, type Flags } from '../provide/questions.ts';
 import { type Service, serviceFor } from '../provide/service.ts';
@@ -131,6 +132,8 @@ async function setUp(file: string, options: ProvideOptions, { json }: CommandCon
   tell(
     `Location: ${latitudeDeg}, ${longitudeDeg}${placeLabel === undefined ? '' : ` (${placeLabel})`}. Time zone: ${timeZone}. Mode: ${mode}.`,
   );
+  const warning = longitudeWarning(longitudeDeg, timeZone);
+  if (warning !== undefined) tell(warning);
   tell(`Written: ${file}`);
 }
 

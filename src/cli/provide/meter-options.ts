@@ -46,6 +46,13 @@ function homeAssistantMeter(address: string, tokenFile: string | undefined): Met
       'Home Assistant needs a long-lived access token.',
       'Create one on the Security tab of your profile there, save it in a file, and give --token-file FILE.',
     );
+  // Home Assistant's tokens are JSON Web Tokens. The error for a missing file would print it.
+  if (/^eyJ[\w-]+\.[\w-]+\.[\w-]+$/.test(tokenFile))
+    throw new HelioError(
+      'HELIO-1006',
+      '--token-file is given the token itself, not a file name.',
+      'Save the token in a file, and give --token-file token.txt.',
+    );
   readSecretFile(tokenFile, 'the token of Home Assistant');
   const scheme = url.protocol.slice(0, -1);
   const defaultPort = scheme === 'https' ? 443 : scheme === 'http' ? 80 : '';

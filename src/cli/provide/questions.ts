@@ -7,6 +7,7 @@ import {
   parseEnergy,
   parseFacing,
   parseHours,
+  parsePercent,
   parsePower,
   parseShareOf,
   parseWatts,
@@ -165,7 +166,7 @@ export async function askAll(flags: Flags, ask: Ask | undefined, metered: Metere
           flags.reserve,
           'How much of it is reserved for the home, in percent?',
           String(DEFAULT_RESERVE_PERCENT),
-          (flag, text) => parseShareOf(flag, text, 100),
+          parsePercent,
         );
   const quiet = await answer(
     '--quiet',

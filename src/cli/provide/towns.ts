@@ -12,7 +12,21 @@ export interface Town {
 }
 
 const FILE = path.resolve(import.meta.dirname, '../../../data/places/towns.tsv.gz');
-const COUNTRY_ALIASES: Readonly<Record<string, string>> = { GB: 'uk', US: 'usa' };
+const COUNTRY_ALIASES: Readonly<Record<string, readonly string[]>> = {
+  GB: ['uk', 'england', 'scotland', 'wales', 'northern ireland'],
+  US: ['usa'],
+};
+/** By postal code, which is what the file holds. */
+const US_STATES: ReadonlyMap<string, string> = new Map(
+  `AL Alabama, AK Alaska, AZ Arizona, AR Arkansas, CA California, CO Colorado, CT Connecticut, DE Delaware, FL Florida,
+  GA Georgia, HI Hawaii, ID Idaho, IL Illinois, IN Indiana, IA Iowa, KS Kansas, KY Kentucky, LA Louisiana, ME Maine,
+  MD Maryland, MA Massachusetts, MI Michigan, MN Minnesota, MS Mississippi, MO Missouri, MT Montana, NE Nebraska,
+  NV Nevada, NH New Hampshire, NJ New Jersey, NM New Mexico, NY New York, NC North Carolina, ND North Dakota, OH Ohio,
+  OK Oklahoma, OR Oregon, PA Pennsylvania, RI Rhode Island, SC South Carolina, SD South Dakota, TN Tennessee, TX Texas,
+  UT Utah, VT Vermont, VA Virginia, WA Washington, WV West Virginia, WI Wisconsin, WY Wyoming`
+    .split(/,\s+/)
+    .map((entry) => [entry.slice(0, 2), entry.slice(3)]),
+);
 
 /** Ignores case, accents and punctuation. */
 const folded = (text: string): string =>
@@ -22,7 +36,7 @@ const folded = (text: string): string =>
     .replace(/[^\p{L}\p{N}]/gu, '');
 
 /**
- * @param text a town, optionally followed by its country or US state: `Berlin`, `Perth, GB`, `Portland, ME`
+ * @param text a town, optionally followed by its country or US state: `Berlin`, `Perth, GB`, `Portland, Maine`
  * @param preferredTimeZone among towns of the same name, one in this time zone wins; otherwise the largest does
  */
 export function findTown(text: string, preferredTimeZone: string): Town | undefined {
@@ -36,7 +50,8 @@ export function findTown(text: string, preferredTimeZone: string): Town | undefi
       const [own = '', country = '', state = '', latitude, longitude, timeZone = '', others = ''] = row.split('\t');
       const isOwnName = folded(own) === name;
       if (!isOwnName && !others.split(',').some((other) => folded(other) === name)) return [];
-      const known = [country, state, countries.of(country) ?? '', COUNTRY_ALIASES[country] ?? ''].map(folded);
+      const names = [countries.of(country) ?? '', US_STATES.get(state) ?? '', ...(COUNTRY_ALIASES[country] ?? [])];
+      const known = [country, state, ...names].map(folded);
       if (!regions.every((region) => known.includes(region))) return [];
       const label = [own, state, country].filter((part) => part !== '').join(', ');
       const rank = (timeZone === preferredTimeZone ? 0 : 2) + (isOwnName ? 0 : 1);

@@ -26,6 +26,7 @@ export interface Filled {
 export function filledIn(template: MeterTemplate, settings: Settings): Filled {
   const given = new Map(Object.entries(settings));
   const signs = takeSigns(given, template.name);
+  if (Object.hasOwn(template.settings, 'port')) splitPort(given, template.name);
   const selfSigned = Object.hasOwn(template.settings, 'selfSigned') ? undefined : given.get('selfSigned');
   if (selfSigned !== undefined) given.delete('selfSigned');
   const isSeparate = Object.hasOwn(template.settings, 'separate') ? undefined : takeSeparate(given, template.name);
@@ -49,6 +50,7 @@ export function filledIn(template: MeterTemplate, settings: Settings): Filled {
     values.set(name, value);
   }
   checkHost(template, values.get('host'));
+  checkQuantities(template, values);
   const { settings: declared, ...rest } = template;
   const filled = fill(rest, values, template.name) as Record<string, unknown>;
   const checked = checkFilled(
@@ -67,6 +69,33 @@ function checkHost(template: MeterTemplate, host: Setting | undefined): void {
       `${template.name}: host is a URL (${String(host).split('://')[0]}://…), not a host name.`,
       `Give only the name or IP address, such as 192.168.1.20${'port' in template.settings ? ', and the port as the setting port' : ' or 192.168.1.20:8080'}.`,
     );
+}
+
+/** Moves the port of `host: HOST:PORT` into the setting `port`. */
+function splitPort(given: Map<string, Setting>, name: string): void {
+  const [, host, port] = /^([^:/]+|\[[^\]]+\]):(\d+)$/.exec(String(given.get('host'))) ?? [];
+  if (host === undefined) return;
+  if (given.has('port') && Number(given.get('port')) !== Number(port))
+    throw new HelioError(
+      'HELIO-6103',
+      `${name}: host has the port ${port}, and the setting port is ${given.get('port')}.`,
+      'Give the port only once.',
+    );
+  given.set('host', host).set('port', Number(port));
+}
+
+/** Settings that name what a plug or clamp measures. */
+function checkQuantities(template: MeterTemplate, values: ReadonlyMap<string, Setting | undefined>): void {
+  if (template.values === 'energy-dashboard') return;
+  for (const [name, value] of values) {
+    const isQuantity = template.values.some(({ quantity }) => String(quantity) === `{${name}}`);
+    if (isQuantity && value !== undefined && !QUANTITIES.includes(value as Quantity))
+      throw new HelioError(
+        'HELIO-6103',
+        `${template.name}: ${name} is ${value}, which is not a quantity.`,
+        `The setting is ${template.settings[name]!.about}.`,
+      );
+  }
 }
 
 function takeSeparate(given: Map<string, Setting>, name: string): boolean | undefined {

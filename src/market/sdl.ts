@@ -43,12 +43,18 @@ const resourcesSchema = z.looseObject({
 const placementSchema = z.looseObject({
   attributes: named(z.union([z.string().max(64), z.number(), z.boolean()])).nullish(),
   signedBy: z.unknown().optional(),
-  pricing: named(z.looseObject({ denom: z.enum(['uact', 'uakt']), amount: quantity('') })),
+  pricing: named(
+    z.looseObject({
+      denom: z.string().regex(/^(uact|uakt|ibc\/[0-9A-F]{64})$/, 'is not uact, uakt or ibc/HASH'),
+      amount: quantity(''),
+    }),
+  ),
 });
 
 export const sdlSchema = z
   .looseObject({
-    version: z.enum(['2.0', '2.1']),
+    // Without quotes, YAML makes a number of it.
+    version: z.preprocess((value) => (value === 2 ? '2.0' : value === 2.1 ? '2.1' : value), z.enum(['2.0', '2.1'])),
     services: named(z.looseObject({ image: z.string().max(1_000), params: z.looseObject({}).nullish() })),
     profiles: z.looseObject({
       compute: named(z.looseObject({ resources: resourcesSchema })),
@@ -98,7 +104,7 @@ export const groupsOf = (sdl: Sdl): readonly SdlGroup[] =>
       const maxPerHourMicro = Math.min(MAX_PRICE_MICRO, Math.round(Number(amount) * BLOCKS_AN_HOUR));
       const leftOut = [
         ...place.leftOut,
-        ...when(denom !== 'uact', 'pricing in uakt'),
+        ...when(denom !== 'uact', `pricing in ${denom}`),
         ...gpus.leftOut,
         `cpu.units ${cpu.units}`,
         ...when(cpu.attributes != null, 'cpu.attributes'),

@@ -122,7 +122,9 @@ async function serveResult(
       `the result did not reach ${severalOf(missing.map(({ island }) => island))}: send it (heliotrope runs share ${run}), or serve it again (heliotrope serve --resume ${run} --linger 24h)`,
     );
   if (lingerS === 0 || signal.aborted) return;
-  say(`serving the result for ${duration(lingerS)}; sites download it with: heliotrope site fetch LINK (Ctrl-C: exit)`);
+  say(
+    `serving the result for ${duration(lingerS)}; sites of a federation download it with: heliotrope site fetch LINK (Ctrl-C: exit)`,
+  );
   while (!signal.aborted && performance.now() < untilMs)
     await sleep(Math.min(POLL_MS, untilMs - performance.now()), undefined, { signal }).catch(() => {});
 }

@@ -1,4 +1,13 @@
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -104,6 +113,13 @@ describe('the result of a federation', { timeout: 120_000 }, () => {
     expect(leaksIn(at('shared'), { ...secrets, ...privateTexts })).toEqual([]);
     for (const [name, text] of Object.entries(privateTexts)) expect(leaksIn(folder, { [name]: text })).not.toEqual([]);
     await expect(shareRun('federation', { out: folder }, context)).rejects.toMatchObject({ code: 'HELIO-1006' });
+  });
+
+  it('is written through a link to an empty folder', async () => {
+    mkdirSync(at('drive'));
+    symlinkSync(at('drive'), at('link'), 'junction');
+    await printed(() => shareRun('federation', { out: at('link') }, context));
+    expect(filesBelow(at('drive'))).toEqual(filesBelow(joined.result));
   });
 
   it('leaves no secret in the run folder, during training or afterwards', () => {

@@ -1,3 +1,4 @@
+import { HelioError } from '../../errors.ts';
 import { findRun } from '../../host/folder/run-folder.ts';
 import { runPublicKeyOf } from '../../host/folder/run-key.ts';
 import { isHosted, lockFolder } from '../../host/folder/run-lock.ts';
@@ -9,6 +10,13 @@ import { type CommandContext, print, printJson, tell } from '../context.ts';
 export async function runSecrets(run: string, context: CommandContext): Promise<number> {
   const folder = findRun(context.runs, run);
   const inside = secretsInFolder(folder);
+  // A shared model, an exported archive or a project folder with a run.yaml.
+  if (inside.length === 0 && findSecrets(folder) === folder)
+    throw new HelioError(
+      'HELIO-1005',
+      `${folder} has no secrets: no run has been hosted from it.`,
+      'Name a run that `heliotrope runs` lists.',
+    );
   if (inside.length > 0 && isHosted(folder))
     tell('the run folder holds private keys: do not share it. Stop the run and repeat this command to move them');
   else if (inside.length > 0) {

@@ -1,4 +1,4 @@
-import { constants, copyFileSync, existsSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs';
+import { constants, copyFileSync, existsSync, readdirSync, realpathSync, renameSync, rmSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { explainSystemError, HelioError } from '../../errors.ts';
 import { makeFolder, writeWhole } from '../../files.ts';
@@ -32,14 +32,16 @@ export async function shareRun(run: string, options: ShareOptions, context: Comm
   // A run that was resumed still has its earlier model.
   refuseIfHosted(folder);
   const out = newFolder(options.out ?? `${keptJobOf(folder).name}-result`);
-  const part = `${path.resolve(out)}.${process.pid}.tmp`;
+  // A link to an empty folder, such as one on another drive, is filled and not replaced.
+  const target = existsSync(out) ? realpathSync(out) : path.resolve(out);
+  const part = `${target}.${process.pid}.tmp`;
   try {
     makeFolder(part);
     for (const each of files)
       if ('file' in each) copyFileSync(each.file, path.join(part, each.name), constants.COPYFILE_FICLONE);
       else writeWhole(path.join(part, each.name), each.text);
-    rmSync(out, { recursive: true, force: true });
-    renameSync(part, out);
+    rmSync(target, { recursive: true, force: true });
+    renameSync(part, target);
   } catch (error) {
     rmSync(part, { recursive: true, force: true });
     throw explainSystemError(error, `write ${out}`);

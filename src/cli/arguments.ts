@@ -27,11 +27,12 @@ export const like =
     if (!pattern.test(text)) throw new InvalidArgumentError(rule);
     return text;
   };
-export const AMOUNT = /^(\d+(?:\.\d+)?)\s*([kMBT]?)$/;
+export const AMOUNT = /^(\d+(?:\.\d+)?)\s*([kMBT]?)$/i;
 /** 350M, 107B, 2T. */
 export const amount = (text: string): number => {
   const [, value, unit] = AMOUNT.exec(text) ?? [];
-  const result = Number(value) * { '': 1, k: 1e3, M: 1e6, B: 1e9, T: 1e12 }[unit as '' | 'k' | 'M' | 'B' | 'T'];
+  const result =
+    Number(value) * { '': 1, K: 1e3, M: 1e6, B: 1e9, T: 1e12 }[unit?.toUpperCase() as '' | 'K' | 'M' | 'B' | 'T'];
   if (!(result > 0)) throw new InvalidArgumentError('It must be like 350M, 107B or 2T.');
   return result;
 };

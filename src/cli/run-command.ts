@@ -1,4 +1,4 @@
-import { CommanderError } from 'commander';
+import { CommanderError, InvalidArgumentError } from 'commander';
 import pc from 'picocolors';
 import { explainSystemError, HelioError } from '../errors.ts';
 import { asTyped } from '../host/words/as-typed.ts';
@@ -11,6 +11,8 @@ const OF_A_FILE = /^(ENOENT|EISDIR|ENOTDIR|EACCES|EPERM|EROFS|ENOSPC|EDQUOT|ELOO
 
 function foreseen(error: unknown): HelioError | undefined {
   if (error instanceof HelioError) return error;
+  if (error instanceof InvalidArgumentError)
+    return new HelioError('HELIO-1006', 'An argument of this command is invalid.', error.message);
   const { code = '', path } = (error ?? {}) as NodeJS.ErrnoException;
   return OF_A_FILE.test(code)
     ? explainSystemError(error, `use ${path ?? 'a file that was named'}`)
@@ -19,7 +21,8 @@ function foreseen(error: unknown): HelioError | undefined {
 
 /** Says an error once, in three parts, and returns the exit status that goes with it. */
 function explain(error: unknown, argv: readonly string[]): number {
-  if (error instanceof CommanderError) return error.exitCode === 0 ? 0 : 2;
+  // Commander has printed its own errors, but not one that a command's action threw.
+  if (error instanceof CommanderError && !(error instanceof InvalidArgumentError)) return error.exitCode === 0 ? 0 : 2;
   const known = foreseen(error);
   if (argv.includes('--jsonl') || argv.includes('--json')) {
     const body = known?.toJSON() ?? {

@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto';
+import { HelioError } from '../../errors.ts';
 import type { Desk } from '../../host/market/schema.ts';
 import { integer } from '../../host/words/format.ts';
 import { sanitized } from '../../host/words/terminal-text.ts';
@@ -37,6 +38,12 @@ export async function statement(
   return 0;
 }
 
+function positiveCredits(text: string): number {
+  const amountMicro = parseCredits(text);
+  if (amountMicro > 0) return amountMicro;
+  throw new HelioError('HELIO-7001', `The amount is ${text} credits.`, 'Give more than 0.');
+}
+
 export async function deposit(
   deployment: string,
   credits: string,
@@ -44,7 +51,7 @@ export async function deposit(
   context: CommandContext,
 ): Promise<number> {
   const market = await openMarket(options, context);
-  await market.send({ kind: 'deposit', deployment, amountMicro: parseCredits(credits) });
+  await market.send({ kind: 'deposit', deployment, amountMicro: positiveCredits(credits) });
   return done({ deployment, deposited: credits }, `${credits} more credits are set aside for ${deployment}.`, context);
 }
 
@@ -55,7 +62,7 @@ export async function payout(
   context: CommandContext,
 ): Promise<number> {
   const market = await openMarket(options, context);
-  const id = await market.send({ kind: 'payout', amountMicro: parseCredits(credits), to });
+  const id = await market.send({ kind: 'payout', amountMicro: positiveCredits(credits), to });
   return done({ payout: id }, `${credits} credits are held until the operator has sent them: ${id}.`, context);
 }
 
@@ -75,7 +82,7 @@ export async function topUp(
   const command = {
     kind: 'top-up',
     account: account.replace(/^funds:/, ''),
-    amountMicro: parseCredits(credits),
+    amountMicro: positiveCredits(credits),
     reference,
   };
   await operate(context, command);

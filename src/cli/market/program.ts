@@ -115,7 +115,17 @@ export function addLedgerCommands(ledger: Command, around: Around): void {
   operate('top-up <account> <credits>', 'credit a payment that you have seen')
     .option('--reference <text>', 'of the payment: the same one is credited once')
     .action(async (account: string, credits: string, options: { reference?: string }) =>
-      finish(await topUp(like(ACCOUNT, 'It must be like funds:KEY.')(account), credits, options, context())),
+      finish(
+        await topUp(
+          like(
+            ACCOUNT,
+            'The account must be like funds:KEY, as its owner sees it in `heliotrope ledger statement`.',
+          )(account),
+          credits,
+          options,
+          context(),
+        ),
+      ),
     );
   for (const kind of ['payouts', 'disputes'] as const)
     operate(kind, `show the ${kind} that wait for you`).action(async () => finish(await desk(kind, context())));
@@ -126,7 +136,9 @@ export function addLedgerCommands(ledger: Command, around: Around): void {
     finish(await endPayout(id, false, context())),
   );
   operate('decide <payment> <paid|unpaid>', 'end a dispute').action(async (payment: string, how: string) =>
-    finish(await decide(payment, like(/^(un)?paid$/, 'It must be paid or unpaid.')(how) === 'paid', context())),
+    finish(
+      await decide(payment, like(/^(un)?paid$/, 'The decision must be paid or unpaid.')(how) === 'paid', context()),
+    ),
   );
 }
 

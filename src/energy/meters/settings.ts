@@ -93,7 +93,7 @@ function checkQuantities(template: MeterTemplate, values: ReadonlyMap<string, Se
       throw new HelioError(
         'HELIO-6103',
         `${template.name}: ${name} is ${value}, which is not a quantity.`,
-        `The setting is ${template.settings[name]!.about}.`,
+        `Correct the setting ${name} (${template.settings[name]!.about}).`,
       );
   }
 }

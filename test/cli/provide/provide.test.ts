@@ -320,5 +320,5 @@ it('with evcc no question about the home is left, and its cars come first', { ti
     ['provide', '--evcc', 'https://evcc', '--yes'],
     mkdtempSync(path.join(tmpdir(), 'provide-evcc-')),
   );
-  expect([wrong.status, wrong.stderr]).toEqual([2, expect.stringContaining('--evcc https://evcc is no address')]);
+  expect([wrong.status, wrong.stderr]).toEqual([2, expect.stringContaining('--evcc https://evcc uses HTTPS')]);
 });

@@ -95,7 +95,11 @@ describe('settings', () => {
   it.each<[string, Settings, RegExp]>([
     ['none', {}, /box needs host \(address\), and it is not given/],
     ['one that it does not have', { host: 'h', prot: 1 }, /box has no setting prot/],
-    ['a quantity that there is not', { host: 'h', password: 'p', quantity: 'sun' }, /values\.0\.quantity/],
+    [
+      'a quantity that there is not',
+      { host: 'h', password: 'p', quantity: 'sun' },
+      /quantity is sun, which is not a quantity/,
+    ],
     ['a sign for what has none', { host: 'h', 'sign.battery-charge': -1 }, /only a power can be inverted/],
     ['half a sign', { host: 'h', sign: 0.5 }, /sign is 0.5/],
   ])('%s', (_, settings, message) => {

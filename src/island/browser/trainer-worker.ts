@@ -17,6 +17,8 @@ import { callerPort } from './worker-thread.ts';
 
 const PIECES_BYTES = 512 * 2 ** 20;
 const PATIENCE_MS = 3_600_000;
+/** A stalled download is cut off after this time and retried. */
+const REQUEST_TIMEOUT_MS = 300_000;
 
 const port = callerPort();
 
@@ -27,7 +29,8 @@ const machine: TrainerMachine = {
     const { offer, evaluates } = data;
     if (offer.kind === 'private') throw dataArePrivate();
     return openDelivered(offer, job, seed, evaluates, {
-      get: (path, headers) => fetch(path, { headers, cache: 'no-store' }),
+      get: (path, headers) =>
+        fetch(path, { headers, cache: 'no-store', signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) }),
       store: await pagePieces(run, PIECES_BYTES),
       say: (sentence) => notify(port, sentence),
       patienceMs: PATIENCE_MS,

@@ -110,6 +110,23 @@ describe('a coordinator as a service', { timeout: 300_000 }, () => {
     expect([again.status, again.stderr]).toEqual([0, expect.stringContaining('is finished; nothing to do')]);
   });
 
+  it('reports the loss of the model that it saves at Ctrl-C, long before a periodic validation is due', async () => {
+    const folder = scratch();
+    const evaluation = { tokens: 1024, everyMerges: 1_000_000 };
+    const file = tinyRun(folder, 'early', { islands: 1, stop: { steps: 100_000 }, evaluation });
+    const serving = start(['serve', file, '--port', '0', '--lease', '120'], folder);
+    await serving.said(/heliotrope join '/);
+    const attic = start(['join', linkIn(serving.stderr()), '--name', 'attic', '--threads', '1'], folder);
+    const metrics = path.join(folder, 'runs/early/metrics.jsonl');
+    await attic.said('training from step');
+    await expect.poll(() => readFileSync(metrics, 'utf8'), { timeout: 120_000 }).toContain('"kind":"merge"');
+    serving.child.kill('SIGINT');
+    expect((await serving.done).status).toBe(130);
+    attic.child.kill('SIGKILL');
+    const { before, after } = summaryIn(folder, 'early').validationLoss;
+    expect(after).toBeLessThan(before!);
+  });
+
   it('is killed, and another that stands by goes on at its address', async () => {
     const folder = scratch();
     const file = tinyRun(folder, 'standby', { islands: 1, stop: { steps: 400 } });

@@ -1,6 +1,6 @@
 /** Arguments and answers as people type them: each is either understood or refused with a message. */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { homedir, tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, afterEach, describe, expect, it, vi } from 'vitest';
 import { amount } from '../../src/cli/arguments.ts';
@@ -94,6 +94,11 @@ describe('other commands', () => {
     ['ledger decide payment maybe', 'must be paid or unpaid'],
     [`ledger top-up funds:${'a'.repeat(43)} 0`, 'Give more than 0'],
     ['meters check shelly-plug --host 127.0.0.1:1 --set quantity=pv', 'compute-power, pv-power'],
+    ['meters check enphase-envoy --host 127.0.0.1:1 --set token=“abc”', 'Copy it again, without quotes'],
+    [
+      'meters check enphase-envoy --host 127.0.0.1:1 --set token=@~/no-such-token',
+      path.join(homedir(), 'no-such-token'),
+    ],
     ['meters check evcc --host 127.0.0.1:1 --port 2', 'Give the port only once'],
   ])('explains `%s`', async (line, message) => {
     expect(await run(...line.split(' '))).toEqual({ status: 2, output: expect.stringContaining(message) });

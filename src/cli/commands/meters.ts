@@ -7,7 +7,7 @@ import {
   type Settings,
   templateNames,
 } from '../../energy/meters/index.ts';
-import { readSecretFile } from '../../energy/meters/secret-file.ts';
+import { readSecretFile, withAbsoluteSecretPath } from '../../energy/meters/secret-file.ts';
 import { type Finding, sanityFindings } from '../../energy/site/sanity.ts';
 import { sunPosition } from '../../energy/sun/index.ts';
 import { HelioError } from '../../errors.ts';
@@ -144,7 +144,7 @@ function settingsOf(pairs: readonly string[]): Settings {
   for (const pair of pairs.slice(0, MOST_SETTINGS)) {
     const equals = pair.indexOf('=');
     if (equals < 1) throw new HelioError('HELIO-1006', `--set ${pair} sets nothing.`, 'Write it as --set key=value.');
-    const text = pair.slice(equals + 1);
+    const text = withAbsoluteSecretPath(pair.slice(equals + 1), process.cwd());
     settings.set(
       pair.slice(0, equals),
       text.startsWith('@') ? readSecretFile(text.slice(1), `the setting ${pair.slice(0, equals)}`) : text,

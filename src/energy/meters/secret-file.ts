@@ -1,5 +1,6 @@
 /** A meter's token or password may be given as `@FILE`, so that it is neither on a command line nor in site.yaml. */
 import { existsSync, readFileSync, statSync } from 'node:fs';
+import { homedir } from 'node:os';
 import path from 'node:path';
 import { HelioError } from '../../errors.ts';
 
@@ -11,6 +12,8 @@ const MAX_SECRET_BYTES = 16_384;
  */
 export function withAbsoluteSecretPath<T>(value: T, folder: string): T | string {
   if (typeof value !== 'string' || !/^@./.test(value)) return value;
+  // A shell does not expand the ~ in `token=@~/token`.
+  if (/^@~[/\\]/.test(value)) return `@${path.join(homedir(), value.slice(3))}`;
   const file = path.resolve(folder, value.slice(1));
   return existsSync(file) || /^@\.\.?[/\\]|\.txt$/.test(value) ? `@${file}` : value;
 }

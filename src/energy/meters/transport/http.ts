@@ -124,7 +124,14 @@ function fixed(authorization: Template['authorization']): Record<string, string>
     const pair = Buffer.from(`${authorization.user}:${authorization.password}`).toString('base64');
     return { authorization: `Basic ${pair}` };
   }
-  return authorization?.kind === 'bearer' ? { authorization: `Bearer ${authorization.token}` } : {};
+  if (authorization?.kind !== 'bearer') return {};
+  if (/[^ -~]/.test(authorization.token))
+    throw new HelioError(
+      'HELIO-6103',
+      'The token contains a character that is not printable ASCII, such as a curly quote.',
+      'Copy it again, without quotes.',
+    );
+  return { authorization: `Bearer ${authorization.token}` };
 }
 
 function jsonOf(text: string): unknown {

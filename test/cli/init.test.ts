@@ -184,3 +184,16 @@ describe('init writes nothing', () => {
     expect(readFileSync(path.join(folder, 'run.yaml'), 'utf8')).toBe('mine');
   });
 });
+
+describe('init on data that are already split', () => {
+  it('does not train on the test and validation splits', async () => {
+    const folder = folderWith({ 'iris_train.csv': IRIS, 'iris_test.csv': IRIS, 'val/a.csv': IRIS, 'latest.csv': IRIS });
+    const { names, printed } = await initIn(folder);
+    expect(names).toEqual(['iris_train.csv', 'latest.csv']);
+    expect(printed).toContain('iris_test.csv" is a test or validation split');
+  });
+
+  it('uses a file named test when there is no training split', async () => {
+    expect((await initIn(folderWith({ 'test.csv': IRIS }))).names).toEqual(['test.csv']);
+  });
+});

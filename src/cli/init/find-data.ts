@@ -50,6 +50,9 @@ const FOLDER_MARKERS = ['run.id', 'run.sqlite', 'model.safetensors', 'pyvenv.cfg
 export async function findData(place: string, runs: string): Promise<FoundData> {
   const skipped: SkippedFile[] = [];
   const names: string[] = [];
+  // Reading a named pipe would wait forever.
+  if (!statSync(place).isDirectory() && !statSync(place).isFile())
+    throw new HelioError('HELIO-1003', `${place} is not a regular file or a folder.`, 'Save the data in a file first.');
   for (const file of statSync(place).isDirectory() ? listFiles(place, runs, skipped) : [place])
     if (names.push(file) > MAX_FILES)
       throw new HelioError(
@@ -71,7 +74,7 @@ export async function findData(place: string, runs: string): Promise<FoundData> 
     else if (content.kind === 'unusable') skipped.push({ file, reason: content.reason });
     else files.push({ file, bytes: statSync(file).size, content });
   }
-  const sets = [...groupFiles(files), ...pairImages(files, skipped)];
+  const sets = [...groupFiles(withoutTestSplits(files, place, skipped)), ...pairImages(files, skipped)];
   if (images !== undefined)
     sets.push({ kind: 'images', files: [images.folder], bytes: images.bytes, shape: [images.files.length] });
   return { sets: sets.sort((a, b) => b.bytes - a.bytes), skipped };
@@ -95,6 +98,28 @@ function* listFiles(folder: string, runs: string, skipped: SkippedFile[]): Gener
 
 const isDataFolder = (entry: Dirent, folder: string): boolean =>
   entry.isDirectory() && !FOLDER_MARKERS.some((name) => existsSync(path.join(folder, name)));
+
+const TRAINING_SPLIT = /(?<![a-z])train(ing)?(?![a-z])/i;
+const TEST_SPLIT = /(?<![a-z])(test(ing)?|val|valid|validation|dev|eval|holdout)(?![a-z])/i;
+
+/** Leaves out `test.csv` or `val/a.txt` beside a `train` split of the same kind, so that no model trains on it. */
+function withoutTestSplits(files: readonly DataFile[], place: string, skipped: SkippedFile[]): readonly DataFile[] {
+  const isNamed = (split: RegExp, { file }: DataFile): boolean => split.test(path.relative(place, file));
+  const withTrainingSplit = new Set(
+    files.filter((each) => isNamed(TRAINING_SPLIT, each)).map(({ content }) => content.kind),
+  );
+  return files.filter((each) => {
+    const isGrouped = each.content.kind !== 'images' && each.content.kind !== 'labels';
+    const isTest =
+      isNamed(TEST_SPLIT, each) && !isNamed(TRAINING_SPLIT, each) && withTrainingSplit.has(each.content.kind);
+    if (!isGrouped || !isTest) return true;
+    skipped.push({
+      file: each.file,
+      reason: 'is a test or validation split: use it with `heliotrope eval RUN --data`',
+    });
+    return false;
+  });
+}
 
 const bytesOf = (files: readonly DataFile[]): number => files.reduce((sum, { bytes }) => sum + bytes, 0);
 

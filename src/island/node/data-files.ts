@@ -2,14 +2,19 @@ import path from 'node:path';
 import { filesOf } from '../../ml/data/corpus-files.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import { type DataAccess, namedData, withOwnData } from '../own-data.ts';
+import { datasetFiles, isHubDataset } from './hub-dataset-files.ts';
 import { fetchWebFiles, isWebFile, ownDownloads, placeOf, webFileOf } from './web-files.ts';
 
 /** Files of a job that somebody on this machine has written: globs and folders of text are expanded; of images the images, then their labels. */
 export const trustedFiles = (job: Pick<Job, 'data'>, folder: string): readonly string[] =>
   namedData(job).flatMap((named) => {
+    if (isHubDataset(named)) return datasetFiles(named, 'paths' in job.data ? job.data.field : undefined);
     if (isWebFile(named)) return [placeOf(webFileOf(named), ownDownloads())];
     return 'paths' in job.data ? filesOf(named, folder) : [path.resolve(folder, named)];
   });
+
+/** Whether an entry of a job's data is a URL or a Hub data set, and so the same from every folder. */
+export const isRemoteData = (named: string): boolean => isWebFile(named) || isHubDataset(named);
 
 /** What a job names by URL; it is fetched once. @throws HelioError HELIO-4009 when it cannot be */
 export async function fetchNamed(job: Pick<Job, 'data'>, say: (sentence: string) => void): Promise<void> {

@@ -1,4 +1,6 @@
 import { CsvError, parse } from 'csv-parse/sync';
+import { isMissingNumber } from './cells.ts';
+import { numberReadings } from './numbers.ts';
 import { type Source, TABLE_LIMITS, unreadable } from './problems.ts';
 import {
   checkTableMemory,
@@ -23,6 +25,8 @@ export function parseDelimited(input: string, options: TableOptions): RawTable {
   // Markers become empty lines, so that line numbers stay right. DOS programs end a file with Ctrl-Z.
   let text = (input.endsWith('\x1a') ? input.slice(0, -1) : input).replace(/\r\n?/g, '\n');
   if (/^\s*```/.test(text)) text = text.replace(/^```.*$/gm, '');
+  // The borders that the MySQL and SQLite shells draw.
+  if (text.startsWith('+-')) text = text.replace(/^\+-[-+]*$/gm, '');
   const declared = /^"?sep=(.)"?[,;\t]*$/im.exec(text.slice(0, 16));
   if (declared?.index === 0) text = text.slice(declared[0].length);
   text = text.replace(/^#TYPE .*/, '');
@@ -75,7 +79,7 @@ function detectSeparator(text: string, { source, expected = [] }: TableOptions):
     if (!sample.includes(separator)) return 0;
     const records = recordsOf(sample, separator, source, true).filter((record) => !isBlankRecord(record));
     // R's write.table gives the header no cell for the row names.
-    if (separator === ' ' && sample[0] === '"' && records[1]?.cells[0] === '1') records.shift();
+    if (separator === ' ' && sample[0] === '"' && /^\d+$/.test(String(records[1]?.cells[0]))) records.shift();
     const counts = new Map<number, number>();
     for (const { cells } of records)
       if (cells.length > 1) counts.set(cells.length, (counts.get(cells.length) ?? 0) + 1);
@@ -87,6 +91,9 @@ function detectSeparator(text: string, { source, expected = [] }: TableOptions):
   // A table of one column may have spaces in its cells.
   const isOneColumn =
     expected.length === 1 && hasNames({ line: 1, cells: [sample.trimStart().split('\n', 1)[0]!] }, expected);
+  // A spreadsheet with decimal commas writes one column without any semicolon.
+  const isNumber = (line: string): boolean => isMissingNumber(line) || numberReadings(line) !== undefined;
+  if (isOneColumn && /^[^"\n]*,/m.test(sample) && sample.trim().split('\n').slice(1).every(isNumber)) return ';';
   if (best <= 0.5 && !isOneColumn && score(' ') >= 0.9) return ' ';
   if (best > 0.5 && best <= 1 && sample.includes('\t') && SEPARATORS[scores.indexOf(best)] === '\t') {
     // Columns that are aligned with spaces and a tab: the cells between the tabs are lists of numbers.

@@ -84,11 +84,16 @@ export interface JsonRecord {
   readonly json: string;
 }
 
+/** The start of `{"data": [{…}, …]}`, up to the array. A list of messages under such a key is one conversation. */
+export const WRAPPER =
+  /^\s*\{\s*(?:"version"\s*:\s*(?:"[^"\\]*"|[\d.]+)\s*,\s*)?"(?:data|records|rows|items|examples|train)"\s*:(?=\s*\[\s*\{(?![^{}[]*"(?:role|from)"\s*:))/;
+
 /**
  * Splits a stream of JSON values into records, however they are indented.
  *
  * @param chunks text with LF line ends
- * @param unwrapsArrays whether the elements of a top-level array are the records, rather than the array
+ * @param unwrapsArrays whether the elements of a top-level array are the records, rather than the array. The array
+ *   may stand in a {@link WRAPPER} that is within the first chunk.
  * @param onComment called for each comment between records, which is skipped up to the end of its line
  * @throws HelioError with the line of a record that is cut off or past {@link JSON_LIMITS}
  */
@@ -100,11 +105,14 @@ export function* splitJsonRecords(
 ): Generator<JsonRecord> {
   let [line, firstLine, depth, pending] = [1, 0, 0, ''];
   let [inArray, inString, isEscaped, inComment] = [false, false, false, false];
+  let wrapper: 'unknown' | 'none' | 'open' | 'read' | 'closed' = unwrapsArrays ? 'unknown' : 'none';
   const here = (at: number): Source => ({ ...source, name: `${source.name}:${at}` });
   const invalid = (at: number, what: string, remedy = 'Correct or remove the record.'): HelioError =>
     new HelioError(source.code, `${here(at).name} ${what}.`, remedy);
   for (const chunk of chunks) {
     let start = 0;
+    const skipped: number = wrapper === 'unknown' ? (WRAPPER.exec(chunk)?.[0].length ?? 0) : 0;
+    if (wrapper === 'unknown') wrapper = skipped > 0 ? 'open' : 'none';
     for (let i = 0; i < chunk.length; i++) {
       const code = chunk.charCodeAt(i);
       if (code === NEWLINE) {
@@ -114,15 +122,22 @@ export function* splitJsonRecords(
         continue;
       }
       if (firstLine === 0) {
-        if (inComment || code <= SPACE || code === COMMA || code === 0xfeff) continue;
+        if (i < skipped || inComment || code <= SPACE || code === COMMA || code === 0xfeff) continue;
         // One character decides, as a chunk may end after it. `/*` would hide records on later lines.
         inComment = '#/`'.includes(chunk[i]!) && chunk[i + 1] !== '*';
         if (inComment) {
           onComment();
           continue;
         }
+        if (wrapper === 'read' && chunk[i] === '}') {
+          wrapper = 'closed';
+          continue;
+        }
+        if (wrapper === 'read' || wrapper === 'closed')
+          throw invalid(line, 'has more data after the array of records', 'Keep only the array to train on.');
         if (unwrapsArrays && chunk[i] === (inArray ? ']' : '[')) {
           inArray = !inArray;
+          if (wrapper === 'open' && !inArray) wrapper = 'read';
           continue;
         }
         if (!opens(code) && code !== QUOTE) throw invalid(line, 'is not JSON: a record must begin with "{"');

@@ -48,6 +48,7 @@ export function parseJsonTable(text: string, source: Source): RawTable {
     unnamed: [],
     rows: rows.filter(({ cells }) => cells.some((cell) => cell !== '')),
     preamble: details.map(([key, value]) => ({ line: 0, cells: [key, String(value)] })),
+    isJson: true,
     notices: [],
   };
 }
@@ -127,9 +128,11 @@ function objectsOf(value: unknown): readonly JsonObject[] | undefined {
     Array.isArray(column)
       ? column.every(isPrimitive)
       : isObject(column) && Object.entries(column).every(([key, cell]) => startsWithDigit(key) && isPrimitive(cell));
-  if (entries.every(([, column]) => isColumn(column))) {
+  // Parallel arrays may stand beside details such as a unit.
+  const nested = entries.filter(([, each]) => !isPrimitive(each));
+  if ((nested.length > 1 || nested.length === entries.length) && nested.every(([, column]) => isColumn(column))) {
     const rows = new Map<string, [string, unknown][]>();
-    for (const [name, column] of entries)
+    for (const [name, column] of nested)
       for (const [key, cell] of Object.entries(column as JsonObject)) {
         if (!rows.has(key)) rows.set(key, Array.isArray(column) ? [] : [['index', key]]);
         rows.get(key)!.push([name, cell]);
@@ -137,7 +140,8 @@ function objectsOf(value: unknown): readonly JsonObject[] | undefined {
     return [...rows.values()].map((row) => Object.fromEntries(row));
   }
   const inner = entries.map(([, each]) => objectsOf(each) ?? []).filter((rows) => rows.length > 0);
-  return inner.length === 1 ? inner[0] : undefined;
+  // Beside `data`, an API may list links or errors.
+  return inner.length === 1 ? inner[0] : Array.isArray(data) && data.length > 0 ? objectsOf(data) : undefined;
 }
 
 const flatten = (object: JsonObject, prefix: string): readonly (readonly [string, Cell])[] =>

@@ -19,6 +19,9 @@ const DECORATED = new RegExp(
 /** Groups of three digits, or of two before the last three as in India. */
 const WITH_POINT = /^(?:\d*|[1-9]\d{0,2}(?:[,' ]\d{3})+|[1-9]\d?(?:,\d\d)+,\d{3})(?:\.\d*)?(?:e[+-]?\d+)?$/i;
 const WITH_COMMA = /^(?:\d*|[1-9]\d{0,2}(?:[.' ]\d{3})+)(?:,\d+)?(?:e[+-]?\d+)?$/i;
+/** Accounting formats put the currency outside the parentheses of a negative amount, and write zero as a dash. */
+const NEGATIVE = new RegExp(`^(${CURRENCY})? ?\\((.*)\\) ?(${CURRENCY}|%)?$`, 'u');
+const ZERO = new RegExp(`^(?:(${CURRENCY}) ?-|- (${CURRENCY}))$`, 'u');
 const MAX_NUMBER_LENGTH = 400;
 
 /** A number's text without sign, currency and percent sign. */
@@ -27,13 +30,20 @@ function undecorated(
 ): { readonly sign: number; readonly digits: string; readonly unit: string } | undefined {
   if (cell.length > MAX_NUMBER_LENGTH) return undefined;
   const text = normalizeText(cell).replace(/[−–]/g, '-').replaceAll('’', "'");
-  const inner = /^\((.*)\)$/.exec(text)?.[1]?.trim();
+  const zero = ZERO.exec(text);
+  if (zero !== null) return { sign: 1, digits: '0', unit: zero[1] ?? zero[2]! };
+  const negative = NEGATIVE.exec(text);
+  const inner = negative === null ? undefined : `${negative[1] ?? ''}${negative[2]!.trim()}${negative[3] ?? ''}`;
   const match = DECORATED.exec(inner ?? text);
   if (match === null || !/\d/.test(match[4]!)) return undefined;
   const signs = `${inner === undefined ? '' : '-'}${match[1]}${match[3]}${match[5]}${match[7]}`;
   if (signs.length > 1) return undefined;
   return { sign: signs === '-' ? -1 : 1, digits: match[4]!, unit: match[2] ?? match[6] ?? '' };
 }
+
+/** The currency or percent sign of a number; '' if it has none, and undefined if the cell is not a number. */
+export const symbolOf = (cell: unknown): string | undefined =>
+  typeof cell === 'string' && !PLAIN.test(cell) ? undecorated(cell)?.unit : numberReadings(cell) && '';
 
 /** @returns undefined if the cell is not a finite number with either decimal mark */
 export function numberReadings(cell: unknown): Readings | undefined {

@@ -2,6 +2,7 @@ import { type Cell, columnFinder, foldName, isMissingNumber } from './cells.ts';
 import { type DateOrder, evidentDateOrder, isDate } from './dates.ts';
 import { type DecimalMark, decimalMarkOf, numberReadings } from './numbers.ts';
 import { counted, quoted, type Source, TABLE_LIMITS, unreadable } from './problems.ts';
+import { totalRows } from './totals.ts';
 
 /** Finds the table among the records of a file or sheet: its header, its rows, and what only surrounds it. */
 
@@ -22,6 +23,8 @@ export interface RawTable {
   /** Records above the header, such as a title or export details. */
   readonly preamble: readonly TableRecord[];
   readonly separator?: string | undefined;
+  /** Set for JSON, where `line` counts rows. */
+  readonly isJson?: true;
   /** What the unambiguous numbers and dates in the first rows agree on. */
   readonly decimalMark?: DecimalMark | undefined;
   readonly dateOrder?: DateOrder | undefined;
@@ -44,6 +47,7 @@ export const SAMPLE_RECORDS = 200;
 const SAMPLE_CELLS = 50_000;
 const MAX_PREAMBLE_RECORDS = 60;
 const TOTAL = /^(?:(?:grand |sub)?totals?|sum|summe|gesamt(?:summe|ergebnis)?|totale|totaal|合计|合計):?$/;
+const NOTE = /^(?:(?:sources?|notes?|quelle|hinweis|fuente|fonte|bron) ?:|[*†©])/;
 
 const filledCount = ({ cells }: TableRecord): number => cells.reduce<number>((n, cell) => (cell === '' ? n : n + 1), 0);
 export const isBlankRecord = ({ cells }: TableRecord): boolean => cells.every((cell) => cell === '');
@@ -137,14 +141,16 @@ function dropFooter(rows: TableRecord[], width: number, body: Body, notices: str
     const word = foldName(String(label));
     const isTotal =
       // Among a few rows, "average" is more likely a category.
-      (TOTAL.test(word) || (rows.length > 20 && /^(?:average|mean):?$/.test(word))) &&
+      (TOTAL.test(word) || (rows.length > 20 && /^(?:average|mean|mittelwert|durchschnitt|moyenne):?$/.test(word))) &&
       last.cells.every((cell, i) => i === at || !isWord(cell)) &&
       !rows.some((row) => row !== last && row.cells[at] === label);
     const isApart = last.line > rows.at(-2)!.line + 1;
     const isNote =
-      filledCount(last) === 1 &&
-      isWord(label) &&
-      (body.typed.includes(at) || ((isApart || last.cells.length === 1) && /[\s:#]/.test(String(label))));
+      // A note that was typed into the file may contain the separator.
+      (last.cells.length < width && NOTE.test(word)) ||
+      (filledCount(last) === 1 &&
+        isWord(label) &&
+        (body.typed.includes(at) || ((isApart || last.cells.length === 1) && /[\s:#]/.test(String(label)))));
     if (!isTotal && !isNote) return;
     rows.pop();
     notices.push(
@@ -179,11 +185,20 @@ export function toRawTable(all: readonly TableRecord[], options: TableOptions, s
     rows = rows.filter(({ cells }) => !first.cells.every((name, i) => cells[i] === name));
     if (rows.length < count) notices.push(`Skipped ${counted(count - rows.length, 'repetition')} of the header.`);
   }
-  if (hasHeader && hasRowNames(rows, names.length)) names = ['', ...names];
-  if (hasHeader) rows = withOmittedCells(rows, names, expected, notices);
+  const totals = new Set(totalRows(rows));
+  if (totals.size > 0) {
+    const [{ line }] = [...totals] as [TableRecord];
+    notices.push(`Skipped ${counted(totals.size, 'row')} of totals or subtotals (first: line ${line}).`);
+    rows = rows.filter((row) => !totals.has(row));
+  }
+  const above = records[start - 1];
+  if (hasHeader && above?.line === first.line - 1) names = withGroupNames(names, above, notices);
+  if (hasHeader && hasRowNames(rows, names.length, separator)) names = ['', ...names];
+  if (hasHeader) rows = withOmittedCells(rows, names, body, expected, notices);
 
+  const copies = copiedColumns(names, rows, notices);
   const kept = names.flatMap((name, i) =>
-    name !== '' || rows.some(({ cells }) => (cells[i] ?? '') !== '') ? [i] : [],
+    !copies.has(i) && (name !== '' || rows.some(({ cells }) => (cells[i] ?? '') !== '')) ? [i] : [],
   );
   const needed = (kept.at(-1) ?? 0) + 1;
   for (const { line, cells } of rows) {
@@ -218,32 +233,69 @@ export function toRawTable(all: readonly TableRecord[], options: TableOptions, s
 function withOmittedCells(
   rows: TableRecord[],
   names: readonly string[],
+  { typed }: Body,
   expected: readonly string[],
   notices: string[],
 ): TableRecord[] {
   const width = names.findLastIndex((name) => name !== '') + 1;
   const short = rows.filter(({ cells }) => cells.length < width);
-  const length = short[0]?.cells.length ?? 0;
-  const isRegular =
-    short.length > 1 && short.length >= rows.length / 2 && short.every(({ cells }) => cells.length === length);
+  if (short.length < 2) return rows;
+  const length = short.reduce((min, { cells }) => Math.min(min, cells.length), width);
+  const isRegular = short.length >= rows.length / 2 && short.every(({ cells }) => cells.length === length);
+  // Such an export never ends a row with an empty cell. A word among numbers shows a cell lost in the middle.
+  const isTrimmed =
+    short.length >= rows.length / 10 &&
+    rows.every(({ cells }) => cells.at(-1) !== '') &&
+    short.every(({ cells }) => !typed.some((i) => isWord(cells[i])));
   const omitted = names.slice(length, width);
-  if (!isRegular || length < width / 2 || expected.some((name) => hasNames({ line: 0, cells: omitted }, [name])))
-    return rows;
-  notices.push(
-    `${counted(short.length, 'row')} end before column ${quoted(omitted[0])}; the remaining cells count as empty.`,
-  );
+  const isNeeded = expected.some((name) => hasNames({ line: 0, cells: omitted }, [name]));
+  if (!(isRegular || isTrimmed) || length < width / 2 || isNeeded) return rows;
+  const column = quoted(isRegular ? omitted[0] : omitted.at(-1));
+  notices.push(`${counted(short.length, 'row')} end before column ${column}; the remaining cells count as empty.`);
   return rows.map((row) =>
-    row.cells.length < width ? { ...row, cells: [...row.cells, ...omitted.map(() => '')] } : row,
+    row.cells.length < width ? { ...row, cells: Array.from({ length: width }, (_, i) => row.cells[i] ?? '') } : row,
   );
 }
 
-/** R's write.table gives every row a distinct name, and the header no cell for it. */
-const hasRowNames = (rows: readonly TableRecord[], width: number): boolean =>
+/** R's write.table gives every row a distinct name, and the header no cell for it. A subset keeps its row numbers. */
+const hasRowNames = (rows: readonly TableRecord[], width: number, separator: string | undefined): boolean =>
   rows.length > 1 &&
   rows.every(({ cells }) => cells.length === width + 1) &&
   rows.some(({ cells }) => cells[width] !== '') &&
-  // Unquoted decimal commas add a cell, too, so only row numbers are accepted.
-  rows.every(({ cells }, i) => String(cells[0]) === String(i + 1));
+  (separator === ' ' || separator === '\t'
+    ? rows.every(({ cells }) => /^\d+$/.test(String(cells[0]))) &&
+      new Set(rows.map(({ cells }) => cells[0])).size === rows.length
+    : // Unquoted decimal commas add a cell, too, so only 1, 2, 3 and so on are accepted.
+      rows.every(({ cells }, i) => String(cells[0]) === String(i + 1)));
+
+/** In a header of two lines, a name that repeats gets its group in front. A merged cell spans the blanks after it. */
+function withGroupNames(names: string[], { cells, line }: TableRecord, notices: string[]): string[] {
+  const uses = Map.groupBy(names, (name) => name);
+  let group = '';
+  const full = names.map((name, i) => {
+    group = String(cells[i] ?? '') || group;
+    return name !== '' && group !== '' && uses.get(name)!.length > 1 ? `${group} ${name}` : name;
+  });
+  if (new Set(full).size === uses.size) return names;
+  const example = full.find((name, i) => name !== names[i]);
+  notices.push(`Repeated column names begin with their group in line ${line}, as in ${quoted(example)}.`);
+  return full;
+}
+
+/** The columns that repeat the name and all cells of an earlier one, as the key of an SQL join does. */
+function copiedColumns(names: readonly string[], rows: readonly TableRecord[], notices: string[]): ReadonlySet<number> {
+  const firsts = new Map<string, number>();
+  const copies = new Set<number>();
+  for (const [i, name] of names.entries()) {
+    const first = firsts.get(name);
+    if (first === undefined) firsts.set(name, i);
+    else if (name !== '' && rows.every(({ cells }) => cells[i] === cells[first])) copies.add(i);
+  }
+  const [example] = copies;
+  if (example !== undefined)
+    notices.push(`Skipped ${counted(copies.size, 'repeated column')} with the same cells (${quoted(names[example])}).`);
+  return copies;
+}
 
 function checkDistinct(header: readonly string[], source: Source): void {
   const seen = new Set<string>();

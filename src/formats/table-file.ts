@@ -2,6 +2,7 @@ import { closeSync, fstatSync, openSync, readFileSync, readSync } from 'node:fs'
 import { getHeapStatistics } from 'node:v8';
 import { gunzipSync, zstdDecompressSync } from 'node:zlib';
 import { lineTooLong, parseDelimited } from './delimited.ts';
+import { parseJsonTable } from './json-table.ts';
 import { type Source, TABLE_LIMITS, unreadable } from './problems.ts';
 import type { RawTable, TableOptions } from './raw-table.ts';
 import { binaryFormatOf, decodeText } from './text-encoding.ts';
@@ -10,6 +11,9 @@ import { binaryFormatOf, decodeText } from './text-encoding.ts';
 
 /** The rest of the heap holds the text, and the columns that are being converted. */
 const HEAP_SHARE = 0.6;
+/** Parsed JSON takes many times the memory of its text. */
+const MAX_JSON_BYTES = 2 ** 25;
+const JSON_START = /^\s*(?:\[\s*)?\{\s*"/;
 
 export interface TableFileOptions extends TableOptions {
   /** Largest size after decompression, if the caller allows less than {@link TABLE_LIMITS}. */
@@ -17,7 +21,7 @@ export interface TableFileOptions extends TableOptions {
 }
 
 /**
- * Reads a text table, also compressed with gzip or Zstandard.
+ * Reads a text table or JSON, also compressed with gzip or Zstandard.
  *
  * @example readTableFileSync('prices.csv', { source: { name: 'prices.csv', code: 'HELIO-6203' }, expected: ['time'] })
  * @throws HelioError with the source's code
@@ -38,7 +42,16 @@ export function parseTableBytes(bytes: Uint8Array, options: TableFileOptions): R
   const plain = decompress(bytes, options);
   checkFirstLine(plain, options.source);
   const { text, encoding } = decodeText(plain, options.source);
-  const table = parseDelimited(text, { memoryBytes: HEAP_SHARE * getHeapStatistics().heap_size_limit, ...options });
+  const isJson = JSON_START.test(text);
+  if (isJson && plain.length > MAX_JSON_BYTES)
+    throw unreadable(
+      options.source,
+      `it holds more than ${MAX_JSON_BYTES / 2 ** 20} MiB of JSON`,
+      'Export it as CSV or Parquet.',
+    );
+  const table = isJson
+    ? parseJsonTable(text, options.source)
+    : parseDelimited(text, { memoryBytes: HEAP_SHARE * getHeapStatistics().heap_size_limit, ...options });
   if (encoding !== 'windows-1252') return table;
   return { ...table, notices: ['The file is not UTF-8; it is read as Windows-1252.', ...table.notices] };
 }

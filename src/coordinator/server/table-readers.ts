@@ -7,7 +7,7 @@ import type { Job } from '../../protocol/run-file.ts';
 /** The parts of a table's layout (docs/protocol.md) that islands of the first release do not know. */
 interface Layout {
   readonly version?: number;
-  readonly format?: object;
+  readonly format?: { readonly decimal?: string; readonly hostDecimal?: string; readonly dateOrder?: string };
   readonly features: readonly { readonly date?: true; readonly unit?: string; readonly indicates?: string }[];
   readonly targets: Layout['features'];
 }
@@ -44,10 +44,12 @@ export function requireTableReader(
   if (layout === undefined) return;
   const columns = [...layout.features, ...layout.targets];
   // With a file of its own, an older island would misread these without an error. It refuses the others by itself.
-  const isMisread = layout.format !== undefined || columns.some(({ date }) => date);
+  const isMisread =
+    (layout.format?.decimal ?? layout.format?.dateOrder) !== undefined || columns.some(({ date }) => date);
   const isRefused = columns.some(({ unit, indicates }) => unit !== undefined || indicates !== undefined);
   const readsFiles = run.job.data.private || hello.capabilities.includes('files');
-  if (isMisread || (isRefused && readsFiles))
+  const misreadsCommas = run.job.data.private && layout.format?.hostDecimal === ',';
+  if (isMisread || misreadsCommas || (isRefused && readsFiles))
     throw new HelioError(
       'HELIO-4006',
       "The run's table has missing values, dates or number formats that this island's version of Heliotrope cannot read.",

@@ -17,7 +17,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { explainSystemError, HelioError } from '../../errors.ts';
 import { writeWhole } from '../../files.ts';
-import { COMMENT, splitJsonRecords } from '../../formats/json-records.ts';
+import { COMMENT, splitJsonRecords, WRAPPER } from '../../formats/json-records.ts';
 import type { Source } from '../../formats/problems.ts';
 import {
   binaryFormatOf,
@@ -127,6 +127,7 @@ export const MESSAGE_LIST = /^\s*\[\s*\{[^{}[]*?"(role|from)"\s*:\s*"(system|use
 
 /** Whether the first line is one whole object. An array or an indented object has to be split into records. */
 function isOnePerLine(start: string): boolean {
+  if (WRAPPER.test(start)) return false;
   const text = start.trimStart();
   if (text[0] !== '{') return text[0] !== '[' && !COMMENT.test(text);
   const end = text.indexOf('\n');

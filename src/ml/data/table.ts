@@ -22,6 +22,8 @@ export type Column =
       readonly date?: true;
       /** Text after the number, such as kg. */
       readonly unit?: string;
+      /** The currency or percent sign in the host's table. */
+      readonly symbol?: string;
       /** A cell that is not a number counts as missing. */
       readonly lenient?: true;
       /** Not in the file: 1 where the column of this name, which it directly follows, has no value. */
@@ -42,7 +44,9 @@ export type Column =
 /** How to read numbers and dates that a file leaves ambiguous. */
 export interface TableFormat {
   readonly decimal?: '.' | ',' | undefined;
-  /** Of the host's table. `decimal` applies to files with this separator. */
+  /** The mark that the host's table shows, for files that show none, such as a single new row. */
+  readonly hostDecimal?: '.' | ',' | undefined;
+  /** Of the host's table. Both marks apply to files with this separator. */
   readonly separator?: string | undefined;
   readonly dateOrder?: 'day-first' | 'month-first' | undefined;
 }

@@ -1,6 +1,6 @@
 import { isMissing, isMissingNumber } from '../../../formats/cells.ts';
 import { isDate } from '../../../formats/dates.ts';
-import { numberReadings, type ParsedColumn } from '../../../formats/numbers.ts';
+import { numberReadings, type ParsedColumn, symbolOf } from '../../../formats/numbers.ts';
 import { quoted } from '../../../formats/problems.ts';
 import type { TableFormat } from '../table.ts';
 import { labelText } from './labels.ts';
@@ -46,11 +46,13 @@ export function typeColumn(
   const date = declared === 'date' || (!isNumbers && mostly(isDate));
   const unit = isNumbers || date ? undefined : commonUnit(sample);
   if (!isNumbers && !date && unit === undefined && declared === undefined) return { kind: 'text' };
+  const symbol = isNumbers ? sample.map(symbolOf).find(Boolean) : undefined;
   const column: NumberColumn = {
     name,
     kind: 'number',
     ...(date ? { date } : {}),
     ...(unit === undefined ? {} : { unit }),
+    ...(symbol === undefined ? {} : { symbol }),
   };
   const parsed = readNumberColumn(parts, column, format);
   if (declared !== undefined) {

@@ -15,6 +15,9 @@ const PERSONAL_NAME =
   /^(?:(?:first|last|full|given|family|middle|sur|user|patient|customer) ?name|e ?mail(?: address)?|(?:tele)?phone(?: number)?)$/;
 const TEXT_NAME = /(?:^| )(?:name|address|comments?|notes?|remarks?|description)$/;
 const TIME_NAME = /(?:^| )(?:year|month|week|day|hour|time|age|t|x)$/;
+/** Quantities that an experiment raises in steps of one: a known word, or a unit as in "load (kg)" and "dose_mg". */
+const QUANTITY_NAME =
+  /(?:^| )(?:temp|temperature|dose|depth|distance|speed|weight|height|length)(?: |$)| (?:[mk]?g|[mck]m|ml|ms|sec|min)$|[([].+[)\]]$/;
 /** Below this many rows, a column may have a different value in each row by chance. */
 const MIN_ROWS = 20;
 const MANY_LABELS = 100;
@@ -37,6 +40,10 @@ export interface ColumnPlace {
 const isIndex = ({ name, isFirst, isUnnamed }: ColumnPlace): boolean =>
   (isFirst && isUnnamed) || INDEX_NAME.test(foldName(name));
 
+/** A column "phone" or "email" with two values in many rows says whether a person has one. */
+const isPersonal = (words: string, distinct: number, count: number): boolean =>
+  PERSONAL_NAME.test(words) && !(distinct === 2 && count > 4 && /^(?:e ?mail|(?:tele)?phone)$/.test(words));
+
 /** Whether a column's name says that its values are codes, such as store_id. */
 export const isNamedId = (name: string): boolean => ID_NAME.test(wordsOf(name));
 
@@ -46,14 +53,16 @@ export function numericIdentifier(place: ColumnPlace, values: Float64Array): str
   if (!given.every(Number.isInteger)) return undefined;
   if (isIndex(place)) return 'row numbers';
   const words = wordsOf(place.name);
-  if (PERSONAL_NAME.test(words)) return 'personal details';
   const distinct = new Set(given).size;
+  if (isPersonal(words, distinct, given.length)) return 'personal details';
   if (ID_NAME.test(words) && distinct > given.length / 2) return 'IDs';
   if (distinct < values.length) return undefined;
   if (ROW_NAME.test(words)) return 'row numbers';
   if (place.isOnly) return undefined;
   const sorted = given.toSorted();
-  const isConsecutive = sorted.at(-1)! - sorted[0]! === sorted.length - 1 && !TIME_NAME.test(words);
+  const isYears = sorted[0]! >= 1800 && sorted.at(-1)! <= 2100;
+  const isMeasured = isYears || TIME_NAME.test(words) || QUANTITY_NAME.test(words);
+  const isConsecutive = sorted.at(-1)! - sorted[0]! === sorted.length - 1 && !isMeasured;
   const isCounter =
     place.isFirst && given.length > 3 && (given[0] === 0 || given[0] === 1) && given.every((n, i) => n === sorted[i]);
   return isConsecutive &&
@@ -65,8 +74,8 @@ export function numericIdentifier(place: ColumnPlace, values: Float64Array): str
 /** @returns what a column of text holds, if it is not a feature */
 export function textIdentifier(place: ColumnPlace, labels: readonly Label[]): string | undefined {
   const words = wordsOf(place.name);
-  if (PERSONAL_NAME.test(words)) return 'personal details';
   const count = labels.reduce((sum, label) => sum + label.count, 0);
+  if (isPersonal(words, labels.length, count)) return 'personal details';
   // Most values of such a column occur once or twice.
   if (labels.length <= count / (labels.length > MANY_LABELS ? 4 : 2) || labels.length < 3) return undefined;
   if (isIndex(place)) return 'row names';

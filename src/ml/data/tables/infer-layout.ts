@@ -59,7 +59,7 @@ interface Decision {
 
 /** @throws HelioError HELIO-1003 if a named column does not exist, a value is invalid, or there is nothing to learn */
 export function inferLayout(parts: readonly TablePart[], request: TableRequest): InferredLayout {
-  const { header, separator, dateOrder: evidentOrder } = parts[0]!;
+  const { header, separator, decimalMark, dateOrder: evidentOrder } = parts[0]!;
   const files = listed(parts.map(({ file }) => file));
   const { decimal, dateOrder } = request;
   const format = {
@@ -104,7 +104,13 @@ export function inferLayout(parts: readonly TablePart[], request: TableRequest):
   // New rows are often too few to show the order of day and month.
   const order =
     dateOrder ?? (features.some((column) => column.kind === 'number' && column.date) ? evidentOrder : undefined);
-  const stored = { ...format, ...(order === undefined ? {} : { dateOrder: order }) };
+  // Nor do they show the decimal mark, which is in doubt among semicolons or where the host has commas.
+  const isInDoubt = decimal === undefined && decimalMark !== undefined && (decimalMark === ',' || separator === ';');
+  const stored = {
+    ...format,
+    ...(isInDoubt ? { hostDecimal: decimalMark, separator } : {}),
+    ...(order === undefined ? {} : { dateOrder: order }),
+  };
   return {
     layout: {
       version: 2,

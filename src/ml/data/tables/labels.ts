@@ -51,6 +51,12 @@ export function labelsOf(cells: readonly unknown[], exact: boolean): readonly La
   });
 }
 
+/** False and true as databases and spreadsheets in several languages export them. */
+const BOOLEANS = [
+  ['false', 'f', '0', 'falsch', 'faux', 'falso', 'onwaar'],
+  ['true', 't', '1', 'wahr', 'vrai', 'verdadero', 'verdadeiro', 'vero', 'waar'],
+] as const;
+
 export const MISSING = -1;
 export const UNKNOWN = -2;
 
@@ -60,6 +66,10 @@ export function labelIndexer(values: readonly string[], exact = false): (cell: u
   const byKey = new Map<string, number>();
   if (!exact)
     for (const [i, value] of values.entries()) byKey.set(labelKey(value), byKey.has(labelKey(value)) ? UNKNOWN : i);
+  const booleans = BOOLEANS.map((keys) => keys.map((key) => byKey.get(key)).find((index) => index !== undefined));
+  // Classes 0 and 1 need not mean false and true.
+  if (values.length === 2 && !booleans.includes(undefined) && !byKey.has('0') && !byKey.has('1'))
+    for (const [i, keys] of BOOLEANS.entries()) for (const key of keys) byKey.set(key, booleans[i]!);
   return (cell) => {
     const text = labelText(cell);
     let index = known.get(text);

@@ -1,6 +1,6 @@
 import { HelioError } from '../../../errors.ts';
 import { evidentDateOrder, parseDates } from '../../../formats/dates.ts';
-import { decimalMarkOf, type ParsedColumn, parseNumbers } from '../../../formats/numbers.ts';
+import { decimalMarkOf, numberReadings, type ParsedColumn, parseNumbers, symbolOf } from '../../../formats/numbers.ts';
 import { counted, quoted } from '../../../formats/problems.ts';
 import type { Column, TableFormat } from '../table.ts';
 import { requireColumn, type TablePart } from './table-parts.ts';
@@ -39,7 +39,8 @@ export function readNumberColumn(
   return { values, invalid, missing, notices: parsed.flatMap((each) => each.notices) };
 }
 
-function readNumbers(part: TablePart, { name, unit }: NumberColumn, format: TableFormat): ParsedColumn {
+function readNumbers(part: TablePart, column: NumberColumn, format: TableFormat): ParsedColumn {
+  const { name, unit } = column;
   const cells = requireColumn(part, name).map((cell) => {
     // Runs of the first release read Parquet timestamps as milliseconds.
     if (cell instanceof Date) return cell.getTime();
@@ -49,8 +50,50 @@ function readNumbers(part: TablePart, { name, unit }: NumberColumn, format: Tabl
   // The run file describes the host's table. A file with another separator comes from another program.
   const applies =
     format.decimal !== undefined && format.separator === part.separator && decimalMarkOf(cells) === undefined;
-  const decimalMark = applies ? format.decimal : undefined;
-  return parseNumbers(cells, { source: part.source, column: name, table: part, decimalMark, setting: 'data.decimal' });
+  // A file of one column has no separator to compare.
+  const isLikeHost =
+    part.decimalMark === undefined && (format.separator === part.separator || part.header.length === 1);
+  const assumed =
+    isLikeHost && format.hostDecimal && decimalMarkOf(cells) === undefined ? format.hostDecimal : undefined;
+  const decimalMark = applies ? format.decimal : assumed;
+  const parsed = parseNumbers(cells, {
+    source: part.source,
+    column: name,
+    table: part,
+    decimalMark,
+    setting: 'data.decimal',
+  });
+  const notices = [...parsed.notices];
+  const row = assumed === undefined ? -1 : cells.findIndex(isAmbiguous);
+  if (row !== -1)
+    notices.push(
+      `Column ${name}: ${quoted(cells[row])} is read as ${parsed.values[row]}, with the decimal mark of the run's table.`,
+    );
+  return { ...parsed, notices: [...notices, ...symbolNotices(column, cells, parsed)] };
+}
+
+function isAmbiguous(cell: unknown): boolean {
+  const readings = numberReadings(cell);
+  return readings !== undefined && Math.abs(readings['.'] - readings[',']) > 0;
+}
+
+/** 12% is 12 in a text file and 0.12 in a workbook, and no currency is converted. An amount without a sign is usual. */
+function symbolNotices(
+  { name, symbol = '' }: NumberColumn,
+  cells: readonly unknown[],
+  parsed: ParsedColumn,
+): readonly string[] {
+  const row = cells.findIndex((cell, i) => {
+    if (symbol === '' && !(typeof cell === 'string' && cell.includes('%'))) return false;
+    const own = symbolOf(cell);
+    if (own === undefined || own === symbol || parsed.values[i] === 0) return false;
+    return own === '%' || symbol === '%' || (own !== '' && symbol !== '');
+  });
+  // parseNumbers reports a file that has two signs itself.
+  if (row === -1 || new Set(cells.map(symbolOf).filter(Boolean)).size > 1) return [];
+  return [
+    `Column ${name}: ${quoted(cells[row])} is read as ${parsed.values[row]}, but the run's table has numbers ${symbol === '' ? 'without %' : `in ${symbol}`}. Nothing is converted; check the unit.`,
+  ];
 }
 
 function readDates(part: TablePart, { name }: NumberColumn, { dateOrder }: TableFormat): ParsedColumn {

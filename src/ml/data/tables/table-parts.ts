@@ -41,7 +41,7 @@ export async function openTable(files: readonly string[], expected: readonly str
 }
 
 async function spreadsheetPart(file: string, source: Source, expected: readonly string[]): Promise<TablePart> {
-  const { rows, preamble: _, ...table } = await readTableFile(file, { source, expected });
+  const { rows, preamble: _, isJson, ...table } = await readTableFile(file, { source, expected });
   const find = columnFinder(table.header);
   return {
     ...table,
@@ -49,7 +49,7 @@ async function spreadsheetPart(file: string, source: Source, expected: readonly 
     source,
     rowCount: rows.length,
     column: (name) => (find(name) === -1 ? undefined : columnCells({ rows }, find(name))),
-    where: (row) => `${file}, line ${rows[row]!.line}`,
+    where: (row) => `${file}, ${isJson ? 'row' : 'line'} ${rows[row]!.line}`,
   };
 }
 

@@ -2,6 +2,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { HelioError } from '../../errors.ts';
 import { writeWhole } from '../../files.ts';
+import { isHubDataset } from '../../island/node/hub-dataset-files.ts';
 import type { Preparation } from '../../island/node/job-data.ts';
 import { isWebFile } from '../../island/node/web-files.ts';
 import { namedData, withData } from '../../island/own-data.ts';
@@ -142,7 +143,8 @@ export function movePaths(job: Job, move: (file: string) => string): Job {
   const { model } = job;
   const base = model.base === undefined ? {} : { base: moved(model.base) };
   const weights = model.weights === undefined ? {} : { weights: moved(model.weights) };
-  return { ...withData(job, namedData(job).map(moved)), model: { ...model, ...base, ...weights } };
+  const data = namedData(job).map((named) => ('paths' in job.data && isHubDataset(named) ? named : moved(named)));
+  return { ...withData(job, data), model: { ...model, ...base, ...weights } };
 }
 
 /** What a run's folder says of how its data become numbers. */

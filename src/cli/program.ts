@@ -590,6 +590,10 @@ export function buildProgram(finish: (status: number) => void): Command {
     '  heliotrope runs --json\n  heliotrope runs export my-run\n  heliotrope runs import my-run.heliotrope.tar.gz',
   ).action(async () => finish(await runs(context())));
   inFolder
+    .command('list')
+    .description('list the runs; the same as no subcommand')
+    .action(async () => finish(await runs(context())));
+  inFolder
     .command('export <run>')
     .description('write a run into one file, to continue it elsewhere')
     .option('--out <file>', 'file to write; default: NAME.heliotrope.tar.gz')

@@ -70,5 +70,6 @@ describe('commands beside training', { timeout: 120_000 }, () => {
 
   it('runs in an empty folder says how to begin', async () => {
     expect((await run(['runs'], scratch())).stdout).toContain('heliotrope train RUN.yaml');
+    expect((await run(['runs', 'list'], scratch())).stdout).toContain('heliotrope train RUN.yaml');
   });
 });

@@ -73,6 +73,10 @@ export function findTimeColumn(table: RawTable, name: string, valueNames: readon
       ? table.rows.map(({ cells }) => fromParts(used.map((i) => cells[i]!)))
       : fromText(withoutNumericTimes(first!, notices), second)
   ).map((time, i) => ({ ...time, zone: time.zone ?? zones?.[i] }));
+  if (used.length === 1 && END_NAME.test(wordsOf(names[0]!)) && times.every(({ end }) => end === undefined))
+    notices.push(
+      `Each time in ${names[0]} is read as the start of its row, unless days end with 24:00. If it is the end, the series is one step late.`,
+    );
   const inName = names.map(zoneNamedIn).find((zone) => zone !== undefined);
   const zone = inName === undefined ? zoneAbove(table) : { name: inName, from: 'the name of the column' };
   return { names, times, zone, notices };

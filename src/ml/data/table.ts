@@ -22,6 +22,8 @@ export type Column =
       readonly date?: true;
       /** Text after the number, such as kg. */
       readonly unit?: string;
+      /** The host's cells are booleans, read as 0 and 1. */
+      readonly boolean?: true;
       /** The currency or percent sign in the host's table. */
       readonly symbol?: string;
       /** A cell that is not a number counts as missing. */

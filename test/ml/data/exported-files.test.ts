@@ -1,7 +1,9 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { parquetWriteBuffer } from 'hyparquet-writer';
 import { afterAll, describe, expect, it } from 'vitest';
+import { readTable } from '../../../src/energy/sources/table-file.ts';
 import { openWhole } from '../../../src/ml/data/corpus.ts';
 import { encodeNewRows, readTableExamples } from '../../../src/ml/data/tables/index.ts';
 
@@ -10,7 +12,7 @@ import { encodeNewRows, readTableExamples } from '../../../src/ml/data/tables/in
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-exports-'));
 afterAll(() => rmSync(folder, { recursive: true }));
 let files = 0;
-function file(content: string, ending = 'csv'): string {
+function file(content: string | Uint8Array, ending = 'csv'): string {
   const place = path.join(folder, `${files++}.${ending}`);
   writeFileSync(place, content);
   return place;
@@ -58,6 +60,8 @@ describe('a table equals its clean twin', () => {
   it.each([
     ['accounting format', 'a,y\n $ 7.00 ,p\n $ (3.50),q\n $ -   ,q', clean],
     ['accounting format in euros', 'a;y\n7,00 €;p\n(3,50) €;q\n-   €;q', clean],
+    ['a unit in most cells', 'a,y\n7 kg,p\n-3.5 kg,q\n0,q', clean],
+    ['a customer number', 'Kundennummer,a,y\n512,7,p\n377,-3.5,q\n941,0,q', clean],
     ['localized errors', 'a;y\n7;p\n#WERT!;q\n#VALEUR!;q\n2;p', 'a,y\n7,p\n,q\n,q\n2,p'],
     ["MySQL's zero date", 'a,y\n2026-03-04,p\n0000-00-00,q', 'a,y\n2026-03-04,p\n,q'],
     ["MySQL's borders", '+---+---+\n| a | y |\n+---+---+\n| 7 | p |\n| -3.5 | q |\n| 0 | q |\n+---+---+\n', clean],
@@ -113,6 +117,17 @@ describe("a file beside the host's table", () => {
     await expect(read('c,y\n0,p', 'c,y\nf,p\nm,q')).rejects.toThrow('does not know');
   });
 
+  it("may spell out the booleans of the host's Parquet file", async () => {
+    const columnData = [
+      { name: 'c', data: [true, false] },
+      { name: 'y', data: ['p', 'q'] },
+    ];
+    const request = { target: ['y'], heldOut: 0 };
+    const { layout } = await readTableExamples([file(new Uint8Array(parquetWriteBuffer({ columnData })))], request);
+    const { set } = await readTableExamples([file('c,y\nFalse,p\nTRUE,q')], request, layout);
+    expect([...set.features]).toEqual([0, 1]);
+  });
+
   it('may be one column with decimal commas', async () => {
     const { layout } = await readTableExamples([file('a;y\n1,5;p\n2;q')], { target: ['y'], heldOut: 0 });
     const { features } = await encodeNewRows([file('a\n12,5\n13,25')], {
@@ -139,5 +154,26 @@ describe('text records in a wrapper', () => {
   it('are not confused with the messages of one conversation', () => {
     const json = '{"data":[{"role":"user","content":"u"},{"role":"assistant","content":"x"}]}';
     expect(texts(json, 'data')).toEqual(['u\nx']);
+  });
+});
+
+describe('a notice names', () => {
+  it('postal codes that are read as numbers', async () => {
+    expect((await read('Postal Code,y\n02134,p\n94105,q')).notices).toContain('Postal Code is read as a number');
+  });
+
+  it('columns that only a later file has', async () => {
+    const { notices } = await readTableExamples([file('a,y\n1,p\n5,q'), file('A,b,y\n2,7,p')], {
+      target: ['y'],
+      heldOut: 0,
+    });
+    expect(notices).toEqual([expect.stringMatching(/^Not used, because .* lacks them: b\.$/)]);
+  });
+
+  it('times of an energy series that may be the ends of their rows', () => {
+    const said: string[] = [];
+    const series = { path: file('period_end,value\n2026-03-04T11:00Z,5'), time: 'time', stepMinutes: 60 };
+    readTable(series, ['value'], { say: (sentence) => said.push(sentence) });
+    expect(said).toEqual([expect.stringContaining('one step late')]);
   });
 });

@@ -44,7 +44,7 @@ export function typeColumn(
   const mostly = (test: (cell: unknown) => boolean): boolean => sample.filter(test).length > sample.length / 2;
   const isNumbers = mostly((cell) => numberReadings(cell) !== undefined);
   const date = declared === 'date' || (!isNumbers && mostly(isDate));
-  const unit = isNumbers || date ? undefined : commonUnit(sample);
+  const unit = isNumbers || date ? undefined : commonUnit(sample.filter((cell) => numberReadings(cell) === undefined));
   if (!isNumbers && !date && unit === undefined && declared === undefined) return { kind: 'text' };
   const symbol = isNumbers ? sample.map(symbolOf).find(Boolean) : undefined;
   const column: NumberColumn = {
@@ -53,6 +53,7 @@ export function typeColumn(
     ...(date ? { date } : {}),
     ...(unit === undefined ? {} : { unit }),
     ...(symbol === undefined ? {} : { symbol }),
+    ...(typeof sample[0] === 'boolean' ? { boolean: true } : {}),
   };
   const parsed = readNumberColumn(parts, column, format);
   if (declared !== undefined) {
@@ -76,7 +77,7 @@ function sampleOf(cells: readonly unknown[]): readonly unknown[] {
     : cells.filter((cell) => !isMissingNumber(cell)).slice(0, SAMPLE_CELLS);
 }
 
-/** The unit that follows the number in every cell, if there is one. */
+/** The unit that follows the numbers, if there is only one. Some cells may leave it out. */
 function commonUnit(sample: readonly unknown[]): string | undefined {
   const unit = WITH_UNIT.exec(String(sample[0]))?.[2];
   const hasUnit = (cell: unknown): boolean => {

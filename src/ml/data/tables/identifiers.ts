@@ -10,7 +10,7 @@ import type { Label } from './labels.ts';
 const INDEX_NAME = /^(?:unnamed: \d+(?:\.\d+)?|__index_level_\d+__|\.\.\.1|row\.?names|_c0)$/;
 const ROW_NAME = /^(?:index|idx|row|row (?:number|no|num)|no|nr|#|s no|sl no|serial(?: no| number)?)$/;
 const ID_NAME =
-  /(?:^| )(?:id|uuid|guid|identifier|mrn|ssn)$|^id |^(?:patient|customer|user|record|case|subject|sample|order|account|invoice|employee|student|member|passenger) ?(?:id|no|nr|number)$/;
+  /(?:^| )(?:id|uuid|guid|identifier|mrn|ssn)$|^id |^(?:patient|customer|user|record|case|subject|sample|order|account|invoice|employee|student|member|passenger) ?(?:id|no|nr|number)$|^(?:kunden|patienten|fall|personal|auftrags|rechnungs) ?(?:id|nr|nummer)$/;
 const PERSONAL_NAME =
   /^(?:(?:first|last|full|given|family|middle|sur|user|patient|customer) ?name|e ?mail(?: address)?|(?:tele)?phone(?: number)?)$/;
 const TEXT_NAME = /(?:^| )(?:name|address|comments?|notes?|remarks?|description)$/;
@@ -46,6 +46,10 @@ const isPersonal = (words: string, distinct: number, count: number): boolean =>
 
 /** Whether a column's name says that its values are codes, such as store_id. */
 export const isNamedId = (name: string): boolean => ID_NAME.test(wordsOf(name));
+
+/** Whether a column's name says that it holds postal codes. */
+export const isPostalCode = (name: string): boolean =>
+  /(?:^| )(?:zip|(?:zip|post|postal) ?code|plz|postleitzahl)$/.test(wordsOf(name));
 
 /** @returns what a column of numbers holds, if it is not a feature */
 export function numericIdentifier(place: ColumnPlace, values: Float64Array): string | undefined {

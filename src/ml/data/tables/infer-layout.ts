@@ -4,7 +4,7 @@ import { counted, quoted } from '../../../formats/problems.ts';
 import { isHeldOut } from '../examples.ts';
 import type { Column, TableFormat, TableLayout } from '../table.ts';
 import { type ColumnType, typeColumn } from './column-types.ts';
-import { isNamedId, numericIdentifier, textIdentifier } from './identifiers.ts';
+import { isNamedId, isPostalCode, numericIdentifier, textIdentifier } from './identifiers.ts';
 import { isMissingLabel, type Label, labelsOf } from './labels.ts';
 import { checkNumbers } from './number-column.ts';
 import { listed, requireColumn, type TablePart, unusable } from './table-parts.ts';
@@ -123,6 +123,13 @@ export function inferLayout(parts: readonly TablePart[], request: TableRequest):
       ...(ignored.length === 0
         ? []
         : [`Not used as features: ${listed(ignored)}. To use one, give its type in data.columns.`]),
+      ...features
+        .filter(
+          (column) =>
+            column.kind === 'number' && column.indicates === undefined && !column.lenient && isPostalCode(column.name),
+        )
+        .map(({ name }) => `${name} is read as a number. For postal codes, give it the type category in data.columns.`),
+      ...extraColumnNotices(parts),
       ...spellingNotices(decisions),
       ...targets.flatMap(({ notices }) => notices),
     ],
@@ -307,6 +314,13 @@ function describeNumbers({ date, unit }: Column & { readonly kind: 'number' }, v
   const range = [given.reduce((a, b) => Math.min(a, b)), given.reduce((a, b) => Math.max(a, b))];
   if (date) return `date, ${range.map((days) => new Date(days * 86_400_000).toISOString().slice(0, 10)).join(' to ')}`;
   return `number, ${range.map((value) => Number(value.toPrecision(10))).join(' to ')}${unit === undefined ? '' : ` ${unit}`}`;
+}
+
+/** The first file decides which columns the table has. */
+function extraColumnNotices([first, ...others]: readonly TablePart[]): readonly string[] {
+  const find = columnFinder(first!.header);
+  const extra = new Set(others.flatMap(({ header }) => header.filter((name) => find(name) === -1)));
+  return extra.size === 0 ? [] : [`Not used, because ${first!.file} lacks them: ${listed([...extra])}.`];
 }
 
 function spellingNotices(decisions: readonly Decision[]): readonly string[] {

@@ -44,6 +44,8 @@ function readNumbers(part: TablePart, column: NumberColumn, format: TableFormat)
   const cells = requireColumn(part, name).map((cell) => {
     // Runs of the first release read Parquet timestamps as milliseconds.
     if (cell instanceof Date) return cell.getTime();
+    // Parquet's booleans are the numbers 0 and 1, and a text file beside it spells them out.
+    if (column.boolean && typeof cell === 'string' && /^(?:true|false|t|f)$/i.test(cell)) return /^t/i.test(cell);
     const match = unit !== undefined && typeof cell === 'string' ? WITH_UNIT.exec(cell) : null;
     return match !== null && match[2] === unit ? match[1] : cell;
   });

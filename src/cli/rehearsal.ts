@@ -6,7 +6,7 @@ import { writeRunFile } from '../host/folder/run-file.ts';
 import { placeOfModel } from '../host/hub-model.ts';
 import type { OwnRun } from '../host/run/prepare-run.ts';
 import type { LiveRecord } from '../host/run/records.ts';
-import { trustedFiles } from '../island/node/data-files.ts';
+import { isRemoteData, trustedFiles } from '../island/node/data-files.ts';
 import { corpusOf } from '../island/node/job-data.ts';
 import { stateFolder } from '../island/node/state-folder.ts';
 import { namedData, withData } from '../island/own-data.ts';
@@ -134,7 +134,7 @@ async function shortened(prepared: OwnRun, folder: string): Promise<Job> {
   const fewest = Math.max(fragments, overlapSteps > 0 ? 2 : 1);
   const pace = operations < QUICK_OPERATIONS ? 'quick' : 'slow';
   const innerSteps = Math.min(job.outer.innerSteps, pace === 'quick' ? Math.max(fewest, QUICK_STEPS) : fewest);
-  const place = (named: string): string => path.resolve(dataFolder, named);
+  const place = (named: string): string => (isRemoteData(named) ? named : path.resolve(dataFolder, named));
   const { base } = job.model;
   if (preparation.kind === 'text' && base === undefined)
     writeWhole(path.join(folder, 'tokenizer.json'), preparation.tokenizerJson);

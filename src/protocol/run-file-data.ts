@@ -20,7 +20,7 @@ const isPrivate = z
 
 const corpusSchema = z.strictObject({
   paths: paths.describe(
-    'Files, folders or globs of .txt, .md, .jsonl (a line: one object with "text", or "prompt" and "completion"), these with .gz or .zst behind, or .parquet; relative to this file. Or files of the web with their hash: https://HOST/FILE#sha256=HASH.',
+    'Files, folders or globs of .txt, .md, .jsonl (a line: one object with "text", or "prompt" and "completion"), these with .gz or .zst behind, or .parquet; relative to this file. Or files of the web with their hash: https://HOST/FILE#sha256=HASH. Or a Hugging Face data set: hf://datasets/OWNER/NAME@REVISION?config=CONFIG&split=SPLIT.',
   ),
   field: z
     .string()

@@ -37,6 +37,7 @@ import { hubNameOf } from '../../host/hub-model.ts';
 import type { Summary } from '../../host/run/records.ts';
 import { count } from '../../host/words/format.ts';
 import { sanitized } from '../../host/words/terminal-text.ts';
+import { isHubDataset } from '../../island/node/hub-dataset-files.ts';
 import { namedData } from '../../island/own-data.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import { type CommandContext, print, printJson } from '../context.ts';
@@ -192,5 +193,5 @@ function requireIdentity(folder: string, file: string): void {
 /** What the run reads of the machine that hosts it. */
 const placesOf = (job: Job): readonly string[] =>
   [...namedData(job), job.model.base, job.model.weights].filter(
-    (place): place is string => place !== undefined && hubNameOf(place) === undefined,
+    (place): place is string => place !== undefined && hubNameOf(place) === undefined && !isHubDataset(place),
   );

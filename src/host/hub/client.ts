@@ -4,12 +4,18 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { HelioError } from '../../errors.ts';
-import { type DownloadOptions, fetchFile } from '../../island/node/web-files.ts';
+import {
+  type DownloadOptions,
+  type FetchedBytes,
+  fetchBytes,
+  fetchFile,
+  type ReadLimits,
+} from '../../island/node/web-files.ts';
 import { type HubToken, type RepoFile, tokenOf } from './local-cache.ts';
 import { HUB, type HubModel } from './names.ts';
 
 /**
- * Lists and downloads the files of one model. Status codes and headers mean what they mean to `huggingface_hub`
+ * Lists and downloads the files of one model, and makes the requests of `DatasetClient`. Status codes and headers mean what they mean to `huggingface_hub`
  * (utils/_http.py). `@huggingface/hub` is not used: its downloads neither resume nor check hashes.
  */
 
@@ -33,6 +39,8 @@ const DEFAULT_WAIT_S = 10;
 const MAX_WAITS = 3;
 const LOG_IN = 'log in with `hf auth login`, or set HF_TOKEN';
 
+export type RepoKind = 'model' | 'data set';
+
 export const unusable = (name: string, why: string, remedy: string): HelioError =>
   new HelioError('HELIO-3001', `The model ${name} ${why}.`, remedy);
 
@@ -41,27 +49,39 @@ export class HubUnavailable extends HelioError {
   /** Of a rate limit. */
   retryAfterS: number | undefined;
   isTokenInvalid = false;
+  isRevisionMissing = false;
 
-  constructor(name: string, why: string, remedy: string) {
-    super('HELIO-3001', `The model ${name} ${why}.`, remedy);
+  constructor(name: string, why: string, remedy: string, kind: RepoKind = 'model') {
+    super('HELIO-3001', `The ${kind} ${name} ${why}.`, remedy);
   }
 }
 
 export class HubClient {
   readonly #model: HubModel;
+  readonly #kind: RepoKind;
   readonly #endpoint: string;
   readonly #options: Pick<DownloadOptions, 'say' | 'ca'>;
   #token: HubToken | undefined;
 
   /** @throws HelioError HELIO-3001 when HF_ENDPOINT is no https:// address */
-  constructor(model: HubModel, environment: NodeJS.ProcessEnv, options: Pick<DownloadOptions, 'say' | 'ca'>) {
+  constructor(
+    model: HubModel,
+    environment: NodeJS.ProcessEnv,
+    options: Pick<DownloadOptions, 'say' | 'ca'>,
+    kind: RepoKind = 'model',
+  ) {
     this.#model = model;
+    this.#kind = kind;
     this.#endpoint = (environment.HF_ENDPOINT || HUB).replace(/\/+$/, '');
     this.#options = options;
     this.#token = tokenOf(environment);
     if (!URL.canParse(this.#endpoint) || !this.#endpoint.startsWith('https://')) {
       const why = `cannot be fetched from HF_ENDPOINT ${this.#endpoint}`;
-      throw unusable(model.name, why, 'Give it an address that begins with https://.');
+      throw new HelioError(
+        'HELIO-3001',
+        `The ${kind} ${model.name} ${why}.`,
+        'Give it an address that begins with https://.',
+      );
     }
   }
 
@@ -97,17 +117,26 @@ export class HubClient {
     return this.#fetch(url, to, isRight, { mostBytes: file.size, say });
   }
 
-  async #fetch(
+  /** @param route below the endpoint @throws HubUnavailable; HelioError HELIO-4009 when the request fails */
+  read(route: string, limits: ReadLimits): Promise<FetchedBytes> {
+    return this.#request((access) => fetchBytes(`${this.#endpoint}/${route}`, { ...access, ...limits }));
+  }
+
+  #fetch(
     url: string,
     to: string,
     isRight: (part: string) => Promise<boolean>,
     limits: Pick<DownloadOptions, 'mostBytes' | 'tries' | 'say'>,
   ): Promise<void> {
+    return this.#request((access) => fetchFile(url, to, isRight, { ...access, ...limits }));
+  }
+
+  /** Sends a request with the token, and again after a rate limit or without an expired login. */
+  async #request<T>(send: (access: Omit<DownloadOptions, 'folder' | 'mostBytes'>) => Promise<T>): Promise<T> {
     for (let waits = 0; ; ) {
       try {
-        return await fetchFile(url, to, isRight, {
+        return await send({
           ...this.#options,
-          ...limits,
           headers: this.#token === undefined ? {} : { authorization: `Bearer ${this.#token.value}` },
           // HF_ENDPOINT may name a mirror in the user's own network.
           mayReach: () => true,
@@ -131,8 +160,9 @@ export class HubClient {
 
   #explain(status: number, headers: IncomingHttpHeaders): HubUnavailable | undefined {
     const { name, repo, revision } = this.#model;
-    const refusal = (why: string, remedy: string) => new HubUnavailable(name, why, remedy);
-    const page = `${this.#endpoint}/${repo}`;
+    const kind = this.#kind;
+    const refusal = (why: string, remedy: string) => new HubUnavailable(name, why, remedy, kind);
+    const page = `${this.#endpoint}/${kind === 'model' ? '' : 'datasets/'}${repo}`;
     const [code, message] = [headers['x-error-code'], String(headers['x-error-message'] ?? '')];
     const hasToken = this.#token !== undefined;
     if (status === 429) {
@@ -149,8 +179,10 @@ export class HubClient {
           ? `Request access at ${page} and wait for approval. A fine-grained token must be allowed to read gated repositories.`
           : `Accept its terms at ${page}, then ${LOG_IN}.`,
       );
-    if (code === 'RevisionNotFound')
-      return refusal(`has no revision ${revision}`, 'Give a branch, a tag, a commit or refs/pr/NUMBER after the @.');
+    if (code === 'RevisionNotFound') {
+      const remedy = 'Give a branch, a tag, a commit or refs/pr/NUMBER after the @.';
+      return Object.assign(refusal(`has no revision ${revision}`, remedy), { isRevisionMissing: true });
+    }
     if (status === 401 && message.startsWith('Invalid credentials')) {
       const error = refusal(
         'cannot be fetched: the Hub rejects your token (HTTP 401)',
@@ -165,8 +197,10 @@ export class HubClient {
     // Without a token, the Hub answers 401 for missing and for private models alike.
     if (status === 401 || (status === 404 && code !== 'EntryNotFound'))
       return refusal(
-        `is no folder here, and the Hub gives no such model: it answers HTTP ${status}`,
-        `Check the name. If the model is private, ${hasToken ? 'use a token that may read it' : LOG_IN}.`,
+        kind === 'model'
+          ? `is no folder here, and the Hub gives no such model: it answers HTTP ${status}`
+          : `is not found on the Hub (HTTP ${status})`,
+        `Check the name. If the ${kind} is private, ${hasToken ? 'use a token that may read it' : LOG_IN}.`,
       );
     return undefined;
   }

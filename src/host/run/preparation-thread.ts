@@ -5,12 +5,12 @@ import { type OwnRun, prepareRun } from './prepare-run.ts';
 
 /** The thread of `prepareAside`. */
 
-export type Prepared = Pick<OwnRun, 'preparation' | 'notices'>;
+export type Prepared = Pick<OwnRun, 'preparation' | 'notices'> & Pick<Job, 'data'>;
 
 const calls = {
   async prepare(job: Job, dataFolder: string): Promise<Prepared> {
-    const { preparation, notices } = await prepareRun(job, dataFolder);
-    return { preparation, notices };
+    const { preparation, notices, job: pinned } = await prepareRun(job, dataFolder);
+    return { preparation, notices, data: pinned.data };
   },
 };
 

@@ -11,8 +11,9 @@ import { type OwnRun, prepareRun } from './prepare-run.ts';
 export async function prepareAside(job: Job, dataFolder: string): Promise<OwnRun> {
   const thread = new ThreadClient(new URL('./preparation-thread', import.meta.url), 'preparation');
   try {
-    const { preparation, notices } = await thread.call<Prepared>('prepare', [job, dataFolder]);
-    return { ...(await prepareRun(job, dataFolder, preparation)), notices };
+    const { preparation, notices, data } = await thread.call<Prepared>('prepare', [job, dataFolder]);
+    // The thread has pinned Hub data sets to a commit; a branch could have moved since.
+    return { ...(await prepareRun({ ...job, data }, dataFolder, preparation)), notices };
   } finally {
     await thread.end();
   }

@@ -19,6 +19,7 @@ import { layOutSafetensors, type SafetensorsLayout } from '../../ml/tensor/safet
 import { joinArrays, LazyArrays, lazySources } from '../../ml/tensor/tensor-source.ts';
 import type { Fragment } from '../../outer/fragments.ts';
 import type { Job } from '../../protocol/run-file.ts';
+import { fetchHubDatasets } from '../hub/dataset.ts';
 import { fetchHubModel, placeOfModel } from '../hub-model.ts';
 import { checkEnergyPlan } from './energy-plan-checks.ts';
 import { checkOuter } from './outer-checks.ts';
@@ -69,8 +70,9 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
   checkInner(read);
   if (read.model.base !== undefined) await fetchHubModel(read.model.base);
   const base = loadBase(read, dataFolder);
-  const sized = base === undefined ? read : withBaseSizes(read, base.model);
+  const unpinned = base === undefined ? read : withBaseSizes(read, base.model);
   if (base !== undefined && given === undefined) checkTokenizer(read);
+  const { job: sized, notices: hubNotices } = await fetchHubDatasets(unpinned);
   const preparation = given ?? base?.preparation;
   const data = await prepareData(sized, dataFolder, preparation, given === undefined);
   const { prompt = data.opening, chat = data.isChat } = sized.sample;
@@ -99,7 +101,11 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
     heldOutTokens: data.heldOut,
     targets: data.targets,
     readings: data.readings,
-    notices: [...(preparation === undefined ? vocabularyNotices(job, model) : []), ...data.notices],
+    notices: [
+      ...(given === undefined ? hubNotices : []),
+      ...(preparation === undefined ? vocabularyNotices(job, model) : []),
+      ...data.notices,
+    ],
   };
 }
 

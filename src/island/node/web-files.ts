@@ -116,7 +116,61 @@ export async function fetchFile(
   }
 }
 
-type Options = Omit<DownloadOptions, 'folder'>;
+type Options = Omit<DownloadOptions, 'folder'> & {
+  /** Bytes `start` to `end` (exclusive) of a file of `size` bytes; only for {@link fetchBytes}. */
+  readonly range?: { readonly start: number; readonly end: number; readonly size: number };
+};
+
+export type ReadLimits = Pick<Options, 'mostBytes' | 'tries' | 'range'>;
+
+export interface FetchedBytes {
+  readonly bytes: Buffer;
+  readonly headers: IncomingHttpHeaders;
+}
+
+/**
+ * A response, or a byte range of one, in memory. A broken connection or a server error is retried.
+ *
+ * @throws HelioError HELIO-4009, also when the server sends another range than was requested
+ */
+export async function fetchBytes(url: string, options: Options): Promise<FetchedBytes> {
+  for (let tries = 1; ; tries++) {
+    try {
+      return await receiveBytes(url, options);
+    } catch (error) {
+      if (error instanceof HelioError) throw error;
+      if (tries === (options.tries ?? TRIES)) throw failed(url, (error as Error).message, options.remedy);
+      await new Promise((resolve) => setTimeout(resolve, 500 * 2 ** tries));
+    }
+  }
+}
+
+async function receiveBytes(url: string, options: Options): Promise<FetchedBytes> {
+  const { range, mostBytes, remedy } = options;
+  // From byte 0 there is always a response.
+  const answer = (await ask(new URL(url), 0, options, 0))!;
+  try {
+    const isWhole = answer.statusCode === 200 && range?.start === 0 && range.end === range.size;
+    const expected = range && `bytes ${range.start}-${range.end - 1}/${range.size}`;
+    if (expected !== undefined && !isWhole && answer.headers['content-range'] !== expected)
+      throw failed(
+        url,
+        `the server does not return the requested ${expected}`,
+        'Use a server that supports range requests.',
+      );
+    const pieces: Buffer[] = [];
+    let length = 0;
+    for await (const piece of answer as AsyncIterable<Buffer>) {
+      length += piece.length;
+      if (length > mostBytes) throw failed(url, `the response has more than ${mostBytes} bytes`, remedy);
+      pieces.push(piece);
+    }
+    if (range !== undefined && length !== range.end - range.start) throw new Error('the response ends early');
+    return { bytes: Buffer.concat(pieces), headers: answer.headers };
+  } finally {
+    answer.destroy();
+  }
+}
 
 /** Goes on where the connection breaks; gives up where nothing more comes. */
 async function receiveAll(url: string, part: string, options: Options): Promise<void> {
@@ -168,7 +222,8 @@ async function receive(url: string, part: string, options: Options): Promise<voi
 
 /** @returns undefined where the file has nothing from there on */
 async function ask(url: URL, from: number, options: Options, redirects: number): Promise<IncomingMessage | undefined> {
-  const { mayReach = isPublic, ca, headers: own, remedy } = options;
+  const { mayReach = isPublic, ca, headers: own, remedy, range } = options;
+  const span = range === undefined ? (from === 0 ? undefined : `${from}-`) : `${range.start}-${range.end - 1}`;
   if (url.protocol !== 'https:') throw failed(url.href, 'it does not begin with https://', remedy);
   const name = url.hostname.replace(/^\[|\]$/g, '');
   // An address that is written as such is not looked up.
@@ -177,7 +232,7 @@ async function ask(url: URL, from: number, options: Options, redirects: number):
   if (proxy !== '') await refuseOwnNetwork(url, name, mayReach);
   const answer = await new Promise<IncomingMessage>((resolve, reject) => {
     const asked = request(url, {
-      headers: { ...own, ...(from === 0 ? {} : { range: `bytes=${from}-` }) },
+      headers: { ...own, ...(span === undefined ? {} : { range: `bytes=${span}` }) },
       timeout: SILENCE_MS,
       ...(ca === undefined ? {} : { ca }),
       ...(proxy === '' ? { lookup: guarded(url, mayReach), agent: false } : { agent: new HttpsProxyAgent(proxy) }),

@@ -1,7 +1,9 @@
 import { brotliDecompressSync, gunzipSync, zstdDecompressSync } from 'node:zlib';
 import {
+  type AsyncBuffer,
   asyncBufferFromFile,
   type Compressors,
+  type FileMetaData,
   parquetMetadataAsync,
   parquetReadObjects,
   parquetSchema,
@@ -82,6 +84,24 @@ export async function* parquetLines(
     row += rows;
     for (const record of records) yield `${JSON.stringify(record, plain)}\n`;
   }
+}
+
+/** @throws Error when these columns of a row group claim to be larger than the limits */
+export function checkRowGroup(metadata: FileMetaData, index: number, columns: readonly string[]): void {
+  boundedRows(metadata.row_groups[index]!, index, MAX_GROUP_BYTES, columns);
+}
+
+/** The lines that {@link parquetLines} gives for one row group, which {@link checkRowGroup} has accepted. */
+export async function rowGroupLines(
+  file: AsyncBuffer,
+  metadata: FileMetaData,
+  index: number,
+  columns: readonly string[],
+): Promise<readonly string[]> {
+  const rowStart = metadata.row_groups.slice(0, index).reduce((sum, group) => sum + Number(group.num_rows), 0);
+  const rowEnd = rowStart + Number(metadata.row_groups[index]!.num_rows);
+  const options = { file, metadata, columns: [...columns], rowStart, rowEnd, compressors: boundedCompressors() };
+  return (await parquetReadObjects(options)).map((record) => `${JSON.stringify(record, plain)}\n`);
 }
 
 /** The names of a table's columns and its number of rows, from the footer alone. @throws Error when it is no Parquet */

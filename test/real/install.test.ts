@@ -1,0 +1,87 @@
+import { mkdirSync, mkdtempSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { nodePackage } from '../../bin/runtime.mjs';
+import {
+  commitSources,
+  diskBytes,
+  expectTraining,
+  filesIn,
+  INSTALL_TIMEOUT_MS,
+  MAX_INSTALL_BYTES,
+  output,
+  userEnvironment,
+} from '../install/installed-copy.ts';
+
+/** The ways to install that test/install/install.test.ts leaves out, on other versions of Node and npm. */
+
+const folder = realpathSync(mkdtempSync(path.join(tmpdir(), 'heliotrope-installs-')));
+const repository = path.join(folder, 'repository');
+const NPM_INSTALL = ['npm', 'install', '--prefer-offline', '--no-audit'];
+const SHORT_RUN = ['train', 'examples/table.yaml', '--islands', '1'];
+let gitUrl = '';
+let tarball: Promise<string> | undefined;
+
+beforeAll(() => {
+  gitUrl = commitSources(repository);
+}, INSTALL_TIMEOUT_MS);
+afterAll(() => rmSync(folder, { recursive: true, force: true }), INSTALL_TIMEOUT_MS);
+
+/** Made by `npm pack` in a fresh clone. */
+function packed(): Promise<string> {
+  tarball ??= output(['npm', 'pack', '--silent'], repository, userEnvironment(folder)).then((name) =>
+    path.join(repository, name),
+  );
+  return tarball;
+}
+
+/** A new folder, and an environment with these major versions of Node and npm from the registry. */
+async function machineWith(node: number, npm: number): Promise<{ home: string; env: NodeJS.ProcessEnv }> {
+  const home = mkdtempSync(path.join(folder, 'machine-'));
+  const tools = path.join(home, 'tools');
+  const packages = [`${nodePackage(process.platform, process.arch)}@${node}`, `npm@${npm}`];
+  await output([...NPM_INSTALL, '--prefix', tools, ...packages], home, userEnvironment(home));
+  const env = userEnvironment(home, [path.join(tools, 'node_modules/.bin')]);
+  expect(await output(['node', '--version'], home, env)).toMatch(`v${node}.`);
+  expect(await output(['npm', '--version'], home, env)).toMatch(new RegExp(`^${npm}\\.`));
+  return { home, env };
+}
+
+/** @returns the folder that was installed into, and the command */
+async function install(source: string, flags: readonly string[], home: string, env: NodeJS.ProcessEnv) {
+  const target = path.join(home, 'target');
+  const isGlobal = flags.includes('--global');
+  mkdirSync(target);
+  if (!isGlobal) writeFileSync(path.join(target, 'package.json'), '{}');
+  await output([...NPM_INSTALL, ...flags, ...(isGlobal ? ['--prefix', target] : []), source], target, env);
+  return { target, heliotrope: path.join(target, isGlobal ? 'bin' : 'node_modules/.bin', 'heliotrope') };
+}
+
+describe('an installed copy trains and shows its dashboard', { timeout: INSTALL_TIMEOUT_MS }, () => {
+  it.each([
+    { source: 'git URL', flags: [], node: 20, npm: 10, args: SHORT_RUN },
+    { source: 'git URL', flags: ['--global'], node: 22, npm: 10, args: SHORT_RUN },
+    { source: 'git URL', flags: ['--global', '--allow-git=all'], node: 24, npm: 12, args: SHORT_RUN },
+    { source: 'tarball', flags: ['--global'], node: 20, npm: 10, args: ['quickstart', '--steps', '40'] },
+    { source: 'tarball', flags: ['--global', '--ignore-scripts'], node: 20, npm: 11, args: SHORT_RUN },
+    { source: 'tarball', flags: ['--global'], node: 26, npm: 12, args: SHORT_RUN },
+  ])('from a $source with $flags on Node $node and npm $npm', async ({ source, flags, node, npm, args }) => {
+    const { home, env } = await machineWith(node, npm);
+    const { target, heliotrope } = await install(source === 'tarball' ? await packed() : gitUrl, flags, home, env);
+    await expectTraining([heliotrope, ...args], path.join(home, 'empty'), env);
+    expect(diskBytes(target)).toBeLessThan(MAX_INSTALL_BYTES);
+    expect(filesIn(target).some((file) => file.endsWith('/bin/node'))).toBe(node < 24);
+  });
+});
+
+it('pip installs the Python package from an installed copy', { timeout: INSTALL_TIMEOUT_MS }, async () => {
+  const home = mkdtempSync(path.join(folder, 'machine-'));
+  const env = userEnvironment(home);
+  const { target, heliotrope } = await install(await packed(), [], home, env);
+  // The build backend, Hatchling, leaves out what a .gitignore above the package lists.
+  writeFileSync(path.join(target, '.gitignore'), 'node_modules/\n');
+  await output(['python3', '-m', 'venv', 'venv'], home, env);
+  await output(['venv/bin/pip', 'install', await output([heliotrope, 'path', 'python'], home, env)], home, env);
+  expect(await output(['venv/bin/heliotrope-island', '--help'], home, env)).toContain('join');
+});

@@ -606,7 +606,7 @@ export function buildProgram(finish: (status: number) => void): Command {
     .action(async (file: string, options: ImportOptions) => finish(await importRun(file, options, context())));
   inFolder
     .command('share <run>')
-    .description('write a folder with the trained model that is safe to send: no keys, logs or scores of sites')
+    .description('write a folder with the trained model to send to others: no keys, logs or scores of sites')
     .option('--out <folder>', 'folder to create; default: NAME-result')
     .action(async (run: string, options: ShareOptions) => finish(await shareRun(run, options, context())));
   inFolder

@@ -105,7 +105,8 @@ describe('the result of a federation', { timeout: 120_000 }, () => {
   });
 
   it('is the folder that `runs share` writes, without secrets, site names, scores or paths of the host', async () => {
-    await printed(() => shareRun('federation', { out: at('shared') }, context));
+    const said = await printed(() => shareRun('federation', { out: at('shared') }, { ...context, json: false }));
+    expect(said).toMatch(/lists every value of these columns: .*"outcome" \(2\)/);
     const contents = (of: string) => filesBelow(of).map((name) => [name, readFileSync(path.join(of, name))]);
     expect(contents(at('shared'))).toEqual(contents(joined.result));
     const score = summary.validationLoss.after!.toFixed(4);

@@ -4,12 +4,13 @@ import { explainSystemError, HelioError } from '../../errors.ts';
 import { makeFolder, writeWhole } from '../../files.ts';
 import { keptIdentity } from '../../host/folder/identity-file.ts';
 import { keptJobOf } from '../../host/folder/run-file.ts';
-import { findRun } from '../../host/folder/run-folder.ts';
+import { findRun, readJson } from '../../host/folder/run-folder.ts';
 import { nameIn } from '../../host/folder/run-identity.ts';
 import { refuseIfHosted } from '../../host/folder/run-lock.ts';
 import { resultFiles, usageOf } from '../../host/result/result-files.ts';
 import { fetchResult } from '../../island/node/fetch-result.ts';
 import { stateFolder } from '../../island/node/state-folder.ts';
+import type { TableLayout } from '../../ml/data/table.ts';
 import { readLink, runInvitedTo } from '../../protocol/invitation.ts';
 import { type CommandContext, print, printJson, stopSignal } from '../context.ts';
 import { routesOf } from '../routes.ts';
@@ -48,8 +49,22 @@ export async function shareRun(run: string, options: ShareOptions, context: Comm
   }
   const names = files.map(({ name }) => name);
   report(out, names, context);
-  if (!context.json) print('It holds no keys and no scores of sites, so it can be sent to others.');
+  if (context.json) return 0;
+  print('It holds no keys and no scores of sites.');
+  const columns = categoryColumns(folder);
+  if (columns.length > 0)
+    print(
+      `preparation.json lists every value of these columns: ${columns.join(', ')}. Check that none is personal before you send it.`,
+    );
   return 0;
+}
+
+/** The category columns of a run on a table, with their number of values. The model needs those values to read new rows. */
+function categoryColumns(folder: string): readonly string[] {
+  const layout = readJson<{ readonly layout?: Partial<TableLayout> }>(path.join(folder, 'preparation.json'))?.layout;
+  return [...(layout?.features ?? []), ...(layout?.targets ?? [])].flatMap((column) =>
+    column.kind === 'category' ? [`${JSON.stringify(column.name)} (${column.values.length})`] : [],
+  );
 }
 
 /** `site fetch`: downloads the result of a run that this site took part in. */

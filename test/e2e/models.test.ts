@@ -128,6 +128,8 @@ describe('models of other kinds', () => {
     expect(loss).toBeGreaterThan(1e5);
     const card = readFileSync(path.join(folder, 'runs/units/README.md'), 'utf8');
     expect(card).toContain('mean squared error / variance of the target');
+    // That library cannot load a perceptron.
+    expect(card).not.toContain('library_name: transformers');
   });
 
   it('prompts and completions, padded, in micro-batches with dropout and recomputation: the same bits each time', async () => {

@@ -22,7 +22,7 @@ export function modelCard(job: Job, model: ModelConfig | null, s: Summary): stri
   const loss = (value: number | null): string => value?.toFixed(4) ?? 'not measured';
   const base = hubNameOf(job.model.base ?? '')?.split('@')[0];
   return `---
-${base === undefined ? '' : `base_model: ${base}\n`}${model === null ? 'library_name: pytorch' : `library_name: transformers\npipeline_tag: ${isLanguage(model) ? 'text-generation' : TASKS[model.architecture]}`}
+${base === undefined ? '' : `base_model: ${base}\n`}${model === null ? 'library_name: pytorch' : isLanguage(model) ? 'library_name: transformers\npipeline_tag: text-generation' : `pipeline_tag: ${TASKS[model.architecture]}`}
 tags:
 - heliotrope
 ${model === null ? '' : `- ${model.architecture}\n`}- decentralized-training${s.simulation === undefined ? '' : '\n- simulated-homes'}

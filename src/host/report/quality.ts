@@ -84,5 +84,5 @@ export function risenSince({
 }: Pick<Summary, 'lowestLoss' | 'validationLoss'>): string | null {
   const { after } = validationLoss;
   if (lowestLoss == null || after === null || after <= RISEN * lowestLoss.loss) return null;
-  return `it was lowest at step ${lowestLoss.step}, ${lowestLoss.loss.toFixed(4)}, and has risen since: lower rates, fewer steps or more data may help`;
+  return `it was lowest at step ${lowestLoss.step}, ${lowestLoss.loss.toFixed(4)}, and has risen since: early stopping (stop.patience), a lower learning rate or more data may help`;
 }

@@ -50,7 +50,7 @@ describe('values as people type them', () => {
     ['outer: { averaging: Trimmed_Mean }', 'outer: { averaging: trimmed-mean }'],
     ['stop: { steps: Endless }', 'stop: { steps: endless }'],
     ['inner: { recompute: Yes }', 'inner: { recompute: true }'],
-    ['model: { tied: no }', 'model: { tied: false }'],
+    ['model: { architecture: llama, tied: no }', 'model: { architecture: llama, tied: false }'],
     ['inner:\n  dropout: 0,25\n  rate: 2,5e-3', 'inner: { dropout: 0.25, rate: 0.0025 }'],
     ['inner:\n  dropout: 7%\n  rate: 1,250', 'inner: { dropout: 0.07, rate: 1.25 }'],
     ['stop:\n  steps: 2,000\n  tokens: 1.000.000', 'stop: { steps: 2000, tokens: 1000000 }'],

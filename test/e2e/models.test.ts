@@ -298,7 +298,7 @@ describe('models that cannot be', () => {
   it.each([
     [
       'a table for a language model',
-      { data: iris },
+      { data: iris, model: { architecture: 'llama' } },
       2,
       /HELIO-1001 model\.architecture llama does not fit data that are a table.*mlp/s,
     ],

@@ -18,7 +18,7 @@ import { PieceFiles } from '../../src/island/node/piece-files.ts';
 import type { DataOffer } from '../../src/protocol/delivery.ts';
 import type { Job } from '../../src/protocol/run-file.ts';
 import { type Hosted, hosted, Puppet } from '../coordinator/hosted.ts';
-import { cases } from '../soak.ts';
+import { IS_SOAK } from '../soak.ts';
 
 /** The way of a run's data from the host's files to the batches of an island that has only a link: a real coordinator, and real requests. */
 
@@ -250,22 +250,25 @@ describe('who may have data', { timeout: 300_000 }, () => {
   });
 
   it('is asked for patience that asks thousands of times, and the others are served', async () => {
-    const host = await serve(jobOf(NOVEL));
+    // The clock stands still, so that the allowance does not grow with the time that the requests take.
+    const host = await serve(jobOf(NOVEL), undefined, { nowMs: () => 0 });
+    const rounds = IS_SOAK ? 500 : 100;
     const [greedy, other] = [await offerTo(host, 'island-1'), await offerTo(host, 'island-2')];
-    const [piece] = (await indexOf(host, greedy.token)).tokens.pieces;
+    const { pieces } = (await indexOf(host, greedy.token)).tokens;
     const [own] = (await indexOf(host, other.token)).tokens.pieces;
     const statuses = new Map<number, number>();
     const ask = async (): Promise<void> => {
-      const response = await get(host, `pieces/${piece}`, greedy.token);
+      const response = await get(host, `pieces/${pieces[0]}`, greedy.token);
       await response.arrayBuffer();
       statuses.set(response.status, (statuses.get(response.status) ?? 0) + 1);
     };
-    for (let i = 0; i < cases(500); i++) {
+    for (let i = 0; i < rounds; i++) {
       await Promise.all(Array.from({ length: 20 }, ask));
       if (i % 100 === 0) expect((await get(host, `pieces/${own}`, other.token)).status).toBe(200);
     }
     expect([...statuses.keys()].sort()).toEqual([200, 429]);
-    expect(statuses.get(429)).toBeGreaterThan(cases(500) * 10);
+    // Its shard four times over, and 1,000 more requests.
+    expect(statuses.get(429)).toBe(rounds * 20 - (4 * pieces.length + 1_000));
   });
 
   it('is told that there is nothing where data stay with their owners', async () => {

@@ -4,7 +4,6 @@ import { allIslands, islandOf } from '../../src/coordinator/roster.ts';
 import type { RunSettings } from '../../src/coordinator/state.ts';
 import type { History } from '../../src/coordinator/store/run-store.ts';
 import { seededRandom } from '../../src/ml/tensor/random.ts';
-import { cases } from '../soak.ts';
 import { type Chances, settingsFor, World } from './world.ts';
 
 /** A log is replayed by another version of the machine: what was committed is what was merged, whatever that version would have decided. */
@@ -43,7 +42,7 @@ describe.each(Object.entries(RULES))('a log that is replayed with the rule: %s',
   it('leads to exactly the rounds that its records name, each once, and to their steps', () => {
     let differing = 0;
     let merges = 0;
-    for (let seed = 0; seed < cases(60); seed++) {
+    for (let seed = 0; seed < 60; seed++) {
       const history = logOf(seed);
       const recovery = recover(replayedBy(history, settings))!;
       expect([seed, recovery.merges]).toEqual([seed, history.merges]);

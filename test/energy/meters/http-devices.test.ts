@@ -21,7 +21,8 @@ function meterOf(name: string, settings: Settings = {}) {
   const template = readTemplate(name);
   if (template.source !== 'http') throw new Error(`${name} is no HTTP template`);
   const { login: _, ...rest } = template;
-  return openMeter({ ...rest, url: 'http://{host}' }, { host: device.host, ...settings });
+  const url = 'port' in template.settings ? 'http://{host}:{port}' : 'http://{host}';
+  return openMeter({ ...rest, url }, { host: device.host, ...settings });
 }
 
 async function read(name: string, pages: Readonly<Record<string, unknown>>, settings?: Settings): Promise<Said> {

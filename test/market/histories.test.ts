@@ -2,7 +2,6 @@ import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { JournalCheck } from '../../src/market/ledger/journal.ts';
 import { imbalanceOf } from '../../src/market/ledger/ledger.ts';
-import { cases } from '../soak.ts';
 import { checkMarket, moves, play, WHAT } from './histories.ts';
 import { World } from './world.ts';
 
@@ -25,7 +24,7 @@ it('whatever people do in whatever order: the books add up, nothing is billed wi
         Object.fromEntries([...ledger.accounts.entries()].map(([name, { balanceMicro }]) => [name, balanceMicro]));
       expect(balances(check.ledger)).toEqual(balances(world.market));
     }),
-    { numRuns: cases(400) },
+    { numRuns: 400 },
   );
   // The histories get nearly everywhere; some of what is rare may be missing.
   expect(done.size).toBeGreaterThan(0.7 * new Set(WHAT).size);

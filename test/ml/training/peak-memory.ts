@@ -2,6 +2,7 @@
  * Prints the most memory that this process had, in bytes, before and after a gradient of a small model with a large
  * vocabulary: `node peak-memory.ts ROWS_AT_ONCE`.
  */
+import { readFileSync } from 'node:fs';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { floatTensor, intTensor } from '../../../src/ml/engine/session.ts';
 import { parametersOf } from '../../../src/ml/models/model.ts';
@@ -38,7 +39,12 @@ const feeds = {
   weights: floatTensor(new Float32Array(rows).fill(1), [rows, 1]),
   lossWeight: floatTensor(Float32Array.of(1 / rows), []),
 };
-const peak = (): number => process.resourceUsage().maxRSS * 1024;
+/** On Linux `maxRSS` starts at the size of the parent, which may be a large test worker; `VmHWM` does not. */
+const peak = (): number =>
+  1024 *
+  (process.platform === 'linux'
+    ? Number(/VmHWM:\s+(\d+)/.exec(readFileSync('/proc/self/status', 'utf8'))![1])
+    : process.resourceUsage().maxRSS);
 const before = peak();
 await session.run(feeds);
 console.log(JSON.stringify({ before, after: peak(), logits: 4 * rows * vocabularySize }));

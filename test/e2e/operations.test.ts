@@ -4,7 +4,7 @@ import { DatabaseSync } from 'node:sqlite';
 import { describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/host/run/records.ts';
 import { readSecret } from '../host/secrets.ts';
-import { run, scratch, start, tinyRun } from './command.ts';
+import { run, scratch, start, tinyRun, trainInOneProcess } from './command.ts';
 
 /** What whoever runs a coordinator for weeks does with it. */
 
@@ -125,6 +125,17 @@ describe('a coordinator as a service', { timeout: 300_000 }, () => {
     attic.child.kill('SIGKILL');
     const { before, after } = summaryIn(folder, 'early').validationLoss;
     expect(after).toBeLessThan(before!);
+  });
+
+  it('writes the result of a run whose host was killed after its last merge', async () => {
+    const folder = scratch();
+    const file = tinyRun(folder, 'late', { islands: 1, stop: { steps: 10 } });
+    expect((await trainInOneProcess(file, folder)).status).toBe(0);
+    const { validationLoss } = summaryIn(folder, 'late');
+    for (const name of ['summary.json', 'model.safetensors']) rmSync(path.join(folder, 'runs/late', name));
+    const { status, stderr } = await run(['serve', '--resume', 'late', '--port', '0'], folder);
+    expect(status, stderr).toBe(0);
+    expect(summaryIn(folder, 'late')).toMatchObject({ status: 'finished', validationLoss });
   });
 
   it('is killed, and another that stands by goes on at its address', async () => {

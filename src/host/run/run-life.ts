@@ -189,6 +189,8 @@ async function begin(
   if (!port.isLocal) shards?.prepareAll();
   const checks = beginChecks({ run, prepared, folder, say });
   let resultFetchers: RunServer['resultFetchers'] = [];
+  // Undefined while `begin` replays a run that had already finished; no site is connected then.
+  let started: RunServer | undefined;
   const server: RunServer = RunServer.begin(
     {
       run,
@@ -226,7 +228,7 @@ async function begin(
         journal.record(record, trafficOf);
         checkpoints.saw(record);
         // Islands are told next, and then disconnect.
-        if (record.kind === 'phase' && record.phase === 'finished') resultFetchers = server.resultFetchers;
+        if (record.kind === 'phase' && record.phase === 'finished') resultFetchers = started?.resultFetchers ?? [];
       },
       onSave: async () => {
         // A replay begins from here: what was merged before is written down for good.
@@ -237,6 +239,7 @@ async function begin(
     },
     port.listener,
   );
+  started = server;
   const costs = new CostCounter(
     {
       folder,

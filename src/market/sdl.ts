@@ -10,13 +10,13 @@ import type { Wants } from './terms.ts';
 /** Blocks of an hour: Akash's prices are for a block of 6.1 s. */
 export const BLOCKS_AN_HOUR = 590;
 
-const MOST_KEYS = 100;
+const MAX_KEYS = 100;
 /** What an offer can name. */
 const WORD = /^[A-Za-z0-9][A-Za-z0-9 ._/-]{0,63}$/;
 const named = <T extends z.ZodType>(value: T) =>
   z
     .record(z.string().max(100), value)
-    .refine((all) => Object.keys(all).length <= MOST_KEYS, `there are more than ${MOST_KEYS} keys`);
+    .refine((all) => Object.keys(all).length <= MAX_KEYS, `there are more than ${MAX_KEYS} keys`);
 const quantity = (units: string) =>
   z.union([
     z.number().min(0),
@@ -35,7 +35,7 @@ const resourcesSchema = z.looseObject({
   gpu: z
     .looseObject({
       units: z.union([z.int().min(0), z.string().regex(/^\d+$/, 'is no whole number')]).optional(),
-      attributes: z.looseObject({ vendor: named(z.array(gpuModel).max(MOST_KEYS).nullable()).optional() }).optional(),
+      attributes: z.looseObject({ vendor: named(z.array(gpuModel).max(MAX_KEYS).nullable()).optional() }).optional(),
     })
     .optional(),
 });

@@ -125,7 +125,7 @@ const unlessMissing = (value: Promise<number | null>): Promise<number | null> =>
 const NUMBER = /^[-+]?(?:\d+\.?\d*|\.\d+)(?:e[-+]?\d{1,3})?$/i;
 /** How devices and Home Assistant write "I have none". */
 const NONE = /^(?:|unavailable|unknown|none|null|nan|n\/?a|-)$/i;
-const MOST_SHOWN = 60;
+const MAX_SHOWN = 60;
 
 type States = string | number | readonly (string | number)[];
 
@@ -155,7 +155,7 @@ export function numberOf(raw: unknown, { is, isNot }: Words, device: string, whe
     if (NONE.test(text.trim())) return null;
     if (isNot === undefined) return 0;
     const known = [is, isNot].flat().join(', ');
-    throw unusable(device, `${where} is ${JSON.stringify(text.slice(0, MOST_SHOWN))}, which is none of ${known}`);
+    throw unusable(device, `${where} is ${JSON.stringify(text.slice(0, MAX_SHOWN))}, which is none of ${known}`);
   }
   if (typeof raw === 'boolean') return raw ? 1 : 0;
   if (typeof raw === 'number' && Number.isFinite(raw)) return raw;
@@ -164,7 +164,7 @@ export function numberOf(raw: unknown, { is, isNot }: Words, device: string, whe
     if (NUMBER.test(text)) return Number(text);
     if (NONE.test(text)) return null;
   }
-  const shown = JSON.stringify(raw)?.slice(0, MOST_SHOWN);
+  const shown = JSON.stringify(raw)?.slice(0, MAX_SHOWN);
   throw unusable(device, `${where} is ${shown}, which is no number`);
 }
 
@@ -188,7 +188,7 @@ export function inText(
     document = JSON.parse(body);
   } catch {
     const html = /^\s*</.test(body) ? ' (it looks like a web page: a login, or another device)' : '';
-    throw unusable(device, `${where} is no JSON${html}: ${JSON.stringify(body.slice(0, MOST_SHOWN))}`);
+    throw unusable(device, `${where} is no JSON${html}: ${JSON.stringify(body.slice(0, MAX_SHOWN))}`);
   }
   const [steps, place] = [parsePath(path)!, `${path} in ${where}`];
   return words.aggregate === undefined

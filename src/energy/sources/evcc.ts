@@ -21,8 +21,8 @@ const TIMEOUT_MS = 5_000;
 const POLL_MS = 10_000;
 /** Older says nothing of now. */
 const STALE_MS = 60_000;
-const MOST_LOADPOINTS = 32;
-const MOST_TITLE = 40;
+const MAX_LOADPOINTS = 32;
+const MAX_TITLE = 40;
 const AGAIN = 'It is asked again by itself.';
 
 const urlOf = ({ host, port }: EvccAddress, path: string): URL => new URL(path, `http://${host}:${port}`);
@@ -50,7 +50,7 @@ const loadpointSchema = z.object({
   smartCostActive: z.boolean().nullish(),
 });
 type Loadpoint = z.output<typeof loadpointSchema>;
-const stateSchema = z.object({ loadpoints: z.array(loadpointSchema).max(MOST_LOADPOINTS) });
+const stateSchema = z.object({ loadpoints: z.array(loadpointSchema).max(MAX_LOADPOINTS) });
 
 export interface EvccState {
   /** Those that charge with the sun, and take less than they would. */
@@ -88,7 +88,7 @@ const printable = (text: string): string =>
   text
     .replaceAll(/[\p{C}\p{Zl}\p{Zp}]/gu, ' ')
     .trim()
-    .slice(0, MOST_TITLE);
+    .slice(0, MAX_TITLE);
 const nameOf = ({ title }: Loadpoint, index: number): string => printable(title ?? '') || `charger ${index + 1}`;
 
 const VOLTS = 230;
@@ -186,7 +186,7 @@ const rate = z.object({
 });
 const ratesSchema = z.object({ rates: z.array(rate).max(2_000) });
 const HOUR_MS = 3_600_000;
-const LEAST_STEP_MS = 60_000;
+const MIN_STEP_MS = 60_000;
 
 /** Prices of power from the grid, as evcc knows them. */
 export const evccTariff = (address: EvccAddress, deps: SourceDeps): Feed<Points> =>
@@ -215,7 +215,7 @@ function pointsOf(rates: readonly z.output<typeof rate>[]): Points {
     }))
     .filter(({ startMs, endMs }) => endMs > startMs && endMs - startMs <= 48 * HOUR_MS);
   const shortest = Math.min(HOUR_MS, ...spans.map(({ startMs, endMs }) => endMs - startMs));
-  const stepMs = Math.max(LEAST_STEP_MS, shortest);
+  const stepMs = Math.max(MIN_STEP_MS, shortest);
   return {
     stepMs,
     points: spans.flatMap(({ startMs, endMs, value }) =>

@@ -29,22 +29,22 @@ export interface OperatorStanding {
   readonly problem: string | null;
 }
 
-const MOST_EVENTS = 500;
+const MAX_EVENTS = 500;
 /** What is further away is heard again in time. */
 const AHEAD_MS = 31 * 86_400_000;
-const MOST_WINDOWS = 5_000;
+const MAX_WINDOWS = 5_000;
 /** The program's units and the home's targets are read again this often. */
 const PROGRAM_REFRESH_MS = 5 * 60_000;
 const LONGEST_WAIT_MS = 60_000;
 const LONGEST_PEACE_MS = 5 * 60_000;
-const MOST_TOLD = 200;
-const MOST_NAME = 60;
+const MAX_TOLD = 200;
+const MAX_NAME = 60;
 
 const keptSchema = z.object({
   /** Whose events: another VTN's or program's are never obeyed. */
   about: z.string(),
   heardMs: z.number().min(0).max(8.64e15),
-  events: z.array(eventSchema).max(MOST_EVENTS),
+  events: z.array(eventSchema).max(MAX_EVENTS),
 });
 
 /**
@@ -111,7 +111,7 @@ export class GridOperator {
     const drewW = new Map(limits.map(({ eventId }) => [eventId, this.#drewW.get(eventId) ?? drawsW]));
     this.#drewW = drewW;
     return limits.map(({ event, eventId, endMs, wish }) => ({
-      from: `The grid operator (${this.#config.program.slice(0, MOST_NAME)}: ${event})`,
+      from: `The grid operator (${this.#config.program.slice(0, MAX_NAME)}: ${event})`,
       untilMs: endMs,
       ...limitOf(wish, machine, drewW.get(eventId)!),
     }));
@@ -138,7 +138,7 @@ export class GridOperator {
       this.#heardMs = nowMs();
       // Undated events are kept after their end too, or a restart would begin them again.
       const undated = dated.filter(({ id }) => this.#firstSeen.has(id));
-      this.#keep([...new Set([...this.#events, ...undated])].slice(0, MOST_EVENTS));
+      this.#keep([...new Set([...this.#events, ...undated])].slice(0, MAX_EVENTS));
       if (this.#failures > 0) say('the grid operator is heard again');
       this.#failures = 0;
       this.#problem = undefined;
@@ -189,13 +189,13 @@ export class GridOperator {
       .sort((a, b) => a.entries[0]!.startMs - b.entries[0]!.startMs);
     const timeline = current.flatMap(({ entries }) => entries).sort((a, b) => a.startMs - b.startMs);
     // Entries that start after the next poll are expanded again in time.
-    if ((timeline[MOST_WINDOWS]?.startMs ?? Number.POSITIVE_INFINITY) < nowMs + LONGEST_PEACE_MS)
+    if ((timeline[MAX_WINDOWS]?.startMs ?? Number.POSITIVE_INFINITY) < nowMs + LONGEST_PEACE_MS)
       this.#tell(
         'many',
-        `the grid operator has ${timeline.length} limits at once; the first ${MOST_WINDOWS} are obeyed`,
+        `the grid operator has ${timeline.length} limits at once; the first ${MAX_WINDOWS} are obeyed`,
       );
-    this.#events = current.slice(0, MOST_EVENTS).map(({ event }) => event);
-    this.#timeline = timeline.slice(0, MOST_WINDOWS);
+    this.#events = current.slice(0, MAX_EVENTS).map(({ event }) => event);
+    this.#timeline = timeline.slice(0, MAX_WINDOWS);
   }
 
   /** 0 to 1, the same for each of its polls, and another for each home: `randomizeStart` spreads them. */
@@ -206,7 +206,7 @@ export class GridOperator {
 
   /** Once, as it is heard again with every poll. */
   #tell(key: string, sentence: string): void {
-    if (this.#told.has(key) || this.#told.size >= MOST_TOLD) return;
+    if (this.#told.has(key) || this.#told.size >= MAX_TOLD) return;
     this.#told.add(key);
     this.#deps.say(sentence);
   }
@@ -271,4 +271,4 @@ const plain = (text: string): string =>
   text
     .replaceAll(/[\p{C}\p{Zl}\p{Zp}]/gu, ' ')
     .trim()
-    .slice(0, MOST_NAME) || 'without a name';
+    .slice(0, MAX_NAME) || 'without a name';

@@ -13,7 +13,7 @@ type ConfigOf<K> = Extract<IntensityConfig, { kind: K }>;
 const TIMEOUT_MS = 10_000;
 /** lb/MWh to g/kWh: a pound is 453.59237 g. */
 export const G_PER_KWH_OF_LB_PER_MWH = 0.45359237;
-const MOST_ROWS = 20_000;
+const MAX_ROWS = 20_000;
 const moment = z.iso.datetime({ offset: true }).or(z.string().regex(/^\d{4}-\d\d-\d\dT\d\d:\d\d(Z|[+-]\d\d:\d\d)$/));
 const iso = (ms: number): string => `${new Date(ms).toISOString().slice(0, 16)}Z`;
 
@@ -84,7 +84,7 @@ const gbSchema = z.object({
         intensity: z.object({ forecast: z.number().nullable(), actual: z.number().nullable().optional() }),
       }),
     )
-    .max(MOST_ROWS),
+    .max(MAX_ROWS),
 });
 
 export function gbFeed({ baseUrl }: ConfigOf<'gb-carbon-intensity'>, deps: SourceDeps): Feed<Points> {
@@ -123,8 +123,8 @@ const emZone = z.object({ zone: z.string().optional() });
 const emSchema = z
   .array(
     z.union([
-      emZone.extend({ forecast: z.array(emPoint).max(MOST_ROWS) }),
-      emZone.extend({ history: z.array(emPoint).max(MOST_ROWS) }),
+      emZone.extend({ forecast: z.array(emPoint).max(MAX_ROWS) }),
+      emZone.extend({ history: z.array(emPoint).max(MAX_ROWS) }),
       emZone.extend(emPoint.shape),
     ]),
   )
@@ -208,7 +208,7 @@ export function electricityMapsFeed(
 
 const wtLogin = z.object({ token: z.string().regex(/^[\x21-\x7e]{1,8192}$/, 'no token that a header can carry') });
 const wtSchema = z.object({
-  data: z.array(z.object({ point_time: moment, value: z.number().nullable() })).max(MOST_ROWS),
+  data: z.array(z.object({ point_time: moment, value: z.number().nullable() })).max(MAX_ROWS),
   meta: z.object({
     region: z.string().optional(),
     signal_type: z.literal('co2_moer').optional(),

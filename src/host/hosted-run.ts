@@ -170,6 +170,8 @@ export class HostedRun {
     const prepared: PreparedRun & Partial<ExternalRun> = life.opened.prepared;
     const { job, dataFolder } = prepared;
     await requireInvited(request, life.identity.publicKey, runIdentity(job.name, folder));
+    // The run may have restarted during the check. "Settled" would send the island to a run that is not live yet.
+    if (this.#stage !== stage) return this.describe(request);
     if (this.#isBeingDescribed || this.#described !== undefined) throw anotherIslandSends();
     const isOpen = (): boolean =>
       this.#stage === stage &&

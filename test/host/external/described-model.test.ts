@@ -128,6 +128,7 @@ describe('a run of PyTorch islands', () => {
     expect(await post(link, DESCRIPTION)).toMatchObject({ state: 'incomplete', missing: ['head.weight'] });
     await taken(link, DESCRIPTION, NEW_HEAD);
     const first = await takePart(link, { leavesAfter: 1 });
+    expect(first.end).toBe('left');
     expect(first.preparation).toEqual({ kind: 'external', fingerprint: DESCRIPTION.fingerprint });
     // Each round adds one to every number.
     expect(Object.fromEntries([...first.parameters].map(([name, data]) => [name, [...data]]))).toEqual({

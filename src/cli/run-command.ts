@@ -32,7 +32,7 @@ function explain(error: unknown, argv: readonly string[]): number {
     };
     process.stdout.write(`${json({ kind: 'error', ...body })}\n`);
   } else if (known !== undefined) {
-    const { red, dim } = pc.createColors(process.stderr.isTTY && !process.env.NO_COLOR);
+    const { red, dim } = pc.createColors(process.stderr.isTTY === true && !process.env.NO_COLOR);
     process.stderr.write(
       `${red('error')} ${dim(known.code)} ${plain(asTyped(known.what))}\n      ${plain(asTyped(known.remedy))}\n`,
     );

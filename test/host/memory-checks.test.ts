@@ -106,8 +106,12 @@ describe('a model that is too large', () => {
     const command = [process.execPath, '--disable-wasm-trap-handler', main, 'train', file, '--dry-run'];
     const { status, stderr } = spawnSync('sh', ['-c', 'ulimit -v 4000000 && exec "$@"', 'sh', ...command], {
       encoding: 'utf8',
+      // Color libraries enable colors in CI; a pipe must get none.
+      env: { ...process.env, CI: 'true', NO_COLOR: '' },
     });
-    expect(stderr).toMatch(/HELIO-2003 Training needs at least [\d.]+ GB of memory.* for 256,080,002 parameters/);
+    expect(stderr).toMatch(
+      /^error HELIO-2003 Training needs at least [\d.]+ GB of memory.* for 256,080,002 parameters/m,
+    );
     expect(status).toBe(2);
   });
 

@@ -1,5 +1,5 @@
 import { nodeRuntime } from '../src/ml/engine/node-runtime.ts';
-import { seededRandom } from '../src/ml/tensor/random.ts';
+import { seededRandom } from '../src/util/random.ts';
 import { openPage } from '../test/browser/browser.ts';
 import { type Outcome, train, type Work } from '../test/browser/training.ts';
 import { type Figure, median } from './figures.ts';

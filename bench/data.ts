@@ -1,8 +1,8 @@
 import path from 'node:path';
-import { trainBpe } from '../src/ml/data/bpe-training.ts';
-import { openDocuments } from '../src/ml/data/corpus.ts';
-import { tokenize } from '../src/ml/data/tokenized-text.ts';
-import { loadTokenizer } from '../src/ml/data/tokenizer.ts';
+import { trainBpe } from '../src/data/bpe-training.ts';
+import { openDocuments } from '../src/data/corpus.ts';
+import { tokenize } from '../src/data/tokenized-text.ts';
+import { loadTokenizer } from '../src/data/tokenizer.ts';
 import { type Figure, median, publish } from './figures.ts';
 import { tableFigures } from './table-reading.ts';
 

@@ -1,13 +1,13 @@
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { DeliveredShards } from '../src/host/data/delivered-shards.ts';
-import { parseRunFile, resolveJob } from '../src/host/folder/run-file.ts';
+import { parseRunFile, resolveJob } from '../src/config/run-file.ts';
 import type { DataSurroundings } from '../src/island/data-port.ts';
 import { openDelivered } from '../src/island/delivered-data.ts';
 import { DataRequests } from '../src/island/node/data-requests.ts';
 import { prepareData } from '../src/island/node/job-data.ts';
 import { PieceFiles } from '../src/island/node/piece-files.ts';
+import { DeliveredShards } from '../src/run/data/delivered-shards.ts';
 import { hosted, Puppet } from '../test/coordinator/hosted.ts';
 import { type Figure, publish } from './figures.ts';
 import { type Link, ThrottledLink } from './throttle.ts';

@@ -3,10 +3,10 @@
  * of the trainer as JSON.
  */
 import { createInterface } from 'node:readline';
-import { benchmarkTrainer, randomBatch } from '../src/cli/benchmark.ts';
 import type { ModelConfig } from '../src/ml/models/model.ts';
 import type { InnerOptimizer } from '../src/ml/training/optimizer.ts';
 import type { TrainerOptions } from '../src/ml/training/trainer.ts';
+import { benchmarkTrainer, randomBatch } from '../src/run/estimate/benchmark.ts';
 
 const { model, batch, threads, optimizer } = JSON.parse(process.argv[2]!) as {
   model: ModelConfig;

@@ -1,4 +1,4 @@
-import { writeWhole } from '../src/files.ts';
+import { writeWhole } from '../src/util/files.ts';
 import { describeMachine, thisMachine } from './machine.ts';
 
 /** One figure that the docs may quote (DESIGN, section 9). */

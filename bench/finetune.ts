@@ -3,9 +3,9 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
-import { ENTRY } from '../src/cli/context.ts';
-import type { Summary } from '../src/host/run/records.ts';
-import { PACKAGE_FOLDER } from '../src/package.ts';
+import type { Summary } from '../src/report/records.ts';
+import { ENTRY } from '../src/util/cli-entry.ts';
+import { PACKAGE_FOLDER } from '../src/util/package.ts';
 import { type Figure, publish } from './figures.ts';
 
 /**

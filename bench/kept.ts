@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
-import { writeWhole } from '../src/files.ts';
+import { writeWhole } from '../src/util/files.ts';
 import type { Figure } from './figures.ts';
 import { describeMachine, thisMachine } from './machine.ts';
 

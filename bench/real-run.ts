@@ -3,7 +3,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
-import type { ServeLine, Summary } from '../src/host/run/records.ts';
+import type { ServeLine, Summary } from '../src/report/records.ts';
 import { type Link, ThrottledLink } from './throttle.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '..');

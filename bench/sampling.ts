@@ -1,5 +1,5 @@
-import { seededRandom } from '../src/ml/tensor/random.ts';
 import { draw, type SamplingOptions } from '../src/ml/training/sampling.ts';
+import { seededRandom } from '../src/util/random.ts';
 import { type Figure, median, publish } from './figures.ts';
 
 /** `npm run bench sampling`: what choosing the next token costs, beside what the model takes to say how likely each is. */

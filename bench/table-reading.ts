@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { readTableExamples } from '../src/ml/data/tables/index.ts';
+import { readTableExamples } from '../src/data/tables/index.ts';
 import { type Figure, median } from './figures.ts';
 
 /** Reading a table is linear: ten times the rows or columns take about ten times as long. */

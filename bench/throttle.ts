@@ -1,5 +1,5 @@
 import { connect, createServer, type Server, type Socket } from 'node:net';
-import { seededRandom } from '../src/ml/tensor/random.ts';
+import { seededRandom } from '../src/util/random.ts';
 
 /** A link as a home has it. */
 export interface Link {

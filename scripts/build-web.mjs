@@ -10,9 +10,17 @@ const root = path.resolve(import.meta.dirname, '..');
 const folder = path.join(root, 'dist/web');
 /** What the bundle is made of, besides `web/`. */
 const SOURCES = [
-  ...['web', 'src/host/words/format.ts', 'src/host/api/answers/listed.ts', 'package-lock.json'],
+  ...['web', 'src/util/format.ts', 'src/run/views/listed.ts', 'package-lock.json'],
   // Of an island in a browser.
-  ...['src/island', 'src/ml', 'src/outer', 'src/protocol', 'src/energy', 'src/errors.ts', 'src/remote-calls.ts'],
+  ...[
+    'src/island',
+    'src/ml',
+    'src/outer',
+    'src/protocol',
+    'src/energy',
+    'src/util/errors.ts',
+    'src/util/remote-calls.ts',
+  ],
 ];
 /** Whoever builds it for longer has died. */
 const MOST_MS = 120_000;
@@ -55,7 +63,7 @@ export async function buildWeb({ force = false } = {}) {
   }
 }
 
-/** The same pages in one file, which each run fills with its own answers (`src/host/report`). */
+/** The same pages in one file, which each run fills with its own answers (`src/run/views/write-report.ts`). */
 async function buildReport(build, folder) {
   const apart = `${folder}/report`;
   await build({

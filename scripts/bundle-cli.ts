@@ -19,7 +19,7 @@ export const BUNDLED_CLI: string = path.join(OUTPUT, 'cli/main.js');
 /** Files that run as a process or as a worker thread. The bundle keeps each under its path below `src/`. */
 const ENTRIES = ['cli/main.ts', 'cli/run-command.ts', '**/*-thread.ts', '**/*-process.ts'];
 /** Modules that look for an entry next to themselves. All others use their folder to find data files. */
-const SPAWNING = ['cli/context.ts', 'host/checkpoints/sampler.ts'];
+const SPAWNING = ['util/cli-entry.ts', 'run/checkpoints/sampler.ts'];
 /** Packages that load native code, WebAssembly or threads from their own folder, or that few commands need. */
 const EXTERNAL = /^(onnxruntime-|(highs|pino|pg|mqtt|selfsigned|bufferutil|utf-8-validate)$|@(aws-sdk|jsquash)\/)/;
 

@@ -2,9 +2,9 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
-import { templateSchema } from '../src/energy/meters/template.ts';
+import { runFileSchema } from '../src/config/run-file.ts';
 import { siteSchema } from '../src/energy/site/site-schema.ts';
-import { runFileSchema } from '../src/host/folder/run-file.ts';
+import { templateSchema } from '../src/meters/template.ts';
 import { islandsSchema } from '../src/plan/islands-file.ts';
 import { homesSchema } from '../src/simulate/homes-file.ts';
 import { worldSchema } from '../src/simulate/world-file.ts';

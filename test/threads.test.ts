@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect, it, onTestFinished } from 'vitest';
-import { ThreadClient } from '../src/threads.ts';
+import { ThreadClient } from '../src/util/threads.ts';
 
 it('a thread that has died fails the calls that come later, too, and says of what', async () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'threads-'));

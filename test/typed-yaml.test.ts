@@ -2,10 +2,10 @@ import { lstatSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSyn
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { readSiteFile } from '../src/cli/site-file.ts';
+import { parseRunFile, readRunFile, resolveRunFile, writeRunFile } from '../src/config/run-file.ts';
 import { parseSite } from '../src/energy/site/site-file.ts';
-import { parseRunFile, readRunFile, resolveRunFile, writeRunFile } from '../src/host/folder/run-file.ts';
-import { changeMode } from '../src/island/node/owner/site-mode.ts';
+import { changeMode } from '../src/provider/node/site-mode.ts';
+import { readSiteFile } from '../src/provider/site-file.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'typed-yaml-'));
 afterAll(() => rmSync(folder, { recursive: true }));

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { z } from 'zod';
-import { HelioError } from '../src/errors.ts';
-import { describeFault, firstFault, parseYaml } from '../src/yaml-document.ts';
+import { describeFault, firstFault, parseYaml } from '../src/formats/yaml-document.ts';
+import { HelioError } from '../src/util/errors.ts';
 
 const errorOf = (schema: z.ZodType, source: string): HelioError => {
   try {

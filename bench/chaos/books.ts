@@ -1,5 +1,5 @@
-import { streamMetrics } from '../../src/host/report/metrics.ts';
-import type { LiveRecord } from '../../src/host/run/records.ts';
+import { streamMetrics } from '../../src/report/metrics.ts';
+import type { LiveRecord } from '../../src/report/records.ts';
 
 /** A run's books, checked from what it has written down. */
 export interface Books {

@@ -1,7 +1,7 @@
 import { fork } from 'node:child_process';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Random } from '../../src/ml/tensor/random.ts';
+import type { Random } from '../../src/util/random.ts';
 import { startPostgres } from '../../test/services/postgres.ts';
 import { FaultProxy } from './fault-proxy.ts';
 import type { Processes } from './processes.ts';

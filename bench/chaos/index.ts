@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import type { Summary } from '../../src/host/run/records.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
+import type { Summary } from '../../src/report/records.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { type Figure, publish } from '../figures.ts';
 import { type Books, checkBooks } from './books.ts';
 import { crowd, type Database, databaseBehindProxy, harm } from './hostile.ts';

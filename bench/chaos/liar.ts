@@ -1,11 +1,11 @@
 import path from 'node:path';
 import { parseArgs } from 'node:util';
-import { keptIdentity } from '../../src/host/folder/identity-file.ts';
+import { keptIdentity } from '../../src/config/identity-file.ts';
 import { runIsland } from '../../src/island/node/run-island.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
-import { VERSION } from '../../src/package.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
 import { islandPath } from '../../src/protocol/messages.ts';
+import { VERSION } from '../../src/util/package.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { LIES, type Lie, type LieName } from '../../test/coordinator/liars.ts';
 import { LyingConnection } from '../../test/island/lying-connection.ts';
 

@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { readJson } from '../../src/host/folder/run-folder.ts';
-import type { LiveRecord, ServeLine, Summary } from '../../src/host/run/records.ts';
+import type { LiveRecord, ServeLine, Summary } from '../../src/report/records.ts';
+import { readJson } from '../../src/run/folder/run-folder.ts';
 import { CuttableProxy } from './cuttable-proxy.ts';
 
 /** A coordinator and its islands as processes of their own, as a user has them, for whoever wants to harm them. */

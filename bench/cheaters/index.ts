@@ -1,4 +1,4 @@
-import { seededRandom } from '../../src/ml/tensor/random.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import type { Figure } from '../figures.ts';
 import { gainOf, type Way } from './gain.ts';
 import { CHEATS, checkedRounds } from './rounds.ts';

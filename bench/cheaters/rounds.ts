@@ -1,19 +1,19 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { type Judgement, judge, toleranceOf } from '../../src/host/checks/judge.ts';
-import { resolveRunFile } from '../../src/host/folder/run-file.ts';
-import { type PreparedRun, prepareRun } from '../../src/host/run/prepare-run.ts';
+import { resolveRunFile } from '../../src/config/run-file.ts';
+import type { Batch } from '../../src/data/batches.ts';
 import { LocalTrainer, type RepeatedRound } from '../../src/island/local-trainer.ts';
 import { NodeTrainerMachine } from '../../src/island/node/trainer-machine.ts';
 import type { Assignment } from '../../src/island/trainer-interface.ts';
-import type { Batch } from '../../src/ml/data/batches.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { packWhole } from '../../src/outer/encoded-fragment.ts';
 import { pack } from '../../src/outer/fragments.ts';
 import { sketchOf } from '../../src/outer/sketch.ts';
+import { type PreparedRun, prepareRun } from '../../src/run/prepare/prepare-run.ts';
+import { type Judgement, judge, toleranceOf } from '../../src/run/verification/judge.ts';
+import { seededRandom } from '../../src/util/random.ts';
 
 /** Real rounds of honest islands and of cheats, and the check that a host makes of them. */
 

@@ -1,6 +1,7 @@
 import { mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { readRunFile, writeRunFile } from '../../src/config/run-file.ts';
 import type { RunRecord } from '../../src/coordinator/events.ts';
 import { withHost } from '../../src/coordinator/run-energy.ts';
 import { runTotals } from '../../src/coordinator/run-totals.ts';
@@ -15,11 +16,10 @@ import { MOST_BUCKETS, MOST_RECORDS } from '../../src/coordinator/store/series.t
 import { SqlRunStore } from '../../src/coordinator/store/sql-store.ts';
 import { openSqlite } from '../../src/coordinator/store/sqlite.ts';
 import { NO_TOTALS } from '../../src/energy/accounting/index.ts';
-import { Grants } from '../../src/host/access/grants.ts';
 import { hostApi } from '../../src/host/api/api.ts';
-import { EndedRuns } from '../../src/host/ended/ended-runs.ts';
-import { readRunFile, writeRunFile } from '../../src/host/folder/run-file.ts';
+import { Grants } from '../../src/host/auth/grants.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';
+import { EndedRuns } from '../../src/run/views/ended-runs.ts';
 import { type Figure, median, publish } from '../figures.ts';
 import { pages } from './pages.ts';
 

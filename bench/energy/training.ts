@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parse, stringify } from 'yaml';
-import type { LiveRecord, Summary } from '../../src/host/run/records.ts';
+import type { LiveRecord, Summary } from '../../src/report/records.ts';
 import type { Figure } from '../figures.ts';
 import type { Section } from './section.ts';
 

@@ -1,6 +1,6 @@
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
-import { openLearning } from '../../src/host/simulated/open-learning.ts';
-import type { Dealing } from '../../src/simulate/learning/dealing.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { openLearning } from '../../src/run/simulated/open-learning.ts';
+import type { Dealing } from '../../src/simulate/learning/partition.ts';
 import type { CurvePoint } from '../../src/simulate/world/description.ts';
 import { trainWorld } from '../../src/simulate/world/world.ts';
 import { wholeMnist } from './whole-mnist.ts';

@@ -1,5 +1,5 @@
 import { STRATEGIES } from '../../src/outer/settings.ts';
-import type { Dealing } from '../../src/simulate/learning/dealing.ts';
+import type { Dealing } from '../../src/simulate/learning/partition.ts';
 import type { Figure } from '../figures.ts';
 import { epsilons } from './epsilon.ts';
 import { type Federation, type Learned, learn } from './federation.ts';

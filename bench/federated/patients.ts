@@ -1,6 +1,6 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { type Random, seededRandom, shuffled } from '../../src/ml/tensor/random.ts';
+import { type Random, seededRandom, shuffled } from '../../src/util/random.ts';
 
 const TABLE = path.resolve(import.meta.dirname, '../../data/breast-cancer/patients.csv');
 

@@ -3,16 +3,16 @@ import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { BENCHMARK_PARAMETERS, measureSpeed } from '../../src/cli/benchmark.ts';
 import { flopPerStep, measureSpeeds } from '../../src/cli/market/workload.ts';
-import { readRunFile } from '../../src/host/folder/run-file.ts';
-import type { Mine } from '../../src/host/market/schema.ts';
-import type { Rented } from '../../src/host/market/tenant.ts';
-import { prepareRun } from '../../src/host/run/prepare-run.ts';
-import type { Summary } from '../../src/host/run/records.ts';
+import { readRunFile } from '../../src/config/run-file.ts';
 import { trainingOf } from '../../src/island/layout.ts';
+import type { Rented } from '../../src/market/agents/tenant.ts';
 import { flopPerTokenOf } from '../../src/market/flop-per-token.ts';
+import type { Mine } from '../../src/market/server/schema.ts';
 import { sustainedTokensPerS } from '../../src/market/throughput.ts';
+import type { Summary } from '../../src/report/records.ts';
+import { BENCHMARK_PARAMETERS, measureSpeed } from '../../src/run/estimate/benchmark.ts';
+import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
 import type { Figure } from '../figures.ts';
 
 /** Whether a provider earns its hourly price, on models of very different sizes. */

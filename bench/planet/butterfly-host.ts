@@ -1,4 +1,4 @@
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import type { Topology } from '../../src/outer/settings.ts';
 import { upCodecsOf } from '../../src/outer/up-codecs.ts';
 import { FRAGMENT, hosted } from '../../test/coordinator/hosted.ts';

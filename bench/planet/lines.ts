@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import path from 'node:path';
-import { isAlive } from '../../src/processes.ts';
+import { isAlive } from '../../src/util/processes.ts';
 import { ThrottledLink } from '../throttle.ts';
 
 /** A line between an island and the coordinator, from the island's side. */

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
-import type { ServeLine, Summary } from '../../src/host/run/records.ts';
+import type { ServeLine, Summary } from '../../src/report/records.ts';
 import type { Figure } from '../figures.ts';
 import { computingShare, spansIn } from '../real-run.ts';
 import { type Line, openLines, type Place } from './lines.ts';

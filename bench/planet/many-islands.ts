@@ -7,9 +7,9 @@ import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
 import { ReconnectingConnection } from '../../src/island/reconnecting-connection.ts';
 import { type Ending, IslandSession } from '../../src/island/runtime.ts';
 import type { IslandExchange } from '../../src/island/trainer-interface.ts';
-import { VERSION } from '../../src/package.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
+import { VERSION } from '../../src/util/package.ts';
 
 /**
  * Several real islands in one process, each with its own key, connection, data and engine. Only threads they have none of their own: those would need more memory than the

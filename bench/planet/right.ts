@@ -1,4 +1,4 @@
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { type Figure, median } from '../figures.ts';
 import { realRun, smallRun } from '../real-run.ts';
 import type { Link } from '../throttle.ts';

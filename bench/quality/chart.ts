@@ -1,4 +1,4 @@
-import { escapeHtml } from '../../src/host/words/html.ts';
+import { escapeHtml } from '../../src/util/html.ts';
 
 /** A line chart as SVG text: no script, no font, no file beside it. */
 

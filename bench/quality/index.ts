@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { makeFolder } from '../../src/files.ts';
+import { makeFolder } from '../../src/util/files.ts';
 import { publish } from '../figures.ts';
 import { sections } from './plan.ts';
 import { Results, runTrials } from './pool.ts';

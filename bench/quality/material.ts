@@ -1,10 +1,10 @@
 import path from 'node:path';
-import { type Batch, type BatchSource, batchesOf, evaluationBatches } from '../../src/ml/data/batches.ts';
-import { trainBpe } from '../../src/ml/data/bpe-training.ts';
-import { openCorpus } from '../../src/ml/data/corpus.ts';
-import { streamOf, type TokenStream } from '../../src/ml/data/token-stream.ts';
-import { tokenize } from '../../src/ml/data/tokenized-text.ts';
-import { loadTokenizer } from '../../src/ml/data/tokenizer.ts';
+import { type Batch, type BatchSource, batchesOf, evaluationBatches } from '../../src/data/batches.ts';
+import { trainBpe } from '../../src/data/bpe-training.ts';
+import { openCorpus } from '../../src/data/corpus.ts';
+import { streamOf, type TokenStream } from '../../src/data/token-stream.ts';
+import { tokenize } from '../../src/data/tokenized-text.ts';
+import { loadTokenizer } from '../../src/data/tokenizer.ts';
 import { llamaHiddenWidth } from '../../src/ml/models/llama.ts';
 import type { LanguageConfig } from '../../src/ml/models/model.ts';
 import { batchOf, type CorpusName, SIZES, type SizeName, type Trial } from './trial.ts';

@@ -2,7 +2,7 @@ import { type ChildProcess, fork } from 'node:child_process';
 import { appendFileSync, existsSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
-import { makeFolder } from '../../src/files.ts';
+import { makeFolder } from '../../src/util/files.ts';
 import type { Trial, TrialResult } from './trial.ts';
 
 /** Results by trial, kept in a file as they come: a benchmark that was broken off goes on where it was. */

@@ -1,6 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { writeWhole } from '../../src/files.ts';
+import { writeWhole } from '../../src/util/files.ts';
 import type { Figure } from '../figures.ts';
 import { lineChart, type Series } from './chart.ts';
 import type { Results } from './pool.ts';

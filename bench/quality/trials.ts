@@ -1,4 +1,4 @@
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { chooseSettings, type OuterSettings, type RunShape } from '../../src/outer/settings.ts';
 import { type Inner, SIZES, type SizeName, type Trial } from './trial.ts';
 

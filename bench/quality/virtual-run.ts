@@ -1,9 +1,10 @@
+import { thriftyCodecs } from '../../src/coordinator/adaptive-compression.ts';
 import { Aggregation } from '../../src/coordinator/aggregation.ts';
 import { isAwaited, placeOf } from '../../src/coordinator/due.ts';
 import type { Effect, Event } from '../../src/coordinator/events.ts';
-import { initialState, isOver, react } from '../../src/coordinator/run.ts';
 import type { RunSettings, RunState } from '../../src/coordinator/state.ts';
-import { thriftyCodecs } from '../../src/coordinator/thin-links.ts';
+import { initialState, isOver, react } from '../../src/coordinator/state-machine.ts';
+import type { BatchSource } from '../../src/data/batches.ts';
 import { FragmentExchange } from '../../src/island/fragment-exchange.ts';
 import { activity, reactIsland } from '../../src/island/machine.ts';
 import {
@@ -13,8 +14,6 @@ import {
   type Merged,
   newIsland,
 } from '../../src/island/state.ts';
-import type { BatchSource } from '../../src/ml/data/batches.ts';
-import type { Random } from '../../src/ml/tensor/random.ts';
 import type { Trainer } from '../../src/ml/training/trainer.ts';
 import { type Fragment, manifestOf, pack, unpack } from '../../src/outer/fragments.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
@@ -24,6 +23,7 @@ import { NO_PROGRESS } from '../../src/protocol/messages.ts';
 import type { Job } from '../../src/protocol/run-file.ts';
 import { standing } from '../../src/protocol/standing.ts';
 import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/protocol/versions.ts';
+import type { Random } from '../../src/util/random.ts';
 import type { Attack, Regions } from './trial.ts';
 
 /**

@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process';
 import { rmSync } from 'node:fs';
 import path from 'node:path';
-import { makeFolder } from '../../src/files.ts';
+import { makeFolder } from '../../src/util/files.ts';
 import type { Figure } from '../figures.ts';
 import { runTrial } from '../quality/run-trial.ts';
 import { base } from '../quality/trials.ts';

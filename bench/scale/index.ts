@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process';
 import path from 'node:path';
-import { makeFolder } from '../../src/files.ts';
+import { makeFolder } from '../../src/util/files.ts';
 import { publish } from '../figures.ts';
 import { findPyTorch } from '../pytorch.ts';
 import { agreement } from './agreement.ts';

@@ -1,6 +1,6 @@
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { windowStarts } from '../../src/ml/data/batches.ts';
+import { windowStarts } from '../../src/data/batches.ts';
 import { llamaHiddenWidth } from '../../src/ml/models/llama.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';

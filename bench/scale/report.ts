@@ -1,9 +1,9 @@
 import { existsSync, readFileSync } from 'node:fs';
-import { writeWhole } from '../../src/files.ts';
 import { fragmentsOf } from '../../src/island/layout.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { countParameters } from '../../src/ml/tensor/parameters.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';
+import { writeWhole } from '../../src/util/files.ts';
 import type { Figure } from '../figures.ts';
 import { materialOf } from '../quality/material.ts';
 import type { SizeName } from '../quality/trial.ts';

@@ -1,6 +1,6 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import path from 'node:path';
-import { ENTRY } from '../../src/cli/context.ts';
+import { ENTRY } from '../../src/util/cli-entry.ts';
 
 /** The command line in processes of its own, as a user has it. */
 

@@ -7,7 +7,7 @@ import { openWeights } from '../../src/ml/models/hugging-face.ts';
 import { isLanguage, parametersOf, withContext } from '../../src/ml/models/model.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
 import { outputsGraph } from '../../src/ml/training/training-graph.ts';
-import { PACKAGE_FOLDER } from '../../src/package.ts';
+import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 
 /** How far another reader's logarithm of a next token's probability is from ours, at most. */
 export interface Reading {

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
-import type { LiveRecord, ServeLine, Summary } from '../../src/host/run/records.ts';
+import type { LiveRecord, ServeLine, Summary } from '../../src/report/records.ts';
 
 /** Runs on this machine: a real coordinator, and islands in Node and PyTorch as processes of their own. */
 

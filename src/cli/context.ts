@@ -1,8 +1,6 @@
 import { once } from 'node:events';
-import { existsSync } from 'node:fs';
-import path from 'node:path';
-import { asTyped } from '../host/words/as-typed.ts';
-import { coloured, json, plain } from '../host/words/terminal-text.ts';
+import { asTyped } from '../util/command-prefix.ts';
+import { coloured, json, plain } from '../util/terminal-text.ts';
 
 /** What every command is given. */
 export interface CommandContext {
@@ -18,11 +16,6 @@ export interface Around {
   readonly context: () => CommandContext;
   readonly isJson: () => void;
 }
-
-/** The script that `heliotrope` runs, for processes that it starts itself. */
-export const ENTRY = [path.join(import.meta.dirname, 'main.ts'), path.join(import.meta.dirname, 'main.js')].find((f) =>
-  existsSync(f),
-)!;
 
 /** One JSON object on stdout. */
 export function printJson(value: unknown): void {

@@ -1,10 +1,10 @@
 import path from 'node:path';
-import { duration } from '../host/words/format.ts';
-import { sanitized } from '../host/words/terminal-text.ts';
-import { readOverride } from '../island/node/owner/control-file.ts';
-import { type HomeStanding, isRunning } from '../island/node/owner/standing-file.ts';
+import { readOverride } from '../provider/node/control-file.ts';
+import { type HomeStanding, isRunning } from '../provider/node/standing-file.ts';
+import { readSiteFile } from '../provider/site-file.ts';
+import { duration } from '../util/format.ts';
+import { sanitized } from '../util/terminal-text.ts';
 import { type CommandContext, print, printJson } from './context.ts';
-import { readSiteFile } from './site-file.ts';
 
 /** Says where the home stands. */
 export function showHome(shown: HomeStanding, folder: string, { json }: CommandContext): number {

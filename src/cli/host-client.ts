@@ -1,13 +1,13 @@
 import { randomUUID } from 'node:crypto';
 import path from 'node:path';
-import { HelioError } from '../errors.ts';
-import { Grants } from '../host/access/grants.ts';
-import { readAdminToken } from '../host/folder/admin-token.ts';
-import { findSecrets, missingSecrets } from '../host/folder/run-secrets.ts';
-import { marketFolder } from '../host/market/market-host.ts';
-import { lastServed, readServed } from '../host/network/addresses.ts';
-import { type Address, addressOfUrl, ask as askAt, type Question } from '../host/network/ask.ts';
-import { type HostAddress, hostFolder, readHostAddress } from '../host/network/host-address.ts';
+import { Grants } from '../host/auth/grants.ts';
+import { marketFolder } from '../market/server/market-host.ts';
+import { type Address, addressOfUrl, ask as askAt, type Question } from '../net/http-client.ts';
+import { readAdminToken } from '../run/folder/admin-token.ts';
+import { findSecrets, missingSecrets } from '../run/folder/run-secrets.ts';
+import { lastServed, readServed } from '../run/network/addresses.ts';
+import { type HostAddress, hostFolder, readHostAddress } from '../run/network/host-address.ts';
+import { HelioError } from '../util/errors.ts';
 import type { CommandContext } from './context.ts';
 
 /** Whom to ask, and as whom. */

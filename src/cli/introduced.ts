@@ -1,11 +1,11 @@
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
-import { keptIdentity } from '../host/folder/identity-file.ts';
-import { sanitized } from '../host/words/terminal-text.ts';
+import { keptIdentity } from '../config/identity-file.ts';
 import type { readTerms } from '../island/node/read-terms.ts';
 import { stateFolder } from '../island/node/state-folder.ts';
-import { VERSION } from '../package.ts';
 import { readLink } from '../protocol/invitation.ts';
+import { VERSION } from '../util/package.ts';
+import { sanitized } from '../util/terminal-text.ts';
 import { type CommandContext, tell } from './context.ts';
 import { routesOf } from './routes.ts';
 

@@ -1,15 +1,15 @@
 import path from 'node:path';
+import { readHomes, totalsOfHomes } from '../config/homes.ts';
 import { totalOf } from '../energy/accounting/index.ts';
-import { writeWhole } from '../files.ts';
-import { readHomes, totalsOfHomes } from '../host/folder/homes.ts';
-import { keepHomes } from '../host/homes/kept-homes.ts';
-import { byProduct } from '../host/report/by-product.ts';
-import { writeReport } from '../host/report/write-report.ts';
-import type { Summary } from '../host/run/records.ts';
-import { simulatedHomes, simulationNotice } from '../host/simulated/simulation.ts';
-import { watthours } from '../host/words/format.ts';
+import type { Summary } from '../report/records.ts';
+import { simulatedHomes, simulationNotice } from '../report/simulation.ts';
+import { keepHomes } from '../run/folder/stored-homes.ts';
+import { writeReport } from '../run/views/write-report.ts';
 import type { HomeTotals } from '../simulate/home-records.ts';
 import { parseSpeed, type SiteClock, siteMs, writeClock } from '../simulate/site-clock.ts';
+import { writeWhole } from '../util/files.ts';
+import { watthours } from '../util/format.ts';
+import { byProduct } from '../util/optional-output.ts';
 import { type CommandContext, colorful, tell } from './context.ts';
 import { HomesView } from './live/homes-view.ts';
 

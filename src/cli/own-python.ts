@@ -1,8 +1,8 @@
 import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { HelioError } from '../errors.ts';
-import { PACKAGE_FOLDER } from '../package.ts';
+import { HelioError } from '../util/errors.ts';
+import { PACKAGE_FOLDER } from '../util/package.ts';
 import { PIP_INSTALL } from './package-files.ts';
 
 /**

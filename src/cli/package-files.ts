@@ -2,8 +2,8 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import type { Command } from 'commander';
-import { HelioError } from '../errors.ts';
-import { PACKAGE_FOLDER } from '../package.ts';
+import { HelioError } from '../util/errors.ts';
+import { PACKAGE_FOLDER } from '../util/package.ts';
 import { type CommandContext, printJson, tell } from './context.ts';
 
 /** Options whose value is a file that is read. */

@@ -1,12 +1,12 @@
 import path from 'node:path';
 import { Command, InvalidArgumentError, Option } from 'commander';
-import { ROLES } from '../host/api/schema.ts';
-import { asTyped } from '../host/words/as-typed.ts';
 import { PROVIDERS } from '../ml/engine/session.ts';
 import { GGUF_TYPES } from '../ml/models/gguf.ts';
-import { VERSION } from '../package.ts';
 import { DEVICE_NAMES } from '../plan/index.ts';
 import { MOST_STREAMS } from '../protocol/streams.ts';
+import { ROLES } from '../report/api-schema.ts';
+import { asTyped } from '../util/command-prefix.ts';
+import { VERSION } from '../util/package.ts';
 import {
   amount,
   collect,

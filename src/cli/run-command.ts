@@ -1,9 +1,9 @@
 import { CommanderError, InvalidArgumentError } from 'commander';
 import pc from 'picocolors';
-import { explainSystemError, HelioError } from '../errors.ts';
-import { asTyped } from '../host/words/as-typed.ts';
-import { json, plain } from '../host/words/terminal-text.ts';
 import { explainAllocationFailure } from '../ml/engine/machine-memory.ts';
+import { asTyped } from '../util/command-prefix.ts';
+import { explainSystemError, HelioError } from '../util/errors.ts';
+import { json, plain } from '../util/terminal-text.ts';
 import { buildProgram } from './program.ts';
 
 /** What is wrong with a file is the same whichever command meets it. */

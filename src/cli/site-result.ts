@@ -1,5 +1,5 @@
-import { HelioError } from '../errors.ts';
 import { type FetchResultOptions, fetchResult } from '../island/node/fetch-result.ts';
+import { HelioError } from '../util/errors.ts';
 
 /** The host writes the model after it has told islands that the run is over, which takes minutes for a large one. */
 const SAVING_S = 900;

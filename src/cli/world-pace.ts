@@ -1,7 +1,7 @@
-import type { LiveRecord } from '../host/run/records.ts';
-import { describeRecord } from '../host/words/describe.ts';
-import { count, duration } from '../host/words/format.ts';
-import type { Witness } from '../simulate/world/witness.ts';
+import { describeRecord } from '../report/describe-record.ts';
+import type { LiveRecord } from '../report/records.ts';
+import type { Witness } from '../simulate/world/observer.ts';
+import { count, duration } from '../util/format.ts';
 import { tell } from './context.ts';
 
 /** Holds a world back to so many times real time, and says what happens in it as it does. @param next hears all of it, too */

@@ -1,9 +1,9 @@
-import { HelioError } from '../errors.ts';
 import { isMaskingKey } from '../privacy/secure-sum/keys.ts';
 import { helloText, isSignedBy } from '../protocol/identity.ts';
 import { readInvitation } from '../protocol/invitation.ts';
 import type { IslandMessage } from '../protocol/messages.ts';
 import { maskingKeyText } from '../protocol/secure-sum.ts';
+import { HelioError } from '../util/errors.ts';
 import { isKnown, type Newcomer, objectionTo } from './membership.ts';
 import { allIslands } from './roster.ts';
 import type { RunState } from './state.ts';

@@ -1,14 +1,14 @@
 import { isMomentum } from '../outer/shared-momentum.ts';
+import { keepsUp } from './backpressure.ts';
 import { fastestSpeed, usualPace } from './claims.ts';
 import { claimedSpeedOf } from './due.ts';
-import { keepsUp } from './falling-behind.ts';
 import { settleLate } from './late-merges.ts';
 import { lateOf } from './late-updates.ts';
-import { type LengthVote, withVotes } from './length-bound.ts';
 import { isConnected } from './membership.ts';
+import { type LengthVote, withVotes } from './norm-outliers.ts';
 import { countEmpty } from './patience.ts';
 import { emptyMap, has, keysOf } from './persistent-map.ts';
-import { addedUp } from './region-sums.ts';
+import { addedUp } from './relay-aggregation.ts';
 import { allIslands } from './roster.ts';
 import { isPicked, pickRound, waitForTurn } from './sampling.ts';
 import { spentEpsilon } from './secure-sum.ts';

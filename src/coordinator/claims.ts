@@ -1,5 +1,5 @@
 import { mostInnerSteps } from '../outer/settings.ts';
-import { type LengthVote, longestAllowed } from './length-bound.ts';
+import { type LengthVote, longestAllowed } from './norm-outliers.ts';
 import type { FragmentState, Pace, RunSettings } from './state.ts';
 
 /**

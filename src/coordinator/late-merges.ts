@@ -1,4 +1,5 @@
 import type { ThinLink } from '../protocol/thin-link.ts';
+import { followLinks } from './adaptive-compression.ts';
 import { training } from './due.ts';
 import type { Event } from './events.ts';
 import { isTooOld, lateOf, mayBeLate, mayComeLate } from './late-updates.ts';
@@ -6,7 +7,6 @@ import { entriesOf, entryOf, mapFrom, withEntry, withoutEntry } from './persiste
 import { pullFor } from './secure-sum.ts';
 import type { Arrived, LateUpdate } from './state.ts';
 import type { Step } from './step.ts';
-import { followLinks } from './thin-links.ts';
 
 /** Late updates from one merge to the next: who is asked for one, what comes of it, and what a merge leaves (`late-updates.ts`). */
 

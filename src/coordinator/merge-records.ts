@@ -1,11 +1,11 @@
-import { HelioError } from '../errors.ts';
+import { HelioError } from '../util/errors.ts';
 import { applyMerge } from './apply-merge.ts';
 import type { Effect } from './events.ts';
 import { admit, leave } from './membership.ts';
 import { keysOf } from './persistent-map.ts';
 import { islandOf } from './roster.ts';
-import { afterMerge } from './run.ts';
 import type { RunSettings, RunState } from './state.ts';
+import { afterMerge } from './state-machine.ts';
 import { Step } from './step.ts';
 import type { CommittedMerge, MergeRecord } from './store/run-store.ts';
 

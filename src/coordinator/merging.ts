@@ -1,6 +1,7 @@
 import { innerStepsAt } from '../outer/settings.ts';
 import { countHiding, type Sum } from '../protocol/secure-sum.ts';
 import { standing } from '../protocol/standing.ts';
+import { followLinks } from './adaptive-compression.ts';
 import { applyMerge } from './apply-merge.ts';
 import { boundedClaim, dueFromMs, measured } from './claims.ts';
 import {
@@ -16,8 +17,8 @@ import {
 import type { Event } from './events.ts';
 import { askLate, lateArrives, reopenLate, turnOutLate } from './late-merges.ts';
 import { hasArrivedLate, lateOf, mayBeLate, mayComeLate, withLate } from './late-updates.ts';
-import { withVotes } from './length-bound.ts';
 import { isConnected, leave } from './membership.ts';
+import { withVotes } from './norm-outliers.ts';
 import { isHopeful, patienceMs } from './patience.ts';
 import {
   emptyMap,
@@ -30,8 +31,8 @@ import {
   withEntry,
   withoutEntry,
 } from './persistent-map.ts';
-import { directIslands, reduce, weighed } from './reducing.ts';
-import { askForSums } from './region-sums.ts';
+import { directIslands, reduce, weighed } from './reduce-scatter.ts';
+import { askForSums } from './relay-aggregation.ts';
 import { canHandIn } from './roster.ts';
 import { handingIn, isPicked, lacksIslands, pickMore } from './sampling.ts';
 import { askForMasks, isBelowMinimum, pullFor, sumOf } from './secure-sum.ts';
@@ -39,7 +40,6 @@ import { downlinkOf } from './slow-downlinks.ts';
 import type { FragmentState, Island, RunSettings, RunState } from './state.ts';
 import { NEVER_MS, type Step } from './step.ts';
 import { isMerging } from './stop-rules.ts';
-import { followLinks } from './thin-links.ts';
 
 /** A fragment from one merge to the next: who is due, who is asked, how long a merge waits, and what is merged (Decoupled DiLoCo, arXiv 2604.21428). */
 

@@ -1,8 +1,8 @@
-import { HelioError } from '../errors.ts';
+import { HelioError } from '../util/errors.ts';
 import type { Effect, RunRecord } from './events.ts';
 import { applyRecord, isAsRecorded } from './merge-records.ts';
-import { initialState, react, trainedMsOf } from './run.ts';
 import type { RunSettings, RunState } from './state.ts';
+import { initialState, react, trainedMsOf } from './state-machine.ts';
 import { upgradeState } from './state-upgrade.ts';
 import type { CommittedMerge, History, LoggedEvent } from './store/run-store.ts';
 

@@ -1,5 +1,5 @@
-import { HelioError } from '../errors.ts';
 import type { OuterSettings } from '../outer/settings.ts';
+import { HelioError } from '../util/errors.ts';
 
 /**
  * A relay hands in one average for all its islands. Rules that look at each update have nothing to look at then, and masks come off only where all updates are added up.

@@ -1,16 +1,16 @@
 import { codecFor } from '../outer/codecs/index.ts';
 import type { Fragment } from '../outer/fragments.ts';
 import { mergedCodec, type OuterSettings } from '../outer/settings.ts';
+import { thriftyCodecs } from './adaptive-compression.ts';
+import { hasReceived, holdIfBehind } from './backpressure.ts';
 import { training } from './due.ts';
 import type { Downlink, Event } from './events.ts';
-import { hasReceived, holdIfBehind } from './falling-behind.ts';
 import { askLate } from './late-merges.ts';
 import { lateOf, mayBeLate, mayComeLate } from './late-updates.ts';
 import { has } from './persistent-map.ts';
 import { islandOf } from './roster.ts';
 import type { Island, Roster } from './state.ts';
 import type { Step } from './step.ts';
-import { thriftyCodecs } from './thin-links.ts';
 
 /**
  * Islands that receive for much longer than the others what all are sent, as little comes over their links. Nobody waits for them. Whatever they are told waits behind what they still

@@ -1,12 +1,12 @@
 import { stepText } from '../protocol/endless.ts';
 import type { IslandMessage } from '../protocol/messages.ts';
 import { type Standing, standing } from '../protocol/standing.ts';
-import { CATCHES_UP } from './falling-behind.ts';
+import { CATCHES_UP } from './backpressure.ts';
 import { entryOf } from './persistent-map.ts';
-import { hasUsualLink } from './reducing.ts';
-import { isOver, nextMergeStepOf, runStepOf } from './run.ts';
+import { hasUsualLink } from './reduce-scatter.ts';
 import { isPicked } from './sampling.ts';
 import type { Island, RunSettings, RunState } from './state.ts';
+import { isOver, nextMergeStepOf, runStepOf } from './state-machine.ts';
 
 export const RUN_IS_OVER = standing('finished', 'run-is-over', 'The run is over.');
 

@@ -1,5 +1,5 @@
-import { HelioError } from '../errors.ts';
 import { type Fragment, shapeOf } from '../outer/fragments.ts';
+import { HelioError } from '../util/errors.ts';
 
 /**
  * A run's tensors part by part and piece by piece, so that nobody holds all of them besides the aggregation itself: they are several times as

@@ -6,7 +6,7 @@ import type { Reason, Standing } from '../protocol/standing.ts';
 import type { ThinLink } from '../protocol/thin-link.ts';
 import type { IslandEnergy } from './energy-state.ts';
 import type { Evaluation, LimitedLoss } from './evaluation-state.ts';
-import type { LengthVote } from './length-bound.ts';
+import type { LengthVote } from './norm-outliers.ts';
 import type { PersistentMap } from './persistent-map.ts';
 import type { NextShard } from './shards.ts';
 import type { SiteQuality } from './site-quality.ts';

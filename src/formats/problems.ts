@@ -1,4 +1,4 @@
-import { type ErrorCode, HelioError } from '../errors.ts';
+import { type ErrorCode, HelioError } from '../util/errors.ts';
 
 /** The input that is being read, for error messages. */
 export interface Source {

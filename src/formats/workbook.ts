@@ -1,6 +1,6 @@
 import { unzipSync } from 'fflate';
 import readWorkbook from 'read-excel-file/universal';
-import { HelioError } from '../errors.ts';
+import { HelioError } from '../util/errors.ts';
 import type { Cell } from './cells.ts';
 import { quoted, type Source, unreadable } from './problems.ts';
 import {

@@ -1,7 +1,7 @@
 import { z } from 'zod';
-import { HelioError } from '../errors.ts';
 import { HASH_PATTERN } from '../protocol/hash.ts';
 import { isSignedBy, KEY_PATTERN, SIGNATURE_PATTERN } from '../protocol/identity.ts';
+import { HelioError } from '../util/errors.ts';
 
 /**
  * What a site has agreed to, so that a run cannot become another after somebody has approved it: the whole run file, who hosts it, and how its data are read. Signed

@@ -1,4 +1,4 @@
-import type { LinkMeter } from '../link-meter.ts';
+import type { LinkMeter } from '../net/bandwidth-meter.ts';
 import { Channel, type Socket, type Turns } from '../protocol/channel.ts';
 import type { Beginning, Packed, Reception } from '../protocol/frame.ts';
 import { InOrder } from '../protocol/in-order.ts';

@@ -1,5 +1,5 @@
-import { HelioError } from '../errors.ts';
 import { type DataOffer, MAX_INDEX_BYTES, type Part, type ShardIndex, shardIndexSchema } from '../protocol/delivery.ts';
+import { HelioError } from '../util/errors.ts';
 
 /** What an island needs of its surroundings to have data delivered: the standard `fetch` or the like, and a place to keep pieces. */
 export interface DataSurroundings {

@@ -1,4 +1,3 @@
-import { HelioError } from '../errors.ts';
 import {
   type Batch,
   type BatchSource,
@@ -8,11 +7,12 @@ import {
   documentsByNumber,
   type ExampleReader,
   evaluationBatches,
-} from '../ml/data/batches.ts';
-import { type ExampleRows, exampleBatchesOf, exampleEvaluationBatches, rowsByNumber } from '../ml/data/examples.ts';
-import { decodeTokens, type TokenStream } from '../ml/data/token-stream.ts';
+} from '../data/batches.ts';
+import { type ExampleRows, exampleBatchesOf, exampleEvaluationBatches, rowsByNumber } from '../data/examples.ts';
+import { decodeTokens, type TokenStream } from '../data/token-stream.ts';
 import { BYTES_OF, type DataOffer, type PieceArray, type ShardIndex } from '../protocol/delivery.ts';
 import type { Job } from '../protocol/run-file.ts';
+import { HelioError } from '../util/errors.ts';
 import { DataPort, type DataSurroundings } from './data-port.ts';
 import type { DataSizes } from './layout.ts';
 import { PieceLoader } from './piece-loader.ts';

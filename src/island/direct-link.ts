@@ -1,8 +1,8 @@
-import { HelioError } from '../errors.ts';
 import { type Fragment, fragmentsIn } from '../outer/fragments.ts';
 import type { Gather } from '../protocol/butterfly.ts';
 import type { Content, Packed, Transfer } from '../protocol/frame.ts';
 import type { CoordinatorMessage, IslandMessage } from '../protocol/messages.ts';
+import { HelioError } from '../util/errors.ts';
 import type { DirectExchange } from './direct-exchange.ts';
 
 /** What the link needs of its connection. */

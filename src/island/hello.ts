@@ -1,8 +1,8 @@
-import { HelioError } from '../errors.ts';
 import { helloText } from '../protocol/identity.ts';
 import { runInvitedTo } from '../protocol/invitation.ts';
 import type { IslandMessage } from '../protocol/messages.ts';
 import { CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../protocol/versions.ts';
+import { HelioError } from '../util/errors.ts';
 import type { IslandHost } from './host.ts';
 
 /** What an island says of itself. */

@@ -1,9 +1,9 @@
-import { HelioError } from '../errors.ts';
 import { elementsOf, type ParameterArrays } from '../ml/tensor/parameters.ts';
 import type { Safetensors } from '../ml/tensor/safetensors.ts';
 import { layOutSafetensors, type SafetensorsLayout } from '../ml/tensor/safetensors-layout.ts';
 import { LazyArrays, sourcesOf, type TensorSource } from '../ml/tensor/tensor-source.ts';
 import type { TrainerState } from '../ml/training/trainer.ts';
+import { HelioError } from '../util/errors.ts';
 import type { Variates } from './control-variates.ts';
 import type { FragmentClock } from './fragment-clock.ts';
 import type { ExchangeState } from './fragment-exchange.ts';

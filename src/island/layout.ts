@@ -1,4 +1,3 @@
-import { HelioError } from '../errors.ts';
 import { objectReader } from '../ml/models/config-reader.ts';
 import { positionsOf } from '../ml/models/family.ts';
 import { llamaHiddenWidth } from '../ml/models/llama.ts';
@@ -20,6 +19,7 @@ import type { TrainerOptions } from '../ml/training/trainer.ts';
 import { cutIntoFragments, type Fragment, type TensorLayout } from '../outer/fragments.ts';
 import type { OuterSettings } from '../outer/settings.ts';
 import type { Job } from '../protocol/run-file.ts';
+import { HelioError } from '../util/errors.ts';
 
 /** Translates a job into the settings of the room `ml`, and its parameters into fragments of `outer`. */
 

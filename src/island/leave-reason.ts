@@ -1,4 +1,4 @@
-import { HelioError } from '../errors.ts';
+import { HelioError } from '../util/errors.ts';
 
 /**
  * Why an island leaves, as the coordinator is told. Messages for the owner name files and may quote their content; the host is told the kind of

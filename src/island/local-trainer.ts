@@ -1,5 +1,4 @@
-import { HelioError } from '../errors.ts';
-import type { Batch } from '../ml/data/batches.ts';
+import type { Batch } from '../data/batches.ts';
 import type { Provider, Runtime } from '../ml/engine/session.ts';
 import { type ModelConfig, parametersOf } from '../ml/models/model.ts';
 import { countParameters, initializeParameter, type ParameterArrays, trainable } from '../ml/tensor/parameters.ts';
@@ -12,6 +11,7 @@ import type { DataOffer } from '../protocol/delivery.ts';
 import { digest } from '../protocol/hash.ts';
 import type { Job } from '../protocol/run-file.ts';
 import type { Work } from '../protocol/work.ts';
+import { HelioError } from '../util/errors.ts';
 import { ControlVariates } from './control-variates.ts';
 import type { LoadedData } from './delivered-data.ts';
 import type { FragmentClock } from './fragment-clock.ts';

@@ -1,10 +1,10 @@
-import { HelioError } from '../errors.ts';
 import type { OuterSettings } from '../outer/settings.ts';
 import { countFragments } from '../outer/shared-momentum.ts';
 import { MODEL_AWAITED, onlyPyTorch } from '../protocol/external.ts';
 import type { Content } from '../protocol/frame.ts';
 import type { CoordinatorMessage } from '../protocol/messages.ts';
 import { agreedVersion, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../protocol/versions.ts';
+import { HelioError } from '../util/errors.ts';
 import { holding, holdsUntilMs, received, stepped } from './fragment-clock.ts';
 import { meetRegion, met } from './region.ts';
 import { ruled, sayAway } from './rest.ts';

@@ -1,9 +1,9 @@
-import { HelioError } from '../errors.ts';
 import type { MemoryNeed } from '../ml/engine/session.ts';
 import { parametersOf } from '../ml/models/model.ts';
 import { countParameters, trainable } from '../ml/tensor/parameters.ts';
 import type { Fragment } from '../outer/fragments.ts';
 import type { Job } from '../protocol/run-file.ts';
+import { HelioError } from '../util/errors.ts';
 import { type DataSizes, modelOf } from './layout.ts';
 
 /** Lower bounds on the memory of a run, from its parameter counts alone. Activations and buffers come on top. */

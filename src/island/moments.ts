@@ -1,7 +1,7 @@
-import { HelioError } from '../errors.ts';
 import type { ParameterArrays } from '../ml/tensor/parameters.ts';
 import type { TrainerState } from '../ml/training/trainer.ts';
 import type { Job } from '../protocol/run-file.ts';
+import { HelioError } from '../util/errors.ts';
 
 /** What an optimizer remembers at a step boundary, as bytes: place, age, loss scale and good steps as doubles, then its moments in the order of their names, float32. */
 type Remembered = Pick<TrainerState, 'step' | 'age' | 'lossScale' | 'goodSteps' | 'moments'>;

@@ -1,5 +1,5 @@
-import { HelioError } from '../errors.ts';
 import type { Job } from '../protocol/run-file.ts';
+import { HelioError } from '../util/errors.ts';
 
 /**
  * What an island trains on: what the coordinator delivers; all of its owner's own files; or the run's own files, on the disk that it shares with the coordinator

@@ -1,6 +1,6 @@
-import { HelioError } from '../errors.ts';
 import { DATA_PIECE_BYTES, MAX_PACKED_BYTES } from '../protocol/delivery.ts';
 import { digest, hex } from '../protocol/hash.ts';
+import { HelioError } from '../util/errors.ts';
 import type { DataPort } from './data-port.ts';
 
 /** Pieces that are loaded before they are needed; those that are needed are asked for all at once. */

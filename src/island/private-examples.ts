@@ -1,5 +1,4 @@
-import { HelioError } from '../errors.ts';
-import type { Batch } from '../ml/data/batches.ts';
+import type { Batch } from '../data/batches.ts';
 import { layOutSafetensors } from '../ml/tensor/safetensors-layout.ts';
 import type { NoisyGradients } from '../ml/training/trainer.ts';
 import { addNoise, deviationFor, type RandomBytes } from '../privacy/differential/grid-noise.ts';
@@ -8,6 +7,7 @@ import { type NoisePlan, planNoise } from '../privacy/differential/noise-plan.ts
 import { chanceOf, poissonSample } from '../privacy/differential/poisson-sample.ts';
 import type { NoisySteps } from '../privacy/differential/sampled-gaussian.ts';
 import type { Job } from '../protocol/run-file.ts';
+import { HelioError } from '../util/errors.ts';
 import type { LoadedExamples } from './delivered-data.ts';
 import type { CheckpointPlace } from './island-checkpoint.ts';
 

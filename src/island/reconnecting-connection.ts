@@ -1,9 +1,9 @@
-import { HelioError } from '../errors.ts';
 import type { Turns } from '../protocol/channel.ts';
 import type { Beginning, Packed, Reception } from '../protocol/frame.ts';
 import type { LinkQuality } from '../protocol/link-quality.ts';
 import { ListeningClock } from '../protocol/listening-clock.ts';
 import type { IslandMessage } from '../protocol/messages.ts';
+import { HelioError } from '../util/errors.ts';
 import { type ConnectionOptions, CoordinatorSocket, type OpenWire } from './coordinator-socket.ts';
 import type { DirectExchange } from './direct-exchange.ts';
 import type { CoordinatorConnection, Incoming } from './host.ts';

@@ -2,7 +2,7 @@ import type { Fragment } from '../outer/fragments.ts';
 import type { Hiding, MaskedUpdate } from '../privacy/secure-sum/masked.ts';
 import type { CodecName } from '../protocol/codec-names.ts';
 import type { EncodedFragment } from '../protocol/frame.ts';
-import { answerCalls, type Thread, type ThreadPort } from '../remote-calls.ts';
+import { answerCalls, type Thread, type ThreadPort } from '../util/remote-calls.ts';
 import { buffersOf, type ExchangeSettings, type ExchangeState, FragmentExchange } from './fragment-exchange.ts';
 import type { IslandExchange } from './trainer-interface.ts';
 

@@ -1,6 +1,6 @@
 import type { DataOffer } from '../protocol/delivery.ts';
 import type { Work } from '../protocol/work.ts';
-import { answerCalls, type Thread, type ThreadPort } from '../remote-calls.ts';
+import { answerCalls, type Thread, type ThreadPort } from '../util/remote-calls.ts';
 import type { FragmentClock } from './fragment-clock.ts';
 import { buffersOf, type ExchangeState } from './fragment-exchange.ts';
 import type { Assignment, IslandTrainer, Kept } from './trainer-interface.ts';

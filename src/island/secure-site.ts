@@ -1,4 +1,3 @@
-import { HelioError } from '../errors.ts';
 import { siteWeight, weightInMerge } from '../outer/merge.ts';
 import type { DifferentialPrivacy, OuterSettings } from '../outer/settings.ts';
 import { epsilonOf } from '../privacy/differential/accountant.ts';
@@ -20,6 +19,7 @@ import {
   unmaskText,
   witnessText,
 } from '../protocol/secure-sum.ts';
+import { HelioError } from '../util/errors.ts';
 
 /** What of a contribution its weight is made of. */
 interface Work {

@@ -1,8 +1,8 @@
-import { HelioError } from '../errors.ts';
 import { countFragments } from '../outer/shared-momentum.ts';
 import { readJob } from '../protocol/job.ts';
 import { faultOf } from '../protocol/manifest.ts';
 import type { CoordinatorMessage } from '../protocol/messages.ts';
+import { HelioError } from '../util/errors.ts';
 import type { Welcome } from './state.ts';
 
 /**

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { KEY_PATTERN } from '../protocol/identity.ts';
 import { receiptSchema } from '../protocol/receipts.ts';
-import { HEALTH_STATES } from './life/health.ts';
+import { HEALTH_STATES } from './lifecycle/health.ts';
 import { bidSchema, hoursSchema, idSchema, leaseEnergySchema, offerSchema, runSchema, wantsSchema } from './terms.ts';
 
 /** Everything that a participant can ask the market to do. One schema is the message, its check and its documentation. */

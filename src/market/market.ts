@@ -1,13 +1,13 @@
 import type { Command } from './commands.ts';
-import { audit } from './desk/audits.ts';
-import { passTime, tidy } from './desk/clock.ts';
-import type { Desk } from './desk/desk.ts';
-import { endPayout, payout, topUp } from './desk/funds.ts';
-import { useWhatCameIn } from './desk/money.ts';
-import { decide, dispute, work } from './desk/payments.ts';
-import { bid, endLease, islands, offer, reclaim, withdraw } from './desk/provider.ts';
-import { object, reject } from './desk/rejection.ts';
-import { reportHealth } from './desk/replacement.ts';
+import { audit } from './handlers/audits.ts';
+import { passTime, tidy } from './handlers/clock.ts';
+import type { Desk } from './handlers/context.ts';
+import { endPayout, payout, topUp } from './handlers/funds.ts';
+import { useWhatCameIn } from './handlers/money.ts';
+import { decide, dispute, work } from './handlers/payments.ts';
+import { bid, endLease, islands, offer, reclaim, withdraw } from './handlers/provider.ts';
+import { object, reject } from './handlers/rejection.ts';
+import { reportHealth } from './handlers/replacement.ts';
 import {
   accept,
   confirm,
@@ -19,7 +19,7 @@ import {
   resell,
   resumeGroup,
   takeOver,
-} from './desk/tenant.ts';
+} from './handlers/tenant.ts';
 import { appendTo, type KeptJournalRecord } from './ledger/journal.ts';
 import { dropAll, type GenuineReceipt, keepAll, type Market, type MarketChange } from './state.ts';
 

@@ -1,7 +1,7 @@
 import { z } from 'zod';
-import { HelioError } from '../errors.ts';
 import { digest, hex } from '../protocol/hash.ts';
 import { type Identity, isSignedBy, KEY_PATTERN, SIGNATURE_PATTERN } from '../protocol/identity.ts';
+import { HelioError } from '../util/errors.ts';
 import { type Command, commandSchema } from './commands.ts';
 
 /**

@@ -1,17 +1,17 @@
 import type { Standing } from '../protocol/standing.ts';
-import { coverage } from './desk/coverage.ts';
-import { openLeases } from './desk/ends.ts';
+import { coverage } from './handlers/coverage.ts';
+import { openLeases } from './handlers/ends.ts';
 import { escrowOf } from './ledger/accounts.ts';
 import { availableMicro } from './ledger/ledger.ts';
 import { formatCredits } from './ledger/money.ts';
-import { BID } from './life/bid.ts';
-import { DEPLOYMENT } from './life/deployment.ts';
-import { GROUP } from './life/group.ts';
-import { type HealthState, isStalled } from './life/health.ts';
-import { LEASE } from './life/lease.ts';
-import { standingOf, type Told } from './life/life.ts';
-import { ORDER } from './life/order.ts';
-import { PAYMENT } from './life/payment.ts';
+import { BID } from './lifecycle/bid.ts';
+import { DEPLOYMENT } from './lifecycle/deployment.ts';
+import { GROUP } from './lifecycle/group.ts';
+import { type HealthState, isStalled } from './lifecycle/health.ts';
+import { LEASE } from './lifecycle/lease.ts';
+import { standingOf, type Told } from './lifecycle/life.ts';
+import { ORDER } from './lifecycle/order.ts';
+import { PAYMENT } from './lifecycle/payment.ts';
 import { perHourMicroOf } from './matching/bidding.ts';
 import type { Bid, Deployment, Group, Lease, Market, Order, Payment } from './state.ts';
 

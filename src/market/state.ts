@@ -1,13 +1,13 @@
 import type { Receipt } from '../protocol/receipts.ts';
 import { type ChainHead, NO_RECORDS } from './ledger/journal.ts';
 import { type Account, type Ledger, newLedger, type Transfer } from './ledger/ledger.ts';
-import type { BidLife } from './life/bid.ts';
-import type { DeploymentLife, EscrowLife } from './life/deployment.ts';
-import type { GroupLife } from './life/group.ts';
-import type { LeaseHealth } from './life/health.ts';
-import type { LeaseLife } from './life/lease.ts';
-import type { OrderLife } from './life/order.ts';
-import type { PaymentLife } from './life/payment.ts';
+import type { BidLife } from './lifecycle/bid.ts';
+import type { DeploymentLife, EscrowLife } from './lifecycle/deployment.ts';
+import type { GroupLife } from './lifecycle/group.ts';
+import type { LeaseHealth } from './lifecycle/health.ts';
+import type { LeaseLife } from './lifecycle/lease.ts';
+import type { OrderLife } from './lifecycle/order.ts';
+import type { PaymentLife } from './lifecycle/payment.ts';
 import { type RowChange, Table } from './table.ts';
 import type { BidTerms, Hours, LeaseEnergy, OfferTerms, Price, RunOfLease, Wants } from './terms.ts';
 

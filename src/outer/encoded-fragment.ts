@@ -1,5 +1,5 @@
-import { HelioError } from '../errors.ts';
 import type { EncodedFragment } from '../protocol/frame.ts';
+import { HelioError } from '../util/errors.ts';
 import type { Sample } from './agreement.ts';
 import { addChunk, addDifference, type Codec, differenceTo, squaresOf, type Update } from './codecs/index.ts';
 import { encodeNumbers, readNumbers } from './codecs/numbers.ts';

@@ -1,5 +1,5 @@
-import { HelioError } from '../errors.ts';
 import { elementsOfShape, type Manifest, type Statistic } from '../protocol/manifest.ts';
+import { HelioError } from '../util/errors.ts';
 import type { Fragmentation } from './settings.ts';
 
 /** A named array, all that the outer room knows of a parameter. */

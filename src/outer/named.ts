@@ -1,4 +1,4 @@
-import { HelioError } from '../errors.ts';
+import { HelioError } from '../util/errors.ts';
 import { squaresOf } from './codecs/index.ts';
 
 /** What a key of the run file chooses from. */

@@ -1,6 +1,6 @@
 import { z } from 'zod';
-import { HelioError } from '../errors.ts';
-import { parseYaml } from '../yaml-document.ts';
+import { parseYaml } from '../formats/yaml-document.ts';
+import { HelioError } from '../util/errors.ts';
 import { DEVICE_NAMES, DEVICES } from './devices.ts';
 import type { IslandGroup } from './plan.ts';
 

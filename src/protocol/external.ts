@@ -1,4 +1,4 @@
-import { HelioError } from '../errors.ts';
+import { HelioError } from '../util/errors.ts';
 import type { Job } from './run-file.ts';
 
 /** Models that only PyTorch knows: their run knows them as named arrays, and their islands bring the rest. */

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { HelioError } from '../errors.ts';
+import { HelioError } from '../util/errors.ts';
 import { CODEC_PATTERN, type CodecName } from './codec-names.ts';
 import { HASH_PATTERN, PIECE_BYTES, PieceHasher } from './hash.ts';
 import { SIGNATURE_PATTERN } from './identity.ts';

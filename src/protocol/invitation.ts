@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { HelioError } from '../errors.ts';
+import { HelioError } from '../util/errors.ts';
 import { base64url, fromBase64, type Identity, isSignedBy } from './identity.ts';
 
 /** An invitation to a run, signed by its host: for which role, until when, and how often. */

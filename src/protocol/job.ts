@@ -1,4 +1,4 @@
-import { HelioError } from '../errors.ts';
+import { HelioError } from '../util/errors.ts';
 import { isExternal } from './external.ts';
 import { type Job, jobSchema } from './run-file.ts';
 

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { HelioError } from '../errors.ts';
+import { HelioError } from '../util/errors.ts';
 import { exchangedSchema, gatherSchema, listensSchema, MAX_CHUNKS, offerSchema, reduceSchema } from './butterfly.ts';
 import { dataOfferSchema } from './delivery.ts';
 import { handInSchema } from './energy.ts';

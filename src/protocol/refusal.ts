@@ -1,4 +1,4 @@
-import { type ErrorCode, HelioError } from '../errors.ts';
+import { type ErrorCode, HelioError } from '../util/errors.ts';
 import { MODEL_AWAITED } from './external.ts';
 import type { CoordinatorMessage } from './messages.ts';
 

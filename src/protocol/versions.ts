@@ -1,4 +1,4 @@
-import { HelioError } from '../errors.ts';
+import { HelioError } from '../util/errors.ts';
 
 /** Versions of the protocol that this one speaks. Both sides say a range, and speak the newest that both know. */
 export const PROTOCOL_VERSION = 7;

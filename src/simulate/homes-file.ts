@@ -1,8 +1,8 @@
 import { z } from 'zod';
 import { parseSite } from '../energy/site/site-file.ts';
 import { siteSchema } from '../energy/site/site-schema.ts';
-import { HelioError } from '../errors.ts';
-import { parseYaml } from '../yaml-document.ts';
+import { parseYaml } from '../formats/yaml-document.ts';
+import { HelioError } from '../util/errors.ts';
 import { ZONE_NAMES } from './zone-names.ts';
 
 /** `homes.yaml`: simulated homes, each a site as its owner would describe it, with the clouds above it. */

@@ -1,4 +1,4 @@
-import { HelioError } from '../errors.ts';
+import { HelioError } from '../util/errors.ts';
 
 /** The clock of simulated homes: it began at a moment of real time, and is so much faster. All processes of a run share it. */
 export interface SiteClock {

@@ -1,9 +1,9 @@
 import { z } from 'zod';
-import { HelioError } from '../errors.ts';
+import { parseYaml } from '../formats/yaml-document.ts';
 import { placeSchema } from '../protocol/place.ts';
-import { parseYaml } from '../yaml-document.ts';
+import { HelioError } from '../util/errors.ts';
 import { checkHome, homeSchema, type SimulatedSite } from './homes-file.ts';
-import type { Dealing } from './learning/dealing.ts';
+import type { Dealing } from './learning/partition.ts';
 
 /** `world.yaml`: islands, their links and homes, and the run that they train together. */
 

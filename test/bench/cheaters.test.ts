@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { gainOf } from '../../bench/cheaters/gain.ts';
 import { CHEATS, checkedRounds } from '../../bench/cheaters/rounds.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
+import { seededRandom } from '../../src/util/random.ts';
 
 it('honest rounds stand when they are computed again, and no cheat does', async () => {
   const { honest, cheats } = await checkedRounds(2);

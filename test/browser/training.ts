@@ -1,5 +1,5 @@
-import { batchesOf } from '../../src/ml/data/batches.ts';
-import { streamOf } from '../../src/ml/data/token-stream.ts';
+import { batchesOf } from '../../src/data/batches.ts';
+import { streamOf } from '../../src/data/token-stream.ts';
 import type { Runtime } from '../../src/ml/engine/session.ts';
 import { type LanguageConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';

@@ -3,12 +3,12 @@ import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { lineChart } from '../../bench/quality/chart.ts';
 import { buildProgram } from '../../src/cli/program.ts';
-import { ERROR_CODES } from '../../src/errors.ts';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
-import { COMMANDS } from '../../src/host/words/as-typed.ts';
-import { bytes, compact, duration, gramsCO2e, percent, watthours } from '../../src/host/words/format.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { editDistance } from '../../src/formats/yaml-document.ts';
 import { jobSchema } from '../../src/protocol/run-file.ts';
-import { editDistance } from '../../src/yaml-document.ts';
+import { COMMANDS } from '../../src/util/command-prefix.ts';
+import { ERROR_CODES } from '../../src/util/errors.ts';
+import { bytes, compact, duration, gramsCO2e, percent, watthours } from '../../src/util/format.ts';
 
 describe('run file', () => {
   it('needs one line, and makes every other choice', () => {

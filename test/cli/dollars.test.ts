@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { dollars } from '../../src/cli/dollars.ts';
+import { dollars } from '../../src/util/dollars.ts';
 
 it.each([
   [2_692_753.4, '$2,692,753'],

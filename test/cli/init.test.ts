@@ -5,7 +5,7 @@ import { gzipSync } from 'node:zlib';
 import { parquetWriteBuffer } from 'hyparquet-writer';
 import { afterAll, afterEach, describe, expect, it, vi } from 'vitest';
 import { type InitOptions, init } from '../../src/cli/commands/init.ts';
-import { readRunFile } from '../../src/host/folder/run-file.ts';
+import { readRunFile } from '../../src/config/run-file.ts';
 import { trustedFiles } from '../../src/island/node/data-files.ts';
 import { corpusOf } from '../../src/island/node/job-data.ts';
 

@@ -14,8 +14,8 @@ import {
   withWishes,
 } from '../../src/cli/market/wants.ts';
 import { buildProgram } from '../../src/cli/program.ts';
-import { serviceFor } from '../../src/cli/provide/service.ts';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { serviceFor } from '../../src/provider/service.ts';
 import { ROOT } from '../e2e/command.ts';
 import { OFFER } from '../market/world.ts';
 

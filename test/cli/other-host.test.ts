@@ -6,9 +6,9 @@ import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { invite } from '../../src/cli/commands/invite.ts';
 import { status } from '../../src/cli/commands/status.ts';
-import { hostFolder, writeHostAddress } from '../../src/host/network/host-address.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { signInvitation, writeLink } from '../../src/protocol/invitation.ts';
+import { hostFolder, writeHostAddress } from '../../src/run/network/host-address.ts';
 
 /** A host of this folder that has no run in it, and answers for those of others. */
 async function hostThatSays(code: number, answer: object) {

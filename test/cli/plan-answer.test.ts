@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
-import { answerLines } from '../../src/cli/plan-answer.ts';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
-import { checkOuter } from '../../src/host/run/outer-checks.ts';
+import { checkOuter } from '../../src/config/checks/outer-checks.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { findPlan, groupOf, judge, MEASURED_NUMBERS_PER_S, type Question } from '../../src/plan/index.ts';
+import { answerLines } from '../../src/report/plan-text.ts';
 
 const question: Question = {
   model: { parameters: 1e9 },

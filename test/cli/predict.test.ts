@@ -7,12 +7,12 @@ import { evaluate } from '../../src/cli/commands/eval.ts';
 import { exportModel } from '../../src/cli/commands/export.ts';
 import { predict } from '../../src/cli/commands/predict.ts';
 import { csvCell } from '../../src/cli/predict/predictions.ts';
-import { resolveRunFile, writeRunFile } from '../../src/host/folder/run-file.ts';
-import { initialParameters, prepareRun } from '../../src/host/run/prepare-run.ts';
-import { sharedJob } from '../../src/host/run/shared-job.ts';
-import { submittedJob } from '../../src/host/run/submitted-run.ts';
-import { savePreparation, saveTrained } from '../../src/host/run/trained-model.ts';
+import { resolveRunFile, writeRunFile } from '../../src/config/run-file.ts';
 import { onnxRuntime } from '../../src/ml/engine/native-library.ts';
+import { savePreparation, saveTrained } from '../../src/run/checkpoints/trained-model.ts';
+import { submittedJob } from '../../src/run/lifecycle/submitted-run.ts';
+import { initialParameters, prepareRun } from '../../src/run/prepare/prepare-run.ts';
+import { sharedJob } from '../../src/run/prepare/shared-job.ts';
 import { folderWith, grayPng, idx, pattern } from '../fixtures/images/files.ts';
 
 const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-predict-'));

@@ -3,10 +3,10 @@ import { mkdirSync, mkdtempSync, readdirSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { scratchFolder } from '../../src/cli/scratch-folder.ts';
-import { HOST } from '../../src/processes.ts';
+import { HOST } from '../../src/util/processes.ts';
+import { scratchFolder } from '../../src/util/scratch-folder.ts';
 
-const MODULE = path.resolve(import.meta.dirname, '../../src/cli/scratch-folder.ts');
+const MODULE = path.resolve(import.meta.dirname, '../../src/util/scratch-folder.ts');
 const newParent = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-scratch-'));
 
 /** What a process leaves behind that makes a folder for `eval`, writes into it, and ends so. */

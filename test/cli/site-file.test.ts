@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { readSiteFile } from '../../src/cli/site-file.ts';
+import { readSiteFile } from '../../src/provider/site-file.ts';
 
 it('paths in a site file are relative to it, wherever the command was started', () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'site-'));

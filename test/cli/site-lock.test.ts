@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { lockSite } from '../../src/cli/site-lock.ts';
+import { lockSite } from '../../src/provider/site-lock.ts';
 
 let folder: string;
 beforeEach(() => {
@@ -12,7 +12,7 @@ beforeEach(() => {
 afterEach(() => rmSync(folder, { recursive: true }));
 
 it('lets one island live by a home, and the next when that one ends, however it ends', async () => {
-  const source = `import { lockSite } from ${JSON.stringify(path.resolve('src/cli/site-lock.ts'))};
+  const source = `import { lockSite } from ${JSON.stringify(path.resolve('src/provider/site-lock.ts'))};
 const unlock = lockSite(${JSON.stringify(folder)});
 console.log('locked'); setTimeout(unlock, 60_000);`;
   const other = spawn(

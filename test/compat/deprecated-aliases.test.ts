@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { coordinatorPlace } from '../../src/coordinator/server/paths.ts';
+import { coordinatorPlace } from '../../src/net/paths.ts';
 import { ADMIN, type Hosted, hosted, Puppet } from '../coordinator/hosted.ts';
 import { fixturesOf, RELEASES } from './releases.ts';
 

@@ -4,8 +4,8 @@ import path from 'node:path';
 import { extract } from 'tar';
 import { expect, onTestFinished, vi } from 'vitest';
 import { buildProgram } from '../../src/cli/program.ts';
-import type { Summary } from '../../src/host/run/records.ts';
 import { readLink, writeLink } from '../../src/protocol/invitation.ts';
+import type { Summary } from '../../src/report/records.ts';
 import { CliProcess } from './cli-process.ts';
 import { fixturesOf, ROOT } from './releases.ts';
 

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { requireOwnKey } from '../../src/coordinator/admission.ts';
 import { allIslands } from '../../src/coordinator/roster.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { settingsFor, World } from './world.ts';
 
 it('two sites with one key are not two that hide behind each other', () => {

@@ -1,8 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, expect, it } from 'vitest';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { has } from '../../src/coordinator/persistent-map.ts';
 import { allIslands, islandOf } from '../../src/coordinator/roster.ts';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
 import type { DirectExchange } from '../../src/island/direct-exchange.ts';
 import type { ButterflyExchange } from '../../src/island/node/butterfly/butterfly-exchange.ts';
 import { encodeNumbers } from '../../src/outer/codecs/numbers.ts';

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import type { Effect, Event } from '../../src/coordinator/events.ts';
-import { initialState, react } from '../../src/coordinator/run.ts';
 import type { RunState } from '../../src/coordinator/state.ts';
-import { describeRecord } from '../../src/host/words/describe.ts';
+import { initialState, react } from '../../src/coordinator/state-machine.ts';
+import { describeRecord } from '../../src/report/describe-record.ts';
 import { settingsFor } from './world.ts';
 
 const settings = settingsFor({}, { expectedIslands: 3, leaseMs: 10_000 });

@@ -9,8 +9,8 @@ import {
   usualPace,
 } from '../../src/coordinator/claims.ts';
 import type { Event } from '../../src/coordinator/events.ts';
-import { initialState, react } from '../../src/coordinator/run.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
+import { initialState, react } from '../../src/coordinator/state-machine.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { LIES, type LieName } from './liars.ts';
 import { settingsFor, World } from './world.ts';
 

@@ -9,9 +9,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { connect as secureConnect } from 'node:tls';
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest';
 import { WebSocket } from 'ws';
-import type { ConnectionLimits } from '../../src/coordinator/server/limits.ts';
-import { tlsOf } from '../../src/host/network/tls.ts';
+import type { ConnectionLimits } from '../../src/net/limits.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
+import { tlsOf } from '../../src/run/network/tls.ts';
 import { ADMIN, type Hosted, helloOf, hosted, patientLimits, resetInQueue } from './hosted.ts';
 
 /** The same limits where connections are encrypted: each is seen twice there, as what comes over the wire and as what is in it. */

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
-import { react } from '../../src/coordinator/run.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import { ENDLESS_STEPS } from '../../src/protocol/endless.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { Numbers } from './numbers.ts';
 import { type Chances, settingsFor, World } from './world.ts';
 

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import type { Event, RunRecord } from '../../src/coordinator/events.ts';
-import { initialState, react } from '../../src/coordinator/run.ts';
 import { EnergyPlanner } from '../../src/coordinator/server/energy-planner.ts';
 import type { RunState } from '../../src/coordinator/state.ts';
+import { initialState, react } from '../../src/coordinator/state-machine.ts';
 import type { GridPlan, IslandForecast } from '../../src/protocol/forecast.ts';
 import { settingsFor } from './world.ts';
 

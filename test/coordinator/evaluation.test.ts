@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import type { RunRecord } from '../../src/coordinator/events.ts';
 import { islandOf } from '../../src/coordinator/roster.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { STRATEGIES } from '../../src/outer/settings.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { LIES, type LieName } from './liars.ts';
 import { SHAPE, settingsFor, World, type WorldOptions } from './world.ts';
 

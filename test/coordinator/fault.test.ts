@@ -5,8 +5,8 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { islandOf } from '../../src/coordinator/roster.ts';
 import { faultOf } from '../../src/coordinator/server/fault.ts';
 import { WorkerAggregation } from '../../src/coordinator/server/worker-aggregation.ts';
-import { HelioError } from '../../src/errors.ts';
 import { type Identity, newIdentity } from '../../src/protocol/identity.ts';
+import { HelioError } from '../../src/util/errors.ts';
 import { FRAGMENT, type Hosted, hosted, Puppet } from './hosted.ts';
 import { settingsFor } from './world.ts';
 

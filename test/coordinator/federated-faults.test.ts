@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { allIslands } from '../../src/coordinator/roster.ts';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
 import { SecureSite } from '../../src/island/secure-site.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { planNoise } from '../../src/privacy/differential/noise-plan.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { type Chances, settingsFor, World } from './world.ts';
 
 /** Each was wrong once. Under secure aggregation, with sampling, or with differential privacy. */

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { react } from '../../src/coordinator/run.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { settingsFor, World } from './world.ts';
 
 const settings = settingsFor({ innerSteps: 3 }, { steps: 3_000, evaluation: { everyMerges: 1_000, parts: 4 } });

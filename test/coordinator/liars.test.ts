@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { has } from '../../src/coordinator/persistent-map.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { seeds } from '../soak.ts';
 import { LIES, type LieName } from './liars.ts';
 import { type Chances, settingsFor, World } from './world.ts';

@@ -1,6 +1,6 @@
-import type { Random } from '../../src/ml/tensor/random.ts';
 import type { Content } from '../../src/protocol/frame.ts';
 import type { IslandMessage } from '../../src/protocol/messages.ts';
+import type { Random } from '../../src/util/random.ts';
 
 /**
  * Islands that speak the protocol perfectly and lie. A lie stands between an honest island and its connection: it changes what the island says, and may say

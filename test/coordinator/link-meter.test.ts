@@ -1,6 +1,6 @@
 import { afterEach, expect, it } from 'vitest';
+import { LinkTurns } from '../../src/net/bandwidth-limiter.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
-import { LinkTurns } from '../../src/turns.ts';
 import { type Hosted, hosted, Puppet } from './hosted.ts';
 
 let run: Hosted;

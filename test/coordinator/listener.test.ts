@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { expect, it } from 'vitest';
-import { Listener } from '../../src/coordinator/server/listener.ts';
+import { Listener } from '../../src/net/listener.ts';
 import { islandPath } from '../../src/protocol/messages.ts';
 
 it('a port closes while islands of another host come through it', async () => {

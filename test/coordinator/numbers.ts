@@ -3,13 +3,13 @@ import type { RunSettings, RunState } from '../../src/coordinator/state.ts';
 import type { AggregationState } from '../../src/coordinator/state-pieces.ts';
 import { FragmentExchange } from '../../src/island/fragment-exchange.ts';
 import type { IslandEffect, Keep } from '../../src/island/state.ts';
-import type { Random } from '../../src/ml/tensor/random.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';
 import { packUpdate } from '../../src/outer/encoded-fragment.ts';
 import { cutIntoFragments, type Fragment, pack, type TensorLayout } from '../../src/outer/fragments.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 import type { CodecName } from '../../src/protocol/codec-names.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';
+import type { Random } from '../../src/util/random.ts';
 
 /**
  * What the islands of a seeded world compute, and what travels between them: small arrays through the real codecs, the real exchange and the

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
-import { checkOuter } from '../../src/host/run/outer-checks.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
+import { checkOuter } from '../../src/config/checks/outer-checks.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { cases, ONE_SEED, seeds } from '../soak.ts';
 import { ISLANDS, validJob, worldOf } from './random-worlds.ts';
 import type { Chances } from './world.ts';

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
 import type { Event } from '../../src/coordinator/events.ts';
 import { waitsThatEnd } from '../../src/coordinator/patience.ts';
-import { initialState, react } from '../../src/coordinator/run.ts';
+import { initialState, react } from '../../src/coordinator/state-machine.ts';
 import { encodeFrames, joined } from '../../src/protocol/frame.ts';
 import { contentHash } from '../../src/protocol/hash.ts';
 import { updateText } from '../../src/protocol/identity.ts';

@@ -10,7 +10,7 @@ import { openPostgres } from '../../src/coordinator/store/postgres.ts';
 import type { RetryPolicy } from '../../src/coordinator/store/retry.ts';
 import { SessionPool } from '../../src/coordinator/store/session-pool.ts';
 import { SqlRunStore } from '../../src/coordinator/store/sql-store.ts';
-import { addRun, makeTables } from '../../src/host/cluster/tables.ts';
+import { addRun, makeTables } from '../../src/host/failover/tables.ts';
 import { type PostgresServer, startPostgres } from '../services/postgres.ts';
 import { settingsFor } from './world.ts';
 

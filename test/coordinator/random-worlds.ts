@@ -1,11 +1,11 @@
-import { HelioError } from '../../src/errors.ts';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
-import { checkOuter } from '../../src/host/run/outer-checks.ts';
-import type { Random } from '../../src/ml/tensor/random.ts';
+import { checkOuter } from '../../src/config/checks/outer-checks.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { AVERAGINGS } from '../../src/outer/averaging/index.ts';
 import { OUTER_OPTIMIZERS } from '../../src/outer/outer-optimizer.ts';
 import { FRAGMENTATIONS, STRATEGY_NAMES } from '../../src/protocol/outer-names.ts';
 import type { Job } from '../../src/protocol/run-file.ts';
+import { HelioError } from '../../src/util/errors.ts';
+import type { Random } from '../../src/util/random.ts';
 import { Numbers } from './numbers.ts';
 import { type Chances, settingsFor, World } from './world.ts';
 

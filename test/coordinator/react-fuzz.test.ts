@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import type { Event } from '../../src/coordinator/events.ts';
-import { initialState, react } from '../../src/coordinator/run.ts';
 import type { RunSettings, RunState } from '../../src/coordinator/state.ts';
+import { initialState, react } from '../../src/coordinator/state-machine.ts';
 import { NO_TOTALS } from '../../src/energy/accounting/index.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';
 import { cases } from '../soak.ts';

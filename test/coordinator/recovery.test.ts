@@ -3,7 +3,7 @@ import { recover } from '../../src/coordinator/recovery.ts';
 import { allIslands, islandOf } from '../../src/coordinator/roster.ts';
 import type { RunSettings } from '../../src/coordinator/state.ts';
 import type { History } from '../../src/coordinator/store/run-store.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { type Chances, settingsFor, World } from './world.ts';
 
 /** A log is replayed by another version of the machine: what was committed is what was merged, whatever that version would have decided. */

@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
 import type { Event } from '../../src/coordinator/events.ts';
-import { initialState, react } from '../../src/coordinator/run.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
+import { initialState, react } from '../../src/coordinator/state-machine.ts';
 import type { Sampling } from '../../src/outer/sampling.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 import { standing } from '../../src/protocol/standing.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { Numbers } from './numbers.ts';
 import { type Chances, settingsFor, World } from './world.ts';
 

@@ -1,8 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, describe, expect, it } from 'vitest';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { islandOf } from '../../src/coordinator/roster.ts';
 import type { RunSettings } from '../../src/coordinator/state.ts';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
 import { modelText } from '../../src/island/model-text.ts';
 import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
 import { ReconnectingConnection } from '../../src/island/reconnecting-connection.ts';

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { Event } from '../../src/coordinator/events.ts';
 import { allIslands } from '../../src/coordinator/roster.ts';
-import { initialState, react } from '../../src/coordinator/run.ts';
+import { initialState, react } from '../../src/coordinator/state-machine.ts';
 import { settingsFor } from './world.ts';
 
 const settings = settingsFor({}, { expectedIslands: 3 });

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
 import { Aggregation } from '../../src/coordinator/aggregation.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { packWhole } from '../../src/outer/encoded-fragment.ts';
 import { cutIntoFragments } from '../../src/outer/fragments.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { settingsFor, World } from './world.ts';
 
 const finished = (shareMomentumEvery?: number): World => {

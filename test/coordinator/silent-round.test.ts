@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { RunRecord } from '../../src/coordinator/events.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { STRATEGIES } from '../../src/outer/settings.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { SHAPE, settingsFor, World } from './world.ts';
 
 describe('a round in which no token counted, as all were of prompts, or each step was skipped', () => {

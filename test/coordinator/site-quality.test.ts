@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import type { RunRecord } from '../../src/coordinator/events.ts';
 import { allIslands } from '../../src/coordinator/roster.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { settingsFor, World } from './world.ts';
 
 /** A run in which one island finds the model twice as bad as the others do; its loss falls for all. */

@@ -4,10 +4,10 @@ import { describe, expect, it } from 'vitest';
 import { WebSocket, WebSocketServer } from 'ws';
 import type { Event } from '../../src/coordinator/events.ts';
 import { islandOf } from '../../src/coordinator/roster.ts';
-import { initialState, react } from '../../src/coordinator/run.ts';
 import { downlinksOf } from '../../src/coordinator/slow-downlinks.ts';
 import { standingOf } from '../../src/coordinator/standing.ts';
-import { LinkMeter } from '../../src/link-meter.ts';
+import { initialState, react } from '../../src/coordinator/state-machine.ts';
+import { LinkMeter } from '../../src/net/bandwidth-meter.ts';
 import { standing } from '../../src/protocol/standing.ts';
 import { settingsFor } from './world.ts';
 

@@ -4,14 +4,14 @@ import { connect, type Socket } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it, onTestFinished } from 'vitest';
 import type { WebSocket } from 'ws';
-import { Listener, type ListenerOptions } from '../../src/coordinator/server/listener.ts';
-import { handOnSocket } from '../../src/host/cluster/hand-on.ts';
-import { HANDED_ON } from '../../src/host/cluster/handed-on.ts';
-import type { Peer } from '../../src/host/cluster/tables.ts';
+import { HANDED_ON } from '../../src/host/failover/proxied-request.ts';
+import { handOnSocket } from '../../src/host/failover/proxy.ts';
+import type { Peer } from '../../src/host/failover/tables.ts';
 import { openStreams } from '../../src/island/node/open-streams.ts';
 import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
+import { Listener, type ListenerOptions } from '../../src/net/listener.ts';
+import { streamsOf } from '../../src/net/stream-bundle.ts';
 import { STREAMS } from '../../src/protocol/streams.ts';
-import { streamsOf } from '../../src/stream-bundle.ts';
 import { patientLimits } from './hosted.ts';
 
 /** A real port that sends back what it is sent. */

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { STRATEGIES } from '../../src/outer/settings.ts';
 import { upCodecsOf } from '../../src/outer/up-codecs.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { fragmentsFor, Numbers } from './numbers.ts';
 import { SHAPE, settingsFor, World } from './world.ts';
 

@@ -2,8 +2,8 @@ import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import type { IslandEffect } from '../../src/island/state.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { STRATEGIES } from '../../src/outer/settings.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { Numbers } from './numbers.ts';
 import { SHAPE, settingsFor, World } from './world.ts';
 

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { overall } from '../../src/coordinator/evaluation-answers.ts';
 import type { EvaluationPart } from '../../src/coordinator/evaluation-state.ts';
-import { describeRecord } from '../../src/host/words/describe.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
+import { describeRecord } from '../../src/report/describe-record.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { LIES } from './liars.ts';
 import { settingsFor, World } from './world.ts';
 

@@ -1,3 +1,4 @@
+import { thriftyCodecs } from '../../src/coordinator/adaptive-compression.ts';
 import { isConsistent, mostLength } from '../../src/coordinator/claims.ts';
 import { isAwaited, placeOf } from '../../src/coordinator/due.ts';
 import type { Effect, Event, RunRecord } from '../../src/coordinator/events.ts';
@@ -7,10 +8,9 @@ import { deadlineMs } from '../../src/coordinator/merging.ts';
 import { has } from '../../src/coordinator/persistent-map.ts';
 import { recover } from '../../src/coordinator/recovery.ts';
 import { islandOf } from '../../src/coordinator/roster.ts';
-import { initialState, isOver, react, runStepOf } from '../../src/coordinator/run.ts';
 import type { RunSettings, RunState } from '../../src/coordinator/state.ts';
+import { initialState, isOver, react, runStepOf } from '../../src/coordinator/state-machine.ts';
 import type { CommittedMerge, History, LoggedEvent } from '../../src/coordinator/store/run-store.ts';
-import { thriftyCodecs } from '../../src/coordinator/thin-links.ts';
 import { activity, isWanted, reactIsland } from '../../src/island/machine.ts';
 import { maySleep } from '../../src/island/rest.ts';
 import { isNews } from '../../src/island/rounds.ts';
@@ -21,7 +21,6 @@ import {
   newIsland,
   type Welcome,
 } from '../../src/island/state.ts';
-import type { Random } from '../../src/ml/tensor/random.ts';
 import { STRATEGIES } from '../../src/outer/settings.ts';
 import type { CodecName } from '../../src/protocol/codec-names.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';
@@ -29,6 +28,7 @@ import { type IslandMessage, NO_PROGRESS } from '../../src/protocol/messages.ts'
 import type { Job } from '../../src/protocol/run-file.ts';
 import { standing } from '../../src/protocol/standing.ts';
 import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/protocol/versions.ts';
+import type { Random } from '../../src/util/random.ts';
 import type { Claim, Known, Lie } from './liars.ts';
 import { IslandNumbers, type Numbers, PART_TOKENS } from './numbers.ts';
 import { checkTallies } from './tallies.ts';

@@ -1,11 +1,11 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
-import type { Summary } from '../../src/host/run/records.ts';
-import { trainBpe } from '../../src/ml/data/bpe-training.ts';
+import { trainBpe } from '../../src/data/bpe-training.ts';
 import { loadWeights, saveWeights } from '../../src/ml/models/hugging-face.ts';
 import { type LanguageConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
+import type { Summary } from '../../src/report/records.ts';
 import { folderOf } from '../ml/models/bases.ts';
 import { ROOT, run, scratch, trainInOneProcess } from './command.ts';
 

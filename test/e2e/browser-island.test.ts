@@ -6,7 +6,7 @@ import { type Browser, chromium, type Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { buildWeb } from '../../scripts/build-web.mjs';
 import { findChromium } from '../../scripts/chromium.mjs';
-import type { LiveRecord, ServeLine } from '../../src/host/run/records.ts';
+import type { LiveRecord, ServeLine } from '../../src/report/records.ts';
 import { start as startCommand } from './command.ts';
 
 /** A browser that has nothing but a link trains beside an island of Node, and the run goes on when its tab is closed. */

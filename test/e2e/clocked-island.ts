@@ -5,9 +5,9 @@
  * meters and evcc over HTTP, decides, and replies with its decision. The connection to the host keeps real time.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { MeterSet } from '../../src/energy/meters/meter-set.ts';
 import { Evcc } from '../../src/energy/sources/evcc.ts';
-import { Governor } from '../../src/island/owner/governor.ts';
+import { Governor } from '../../src/island/features/energy/governor.ts';
+import { MeterSet } from '../../src/meters/meter-set.ts';
 
 let nowMs = Number(process.env.SITE_CLOCK_MS);
 Date.now = () => nowMs;

@@ -4,7 +4,7 @@
  */
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
-import type { ServeLine } from '../../src/host/run/records.ts';
+import type { ServeLine } from '../../src/report/records.ts';
 import type { Outcome } from './command.ts';
 
 export type Task = { readonly args: readonly string[] } | { readonly runFile: string };

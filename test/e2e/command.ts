@@ -2,7 +2,7 @@ import { type ChildProcess, fork, spawn, spawnSync } from 'node:child_process';
 import { chmodSync, existsSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import type { Saved } from '../../src/host/report/write-report.ts';
+import type { Saved } from '../../src/run/views/write-report.ts';
 import type { CommandRequest, Task } from './command-server.ts';
 
 /** Runs the real command in processes of its own, as a user would. */

@@ -1,9 +1,9 @@
 import { existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { type Plan, plannedSteps } from '../../src/cli/plan.ts';
-import type { Summary } from '../../src/host/run/records.ts';
 import { ENDLESS_STEPS } from '../../src/protocol/endless.ts';
+import type { Summary } from '../../src/report/records.ts';
+import { type Plan, plannedSteps } from '../../src/run/estimate/dry-run.ts';
 import { IS_SOAK } from '../soak.ts';
 import { LEARNING, run, scratch, tinyRun } from './command.ts';
 

@@ -1,9 +1,9 @@
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect, it, onTestFinished } from 'vitest';
-import type { Findings } from '../../src/host/checks/findings-file.ts';
-import type { Mine } from '../../src/host/market/schema.ts';
-import type { Rented } from '../../src/host/market/tenant.ts';
+import type { Rented } from '../../src/market/agents/tenant.ts';
+import type { Mine } from '../../src/market/server/schema.ts';
+import type { Findings } from '../../src/run/verification/findings-file.ts';
 import { run, SOURCE_CLI, scratch, start, tinyRun } from './command.ts';
 
 const LAZY = pathToFileURL(path.join(import.meta.dirname, 'lazy-trainer.ts')).href;

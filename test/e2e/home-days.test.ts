@@ -7,8 +7,8 @@ import { text } from 'node:stream/consumers';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import type { Status } from '../../src/cli/commands/status.ts';
 import { askCoordinator } from '../../src/cli/host-client.ts';
-import { readSiteFile } from '../../src/cli/site-file.ts';
 import type { Decision } from '../../src/energy/policy/index.ts';
+import { readSiteFile } from '../../src/provider/site-file.ts';
 import { type Running, run, scratch, start, tinyRun } from './command.ts';
 import { flowsOf, HOMES } from './simulated-homes.ts';
 

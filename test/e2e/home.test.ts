@@ -6,8 +6,8 @@ import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import type { IslandShare } from '../../src/coordinator/run-energy.ts';
 import { drawnWh, type EnergyInterval, readInterval, reportOf } from '../../src/energy/accounting/index.ts';
-import type { LiveRecord, Summary } from '../../src/host/run/records.ts';
 import type { EnergyHandIn } from '../../src/protocol/energy.ts';
+import type { LiveRecord, Summary } from '../../src/report/records.ts';
 import { run, scratch, start, tinyRun } from './command.ts';
 
 /** An island in a home: its owner's rules, and what the host sees of them. */

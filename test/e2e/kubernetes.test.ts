@@ -5,9 +5,9 @@ import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { parseAllDocuments } from 'yaml';
 import { findKubernetesTools } from '../../scripts/kubernetes.mjs';
-import type { Served } from '../../src/host/network/addresses.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { signInvitation, writeLink } from '../../src/protocol/invitation.ts';
+import type { Served } from '../../src/run/network/addresses.ts';
 import { ROOT, scratch, start } from './command.ts';
 
 /** The manifests of deploy/kubernetes, without a cluster: Kubernetes would take them, and what they start is there. */

@@ -2,7 +2,7 @@ import { createSocket } from 'node:dgram';
 import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
-import { type FoundRun, findRuns } from '../../src/host/lan/discovery.ts';
+import { type FoundRun, findRuns } from '../../src/net/lan/discovery.ts';
 import { type Running, run, scratch, start, tinyRun } from './command.ts';
 
 /** A run on its local network. It listens on a second loopback address, which Linux has, so that it counts as one of a network. */

@@ -4,9 +4,9 @@ import path from 'node:path';
 import { gguf } from '@huggingface/gguf';
 import { InferenceSession, Tensor } from 'onnxruntime-node';
 import { beforeAll, describe, expect, it } from 'vitest';
-import type { Summary } from '../../src/host/run/records.ts';
 import { loadWeights } from '../../src/ml/models/hugging-face.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
+import type { Summary } from '../../src/report/records.ts';
 import { LEARNING, ROOT, reportIn, run, scratch, tinyRun, trainInOneProcess } from './command.ts';
 
 const folder = scratch();

@@ -1,11 +1,11 @@
 import { mkdirSync } from 'node:fs';
 import path from 'node:path';
 import { expect, onTestFinished } from 'vitest';
-import { keptIdentity } from '../../src/host/folder/identity-file.ts';
-import { MarketClient } from '../../src/host/market/market-client.ts';
-import type { Mine } from '../../src/host/market/schema.ts';
-import type { Rented } from '../../src/host/market/tenant.ts';
-import type { Summary } from '../../src/host/run/records.ts';
+import { keptIdentity } from '../../src/config/identity-file.ts';
+import { MarketClient } from '../../src/market/agents/market-client.ts';
+import type { Rented } from '../../src/market/agents/tenant.ts';
+import type { Mine } from '../../src/market/server/schema.ts';
+import type { Summary } from '../../src/report/records.ts';
 import { type Outcome, type Running, run, scratch, start } from './command.ts';
 
 /** A market in a process of its own. Whoever takes part has a home of his own, and they share nothing but the market. */

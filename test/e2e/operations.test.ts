@@ -2,7 +2,7 @@ import { readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
 import { describe, expect, it } from 'vitest';
-import type { Summary } from '../../src/host/run/records.ts';
+import type { Summary } from '../../src/report/records.ts';
 import { readSecret } from '../host/secrets.ts';
 import { run, scratch, start, tinyRun, trainInOneProcess } from './command.ts';
 

@@ -1,8 +1,8 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
-import type { Summary } from '../../src/host/run/records.ts';
-import type { CategoriesAnswer, NumbersAnswer } from '../../src/privacy/question/answer.ts';
+import type { CategoriesAnswer, NumbersAnswer } from '../../src/privacy/federated-analytics/answer.ts';
+import type { Summary } from '../../src/report/records.ts';
 import { ROOT, type Running, run, scratch, start } from './command.ts';
 
 const running: Running[] = [];

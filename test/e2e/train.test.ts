@@ -1,9 +1,9 @@
 import { cpSync, existsSync, readdirSync, readFileSync, readlinkSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import type { Curve } from '../../src/host/api/schema.ts';
-import type { LiveRecord, Summary } from '../../src/host/run/records.ts';
 import { decodeSafetensors } from '../../src/ml/tensor/safetensors.ts';
+import type { Curve } from '../../src/report/api-schema.ts';
+import type { LiveRecord, Summary } from '../../src/report/records.ts';
 import {
   LEARNING,
   NOVEL,

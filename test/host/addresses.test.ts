@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { brokenLinks, isOnlyHere, type Served } from '../../src/host/network/addresses.ts';
+import { brokenLinks, isOnlyHere, type Served } from '../../src/run/network/addresses.ts';
 
 const served = (secure: boolean, fingerprint: string | null = null): Served => ({
   run: 'r-0',

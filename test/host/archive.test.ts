@@ -16,15 +16,15 @@ import { Header } from 'tar';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { exportRun, importRun } from '../../src/cli/commands/archive.ts';
 import type { CommandContext } from '../../src/cli/context.ts';
+import { keptIdentity } from '../../src/config/identity-file.ts';
 import { recover } from '../../src/coordinator/recovery.ts';
 import { allIslands, islandOf } from '../../src/coordinator/roster.ts';
-import { initialState, react } from '../../src/coordinator/run.ts';
-import { unpackRun } from '../../src/host/archive/archive-file.ts';
-import { withoutKeys } from '../../src/host/archive/archive-history.ts';
-import { keptIdentity } from '../../src/host/folder/identity-file.ts';
-import { findSecrets, secretFile } from '../../src/host/folder/run-secrets.ts';
-import { openStores } from '../../src/host/folder/stores.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
+import { initialState, react } from '../../src/coordinator/state-machine.ts';
+import { unpackRun } from '../../src/run/archive/archive-file.ts';
+import { withoutKeys } from '../../src/run/archive/archive-history.ts';
+import { findSecrets, secretFile } from '../../src/run/folder/run-secrets.ts';
+import { openStores } from '../../src/run/folder/stores.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { settingsFor, World } from '../coordinator/world.ts';
 
 /** Archives as a stranger may write them: each has one thing in it that an exported run has not. */

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { atRest } from '../../src/host/live/at-rest.ts';
-import type { RunNow, RunSource } from '../../src/host/run-source.ts';
+import type { RunNow, RunSource } from '../../src/run/views/run-source.ts';
 
 const resting = (state: string): RunSource =>
   ({ run: 'sun', now: () => ({ state, endedAtS: 1 }) as RunNow }) as RunSource;

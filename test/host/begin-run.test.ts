@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { HelioError } from '../../src/errors.ts';
-import { forgetUnreferred } from '../../src/host/run/begin-run.ts';
+import { forgetUnreferred } from '../../src/run/lifecycle/begin-run.ts';
+import { HelioError } from '../../src/util/errors.ts';
 
 describe('a process that goes on with a run', () => {
   it('removes what nothing refers to', async () => {

@@ -6,8 +6,8 @@ import { connect, type TLSSocket } from 'node:tls';
 import { generate } from 'selfsigned';
 import { afterEach, expect, it } from 'vitest';
 import { WebSocket } from 'ws';
-import { watchCertificate } from '../../src/host/network/certificate-watch.ts';
-import { readPair } from '../../src/host/network/tls.ts';
+import { watchCertificate } from '../../src/run/network/certificate-watch.ts';
+import { readPair } from '../../src/run/network/tls.ts';
 import { hosted } from '../coordinator/hosted.ts';
 
 const ends: (() => unknown)[] = [];

@@ -2,18 +2,18 @@ import { existsSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
+import { readRunFile } from '../../src/config/run-file.ts';
 import type { RunRecord } from '../../src/coordinator/events.ts';
-import { initialState } from '../../src/coordinator/run.ts';
 import { WorkerAggregation } from '../../src/coordinator/server/worker-aggregation.ts';
 import type { RunSettings } from '../../src/coordinator/state.ts';
+import { initialState } from '../../src/coordinator/state-machine.ts';
 import { FileBlobs } from '../../src/coordinator/store/file-blobs.ts';
 import { SqlRunStore } from '../../src/coordinator/store/sql-store.ts';
 import { openSqlite } from '../../src/coordinator/store/sqlite.ts';
-import { Checkpoints } from '../../src/host/checkpoints/checkpoints.ts';
-import { readRunFile } from '../../src/host/folder/run-file.ts';
-import { initialParameters, prepareRun } from '../../src/host/run/prepare-run.ts';
-import { saveCheckpoint } from '../../src/host/run/run-checkpoint.ts';
-import { loadLanguageModel } from '../../src/host/run/trained-model.ts';
+import { saveCheckpoint } from '../../src/run/checkpoints/run-checkpoint.ts';
+import { loadLanguageModel } from '../../src/run/checkpoints/trained-model.ts';
+import { initialParameters, prepareRun } from '../../src/run/prepare/prepare-run.ts';
+import { Checkpoints } from '../../src/run/views/checkpoints.ts';
 
 it('a checkpoint of a run that goes on is a model with its own weights, and is sampled once it is complete', async () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-checkpoints-'));

@@ -3,8 +3,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import type { Machine } from '../../src/coordinator/server/peer.ts';
-import { TrafficCounter } from '../../src/coordinator/server/traffic-counter.ts';
-import { CostCounter, countFromNow, earlierCosts } from '../../src/host/run/costs.ts';
+import { TrafficCounter } from '../../src/net/traffic-counter.ts';
+import { CostCounter, countFromNow, earlierCosts } from '../../src/run/lifecycle/costs.ts';
 
 describe("what a run costs over all its host's processes", () => {
   let folder: string;

@@ -3,10 +3,10 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { parseRunFile, readRunFile, resolveJob, writeRunFile } from '../../src/host/folder/run-file.ts';
-import { openRun } from '../../src/host/run/open-run.ts';
-import { checkOuter } from '../../src/host/run/outer-checks.ts';
+import { checkOuter } from '../../src/config/checks/outer-checks.ts';
+import { parseRunFile, readRunFile, resolveJob, writeRunFile } from '../../src/config/run-file.ts';
 import { outerRatesOf } from '../../src/outer/outer-rates.ts';
+import { openRun } from '../../src/run/lifecycle/open-run.ts';
 
 const read = (source: string) => resolveJob(parseRunFile(source, 'f'), 'f');
 const jobOf = (file: object) => read(JSON.stringify({ data: 'a', ...file }));

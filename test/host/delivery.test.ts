@@ -4,10 +4,8 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import type { ServerOptions } from '../../src/coordinator/server/options.ts';
-import { DeliveredShards } from '../../src/host/data/delivered-shards.ts';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
-import { sharedJob } from '../../src/host/run/shared-job.ts';
 import type { DataSurroundings, PieceStore } from '../../src/island/data-port.ts';
 import { openDelivered } from '../../src/island/delivered-data.ts';
 import { trustedFiles } from '../../src/island/node/data-files.ts';
@@ -17,6 +15,8 @@ import { type Preparation, prepareData } from '../../src/island/node/job-data.ts
 import { PieceFiles } from '../../src/island/node/piece-files.ts';
 import type { DataOffer } from '../../src/protocol/delivery.ts';
 import type { Job } from '../../src/protocol/run-file.ts';
+import { DeliveredShards } from '../../src/run/data/delivered-shards.ts';
+import { sharedJob } from '../../src/run/prepare/shared-job.ts';
 import { type Hosted, hosted, Puppet } from '../coordinator/hosted.ts';
 import { IS_SOAK } from '../soak.ts';
 

@@ -1,8 +1,8 @@
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { EndedRuns } from '../../src/host/ended/ended-runs.ts';
-import { lockRun } from '../../src/host/folder/run-lock.ts';
+import { lockRun } from '../../src/run/folder/run-lock.ts';
+import { EndedRuns } from '../../src/run/views/ended-runs.ts';
 import { newRuns, writeRun } from './api/shown.ts';
 
 it('a run that another process hosts is read now and then, and not whenever a line of it is written', async () => {

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
-import { contractLines } from '../../src/cli/contract-words.ts';
-import { resolveRunFile, writeRunFile } from '../../src/host/folder/run-file.ts';
+import { resolveRunFile, writeRunFile } from '../../src/config/run-file.ts';
 import { innerStepsAt, roundsIn } from '../../src/outer/settings.ts';
 import { ENDLESS_STEPS, stepText } from '../../src/protocol/endless.ts';
+import { contractLines } from '../../src/report/contract-text.ts';
 
 const jobOf = (text: string) => resolveRunFile(`data: a\n${text}`, 'run.yaml', '.');
 

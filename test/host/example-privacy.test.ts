@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
-import { examplePrivacyNotices } from '../../src/host/run/example-privacy.ts';
-import { checkOuter } from '../../src/host/run/outer-checks.ts';
+import { examplePrivacyNotices } from '../../src/config/checks/example-privacy.ts';
+import { checkOuter } from '../../src/config/checks/outer-checks.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 
 const jobOf = (rest: string, inner = '') =>
   resolveJob(parseRunFile(`{ ${rest}, inner: { differentialPrivacy: { epsilon: 4 }${inner} } }`, 'test.yaml'), 'test');

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { type EnergyInterval, readInterval } from '../../src/energy/accounting/index.ts';
-import { cumulative } from '../../src/host/homes/cumulative.ts';
+import { cumulative } from '../../src/run/views/cumulative.ts';
 
 /** A quarter of an hour of a home, as its island writes it. */
 function quarter(startMs: number, computeWh: EnergyInterval['computeWh']): EnergyInterval {

@@ -1,5 +1,5 @@
 import path from 'node:path';
-import type { RunHost } from '../../src/host/run-host.ts';
+import type { RunHost } from '../../src/host/host.ts';
 
 type HostOptions = Parameters<typeof RunHost.open>[0];
 

@@ -14,12 +14,12 @@ import { afterEach, describe, expect, it } from 'vitest';
 import type { RunRecord } from '../../src/coordinator/events.ts';
 import { SqlRunStore } from '../../src/coordinator/store/sql-store.ts';
 import { openSqlite } from '../../src/coordinator/store/sqlite.ts';
-import { readValidation, streamMetrics } from '../../src/host/report/metrics.ts';
-import { Journal, type JournalOptions } from '../../src/host/run/journal.ts';
-import { LogFile, logParts } from '../../src/host/run/log-file.ts';
-import type { LiveRecord } from '../../src/host/run/records.ts';
-import { describeRecord } from '../../src/host/words/describe.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';
+import { describeRecord } from '../../src/report/describe-record.ts';
+import { LogFile, logParts } from '../../src/report/log-file.ts';
+import { readValidation, streamMetrics } from '../../src/report/metrics.ts';
+import type { LiveRecord } from '../../src/report/records.ts';
+import { Journal, type JournalOptions } from '../../src/run/lifecycle/journal.ts';
 
 const folders: string[] = [];
 const newFolder = (): string => {

@@ -6,15 +6,15 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { WebSocketServer } from 'ws';
-import { type Candidate, linkByCode } from '../../src/host/lan/by-code.ts';
-import { joinerBegins, joinerFinishes } from '../../src/host/lan/opaque-messages.ts';
-import { type CodeTried, OpaqueServer } from '../../src/host/lan/opaque-server.ts';
-import { postJson } from '../../src/host/lan/post-json.ts';
-import { unseal } from '../../src/host/lan/sealed.ts';
-import { type Tls, tlsOf } from '../../src/host/network/tls.ts';
 import { CoordinatorSocket } from '../../src/island/coordinator-socket.ts';
 import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
+import { type Candidate, linkByCode } from '../../src/net/lan/join-by-code.ts';
+import { joinerBegins, joinerFinishes } from '../../src/net/lan/opaque-messages.ts';
+import { type CodeTried, OpaqueServer } from '../../src/net/lan/opaque-server.ts';
+import { postJson } from '../../src/net/lan/post-json.ts';
+import { unseal } from '../../src/net/lan/sealed.ts';
 import { type InvitationLink, readLink, writeLink } from '../../src/protocol/invitation.ts';
+import { type Tls, tlsOf } from '../../src/run/network/tls.ts';
 import { type Hosted, hosted, Puppet, RUN } from '../coordinator/hosted.ts';
 
 /** Real coordinators, real sockets, and people in between. */

@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { membersWriter, readMembers } from '../../src/host/folder/members-file.ts';
+import { membersWriter, readMembers } from '../../src/run/folder/members-file.ts';
 
 it('says once that addresses cannot be written, and goes on; once they can, they are there for their owner alone', () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-members-'));

@@ -3,12 +3,12 @@ import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { resolveRunFile } from '../../src/host/folder/run-file.ts';
-import { checkLocalRunMemory } from '../../src/host/run/memory-checks.ts';
-import { openRun } from '../../src/host/run/open-run.ts';
-import { openLearning } from '../../src/host/simulated/open-learning.ts';
+import { checkLocalRunMemory } from '../../src/config/checks/memory-checks.ts';
+import { resolveRunFile } from '../../src/config/run-file.ts';
 import { islandMemoryNeed, minParameterCounts } from '../../src/island/memory-need.ts';
 import { explainAllocationFailure, memoryLimitsOf, requireMemory } from '../../src/ml/engine/machine-memory.ts';
+import { openRun } from '../../src/run/lifecycle/open-run.ts';
+import { openLearning } from '../../src/run/simulated/open-learning.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'memory-checks-'));
 afterAll(() => rmSync(folder, { recursive: true }));

@@ -1,13 +1,13 @@
 import path from 'node:path';
 import { expect, it } from 'vitest';
 import { parse } from 'yaml';
-import { modelCard } from '../../src/host/report/model-card.ts';
-import type { Summary } from '../../src/host/run/records.ts';
-import { hardwareOf } from '../../src/host/run/summarize.ts';
-import { simulatedHomes } from '../../src/host/simulated/simulation.ts';
-import { energySummary } from '../../src/host/words/energy-words.ts';
 import type { ModelConfig } from '../../src/ml/models/model.ts';
 import type { Job } from '../../src/protocol/run-file.ts';
+import { energySummary } from '../../src/report/energy-text.ts';
+import { modelCard } from '../../src/report/model-card.ts';
+import type { Summary } from '../../src/report/records.ts';
+import { simulatedHomes } from '../../src/report/simulation.ts';
+import { hardwareOf } from '../../src/run/lifecycle/summarize.ts';
 
 const MODEL = { architecture: 'mlp', inputs: 4, hidden: [8], outputs: 2 } as unknown as ModelConfig;
 const SUMMARY = {

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
-import { checkContinued, checkOuter } from '../../src/host/run/outer-checks.ts';
+import { checkContinued, checkOuter } from '../../src/config/checks/outer-checks.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 
 const job = (file: object) => resolveJob(parseRunFile(JSON.stringify({ data: 'a', ...file }), 'f'), 'f');
 const sharing = (outer: object) => ({ outer: { shareMomentumEvery: 3, ...outer } });

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
-import { checkContinued, checkOuter, outerNotices } from '../../src/host/run/outer-checks.ts';
+import { checkContinued, checkOuter, outerNotices } from '../../src/config/checks/outer-checks.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { STRATEGY_NAMES } from '../../src/protocol/outer-names.ts';
 
 const job = (outer: string, more = 'stop: { steps: 2000 }') =>

@@ -3,8 +3,8 @@ import { mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync, writeFileSyn
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { permittedFiles } from '../../src/host/folder/permitted-files.ts';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
+import { permittedFiles } from '../../src/config/permitted-files.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { namedData } from '../../src/island/own-data.ts';
 import type { Job } from '../../src/protocol/run-file.ts';
 

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { risenSince } from '../../src/host/report/quality.ts';
+import { risenSince } from '../../src/report/quality.ts';
 
 it('a run that was trained for too long is told so, and no other', () => {
   const at = (after: number | null, lowest: number) =>

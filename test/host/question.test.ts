@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { parseRunFile, resolveJob, writeRunFile } from '../../src/host/folder/run-file.ts';
-import { answerPage } from '../../src/host/question/answer-page.ts';
-import { answerCsv, answerLines } from '../../src/host/question/question-words.ts';
-import type { Answer } from '../../src/privacy/question/answer.ts';
+import { parseRunFile, resolveJob, writeRunFile } from '../../src/config/run-file.ts';
+import type { Answer } from '../../src/privacy/federated-analytics/answer.ts';
 import { readJob } from '../../src/protocol/job.ts';
+import { answerPage } from '../../src/report/answer-page.ts';
+import { answerCsv, answerLines } from '../../src/report/question-text.ts';
 
 const read = (file: string) => resolveJob(parseRunFile(file, 'ages.yaml'), 'ages');
 

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { recoverCosts } from '../../src/host/run/recovered-costs.ts';
+import { recoverCosts } from '../../src/run/lifecycle/recovered-costs.ts';
 
 function folderWith(...records: readonly object[]): string {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-costs-'));

@@ -1,5 +1,5 @@
-import type { RelayOptions } from '../../src/host/relay/relay.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
+import type { RelayOptions } from '../../src/relay/relay.ts';
 
 type Place = Pick<RelayOptions, 'invitation' | 'run' | 'routes' | 'folder'>;
 

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
-import { Region } from '../../src/host/relay/region.ts';
 import { decodeAll } from '../../src/outer/codecs/codec.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';
 import { packWhole } from '../../src/outer/encoded-fragment.ts';
+import { Region } from '../../src/relay/region.ts';
 import { FIRST_UPDATE, FRAGMENT } from '../coordinator/hosted.ts';
 import { settingsFor } from '../coordinator/world.ts';
 

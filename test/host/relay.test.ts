@@ -4,8 +4,7 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, describe, expect, it } from 'vitest';
 import { ThrottledLink } from '../../bench/throttle.ts';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
-import { Relay, type RelayOptions } from '../../src/host/relay/relay.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { decodeAll } from '../../src/outer/codecs/codec.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';
 import { encodeNumbers } from '../../src/outer/codecs/numbers.ts';
@@ -15,6 +14,7 @@ import { decodeFloats, FrameAssembler, type Transfer } from '../../src/protocol/
 import { helloText, newIdentity, type PortableIdentity } from '../../src/protocol/identity.ts';
 import { RELAY_IS_BACK } from '../../src/protocol/relay.ts';
 import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/protocol/versions.ts';
+import { Relay, type RelayOptions } from '../../src/relay/relay.ts';
 import { ADMIN, FRAGMENT, type Hosted, hosted, Puppet, RUN } from '../coordinator/hosted.ts';
 import { relayOptions } from './relay-options.ts';
 

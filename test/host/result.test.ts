@@ -18,13 +18,13 @@ import { join } from '../../src/cli/commands/join.ts';
 import { review } from '../../src/cli/commands/review.ts';
 import { fetchRun, shareRun } from '../../src/cli/commands/share.ts';
 import { routesOf } from '../../src/cli/routes.ts';
-import { type HostRunOptions, hostRun } from '../../src/host/host-run.ts';
-import { readServed } from '../../src/host/network/addresses.ts';
-import type { Summary } from '../../src/host/run/records.ts';
+import { type HostRunOptions, hostRun } from '../../src/host/serve-one.ts';
 import { fetchResult } from '../../src/island/node/fetch-result.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
 import { resultAuthorization, resultSigner } from '../../src/protocol/result.ts';
+import type { Summary } from '../../src/report/records.ts';
+import { readServed } from '../../src/run/network/addresses.ts';
 import { hostOptions } from './host-options.ts';
 import { filesBelow, leaksIn, secretTexts } from './secrets.ts';
 

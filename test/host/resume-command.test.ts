@@ -2,8 +2,8 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { type Hosting, writeHosting } from '../../src/host/folder/hosting-file.ts';
-import { openingCommand, resumeCommand } from '../../src/host/folder/resume-command.ts';
+import { type Hosting, writeHosting } from '../../src/run/folder/hosting-file.ts';
+import { openingCommand, resumeCommand } from '../../src/run/folder/resume-command.ts';
 
 /** The folder of a run, as whoever hosted it left it. */
 function folderOf({ hosting, islands = false }: { hosting?: Hosting; islands?: boolean }): string {

@@ -3,12 +3,12 @@ import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, 
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { createRunFolder } from '../../src/host/folder/run-folder.ts';
-import { lockRun, refuseIfHosted } from '../../src/host/folder/run-lock.ts';
+import { createRunFolder } from '../../src/run/folder/run-folder.ts';
+import { lockRun, refuseIfHosted } from '../../src/run/folder/run-lock.ts';
 
 /** Locks between real processes. */
 
-const SOURCE = path.resolve(import.meta.dirname, '../../src/host/folder');
+const SOURCE = path.resolve(import.meta.dirname, '../../src/run/folder');
 let folder = '';
 const children: ChildProcess[] = [];
 beforeEach(() => {

@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { findSecrets, type SecretName, secretFile } from '../../src/host/folder/run-secrets.ts';
+import { findSecrets, type SecretName, secretFile } from '../../src/run/folder/run-secrets.ts';
 
 /** The text of one of a run's secrets, wherever it is kept. */
 export const readSecret = (folder: string, name: SecretName): string =>

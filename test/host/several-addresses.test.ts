@@ -3,7 +3,7 @@ import { syncBuiltinESMExports } from 'node:module';
 import os, { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { HostPort } from '../../src/host/network/port.ts';
+import { HostPort } from '../../src/run/network/port.ts';
 
 it('a link names each host before the second address of one, however many interfaces it has', async () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-port-'));

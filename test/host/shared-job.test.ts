@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
-import { sharedJob } from '../../src/host/run/shared-job.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { readJob } from '../../src/protocol/job.ts';
+import { sharedJob } from '../../src/run/prepare/shared-job.ts';
 
 const told = (data: unknown, more: object = {}) =>
   sharedJob(resolveJob(parseRunFile(JSON.stringify({ data, ...more }), 'r.yaml'), 'r'));

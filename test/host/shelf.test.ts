@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
-import type { Region } from '../../src/host/relay/region.ts';
-import { Shelf } from '../../src/host/relay/shelf.ts';
 import type { Content, Packed } from '../../src/protocol/frame.ts';
+import { Shelf } from '../../src/relay/payload-cache.ts';
+import type { Region } from '../../src/relay/region.ts';
 
 const merged = (version: number): Packed => {
   const content: Content = { kind: 'merged', fragment: 0, version, runStep: version, form: 'update', codec: 'f32' };

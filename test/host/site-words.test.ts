@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { siteLines } from '../../src/host/words/site-words.ts';
+import { siteLines } from '../../src/report/site-text.ts';
 
 const site = (island: string, before: number | null, after: number, accuracy: number | null = null) => ({
   island,

@@ -2,10 +2,10 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
-import { readSiteFile } from '../../src/cli/site-file.ts';
-import { readHomes } from '../../src/host/folder/homes.ts';
-import { readRunFile } from '../../src/host/folder/run-file.ts';
-import { readSource } from '../../src/host/folder/source-file.ts';
+import { readHomes } from '../../src/config/homes.ts';
+import { readRunFile } from '../../src/config/run-file.ts';
+import { readSource } from '../../src/config/source-file.ts';
+import { readSiteFile } from '../../src/provider/site-file.ts';
 
 const KIND = { code: 'HELIO-1011', what: 'site file', where: 'Write one.' } as const;
 

@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
-import { submittedJob } from '../../src/host/run/submitted-run.ts';
+import { submittedJob } from '../../src/run/lifecycle/submitted-run.ts';
 
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-submitted-'));
 const roots = ['texts', 'models', 'closed'].map((name) => path.join(home, name));

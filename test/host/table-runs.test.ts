@@ -2,20 +2,20 @@ import { mkdtempSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { readingLines } from '../../src/cli/column-words.ts';
+import { resolveRunFile } from '../../src/config/run-file.ts';
 import { offerForReader, requireTableReader } from '../../src/coordinator/server/table-readers.ts';
-import { resolveRunFile } from '../../src/host/folder/run-file.ts';
-import { prepareRun } from '../../src/host/run/prepare-run.ts';
-import { sharedJob } from '../../src/host/run/shared-job.ts';
 import { trainingOf } from '../../src/island/layout.ts';
 import { openRunData } from '../../src/island/node/island-data.ts';
 import { ownNumbers } from '../../src/island/node/question-data.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
 import { questionSchema } from '../../src/protocol/run-file-question.ts';
+import { readingLines } from '../../src/report/column-text.ts';
+import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
+import { sharedJob } from '../../src/run/prepare/shared-job.ts';
+import { seededRandom } from '../../src/util/random.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-table-runs-'));
 function file(name: string, text: string): string {

@@ -10,11 +10,11 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { status } from '../../src/cli/commands/status.ts';
 import { print, printJson, tell } from '../../src/cli/context.ts';
 import { NOTHING_YET, ProgressDisplay } from '../../src/cli/live/progress-display.ts';
-import { reportLines } from '../../src/cli/report-terminal.ts';
-import { writeServed } from '../../src/host/network/addresses.ts';
-import type { Summary } from '../../src/host/run/records.ts';
-import { describeRecord } from '../../src/host/words/describe.ts';
-import { coloured, escaped, json, plain, sanitized } from '../../src/host/words/terminal-text.ts';
+import { describeRecord } from '../../src/report/describe-record.ts';
+import type { Summary } from '../../src/report/records.ts';
+import { reportLines } from '../../src/report/summary-text.ts';
+import { writeServed } from '../../src/run/network/addresses.ts';
+import { coloured, escaped, json, plain, sanitized } from '../../src/util/terminal-text.ts';
 
 let out = '';
 beforeEach(() => {

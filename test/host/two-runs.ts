@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { appendFileSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { RunHost } from '../../src/host/run-host.ts';
+import { RunHost } from '../../src/host/host.ts';
 import { runIsland } from '../../src/island/node/run-island.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { readLink } from '../../src/protocol/invitation.ts';

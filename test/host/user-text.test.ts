@@ -1,7 +1,7 @@
 import { parse } from 'csv-parse/sync';
 import { describe, expect, it } from 'vitest';
-import { csvRow } from '../../src/host/words/csv.ts';
-import { markdownCode, markdownText } from '../../src/host/words/markdown.ts';
+import { csvRow } from '../../src/util/csv.ts';
+import { markdownCode, markdownText } from '../../src/util/markdown.ts';
 
 describe('CSV', () => {
   /** The characters are those of OWASP's page "CSV Injection"; csv-parse reads the row back. */

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { emptyView, fold, leftS, speedOf, stepsDone, type View } from '../../src/host/live/view.ts';
-import type { LiveRecord } from '../../src/host/run/records.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';
+import type { LiveRecord } from '../../src/report/records.ts';
 
 /** What the page and the terminal say of a run's pace. */
 

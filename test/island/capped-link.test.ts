@@ -3,8 +3,8 @@ import type { RunRecord } from '../../src/coordinator/events.ts';
 import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
 import { ReconnectingConnection } from '../../src/island/reconnecting-connection.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
+import { LinkTurns } from '../../src/net/bandwidth-limiter.ts';
 import { ON_WIRE } from '../../src/protocol/link-share.ts';
-import { LinkTurns } from '../../src/turns.ts';
 import { type Hosted, hosted } from '../coordinator/hosted.ts';
 import { fakeHost, fakeTrainer, realExchange } from './fakes.ts';
 

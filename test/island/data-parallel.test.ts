@@ -4,12 +4,12 @@ import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import type { ModelConfig } from '../../src/ml/models/model.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
 import { pack, unpack } from '../../src/outer/fragments.ts';
 import { contributionOf, mergeFragment } from '../../src/outer/merge.ts';
 import { freshFragment } from '../../src/outer/outer-optimizer.ts';
 import { STRATEGIES } from '../../src/outer/settings.ts';
+import { seededRandom } from '../../src/util/random.ts';
 
 const model: ModelConfig = { architecture: 'mlp', inputs: 6, hidden: [10], outputs: 3, task: 'classification' };
 const batch = (island: number, step: number) => {

@@ -5,9 +5,8 @@ import path from 'node:path';
 import { gzipSync } from 'node:zlib';
 import fc from 'fast-check';
 import { afterAll, describe, expect, it, vi } from 'vitest';
-import { writeWhole } from '../../src/files.ts';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
-import { sharedJob } from '../../src/host/run/shared-job.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import type { Batch } from '../../src/data/batches.ts';
 import type { DataSurroundings } from '../../src/island/data-port.ts';
 import { seedOf } from '../../src/island/local-trainer.ts';
 import { trustedFiles } from '../../src/island/node/data-files.ts';
@@ -15,8 +14,9 @@ import { type DataRequest, type IslandData, openIslandData, openRunData } from '
 import { prepareData, tokenizerOf } from '../../src/island/node/job-data.ts';
 import { placeOf } from '../../src/island/node/web-files.ts';
 import { type DataAccess, withOwnData } from '../../src/island/own-data.ts';
-import type { Batch } from '../../src/ml/data/batches.ts';
 import type { Job } from '../../src/protocol/run-file.ts';
+import { sharedJob } from '../../src/run/prepare/shared-job.ts';
+import { writeWhole } from '../../src/util/files.ts';
 
 /** What an island trains on and validates with, from a job and its owner's word to batches. */
 

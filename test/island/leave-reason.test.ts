@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { ERROR_CODES, type ErrorCode, HelioError } from '../../src/errors.ts';
 import { leaveReason } from '../../src/island/leave-reason.ts';
+import { ERROR_CODES, type ErrorCode, HelioError } from '../../src/util/errors.ts';
 
 describe('why an island leaves, as its coordinator is told', () => {
   const private_ = '/home/anna/diary.txt:7 says "dear diary"';

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { received } from '../../src/island/fragment-clock.ts';
 import { fragmentsOf, modelOf, momentumFragmentsOf, personalOf } from '../../src/island/layout.ts';
 import { LocalTrainer } from '../../src/island/local-trainer.ts';

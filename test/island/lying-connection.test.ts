@@ -1,11 +1,11 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it } from 'vitest';
-import { initialState } from '../../src/coordinator/run.ts';
+import { initialState } from '../../src/coordinator/state-machine.ts';
 import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
 import { ReconnectingConnection } from '../../src/island/reconnecting-connection.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { hosted } from '../coordinator/hosted.ts';
 import { LIES, type LieName } from '../coordinator/liars.ts';
 import { settingsFor } from '../coordinator/world.ts';

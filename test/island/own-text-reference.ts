@@ -2,10 +2,10 @@ import { createHash } from 'node:crypto';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { openWhole } from '../../src/ml/data/corpus.ts';
-import { filesOf } from '../../src/ml/data/corpus-files.ts';
-import { tokenize } from '../../src/ml/data/tokenized-text.ts';
-import { loadTokenizer } from '../../src/ml/data/tokenizer.ts';
+import { openWhole } from '../../src/data/corpus.ts';
+import { filesOf } from '../../src/data/corpus-files.ts';
+import { tokenize } from '../../src/data/tokenized-text.ts';
+import { loadTokenizer } from '../../src/data/tokenizer.ts';
 import { filesBeside } from '../../src/ml/models/tokenizer-files.ts';
 
 /** Token ids of an owner's text, which islands in other languages have to find too, by version 1 of the text reader. */

@@ -1,18 +1,18 @@
 import { chacha20 } from '@noble/ciphers/chacha.js';
 import { describe, expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import type { ExampleReader } from '../../src/data/batches.ts';
+import { rowsByNumber, rowsOfSet } from '../../src/data/examples.ts';
 import type { CheckpointPlace } from '../../src/island/island-checkpoint.ts';
 import { PrivateExamples } from '../../src/island/private-examples.ts';
-import type { ExampleReader } from '../../src/ml/data/batches.ts';
-import { rowsByNumber, rowsOfSet } from '../../src/ml/data/examples.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { type ModelConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { readSafetensors } from '../../src/ml/tensor/safetensors.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
 import type { RandomBytes } from '../../src/privacy/differential/grid-noise.ts';
 import { nearlyExactEpsilon } from '../../src/privacy/differential/loss-distribution.ts';
+import { seededRandom } from '../../src/util/random.ts';
 
 const EXAMPLES = 100;
 const STEPS = 150;

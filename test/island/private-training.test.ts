@@ -2,7 +2,7 @@ import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { fragmentsOf, modelOf } from '../../src/island/layout.ts';
 import { LocalTrainer } from '../../src/island/local-trainer.ts';
 import { prepareData, tokenizerOf } from '../../src/island/node/job-data.ts';

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it } from 'vitest';
 import { islandOf } from '../../src/coordinator/roster.ts';
-import { initialState } from '../../src/coordinator/run.ts';
+import { initialState } from '../../src/coordinator/state-machine.ts';
 import type { OwnerRules } from '../../src/island/host.ts';
 import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
 import { ReconnectingConnection } from '../../src/island/reconnecting-connection.ts';

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import type { CoordinatorConnection, Incoming } from '../../src/island/host.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
 import type { IslandExchange } from '../../src/island/trainer-interface.ts';

@@ -1,5 +1,5 @@
 import { beforeAll, describe, expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { modelText } from '../../src/island/model-text.ts';
 import { SecureSite } from '../../src/island/secure-site.ts';
 import { contextOf } from '../../src/privacy/secure-sum/committee.ts';

@@ -1,15 +1,15 @@
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { batchesOf, evaluationBatches } from '../../src/data/batches.ts';
+import { exampleBatchesOf, exampleEvaluationBatches, rowsOfSet } from '../../src/data/examples.ts';
+import { streamOf } from '../../src/data/token-stream.ts';
 import { type DataSizes, modelOf, trainingOf } from '../../src/island/layout.ts';
 import { seedOf } from '../../src/island/local-trainer.ts';
-import { batchesOf, evaluationBatches } from '../../src/ml/data/batches.ts';
-import { exampleBatchesOf, exampleEvaluationBatches, rowsOfSet } from '../../src/ml/data/examples.ts';
-import { streamOf } from '../../src/ml/data/token-stream.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { type ModelConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters, type ParameterSpec } from '../../src/ml/tensor/parameters.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
 import type { Job } from '../../src/protocol/run-file.ts';
+import { seededRandom } from '../../src/util/random.ts';
 
 /** What islands of other engines are compared with: the losses of small runs, on data and from parameters that are a formula. */
 

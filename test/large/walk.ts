@@ -6,14 +6,12 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { placesOf } from '../../src/coordinator/state-pieces.ts';
 import { hashOf } from '../../src/coordinator/store/blobs.ts';
 import { FileBlobs } from '../../src/coordinator/store/file-blobs.ts';
-import { writePieces } from '../../src/files.ts';
-import { type Checkpointed, openCheckpoint, saveCheckpoint } from '../../src/host/run/run-checkpoint.ts';
+import { trainBpe } from '../../src/data/bpe-training.ts';
+import { loadTokenizer } from '../../src/data/tokenizer.ts';
 import { openIslandCheckpoint, saveIslandCheckpoint } from '../../src/island/island-checkpoint.ts';
 import { BaseFiles } from '../../src/island/node/base-file.ts';
 import { checkpointFolder } from '../../src/island/node/checkpoint-folder.ts';
 import { mostBytesOf } from '../../src/island/payload-bounds.ts';
-import { trainBpe } from '../../src/ml/data/bpe-training.ts';
-import { loadTokenizer } from '../../src/ml/data/tokenizer.ts';
 import { encodeGguf } from '../../src/ml/models/gguf.ts';
 import { openWeights, saveWeights } from '../../src/ml/models/hugging-face.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
@@ -26,6 +24,8 @@ import { outputsGraph } from '../../src/ml/training/training-graph.ts';
 import { cutIntoFragments, type Fragment } from '../../src/outer/fragments.ts';
 import { encodeFrames, FrameAssembler, joined, type Packed, type Transfer } from '../../src/protocol/frame.ts';
 import { contentHash } from '../../src/protocol/hash.ts';
+import { type Checkpointed, openCheckpoint, saveCheckpoint } from '../../src/run/checkpoints/run-checkpoint.ts';
+import { writePieces } from '../../src/util/files.ts';
 import { largeModel, makeSparse, requireMark, requireMarks } from './sparse-model.ts';
 
 /**

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { reliabilityOf } from '../../src/market/desk/reputation.ts';
+import { reliabilityOf } from '../../src/market/handlers/reputation.ts';
 import { escrowOf } from '../../src/market/ledger/accounts.ts';
 import { availableMicro } from '../../src/market/ledger/ledger.ts';
 import { BEGIN_S, bidTerms, islandKey, keyOf, OFFER, receiptOf, World } from './world.ts';

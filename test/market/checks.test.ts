@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { chanceAfter, chanceOfCheck, NEWCOMER } from '../../src/market/checks/chance.ts';
-import { reliabilityOf } from '../../src/market/desk/reputation.ts';
+import { reliabilityOf } from '../../src/market/handlers/reputation.ts';
 import { imbalanceOf } from '../../src/market/ledger/ledger.ts';
 import { keyOf, World } from './world.ts';
 

@@ -1,11 +1,10 @@
 import fc from 'fast-check';
 import { expect } from 'vitest';
-import { HelioError } from '../../src/errors.ts';
 import type { Command } from '../../src/market/commands.ts';
-import { coverage } from '../../src/market/desk/coverage.ts';
+import { coverage } from '../../src/market/handlers/coverage.ts';
 import { escrowOf, fundsOf } from '../../src/market/ledger/accounts.ts';
 import { availableMicro, imbalanceOf } from '../../src/market/ledger/ledger.ts';
-import { HEALTH_STATES } from '../../src/market/life/health.ts';
+import { HEALTH_STATES } from '../../src/market/lifecycle/health.ts';
 import {
   bidStanding,
   deploymentStanding,
@@ -17,6 +16,7 @@ import {
 import { owedBy } from '../../src/market/state.ts';
 import type { Table } from '../../src/market/table.ts';
 import { standingSchema } from '../../src/protocol/standing.ts';
+import { HelioError } from '../../src/util/errors.ts';
 import { bidTerms, HOST, islandKey, keyOf, OFFER, receiptOf, WANTS, type World } from './world.ts';
 
 /** One thing that somebody does, or that time does. Numbers pick among what is there. */

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import type { Command } from '../../src/market/commands.ts';
-import { freeIslandsOf } from '../../src/market/desk/ends.ts';
+import { freeIslandsOf } from '../../src/market/handlers/ends.ts';
 import { escrowOf } from '../../src/market/ledger/accounts.ts';
 import { availableMicro, imbalanceOf } from '../../src/market/ledger/ledger.ts';
 import { whoFits } from '../../src/market/matching/screen.ts';

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { missingOf, takenOf } from '../../src/market/desk/ends.ts';
-import { reliabilityOf } from '../../src/market/desk/reputation.ts';
+import { missingOf, takenOf } from '../../src/market/handlers/ends.ts';
+import { reliabilityOf } from '../../src/market/handlers/reputation.ts';
 import { bidsOn } from '../../src/market/matching/bidding.ts';
 import { type Choosable, choose } from '../../src/market/matching/choose.ts';
 import { quoteFor } from '../../src/market/matching/quote.ts';

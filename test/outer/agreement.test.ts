@@ -1,10 +1,10 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { Aggregation } from '../../src/coordinator/aggregation.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { cosineOf, meanCosine, Sample } from '../../src/outer/agreement.ts';
 import type { Fragment } from '../../src/outer/fragments.ts';
 import { freshFragment, outerStep, outerStepAlong } from '../../src/outer/outer-optimizer.ts';
+import { seededRandom } from '../../src/util/random.ts';
 
 const STEP = {
   optimizer: 'nesterov',

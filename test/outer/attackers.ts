@@ -1,8 +1,8 @@
-import { seededRandom } from '../../src/ml/tensor/random.ts';
 import type { Fragment } from '../../src/outer/fragments.ts';
 import { contributionOf, type MergeRule, mergeFragment } from '../../src/outer/merge.ts';
 import { freshFragment } from '../../src/outer/outer-optimizer.ts';
 import { STRATEGIES } from '../../src/outer/settings.ts';
+import { seededRandom } from '../../src/util/random.ts';
 
 /**
  * A small federation that trains a softmax classifier of three Gaussian clouds by local SGD, with some islands that lie. It is

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { sketchDistance, sketchOf } from '../../src/outer/sketch.ts';
 import { fromBase64 } from '../../src/protocol/identity.ts';
+import { seededRandom } from '../../src/util/random.ts';
 
 const random = seededRandom(3);
 const numbers = (length = 10_000): Float32Array => Float32Array.from({ length }, () => random.uniform() - 0.5);

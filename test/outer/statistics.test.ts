@@ -1,6 +1,5 @@
 import { describe, expect, it } from 'vitest';
 import { Aggregation } from '../../src/coordinator/aggregation.ts';
-import { Region } from '../../src/host/relay/region.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';
 import { openFragment, packUpdate, packWhole } from '../../src/outer/encoded-fragment.ts';
 import { cutIntoFragments, fragmentsIn, manifestOf, type TensorLayout } from '../../src/outer/fragments.ts';
@@ -8,6 +7,7 @@ import { type OuterSettings, STRATEGIES } from '../../src/outer/settings.ts';
 import { withStatistics } from '../../src/outer/statistics.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';
 import { faultOf } from '../../src/protocol/manifest.ts';
+import { Region } from '../../src/relay/region.ts';
 
 const tensor = (name: string, elements: number): TensorLayout => ({ name, elements, shape: [elements], role: 'other' });
 const STATISTICS: readonly TensorLayout[] = [

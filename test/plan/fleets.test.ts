@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { scoresOf } from '../../src/plan/choose.ts';
 import { findPlan, groupOf, MEASURED_NUMBERS_PER_S, type Question } from '../../src/plan/index.ts';
+import { seededRandom } from '../../src/util/random.ts';
 
 interface Fleet {
   readonly parameters: number;

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { answerOf, type CategoriesAnswer, type NumbersAnswer } from '../../src/privacy/question/answer.ts';
-import { measuresOf, noiseOf } from '../../src/privacy/question/measures.ts';
-import { tally, type Values, withNoise } from '../../src/privacy/question/tally.ts';
+import { answerOf, type CategoriesAnswer, type NumbersAnswer } from '../../src/privacy/federated-analytics/answer.ts';
+import { measuresOf, noiseOf } from '../../src/privacy/federated-analytics/measures.ts';
+import { tally, type Values, withNoise } from '../../src/privacy/federated-analytics/tally.ts';
 import { type Question, questionSchema } from '../../src/protocol/run-file-question.ts';
 import { random } from './federation.ts';
 

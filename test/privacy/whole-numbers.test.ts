@@ -1,12 +1,12 @@
 import { describe, expect, it } from 'vitest';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { Aggregation } from '../../src/coordinator/aggregation.ts';
-import { parseRunFile, resolveJob } from '../../src/host/folder/run-file.ts';
-import { prepareQuestion } from '../../src/host/question/prepare-question.ts';
 import { FragmentExchange } from '../../src/island/fragment-exchange.ts';
 import type { Mask } from '../../src/privacy/secure-sum/masks.ts';
 import type { SumRule } from '../../src/privacy/secure-sum/sum-rule.ts';
 import { fromPairs, openWhole, packWhole, toPairs } from '../../src/privacy/secure-sum/whole-numbers.ts';
 import type { Asking } from '../../src/protocol/question.ts';
+import { prepareQuestion } from '../../src/run/prepare/prepare-question.ts';
 import { random } from './federation.ts';
 
 const masked = (numbers: readonly number[], masks: readonly Mask[] = []) =>

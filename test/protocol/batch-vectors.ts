@@ -1,4 +1,3 @@
-import { seedOf } from '../../src/island/local-trainer.ts';
 import {
   type Batch,
   batchesOf,
@@ -6,12 +5,13 @@ import {
   documentEvaluationBatches,
   evaluationBatches,
   windowStarts,
-} from '../../src/ml/data/batches.ts';
-import { exampleBatchesOf, rowsOfSet } from '../../src/ml/data/examples.ts';
-import { chapters, permutation } from '../../src/ml/data/permutation.ts';
-import { idOf, isMasked, MASKED, streamOf } from '../../src/ml/data/token-stream.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
+} from '../../src/data/batches.ts';
+import { exampleBatchesOf, rowsOfSet } from '../../src/data/examples.ts';
+import { chapters, permutation } from '../../src/data/permutation.ts';
+import { idOf, isMasked, MASKED, streamOf } from '../../src/data/token-stream.ts';
+import { seedOf } from '../../src/island/local-trainer.ts';
 import type { Job } from '../../src/protocol/run-file.ts';
+import { seededRandom } from '../../src/util/random.ts';
 
 /** In which order an island trains on its data, for islands in another language that want to see the same batches. */
 

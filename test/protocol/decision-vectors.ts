@@ -1,6 +1,6 @@
 import type { FragmentClock } from '../../src/island/fragment-clock.ts';
 import type { IslandEffect, IslandEvent, Merged } from '../../src/island/state.ts';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
+import { seededRandom } from '../../src/util/random.ts';
 import { validJob, worldOf } from '../coordinator/random-worlds.ts';
 
 /**

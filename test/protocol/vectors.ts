@@ -1,7 +1,6 @@
 import { gunzipSync, gzipSync } from 'node:zlib';
-import { cutExamples, cutText } from '../../src/host/data/cut-shard.ts';
-import type { ExampleSet } from '../../src/ml/data/examples.ts';
-import { idOf, isMasked, MASKED, streamOf } from '../../src/ml/data/token-stream.ts';
+import type { ExampleSet } from '../../src/data/examples.ts';
+import { idOf, isMasked, MASKED, streamOf } from '../../src/data/token-stream.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';
 import type { Fragment } from '../../src/outer/fragments.ts';
 import { type CodecName, NUMBER_CODECS } from '../../src/protocol/codec-names.ts';
@@ -17,6 +16,7 @@ import {
 } from '../../src/protocol/invitation.ts';
 import { coordinatorMessageSchema, islandMessageSchema, parseMessage } from '../../src/protocol/messages.ts';
 import { type Receipt, receiptText } from '../../src/protocol/receipts.ts';
+import { cutExamples, cutText } from '../../src/run/data/cut-shard.ts';
 import { batchVectors } from './batch-vectors.ts';
 import { butterfly } from './butterfly-vectors.ts';
 import { decisions } from './decision-vectors.ts';

@@ -5,8 +5,8 @@ import path from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { installDatasetsLibrary } from '../../scripts/datasets-library.mjs';
-import { resolveRunFile } from '../../src/host/folder/run-file.ts';
-import { fetchHubDatasets } from '../../src/host/hub/dataset.ts';
+import { fetchHubDatasets } from '../../src/config/hub/dataset.ts';
+import { resolveRunFile } from '../../src/config/run-file.ts';
 import { trustedFiles } from '../../src/island/node/data-files.ts';
 import { LAYOUTS, pushLayouts, startDatasetHub } from '../host/dataset-hub.ts';
 

@@ -2,9 +2,9 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import type { Summary } from '../../src/host/run/records.ts';
 import { readLink, writeLink } from '../../src/protocol/invitation.ts';
 import { OLDEST_PROTOCOL } from '../../src/protocol/versions.ts';
+import type { Summary } from '../../src/report/records.ts';
 import { CliProcess, tinyRunFile } from '../compat/cli-process.ts';
 import { checkOut, RELEASES, ROOT } from '../compat/releases.ts';
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { surroundingsOf } from '../../src/cli/world-surroundings.ts';
 import { STRATEGIES } from '../../src/outer/settings.ts';
+import { surroundingsOf } from '../../src/run/simulated/world-surroundings.ts';
 import type { WorldOutcome } from '../../src/simulate/world/description.ts';
 import { simulateWorld } from '../../src/simulate/world/world.ts';
 import { parseWorld } from '../../src/simulate/world-file.ts';

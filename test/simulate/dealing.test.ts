@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { type Dealing, deal } from '../../src/simulate/learning/dealing.ts';
+import { type Dealing, deal } from '../../src/simulate/learning/partition.ts';
 
 /** A thousand rows with ten labels, as often each. */
 const ROWS = Uint32Array.from({ length: 1_000 }, (_, i) => i);

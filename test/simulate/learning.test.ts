@@ -2,8 +2,8 @@ import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { openWeights } from '../../src/ml/models/hugging-face.ts';
-import { PACKAGE_FOLDER } from '../../src/package.ts';
 import type { WorldOutcome } from '../../src/simulate/world/description.ts';
+import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { ROOT, run, scratch, tinyRun, trainInOneProcess } from '../e2e/command.ts';
 
 const digits = {

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { seededRandom } from '../../src/ml/tensor/random.ts';
 import { Timeline } from '../../src/simulate/world/timeline.ts';
+import { seededRandom } from '../../src/util/random.ts';
 
 it('lets events happen by their time, and at once in the order in which they were planned', () => {
   const random = seededRandom(3);

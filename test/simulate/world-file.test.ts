@@ -2,8 +2,8 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { describe as describeWorld } from '../../src/cli/commands/simulate.ts';
-import { PACKAGE_FOLDER } from '../../src/package.ts';
 import { parseWorld } from '../../src/simulate/world-file.ts';
+import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { run, scratch } from '../e2e/command.ts';
 
 const WORLDS = path.join(PACKAGE_FOLDER, 'examples/worlds');

@@ -7,7 +7,7 @@ import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { findChromium } from '../../scripts/chromium.mjs';
 import { type OpenDashboard, openDashboard } from '../../scripts/open-dashboard.mjs';
-import type { EndedSummary } from '../../src/host/ended/summary.ts';
+import type { EndedSummary } from '../../src/run/folder/summary-file.ts';
 import { scratch, tinyRun, trainInOneProcess } from '../e2e/command.ts';
 
 /** The dashboard in a browser, with a run that was really trained. */

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import type { IslandView, RunLine } from '../../src/host/api/schema.ts';
+import type { IslandView, RunLine } from '../../src/report/api-schema.ts';
 import { sentenceOfIsland, sentenceOfRuns } from '../../web/src/data/words.ts';
 
 const island = (state: string, reason: string) =>

@@ -1,22 +1,22 @@
 import path from 'node:path';
 import { Aggregation } from '../../../src/coordinator/aggregation.ts';
-import { fragmentsOf } from '../../../src/island/layout.ts';
 import {
   type ExampleSet,
   exampleBatchesOf,
   exampleEvaluationBatches,
   rowsOfSet,
   splitExamples,
-} from '../../../src/ml/data/examples.ts';
-import { readIdx } from '../../../src/ml/data/idx.ts';
+} from '../../../src/data/examples.ts';
+import { readIdx } from '../../../src/data/idx.ts';
+import { fragmentsOf } from '../../../src/island/layout.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { parametersOf } from '../../../src/ml/models/model.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
-import { seededRandom, shuffled } from '../../../src/ml/tensor/random.ts';
 import { Trainer, type TrainerState } from '../../../src/ml/training/trainer.ts';
 import { packWhole } from '../../../src/outer/encoded-fragment.ts';
 import { pack, unpack } from '../../../src/outer/fragments.ts';
 import type { OuterSettings } from '../../../src/outer/settings.ts';
+import { seededRandom, shuffled } from '../../../src/util/random.ts';
 import type { Work } from './rounds.ts';
 
 /** Real training of many clients, each with images of two digits: one trainer takes the place of all, one after the other. */

@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import { print } from '../context.ts';
 
 const SHELLS = ['bash', 'zsh', 'fish', 'powershell'] as const;

@@ -1,15 +1,15 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { createAdaptorServer, type ServerType } from '@hono/node-server';
-import { explainSystemError } from '../../errors.ts';
-import { Grants } from '../../host/access/grants.ts';
 import { hostApi } from '../../host/api/api.ts';
-import { EndedRuns } from '../../host/ended/ended-runs.ts';
-import { listRuns } from '../../host/folder/run-folder.ts';
-import { lastServed } from '../../host/network/addresses.ts';
-import { type HostAddress, hostFolder, readHostAddress } from '../../host/network/host-address.ts';
-import { pagesFolder } from '../../host/pages-folder.ts';
-import { PACKAGE_FOLDER, VERSION } from '../../package.ts';
+import { Grants } from '../../host/auth/grants.ts';
+import { listRuns } from '../../run/folder/run-folder.ts';
+import { lastServed } from '../../run/network/addresses.ts';
+import { type HostAddress, hostFolder, readHostAddress } from '../../run/network/host-address.ts';
+import { EndedRuns } from '../../run/views/ended-runs.ts';
+import { pagesFolder } from '../../run/views/pages-folder.ts';
+import { explainSystemError } from '../../util/errors.ts';
+import { PACKAGE_FOLDER, VERSION } from '../../util/package.ts';
 import { type CommandContext, print, stopSignal, tell, untilAborted } from '../context.ts';
 import { pageOf, showsRuns } from '../host-client.ts';
 

@@ -1,5 +1,5 @@
 import { writeFileSync } from 'node:fs';
-import { explainSystemError, HelioError } from '../../errors.ts';
+import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { type CommandContext, printJson, tell } from '../context.ts';
 import { akashSdl } from '../deploy/akash.ts';
 import { hostScript, slurmScript, stateFolder } from '../deploy/host.ts';

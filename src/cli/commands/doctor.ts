@@ -1,13 +1,14 @@
 import { accessSync, constants, existsSync, statfsSync, statSync } from 'node:fs';
 import { arch, availableParallelism, cpus, freemem, platform, totalmem } from 'node:os';
 import path from 'node:path';
-import { bytes, integer } from '../../host/words/format.ts';
 import { siteFolder } from '../../island/node/state-folder.ts';
 import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
 import { nodeProviders } from '../../ml/engine/node-runtime.ts';
-import { VERSION } from '../../package.ts';
-import { measureMachine } from '../benchmark.ts';
-import { type CommandContext, ENTRY, print, printJson } from '../context.ts';
+import { measureMachine } from '../../run/estimate/benchmark.ts';
+import { ENTRY } from '../../util/cli-entry.ts';
+import { bytes, integer } from '../../util/format.ts';
+import { VERSION } from '../../util/package.ts';
+import { type CommandContext, print, printJson } from '../context.ts';
 import { energyFindings } from '../energy-findings.ts';
 import type { Finding } from '../finding.ts';
 import { linkFinding } from '../link-finding.ts';

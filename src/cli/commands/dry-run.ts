@@ -1,14 +1,14 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { availableParallelism, tmpdir } from 'node:os';
 import path from 'node:path';
-import { HelioError } from '../../errors.ts';
-import { makeFolder, writeWhole } from '../../files.ts';
-import { bytes, count } from '../../host/words/format.ts';
-import { json, sanitized } from '../../host/words/terminal-text.ts';
 import { type FirstRound, trainFirstRound } from '../../island/node/dry-run.ts';
 import { readModel } from '../../island/node/read-terms.ts';
 import { writeSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import { isQuestion } from '../../protocol/question.ts';
+import { HelioError } from '../../util/errors.ts';
+import { makeFolder, writeWhole } from '../../util/files.ts';
+import { bytes, count } from '../../util/format.ts';
+import { json, sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson, stopSignal } from '../context.ts';
 import { type AtRun, introduced, reaching } from '../introduced.ts';
 

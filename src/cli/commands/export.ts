@@ -1,21 +1,7 @@
 import { copyFileSync, existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
-import { HelioError } from '../../errors.ts';
-import { makeFolder, writePieces } from '../../files.ts';
-import { findModel } from '../../host/folder/find-model.ts';
-import { isOfModel } from '../../host/folder/model-files.ts';
-import { keptJobOf } from '../../host/folder/run-file.ts';
-import { findRun, readJson } from '../../host/folder/run-folder.ts';
-import { hubNameOf, placeOfModel } from '../../host/hub-model.ts';
-import {
-  asUsed,
-  isExternalRun,
-  openLanguageModel,
-  requireOwnModel,
-  requireWeights,
-  type TrainedLanguageModel,
-  whyPartial,
-} from '../../host/run/trained-model.ts';
+import { hubNameOf, placeOfModel } from '../../config/hub/model.ts';
+import { keptJobOf } from '../../config/run-file.ts';
 import { loadAdapter, saveAdapter } from '../../ml/models/adapter.ts';
 import { encodeGguf, type GgufType } from '../../ml/models/gguf.ts';
 import { ggufDifferences } from '../../ml/models/gguf-tokenizer.ts';
@@ -25,6 +11,20 @@ import { saveOnnx } from '../../ml/models/onnx-file.ts';
 import { saveTokenizer, tokenIdsOf } from '../../ml/models/tokenizer-files.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { outputsGraph } from '../../ml/training/training-graph.ts';
+import {
+  asUsed,
+  isExternalRun,
+  openLanguageModel,
+  requireOwnModel,
+  requireWeights,
+  type TrainedLanguageModel,
+  whyPartial,
+} from '../../run/checkpoints/trained-model.ts';
+import { findModel } from '../../run/folder/find-model.ts';
+import { isOfModel } from '../../run/folder/model-files.ts';
+import { findRun, readJson } from '../../run/folder/run-folder.ts';
+import { HelioError } from '../../util/errors.ts';
+import { makeFolder, writePieces } from '../../util/files.ts';
 import type { EXPORT_FORMATS } from '../choices.ts';
 import { type CommandContext, print, printJson, tell } from '../context.ts';
 

@@ -1,9 +1,9 @@
 import { existsSync, lstatSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { HelioError } from '../../errors.ts';
-import { resolveRunFile } from '../../host/folder/run-file.ts';
-import { prepareRun } from '../../host/run/prepare-run.ts';
-import { bytes, count } from '../../host/words/format.ts';
+import { resolveRunFile } from '../../config/run-file.ts';
+import { prepareRun } from '../../run/prepare/prepare-run.ts';
+import { HelioError } from '../../util/errors.ts';
+import { bytes, count } from '../../util/format.ts';
 import type { DataKind } from '../choices.ts';
 import { type CommandContext, print, printJson } from '../context.ts';
 import { type DataSet, type FoundData, findData } from '../init/find-data.ts';

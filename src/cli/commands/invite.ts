@@ -1,13 +1,13 @@
 import path from 'node:path';
-import { HelioError } from '../../errors.ts';
-import { type Issued, issuedIn, noteIssued } from '../../host/folder/invitations-file.ts';
-import { openingCommand } from '../../host/folder/resume-command.ts';
-import { findRun, readJson } from '../../host/folder/run-folder.ts';
-import { runKeyOf } from '../../host/folder/run-key.ts';
-import { inviteTo, isOnlyHere, newInvitationId, readServed } from '../../host/network/addresses.ts';
-import type { Summary } from '../../host/run/records.ts';
-import { integer } from '../../host/words/format.ts';
 import { claimedInvitation, readLink } from '../../protocol/invitation.ts';
+import type { Summary } from '../../report/records.ts';
+import { type Issued, issuedIn, noteIssued } from '../../run/folder/invitations-file.ts';
+import { openingCommand } from '../../run/folder/resume-command.ts';
+import { findRun, readJson } from '../../run/folder/run-folder.ts';
+import { runKeyOf } from '../../run/folder/run-key.ts';
+import { inviteTo, isOnlyHere, newInvitationId, readServed } from '../../run/network/addresses.ts';
+import { HelioError } from '../../util/errors.ts';
+import { integer } from '../../util/format.ts';
 import { type CommandContext, print, printJson, tell } from '../context.ts';
 import { askCoordinator, askOtherHost } from '../host-client.ts';
 

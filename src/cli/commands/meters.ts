@@ -1,3 +1,4 @@
+import { sunPosition } from '../../energy/sun/index.ts';
 import {
   MACHINE,
   type Outcome,
@@ -6,12 +7,11 @@ import {
   readTemplate,
   type Settings,
   templateNames,
-} from '../../energy/meters/index.ts';
-import { readSecretFile, withAbsoluteSecretPath } from '../../energy/meters/secret-file.ts';
-import { type Finding, sanityFindings } from '../../energy/site/sanity.ts';
-import { sunPosition } from '../../energy/sun/index.ts';
-import { HelioError } from '../../errors.ts';
-import { sanitized } from '../../host/words/terminal-text.ts';
+} from '../../meters/index.ts';
+import { type Finding, sanityFindings } from '../../meters/sanity.ts';
+import { readSecretFile, withAbsoluteSecretPath } from '../../meters/secret-file.ts';
+import { HelioError } from '../../util/errors.ts';
+import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, colorful, print, printJson } from '../context.ts';
 
 export interface CheckOptions {

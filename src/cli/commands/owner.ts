@@ -1,9 +1,9 @@
 import type { Override } from '../../energy/policy/index.ts';
-import { HelioError } from '../../errors.ts';
-import { writeOverride } from '../../island/node/owner/control-file.ts';
 import { siteFolder } from '../../island/node/state-folder.ts';
+import { writeOverride } from '../../provider/node/control-file.ts';
+import { HelioError } from '../../util/errors.ts';
+import { nextTime } from '../../util/time-of-day.ts';
 import { type CommandContext, print, printJson } from '../context.ts';
-import { nextTime } from '../time-of-day.ts';
 
 export interface OwnerOptions {
   /** Seconds. */

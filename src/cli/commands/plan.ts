@@ -1,7 +1,6 @@
 import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { HelioError } from '../../errors.ts';
-import { readSource } from '../../host/folder/source-file.ts';
+import { readSource } from '../../config/source-file.ts';
 import { configReader } from '../../ml/models/config-reader.ts';
 import { isLanguage, parametersOf, readModelConfig } from '../../ml/models/model.ts';
 import {
@@ -17,9 +16,10 @@ import {
   parseIslands,
   type Question,
 } from '../../plan/index.ts';
+import { answerLines, FITTED_RANGE, lossWarning } from '../../report/plan-text.ts';
+import { HelioError } from '../../util/errors.ts';
 import { AMOUNT, amount } from '../arguments.ts';
 import { type CommandContext, print, printJson, tell } from '../context.ts';
-import { answerLines, FITTED_RANGE, lossWarning } from '../plan-answer.ts';
 
 export interface PlanOptions {
   /** A number, or a file. */

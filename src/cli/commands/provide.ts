@@ -3,15 +3,19 @@ import { chmodSync, copyFileSync, existsSync, readFileSync, rmSync } from 'node:
 import path from 'node:path';
 import { parseSite } from '../../energy/site/site-file.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
-import { HelioError } from '../../errors.ts';
-import { makeFolder, writeWhole } from '../../files.ts';
-import { count } from '../../host/words/format.ts';
-import { sanitized } from '../../host/words/terminal-text.ts';
-import { changeMode } from '../../island/node/owner/site-mode.ts';
-import { readStanding } from '../../island/node/owner/standing-file.ts';
 import { siteFolder, stateFolder } from '../../island/node/state-folder.ts';
 import { readLink } from '../../protocol/invitation.ts';
-import { type CommandContext, colorful, ENTRY, print, printJson, tell } from '../context.ts';
+import { changeMode } from '../../provider/node/site-mode.ts';
+import { readStanding } from '../../provider/node/standing-file.ts';
+import { type Service, serviceFor } from '../../provider/service.ts';
+import { readSiteFile } from '../../provider/site-file.ts';
+import { lockSite } from '../../provider/site-lock.ts';
+import { ENTRY } from '../../util/cli-entry.ts';
+import { HelioError } from '../../util/errors.ts';
+import { makeFolder, writeWhole } from '../../util/files.ts';
+import { count } from '../../util/format.ts';
+import { sanitized } from '../../util/terminal-text.ts';
+import { type CommandContext, colorful, print, printJson, tell } from '../context.ts';
 import { pricesOf } from '../market/prices.ts';
 import { offerWords, type ProvideOnMarket, provideOnMarket } from '../market/provide.ts';
 import { checkMeters, homeAssistantLocation, probeMeters } from '../provide/check-meters.ts';
@@ -22,11 +26,8 @@ import { parseMode } from '../provide/parse-mode.ts';
 import { longitudeWarning } from '../provide/place.ts';
 import { previewOf } from '../provide/preview.ts';
 import { askAll, type Flags } from '../provide/questions.ts';
-import { type Service, serviceFor } from '../provide/service.ts';
 import { siteText } from '../provide/site-text.ts';
 import { openTerminal } from '../provide/terminal.ts';
-import { readSiteFile } from '../site-file.ts';
-import { lockSite } from '../site-lock.ts';
 
 export interface ProvideOptions extends Flags, MeterOptions, ProvideOnMarket {
   readonly yes?: boolean;

@@ -1,13 +1,13 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { HelioError } from '../../errors.ts';
-import { RECEIPTS_FILE, type ReceiptOfFile, readReceipts } from '../../host/archive/receipt-lines.ts';
-import { keptJobOf } from '../../host/folder/run-file.ts';
-import { findRun } from '../../host/folder/run-folder.ts';
-import { count, integer } from '../../host/words/format.ts';
-import { sanitized } from '../../host/words/terminal-text.ts';
+import { keptJobOf } from '../../config/run-file.ts';
 import { unitOf } from '../../protocol/job.ts';
 import { isGenuine } from '../../protocol/receipts.ts';
+import { RECEIPTS_FILE, type ReceiptOfFile, readReceipts } from '../../report/receipt-lines.ts';
+import { findRun } from '../../run/folder/run-folder.ts';
+import { HelioError } from '../../util/errors.ts';
+import { count, integer } from '../../util/format.ts';
+import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson, tell } from '../context.ts';
 import { receiptsOf } from '../run-receipts.ts';
 

@@ -1,7 +1,5 @@
 import path from 'node:path';
-import { writeWhole } from '../../files.ts';
-import { count } from '../../host/words/format.ts';
-import { sanitized } from '../../host/words/terminal-text.ts';
+import { type ColumnReport, reportTable } from '../../data/column-report.ts';
 import type { Contract } from '../../island/contract.ts';
 import { answeredIn, answeredWords, readAnswered } from '../../island/node/answered-file.ts';
 import type { Preparation } from '../../island/node/job-data.ts';
@@ -10,13 +8,15 @@ import { type Offer, readTerms } from '../../island/node/read-terms.ts';
 import { openOwnExamples } from '../../island/node/run-data.ts';
 import { stateFolder } from '../../island/node/state-folder.ts';
 import { withOwnData } from '../../island/own-data.ts';
-import { type ColumnReport, reportTable } from '../../ml/data/column-report.ts';
 import { type Asking, isQuestion } from '../../protocol/question.ts';
-import { columnLines } from '../column-words.ts';
+import { columnLines } from '../../report/column-text.ts';
+import { contractLines } from '../../report/contract-text.ts';
+import { numberLines } from '../../report/question-terms.ts';
+import { writeWhole } from '../../util/files.ts';
+import { count } from '../../util/format.ts';
+import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson, stopSignal } from '../context.ts';
-import { contractLines } from '../contract-words.ts';
 import { type AtRun, introduced, reaching } from '../introduced.ts';
-import { numberLines } from '../question-terms.ts';
 
 export interface ReviewOptions extends AtRun {
   readonly data?: readonly string[];

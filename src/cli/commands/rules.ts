@@ -1,10 +1,10 @@
 import { createInterface } from 'node:readline';
 import { z } from 'zod';
-import { HelioError } from '../../errors.ts';
 import { gridPlanSchema } from '../../protocol/forecast.ts';
 import { standingSchema } from '../../protocol/standing.ts';
+import { type OpenHome, openHomeOf } from '../../provider/home.ts';
+import { HelioError } from '../../util/errors.ts';
 import { type CommandContext, stopSignal } from '../context.ts';
-import { type OpenHome, openHomeOf } from '../home.ts';
 
 /**
  * What an island that is no Node process says of itself, one JSON object a line:

@@ -1,9 +1,9 @@
-import { HelioError } from '../../errors.ts';
-import { findRun } from '../../host/folder/run-folder.ts';
-import { runPublicKeyOf } from '../../host/folder/run-key.ts';
-import { isHosted, lockFolder } from '../../host/folder/run-lock.ts';
-import { findSecrets, missingSecrets, secretsInFolder, separateSecrets } from '../../host/folder/run-secrets.ts';
-import { separateStoreCredentials } from '../../host/folder/stores.ts';
+import { findRun } from '../../run/folder/run-folder.ts';
+import { runPublicKeyOf } from '../../run/folder/run-key.ts';
+import { isHosted, lockFolder } from '../../run/folder/run-lock.ts';
+import { findSecrets, missingSecrets, secretsInFolder, separateSecrets } from '../../run/folder/run-secrets.ts';
+import { separateStoreCredentials } from '../../run/folder/stores.ts';
+import { HelioError } from '../../util/errors.ts';
 import { type CommandContext, print, printJson, tell } from '../context.ts';
 
 /** Prints the folder that holds a run's secrets, after moving them out of a run folder of an older version. */

@@ -1,9 +1,9 @@
 import path from 'node:path';
-import { HelioError } from '../../errors.ts';
-import type { RunLine } from '../../host/api/schema.ts';
-import { readSource } from '../../host/folder/source-file.ts';
-import { sanitized } from '../../host/words/terminal-text.ts';
+import { readSource } from '../../config/source-file.ts';
 import { stepText } from '../../protocol/endless.ts';
+import type { RunLine } from '../../report/api-schema.ts';
+import { HelioError } from '../../util/errors.ts';
+import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson, tell } from '../context.ts';
 import { askHost } from '../host-client.ts';
 

@@ -1,9 +1,9 @@
 import path from 'node:path';
-import { latestRun, listRuns, readJson } from '../../host/folder/run-folder.ts';
-import type { Summary } from '../../host/run/records.ts';
-import { simulationOf } from '../../host/simulated/folder-simulation.ts';
-import { bytes, duration } from '../../host/words/format.ts';
-import { sanitized } from '../../host/words/terminal-text.ts';
+import type { Summary } from '../../report/records.ts';
+import { simulationOf } from '../../run/folder/folder-simulation.ts';
+import { latestRun, listRuns, readJson } from '../../run/folder/run-folder.ts';
+import { bytes, duration } from '../../util/format.ts';
+import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson } from '../context.ts';
 
 /** Lists the runs of this folder. */

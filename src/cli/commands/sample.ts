@@ -1,15 +1,15 @@
 import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
-import { findModel } from '../../host/folder/find-model.ts';
-import { keptJobOf } from '../../host/folder/run-file.ts';
-import { openLanguageModel, type TrainedLanguageModel } from '../../host/run/trained-model.ts';
-import { plain } from '../../host/words/terminal-text.ts';
+import { keptJobOf } from '../../config/run-file.ts';
 import { requireMemory } from '../../ml/engine/machine-memory.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
 import { parametersOf } from '../../ml/models/model.ts';
 import { countParameters } from '../../ml/tensor/parameters.ts';
 import { Generator, generateText, promptIds, withRoomFor } from '../../ml/training/generate.ts';
+import { openLanguageModel, type TrainedLanguageModel } from '../../run/checkpoints/trained-model.ts';
+import { findModel } from '../../run/folder/find-model.ts';
+import { plain } from '../../util/terminal-text.ts';
 import { type CommandContext, printJson, tell } from '../context.ts';
 
 export interface SampleCommandOptions {

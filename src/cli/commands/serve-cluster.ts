@@ -1,4 +1,4 @@
-import { Cluster } from '../../host/cluster/cluster.ts';
+import { Cluster } from '../../host/failover/cluster.ts';
 import { type CommandContext, tell } from '../context.ts';
 
 /** What `serve` is told of the stores that hosts share. */

@@ -1,23 +1,26 @@
 import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import { HelioError } from '../../errors.ts';
-import { resumeCommand } from '../../host/folder/resume-command.ts';
-import { readRunFile } from '../../host/folder/run-file.ts';
-import { findRun, readJson } from '../../host/folder/run-folder.ts';
-import { hostRun } from '../../host/host-run.ts';
-import { marketFolder } from '../../host/market/market-host.ts';
-import { isLoopback, lastServed, type Served } from '../../host/network/addresses.ts';
-import { hostFolder, readHostAddress, writeHostAddress } from '../../host/network/host-address.ts';
-import type { TlsOptions } from '../../host/network/tls.ts';
-import type { RunOrigin } from '../../host/run/open-run.ts';
-import type { ServeLine, Summary } from '../../host/run/records.ts';
-import { RunHost } from '../../host/run-host.ts';
-import { describeCode, describeRecord } from '../../host/words/describe.ts';
-import { count, integer, severalOf } from '../../host/words/format.ts';
-import { json } from '../../host/words/terminal-text.ts';
+import { readRunFile } from '../../config/run-file.ts';
+import { RunHost } from '../../host/host.ts';
+import { hostRun } from '../../host/serve-one.ts';
 import { siteFolder } from '../../island/node/state-folder.ts';
-import { LinkTurns } from '../../turns.ts';
+import { marketFolder } from '../../market/server/market-host.ts';
+import { isLoopback } from '../../net/address.ts';
+import { LinkTurns } from '../../net/bandwidth-limiter.ts';
+import { describeCode, describeRecord } from '../../report/describe-record.ts';
+import { jsonLog } from '../../report/json-log.ts';
+import type { ServeLine, Summary } from '../../report/records.ts';
+import { reportLines } from '../../report/summary-text.ts';
+import { resumeCommand } from '../../run/folder/resume-command.ts';
+import { findRun, readJson } from '../../run/folder/run-folder.ts';
+import type { RunOrigin } from '../../run/lifecycle/open-run.ts';
+import { lastServed, type Served } from '../../run/network/addresses.ts';
+import { hostFolder, readHostAddress, writeHostAddress } from '../../run/network/host-address.ts';
+import type { TlsOptions } from '../../run/network/tls.ts';
+import { HelioError } from '../../util/errors.ts';
+import { count, integer, severalOf } from '../../util/format.ts';
+import { json } from '../../util/terminal-text.ts';
 import {
   type CommandContext,
   colorful,
@@ -29,9 +32,7 @@ import {
   untilAborted,
 } from '../context.ts';
 import { exitStatusOf } from '../exit-status.ts';
-import { jsonLog } from '../json-log.ts';
 import { NOTHING_YET, ProgressDisplay } from '../live/progress-display.ts';
-import { reportLines } from '../report-terminal.ts';
 import { joinCluster, type SharedStores } from './serve-cluster.ts';
 import { standBy } from './stand-by.ts';
 import { describeJoinRequest } from './status.ts';

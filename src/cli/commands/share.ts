@@ -1,17 +1,17 @@
 import { constants, copyFileSync, existsSync, readdirSync, realpathSync, renameSync, rmSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { explainSystemError, HelioError } from '../../errors.ts';
-import { makeFolder, writeWhole } from '../../files.ts';
-import { keptIdentity } from '../../host/folder/identity-file.ts';
-import { keptJobOf } from '../../host/folder/run-file.ts';
-import { findRun, readJson } from '../../host/folder/run-folder.ts';
-import { nameIn } from '../../host/folder/run-identity.ts';
-import { refuseIfHosted } from '../../host/folder/run-lock.ts';
-import { resultFiles, usageOf } from '../../host/result/result-files.ts';
+import { keptIdentity } from '../../config/identity-file.ts';
+import { keptJobOf } from '../../config/run-file.ts';
+import type { TableLayout } from '../../data/table.ts';
 import { fetchResult } from '../../island/node/fetch-result.ts';
 import { stateFolder } from '../../island/node/state-folder.ts';
-import type { TableLayout } from '../../ml/data/table.ts';
 import { readLink, runInvitedTo } from '../../protocol/invitation.ts';
+import { findRun, readJson } from '../../run/folder/run-folder.ts';
+import { nameIn } from '../../run/folder/run-identity.ts';
+import { refuseIfHosted } from '../../run/folder/run-lock.ts';
+import { resultFiles, usageOf } from '../../run/result/result-files.ts';
+import { explainSystemError, HelioError } from '../../util/errors.ts';
+import { makeFolder, writeWhole } from '../../util/files.ts';
 import { type CommandContext, print, printJson, stopSignal } from '../context.ts';
 import { routesOf } from '../routes.ts';
 

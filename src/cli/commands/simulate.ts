@@ -1,26 +1,26 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { parseDocument } from 'yaml';
-import { HelioError } from '../../errors.ts';
-import { parseRunFile, resolveJob } from '../../host/folder/run-file.ts';
-import { readSource } from '../../host/folder/source-file.ts';
-import { byProduct } from '../../host/report/by-product.ts';
-import { writeReport } from '../../host/report/write-report.ts';
-import { checkOuter } from '../../host/run/outer-checks.ts';
-import { SIMULATED_WORLD } from '../../host/simulated/simulation.ts';
-import { WorldFolder } from '../../host/simulated/world-folder.ts';
-import { bytes, duration, integer, percent, roughly } from '../../host/words/format.ts';
+import { checkOuter } from '../../config/checks/outer-checks.ts';
+import { parseRunFile, resolveJob } from '../../config/run-file.ts';
+import { readSource } from '../../config/source-file.ts';
 import { wantedOf } from '../../outer/sampling.ts';
 import { effectiveTokens } from '../../plan/index.ts';
 import type { Job } from '../../protocol/run-file.ts';
+import { SIMULATED_WORLD } from '../../report/simulation.ts';
+import { worldLines } from '../../report/world-report.ts';
+import { WorldFolder } from '../../run/simulated/world-folder.ts';
+import { surroundingsOf } from '../../run/simulated/world-surroundings.ts';
+import { writeReport } from '../../run/views/write-report.ts';
 import { parseSpeed } from '../../simulate/site-clock.ts';
 import type { WorldDescription, WorldOutcome } from '../../simulate/world/description.ts';
 import { type Attending, simulateWorld, type Way } from '../../simulate/world/world.ts';
 import { type LearningWorld, membersOf, parseWorld, type WorldFile, worldOf } from '../../simulate/world-file.ts';
+import { HelioError } from '../../util/errors.ts';
+import { bytes, duration, integer, percent, roughly } from '../../util/format.ts';
+import { byProduct } from '../../util/optional-output.ts';
 import { type CommandContext, print, printJson, tell } from '../context.ts';
 import { paced } from '../world-pace.ts';
-import { worldLines } from '../world-report.ts';
-import { surroundingsOf } from '../world-surroundings.ts';
 
 export interface SimulateOptions {
   readonly out?: string;

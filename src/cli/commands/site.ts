@@ -1,17 +1,17 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { explainSystemError, HelioError } from '../../errors.ts';
-import { writeWhole } from '../../files.ts';
-import { keptIdentity } from '../../host/folder/identity-file.ts';
-import { csvRow } from '../../host/words/csv.ts';
-import { bytes, count } from '../../host/words/format.ts';
-import { json, sanitized } from '../../host/words/terminal-text.ts';
+import { keptIdentity } from '../../config/identity-file.ts';
 import { type Contract, contractSchema, contractText } from '../../island/contract.ts';
 import { type AuditEntry, readAudit } from '../../island/node/audit-file.ts';
 import { stateFolder } from '../../island/node/state-folder.ts';
-import { auditHtml } from '../audit-html.ts';
+import { auditHtml } from '../../report/audit-html.ts';
+import { contractLines } from '../../report/contract-text.ts';
+import { csvRow } from '../../util/csv.ts';
+import { explainSystemError, HelioError } from '../../util/errors.ts';
+import { writeWhole } from '../../util/files.ts';
+import { bytes, count } from '../../util/format.ts';
+import { json, sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson } from '../context.ts';
-import { contractLines } from '../contract-words.ts';
 
 /** Signs a contract with this site's key: `join --contract` takes part in that run alone. */
 export async function approve(

@@ -1,11 +1,11 @@
 import path from 'node:path';
 import { setTimeout as wait } from 'node:timers/promises';
-import type { Cluster } from '../../host/cluster/cluster.ts';
-import { standByRun } from '../../host/cluster/stand-by.ts';
-import { readRunFile } from '../../host/folder/run-file.ts';
-import { findRun } from '../../host/folder/run-folder.ts';
-import { isHosted } from '../../host/folder/run-lock.ts';
-import type { RunOrigin } from '../../host/run/open-run.ts';
+import { readRunFile } from '../../config/run-file.ts';
+import type { Cluster } from '../../host/failover/cluster.ts';
+import { standByRun } from '../../host/failover/standby.ts';
+import { findRun } from '../../run/folder/run-folder.ts';
+import { isHosted } from '../../run/folder/run-lock.ts';
+import type { RunOrigin } from '../../run/lifecycle/open-run.ts';
 import { type CommandContext, tell } from '../context.ts';
 import { joinCluster, type SharedStores } from './serve-cluster.ts';
 

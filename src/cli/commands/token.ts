@@ -1,7 +1,7 @@
-import { HelioError } from '../../errors.ts';
-import { type Grant, Grants, MAX_NAME_CHARS } from '../../host/access/grants.ts';
-import type { Role } from '../../host/api/schema.ts';
-import { sanitized } from '../../host/words/terminal-text.ts';
+import { type Grant, Grants, MAX_NAME_CHARS } from '../../host/auth/grants.ts';
+import type { Role } from '../../report/api-schema.ts';
+import { HelioError } from '../../util/errors.ts';
+import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson, tell } from '../context.ts';
 
 export interface TokenOptions {

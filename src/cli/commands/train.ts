@@ -1,28 +1,28 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { HelioError } from '../../errors.ts';
-import { readRunFile } from '../../host/folder/run-file.ts';
-import { findRun } from '../../host/folder/run-folder.ts';
-import { checkLocalRunMemory } from '../../host/run/memory-checks.ts';
-import { count, duration, integer } from '../../host/words/format.ts';
+import { checkLocalRunMemory } from '../../config/checks/memory-checks.ts';
+import { readRunFile } from '../../config/run-file.ts';
 import { requireProvider } from '../../ml/engine/node-runtime.ts';
 import type { Provider } from '../../ml/engine/session.ts';
 import { isExternal } from '../../protocol/external.ts';
 import { isQuestion } from '../../protocol/question.ts';
+import { reportLines } from '../../report/summary-text.ts';
+import { findRun } from '../../run/folder/run-folder.ts';
+import { type LocalRun, runLocally } from '../../run/local/local-run.ts';
+import { HelioError } from '../../util/errors.ts';
+import { count, duration, integer } from '../../util/format.ts';
 import { type CommandContext, colorful, print, printJson, stopSignal, tell } from '../context.ts';
 import { exitStatusOf, leftPaused } from '../exit-status.ts';
 import { late } from '../late.ts';
 import { NOTHING_YET, ProgressDisplay } from '../live/progress-display.ts';
 import { withStages } from '../live/stages.ts';
-import { type LocalRun, runLocally } from '../local-run.ts';
 import type { OnMarket } from '../market/train.ts';
 import { findPython } from '../own-python.ts';
-import { reportLines } from '../report-terminal.ts';
 
 // Most runs need none of these.
 const { trainOnMarket } = late(() => import('../market/train.ts'));
 const { livingHomes } = late(() => import('../living-homes.ts'));
-const { planLines, planRun } = late(() => import('../plan.ts'));
+const { planLines, planRun } = late(() => import('../../run/estimate/dry-run.ts'));
 
 export interface TrainOptions extends Omit<OnMarket, 'islands' | 'resume'> {
   /** Whose islands train it; this machine's when left out. */

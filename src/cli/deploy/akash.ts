@@ -1,7 +1,7 @@
 import { stringify } from 'yaml';
-import { HelioError } from '../../errors.ts';
 import { MICRO } from '../../market/ledger/money.ts';
 import { BLOCKS_AN_HOUR, uactOfHour } from '../../market/sdl.ts';
+import { HelioError } from '../../util/errors.ts';
 import { type DeployedIsland, identity, torchrun } from './island.ts';
 import { forKubelet } from './kubernetes.ts';
 

@@ -1,8 +1,8 @@
 /** Searches a folder for training data, and groups the files into data sets that one run can read. */
 import { type Dirent, existsSync, readdirSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { HelioError } from '../../errors.ts';
-import { editDistance } from '../../yaml-document.ts';
+import { editDistance } from '../../formats/yaml-document.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { DataKind } from '../choices.ts';
 import { findImageFolder } from './image-folder.ts';
 import { type FileContent, inspectFile } from './inspect-file.ts';

@@ -1,7 +1,7 @@
 /** Finds class folders among the image files of a project. */
 import { statSync } from 'node:fs';
 import path from 'node:path';
-import { isSplitName } from '../../ml/data/images/listing.ts';
+import { isSplitName } from '../../data/images/listing.ts';
 
 export interface FoundImages {
   readonly folder: string;

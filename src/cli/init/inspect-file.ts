@@ -3,10 +3,10 @@ import { createReadStream } from 'node:fs';
 import { pipeline, type Readable } from 'node:stream';
 import { createGunzip, createZstdDecompress } from 'node:zlib';
 import { asyncBufferFromFile, parquetMetadataAsync, parquetSchema } from 'hyparquet';
-import { HelioError } from '../../errors.ts';
+import { layoutOfColumns } from '../../data/records.ts';
 import { foldName } from '../../formats/cells.ts';
 import { readTableFile } from '../../formats/table-file.ts';
-import { layoutOfColumns } from '../../ml/data/records.ts';
+import { HelioError } from '../../util/errors.ts';
 import { inspectRecords, inspectText } from './inspect-text.ts';
 
 export type FileContent =

@@ -1,11 +1,12 @@
 /** Tells from the first bytes of a text or JSON file how a run would read it. */
-import { HelioError } from '../../errors.ts';
+
+import { MESSAGE_LIST } from '../../data/normalize-file.ts';
+import { ReadingReport } from '../../data/reading-report.ts';
+import { isObject, type JsonObject } from '../../data/record-fields.ts';
+import { documentOf, layoutOfColumns } from '../../data/records.ts';
 import { parseJsonRecord, splitJsonRecords } from '../../formats/json-records.ts';
 import { chunkDecoder, detectEncoding } from '../../formats/text-encoding.ts';
-import { MESSAGE_LIST } from '../../ml/data/normalize-file.ts';
-import { ReadingReport } from '../../ml/data/reading-report.ts';
-import { isObject, type JsonObject } from '../../ml/data/record-fields.ts';
-import { documentOf, layoutOfColumns } from '../../ml/data/records.ts';
+import { HelioError } from '../../util/errors.ts';
 
 export type TextContent =
   /** `field` is set where the text is not in a field that is read by default. */

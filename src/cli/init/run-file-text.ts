@@ -1,14 +1,14 @@
 /** Writes the text of a commented run file for a data set, with settings that suit its size. */
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { HelioError } from '../../errors.ts';
-import { TABLE_INNER } from '../../host/folder/table-defaults.ts';
-import { bytes, count } from '../../host/words/format.ts';
-import { filesOf, GLOB } from '../../ml/data/corpus-files.ts';
-import { encodeTargets } from '../../ml/data/tables/encode-rows.ts';
-import { inferLayout } from '../../ml/data/tables/infer-layout.ts';
-import { listed, openTable } from '../../ml/data/tables/table-parts.ts';
-import { PACKAGE_FOLDER } from '../../package.ts';
+import { TABLE_INNER } from '../../config/defaults/table-defaults.ts';
+import { filesOf, GLOB } from '../../data/corpus-files.ts';
+import { encodeTargets } from '../../data/tables/encode-rows.ts';
+import { inferLayout } from '../../data/tables/infer-layout.ts';
+import { listed, openTable } from '../../data/tables/table-parts.ts';
+import { HelioError } from '../../util/errors.ts';
+import { bytes, count } from '../../util/format.ts';
+import { PACKAGE_FOLDER } from '../../util/package.ts';
 import type { DataSet } from './find-data.ts';
 
 export interface RunFileDraft {

@@ -3,10 +3,10 @@ import path from 'node:path';
 import pc from 'picocolors';
 import { clockTime } from '../../energy/policy/index.ts';
 import { sunPosition } from '../../energy/sun/index.ts';
-import { sanitized } from '../../host/words/terminal-text.ts';
+import type { HomeNow } from '../../run/simulated/simulated-home.ts';
 import type { HomesFile, SimulatedSite } from '../../simulate/homes-file.ts';
 import { type SiteClock, siteMs } from '../../simulate/site-clock.ts';
-import type { HomeNow } from '../simulated-home.ts';
+import { sanitized } from '../../util/terminal-text.ts';
 
 /** The homes of a run as lines for the live display: where it is day, and what each home does and why. */
 export class HomesView {

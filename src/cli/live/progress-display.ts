@@ -2,13 +2,13 @@ import { stripVTControlCharacters } from 'node:util';
 import pc from 'picocolors';
 import { entriesOf } from '../../coordinator/persistent-map.ts';
 import { emptyView, fold, leftS, speedOf, stepsDone, type View } from '../../host/live/view.ts';
-import type { LiveRecord, ServeLine } from '../../host/run/records.ts';
-import { asTyped } from '../../host/words/as-typed.ts';
-import { describeRecord } from '../../host/words/describe.ts';
-import { byName, bytes, duration, integer, percent, roughly } from '../../host/words/format.ts';
-import { plain } from '../../host/words/terminal-text.ts';
 import { isEndless } from '../../protocol/endless.ts';
 import type { Unit } from '../../protocol/job.ts';
+import { describeRecord } from '../../report/describe-record.ts';
+import type { LiveRecord, ServeLine } from '../../report/records.ts';
+import { asTyped } from '../../util/command-prefix.ts';
+import { byName, bytes, duration, integer, percent, roughly } from '../../util/format.ts';
+import { plain } from '../../util/terminal-text.ts';
 
 /** How far a run is to go, as its host says. */
 type Way = Pick<ServeLine & { readonly kind: 'serving' }, 'steps' | 'fromStep' | 'unit'>;

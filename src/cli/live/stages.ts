@@ -1,4 +1,4 @@
-import { duration } from '../../host/words/format.ts';
+import { duration } from '../../util/format.ts';
 
 /** The longest time without output. */
 const REMINDER_MS = 15_000;

@@ -1,10 +1,10 @@
 import path from 'node:path';
-import { whyUnchecked } from '../../host/checks/checkable.ts';
-import { findingsIn } from '../../host/checks/findings-file.ts';
-import { readRunFile } from '../../host/folder/run-file.ts';
-import { count } from '../../host/words/format.ts';
+import { readRunFile } from '../../config/run-file.ts';
 import { flopPerTokenOf } from '../../market/flop-per-token.ts';
 import type { Wants } from '../../market/terms.ts';
+import { whyUnchecked } from '../../run/verification/checkable.ts';
+import { findingsIn } from '../../run/verification/findings-file.ts';
+import { count } from '../../util/format.ts';
 
 /** What a tenant is told of the checks of his rented islands. */
 

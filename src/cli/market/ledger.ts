@@ -1,12 +1,12 @@
 import { randomBytes } from 'node:crypto';
-import { HelioError } from '../../errors.ts';
-import type { Desk } from '../../host/market/schema.ts';
-import { integer } from '../../host/words/format.ts';
-import { sanitized } from '../../host/words/terminal-text.ts';
 import { fundsOf } from '../../market/ledger/accounts.ts';
 import { JournalCheck, type KeptJournalRecord } from '../../market/ledger/journal.ts';
 import { formatCredits, parseCredits } from '../../market/ledger/money.ts';
 import { statementCsv } from '../../market/ledger/statement.ts';
+import type { Desk } from '../../market/server/schema.ts';
+import { HelioError } from '../../util/errors.ts';
+import { integer } from '../../util/format.ts';
+import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson, tell } from '../context.ts';
 import { askMarketHost } from '../host-client.ts';
 import { type MarketOptions, openMarket } from './open.ts';

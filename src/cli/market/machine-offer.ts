@@ -5,7 +5,7 @@ import { flopPerTokenOf } from '../../market/flop-per-token.ts';
 import { formatCredits } from '../../market/ledger/money.ts';
 import { type Prices, usualPriceMicro } from '../../market/matching/pricing.ts';
 import type { OfferTerms, Window } from '../../market/terms.ts';
-import { BENCHMARK_PARAMETERS } from '../benchmark.ts';
+import { BENCHMARK_PARAMETERS } from '../../run/estimate/benchmark.ts';
 import { assumedIntensity, type Rehearsal, rehearse, SLOT_MS, type Slot } from '../provide/rehearsal.ts';
 
 /** What a home offers on a market: its machine as it was measured, in the hours in which sun, battery and owner will let it train. */

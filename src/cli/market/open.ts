@@ -1,11 +1,11 @@
 import { X509Certificate } from 'node:crypto';
 import path from 'node:path';
-import { HelioError } from '../../errors.ts';
-import { keptIdentity } from '../../host/folder/identity-file.ts';
-import { MarketClient } from '../../host/market/market-client.ts';
-import { marketFolder } from '../../host/market/market-host.ts';
-import { readHostAddress } from '../../host/network/host-address.ts';
+import { keptIdentity } from '../../config/identity-file.ts';
 import { stateFolder } from '../../island/node/state-folder.ts';
+import { MarketClient } from '../../market/agents/market-client.ts';
+import { marketFolder } from '../../market/server/market-host.ts';
+import { readHostAddress } from '../../run/network/host-address.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { CommandContext } from '../context.ts';
 import { pageOf } from '../host-client.ts';
 

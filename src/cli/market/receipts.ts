@@ -1,8 +1,8 @@
-import { energyWords } from '../../host/market/lease-energy.ts';
-import type { LeaseView } from '../../host/market/schema.ts';
-import { count, integer } from '../../host/words/format.ts';
+import { energyWords } from '../../market/agents/lease-energy.ts';
 import { csvOf } from '../../market/ledger/csv.ts';
 import { formatCredits } from '../../market/ledger/money.ts';
+import type { LeaseView } from '../../market/server/schema.ts';
+import { count, integer } from '../../util/format.ts';
 import { type CommandContext, print, printJson } from '../context.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 import { timeOf } from './windows.ts';

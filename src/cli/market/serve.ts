@@ -1,6 +1,6 @@
-import { marketFolder } from '../../host/market/market-host.ts';
-import { readHostAddress } from '../../host/network/host-address.ts';
-import { RunHost } from '../../host/run-host.ts';
+import { RunHost } from '../../host/host.ts';
+import { marketFolder } from '../../market/server/market-host.ts';
+import { readHostAddress } from '../../run/network/host-address.ts';
 import { MARKET_PORT } from '../choices.ts';
 import { hostOptions, openForBusiness, placeOf, type ServeOptions } from '../commands/serve.ts';
 import { type CommandContext, onParentGone, print, stopSignal, tell, untilAborted } from '../context.ts';

@@ -1,10 +1,10 @@
-import { priceOf } from '../../host/market/bid-words.ts';
-import type { Mine } from '../../host/market/schema.ts';
-import { count, duration, integer } from '../../host/words/format.ts';
-import { sanitized } from '../../host/words/terminal-text.ts';
+import { priceOf } from '../../market/agents/bid-text.ts';
 import { fundsOf } from '../../market/ledger/accounts.ts';
 import { formatCredits } from '../../market/ledger/money.ts';
+import type { Mine } from '../../market/server/schema.ts';
 import type { Standing } from '../../protocol/standing.ts';
+import { count, duration, integer } from '../../util/format.ts';
+import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson } from '../context.ts';
 import { done } from './ledger.ts';
 import { type MarketOptions, openMarket } from './open.ts';

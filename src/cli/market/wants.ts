@@ -1,15 +1,15 @@
-import { HelioError } from '../../errors.ts';
-import { readSource } from '../../host/folder/source-file.ts';
-import { sanitized } from '../../host/words/terminal-text.ts';
+import { readSource } from '../../config/source-file.ts';
+import { parseYaml } from '../../formats/yaml-document.ts';
 import { flopPerTokenOf } from '../../market/flop-per-token.ts';
 import { parseCredits } from '../../market/ledger/money.ts';
 import { groupsOf, type SdlGroup, sdlSchema } from '../../market/sdl.ts';
 import type { Hours, Wants } from '../../market/terms.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import type { Preference } from '../../protocol/run-file-market.ts';
-import { parseYaml } from '../../yaml-document.ts';
+import { HelioError } from '../../util/errors.ts';
+import { sanitized } from '../../util/terminal-text.ts';
+import { nextTime } from '../../util/time-of-day.ts';
 import { tell } from '../context.ts';
-import { nextTime } from '../time-of-day.ts';
 
 /** What a tenant asks of islands, as options of a command. */
 export interface Conditions {

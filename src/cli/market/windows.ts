@@ -1,9 +1,9 @@
-import { HelioError } from '../../errors.ts';
-import { count } from '../../host/words/format.ts';
 import { NEWCOMER } from '../../market/checks/chance.ts';
 import { formatCredits, parseCredits } from '../../market/ledger/money.ts';
+import { HelioError } from '../../util/errors.ts';
+import { count } from '../../util/format.ts';
+import { nextTime } from '../../util/time-of-day.ts';
 import { type CommandContext, print, printJson } from '../context.ts';
-import { nextTime } from '../time-of-day.ts';
 import { done } from './ledger.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 import { folderOfRun, invitationTo } from './rent.ts';

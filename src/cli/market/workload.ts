@@ -1,6 +1,4 @@
 import path from 'node:path';
-import { readJson } from '../../host/folder/run-folder.ts';
-import { folderPreparation, type OwnRun, prepareRun } from '../../host/run/prepare-run.ts';
 import { trainingOf } from '../../island/layout.ts';
 import type { Preparation } from '../../island/node/job-data.ts';
 import { flopPerTokenOf } from '../../market/flop-per-token.ts';
@@ -13,7 +11,9 @@ import { bytesPerRound } from '../../outer/shared-momentum.ts';
 import { isExternal } from '../../protocol/external.ts';
 import { isQuestion } from '../../protocol/question.ts';
 import type { Job } from '../../protocol/run-file.ts';
-import { BENCHMARK_PARAMETERS, BENCHMARK_TRAINING, measureSpeed } from '../benchmark.ts';
+import { BENCHMARK_PARAMETERS, BENCHMARK_TRAINING, measureSpeed } from '../../run/estimate/benchmark.ts';
+import { readJson } from '../../run/folder/run-folder.ts';
+import { folderPreparation, type OwnRun, prepareRun } from '../../run/prepare/prepare-run.ts';
 
 /** One operation count for both sides of a bid: a tenant describes its run with it, and a provider measures its machine with it. */
 

@@ -1,12 +1,13 @@
 /** Predicts the classes of images: PNG and JPEG files, folders of them, and IDX files. */
-import { HelioError } from '../../errors.ts';
+
+import { applyScaling } from '../../data/examples.ts';
+import { readIdxImages } from '../../data/idx.ts';
+import { isFolder, isImageFile, listImages } from '../../data/images/listing.ts';
+import { loadImage, SKIPPED, writePixels } from '../../data/images/load.ts';
+import { Tally } from '../../data/images/tally.ts';
 import { checkIdxShape, classesOf, type ImagePreparation, imageFormatOf } from '../../island/node/image-data.ts';
-import { applyScaling } from '../../ml/data/examples.ts';
-import { readIdxImages } from '../../ml/data/idx.ts';
-import { isFolder, isImageFile, listImages } from '../../ml/data/images/listing.ts';
-import { loadImage, SKIPPED, writePixels } from '../../ml/data/images/load.ts';
-import { Tally } from '../../ml/data/images/tally.ts';
 import type { Predictor } from '../../ml/models/predictor.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { PredictedRow, Predictions } from './predictions.ts';
 
 const IDX_FILE = /(?:[.-]idx\d?|ubyte|\.gz)$/i;

@@ -1,18 +1,18 @@
 /** Predicts the rows of tables. */
 import { readdirSync } from 'node:fs';
 import path from 'node:path';
-import { HelioError } from '../../errors.ts';
+import { compareNames, IMAGE_EXTENSION, isFolder } from '../../data/images/listing.ts';
+import type { TableLayout } from '../../data/table.ts';
+import { inputCount, readCategories } from '../../data/tables/encode-rows.ts';
+import { encodeNewRows, type NewRows } from '../../data/tables/index.ts';
+import { labelText, MISSING, UNKNOWN } from '../../data/tables/labels.ts';
+import { readNumberColumn } from '../../data/tables/number-column.ts';
+import { listed } from '../../data/tables/table-parts.ts';
 import { columnFinder } from '../../formats/cells.ts';
 import { counted, quoted } from '../../formats/problems.ts';
 import type { Preparation } from '../../island/node/job-data.ts';
-import { compareNames, IMAGE_EXTENSION, isFolder } from '../../ml/data/images/listing.ts';
-import type { TableLayout } from '../../ml/data/table.ts';
-import { inputCount, readCategories } from '../../ml/data/tables/encode-rows.ts';
-import { encodeNewRows, type NewRows } from '../../ml/data/tables/index.ts';
-import { labelText, MISSING, UNKNOWN } from '../../ml/data/tables/labels.ts';
-import { readNumberColumn } from '../../ml/data/tables/number-column.ts';
-import { listed } from '../../ml/data/tables/table-parts.ts';
 import type { Predictor } from '../../ml/models/predictor.ts';
+import { HelioError } from '../../util/errors.ts';
 import { distinctName, type InputCell, type Predictions, type Task } from './predictions.ts';
 
 /** Not hidden files, nor the lock files of Excel. */

@@ -1,4 +1,8 @@
 /** Reads a home's meters during `provide`, while the owner is there to correct them. */
+
+import { metersOf } from '../../energy/site/meters-of.ts';
+import type { Site } from '../../energy/site/site-schema.ts';
+import { sunPosition } from '../../energy/sun/index.ts';
 import {
   type Meter,
   MeterSet,
@@ -8,16 +12,13 @@ import {
   QUANTITIES,
   type Quantity,
   type Settings,
-} from '../../energy/meters/index.ts';
-import type { MeterEntry } from '../../energy/meters/paths.ts';
-import { readSecretFile } from '../../energy/meters/secret-file.ts';
-import { HomeAssistantClient, type HomeLocation } from '../../energy/meters/transport/home-assistant-client.ts';
-import { metersOf } from '../../energy/site/meters-of.ts';
-import { sanityFindings } from '../../energy/site/sanity.ts';
-import type { Site } from '../../energy/site/site-schema.ts';
-import { sunPosition } from '../../energy/sun/index.ts';
-import { HelioError } from '../../errors.ts';
-import { sanitized } from '../../host/words/terminal-text.ts';
+} from '../../meters/index.ts';
+import type { MeterEntry } from '../../meters/paths.ts';
+import { sanityFindings } from '../../meters/sanity.ts';
+import { readSecretFile } from '../../meters/secret-file.ts';
+import { HomeAssistantClient, type HomeLocation } from '../../meters/transport/home-assistant-client.ts';
+import { HelioError } from '../../util/errors.ts';
+import { sanitized } from '../../util/terminal-text.ts';
 import { tell } from '../context.ts';
 import type { Metered } from './questions.ts';
 

@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /** `evcc.local`, `192.168.1.5:7070` or `http://evcc.local:7070/#/`, as the browser shows it. @throws HelioError HELIO-1006 */
 export function evccAt(text: string): { readonly host: string; readonly port: number } {

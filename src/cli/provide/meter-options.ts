@@ -1,8 +1,8 @@
 /** Turns `--home-assistant`, `--token-file` and `--meter` into entries of `meters` in site.yaml. */
 import path from 'node:path';
-import { type MeterEntry, withAbsolutePaths } from '../../energy/meters/paths.ts';
-import { readSecretFile } from '../../energy/meters/secret-file.ts';
-import { HelioError } from '../../errors.ts';
+import { type MeterEntry, withAbsolutePaths } from '../../meters/paths.ts';
+import { readSecretFile } from '../../meters/secret-file.ts';
+import { HelioError } from '../../util/errors.ts';
 
 export interface MeterOptions {
   readonly meter?: readonly string[];

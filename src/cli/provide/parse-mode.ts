@@ -1,6 +1,6 @@
 import { MODES, type Mode } from '../../energy/policy/index.ts';
 import { modeOf } from '../../energy/site/mode.ts';
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /** @throws HelioError HELIO-1006 that names the four */
 export function parseMode(flag: string, text: string): Mode {

@@ -3,7 +3,7 @@ import { clockTime } from '../../energy/policy/local-time.ts';
 import { watts } from '../../energy/policy/rules.ts';
 import { leastTrainW } from '../../energy/site/site-file.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
-import { count, watthours } from '../../host/words/format.ts';
+import { count, watthours } from '../../util/format.ts';
 import { dayChart } from './chart.ts';
 import type { Readings } from './check-meters.ts';
 import { assumedCloudFactor, type Rehearsal, rehearse, SLOT_MS } from './rehearsal.ts';

@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /** What people write for powers, energies, directions and hours. A number alone is read as the unit that a home has it in. */
 

@@ -1,5 +1,5 @@
 import { MODES, type Mode } from '../../energy/policy/index.ts';
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import { parseMode } from './parse-mode.ts';
 import { type Place, parsePlace } from './place.ts';
 import {

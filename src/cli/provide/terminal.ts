@@ -1,5 +1,5 @@
 import { createInterface } from 'node:readline';
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { Ask } from './questions.ts';
 
 /** Asks questions on a terminal. Lines that are typed or pasted ahead answer the next questions. */

@@ -1,8 +1,8 @@
 import type { Fragment } from '../../outer/fragments.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import { contentHash } from '../../protocol/hash.ts';
-import { answerCalls } from '../../remote-calls.ts';
-import { callerPort } from '../../threads.ts';
+import { answerCalls } from '../../util/remote-calls.ts';
+import { callerPort } from '../../util/threads.ts';
 import { Aggregation, type AggregationSettings, type ChunkSum, type LeftSum, type Measured } from '../aggregation.ts';
 import { PlacedPieces, type StatePart, type StatePiece } from '../state-pieces.ts';
 import { hashOf } from '../store/blobs.ts';

@@ -1,14 +1,14 @@
 import { randomInt } from 'node:crypto';
-import { HelioError } from '../../errors.ts';
 import { chunkCount } from '../../outer/chunks.ts';
 import { scalesOf } from '../../outer/merge.ts';
 import type { Gather, Holder, Listens, Offer } from '../../protocol/butterfly.ts';
 import type { Content, Packed, Transfer } from '../../protocol/frame.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { Effect, Event } from '../events.ts';
-import { directIslands, hasUsualLink } from '../reducing.ts';
+import { directIslands, hasUsualLink } from '../reduce-scatter.ts';
 import { allIslands, islandOf } from '../roster.ts';
 import type { RunState } from '../state.ts';
-import { Gathering, MOST_HOLDERS } from './gathering.ts';
+import { Gathering, MOST_HOLDERS } from './all-gather.ts';
 import type { ServerOptions } from './options.ts';
 import type { Peer } from './peer.ts';
 import { isNearby, reachOf } from './reach.ts';

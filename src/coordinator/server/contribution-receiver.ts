@@ -1,10 +1,10 @@
-import { HelioError } from '../../errors.ts';
 import { mostInnerSteps } from '../../outer/settings.ts';
 import { type Offer, offerHash } from '../../protocol/butterfly.ts';
 import type { Content, EncodedFragment, Transfer } from '../../protocol/frame.ts';
 import { isSignedBy, updateText } from '../../protocol/identity.ts';
 import type { HandedInThrough } from '../../protocol/relay.ts';
 import { workText } from '../../protocol/work.ts';
+import { HelioError } from '../../util/errors.ts';
 import { isConsistent, mostLength } from '../claims.ts';
 import { isAwaited, mayCome } from '../due.ts';
 import type { Event } from '../events.ts';

@@ -1,8 +1,8 @@
+import type { Traffic } from '../../net/traffic-counter.ts';
 import { allIslands } from '../roster.ts';
 import { type IslandsEnergy, islandsEnergy, type RunEnergy, withHost } from '../run-energy.ts';
 import type { RunState } from '../state.ts';
 import type { ServerOptions } from './options.ts';
-import type { Traffic } from './traffic-counter.ts';
 
 type Given = Pick<ServerOptions, 'hostCpuS' | 'isLocal' | 'job'>;
 

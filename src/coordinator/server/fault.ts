@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /**
  * Whose fault it is that something an island sent did not work. Only what no honest island of the same version does is an offence, which is counted and

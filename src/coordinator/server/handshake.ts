@@ -1,10 +1,10 @@
-import { HelioError } from '../../errors.ts';
 import { isExternal } from '../../protocol/external.ts';
 import { holdsOutOwn } from '../../protocol/job.ts';
 import { MAX_HELLO_BYTES } from '../../protocol/messages.ts';
 import { RefusedForNow } from '../../protocol/refusal.ts';
 import { standing } from '../../protocol/standing.ts';
 import { agreedVersion, CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
+import { HelioError } from '../../util/errors.ts';
 import { admission, requireMasking, requireOwnKey } from '../admission.ts';
 import type { Event } from '../events.ts';
 import { leaseOf } from '../leases.ts';

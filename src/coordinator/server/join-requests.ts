@@ -1,6 +1,6 @@
-import { HelioError } from '../../errors.ts';
+import { countedAs, networksOf } from '../../net/address.ts';
 import { RefusedForNow } from '../../protocol/refusal.ts';
-import { countedAs, networksOf } from './address.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { JoinRequest } from './http.ts';
 import type { Hello, Peer } from './peer.ts';
 

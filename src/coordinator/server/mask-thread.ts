@@ -1,6 +1,6 @@
 import { addMasks, type Mask } from '../../privacy/secure-sum/masks.ts';
-import { answerCalls } from '../../remote-calls.ts';
-import { callerPort } from '../../threads.ts';
+import { answerCalls } from '../../util/remote-calls.ts';
+import { callerPort } from '../../util/threads.ts';
 
 /** A thread of `addUpMasks`. */
 const calls = {

@@ -1,6 +1,6 @@
 import { availableParallelism } from 'node:os';
 import { MASK_CHUNK, type Mask } from '../../privacy/secure-sum/masks.ts';
-import { ThreadClient } from '../../threads.ts';
+import { ThreadClient } from '../../util/threads.ts';
 
 /** Below so many words of keystream, about four seconds, threads are not worth starting. */
 const LEAST_WORDS = 2 ** 30;

@@ -1,10 +1,10 @@
 import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from 'prom-client';
+import type { Traffic } from '../../net/traffic-counter.ts';
 import type { LinkQuality } from '../../protocol/link-quality.ts';
 import { allIslands } from '../roster.ts';
-import { runStepOf } from '../run.ts';
 import type { RunEnergy } from '../run-energy.ts';
 import type { Phase, RunState } from '../state.ts';
-import type { Traffic } from './traffic-counter.ts';
+import { runStepOf } from '../state-machine.ts';
 
 /** What is only known when it is looked at. */
 export interface Observed {

@@ -1,16 +1,16 @@
+import type { LinkTurns } from '../../net/bandwidth-limiter.ts';
+import type { JoinCodeServer } from '../../net/join-code-routes.ts';
+import type { Traffic } from '../../net/traffic-counter.ts';
 import type { WebFile } from '../../protocol/delivery.ts';
 import type { Payload } from '../../protocol/frame.ts';
 import type { Job } from '../../protocol/run-file.ts';
-import type { LinkTurns } from '../../turns.ts';
 import type { RunRecord } from '../events.ts';
 import type { RunSettings, RunState } from '../state.ts';
 import type { BlobStore } from '../store/blobs.ts';
 import type { RunStore } from '../store/run-store.ts';
 import type { DataSource } from './data-source.ts';
 import type { HttpOptions, JoinRequest } from './http.ts';
-import type { JoinCodeServer } from './join-code-routes.ts';
 import type { Machine } from './peer.ts';
-import type { Traffic } from './traffic-counter.ts';
 import type { WorkChecks } from './work-checks.ts';
 import type { WorkerAggregation } from './worker-aggregation.ts';
 

@@ -1,13 +1,13 @@
 import type { Socket } from 'node:net';
 import type { WebSocket } from 'ws';
-import type { LinkMeter } from '../../link-meter.ts';
+import type { LinkMeter } from '../../net/bandwidth-meter.ts';
+import { strangersLimit, type TokenBucket } from '../../net/limits.ts';
+import type { Traffic } from '../../net/traffic-counter.ts';
 import { Channel, overWebSocket, type Turns } from '../../protocol/channel.ts';
 import type { Reception } from '../../protocol/frame.ts';
 import { type CoordinatorMessage, type IslandMessage, islandMessageSchema } from '../../protocol/messages.ts';
 import type { Place } from '../../protocol/place.ts';
 import type { RelayedLink } from '../../protocol/relay.ts';
-import { strangersLimit, type TokenBucket } from './limits.ts';
-import type { Traffic } from './traffic-counter.ts';
 
 export type Hello = IslandMessage & { readonly kind: 'hello' };
 export type Resume = IslandMessage & { readonly kind: 'resume' };

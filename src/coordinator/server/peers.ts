@@ -1,15 +1,15 @@
-import { LinkMeter } from '../../link-meter.ts';
+import { LinkMeter } from '../../net/bandwidth-meter.ts';
+import { type Traffic, TrafficCounter } from '../../net/traffic-counter.ts';
 import type { LinkQuality } from '../../protocol/link-quality.ts';
 import type { Reason } from '../../protocol/standing.ts';
 import type { Word } from '../events.ts';
 import { Leases, silence } from '../leases.ts';
-import { regionName } from '../region-sums.ts';
+import { regionName } from '../relay-aggregation.ts';
 import { type Delivery, deliveryOver, mergeBytesOf } from '../slow-downlinks.ts';
 import { InterruptedTransfers } from './interrupted-transfers.ts';
 import { Machines } from './machines.ts';
 import type { ServerOptions } from './options.ts';
 import { isReceiving, isStuck, type Machine, type Peer, trafficOn } from './peer.ts';
-import { type Traffic, TrafficCounter } from './traffic-counter.ts';
 
 export interface PeersContext {
   /** Whether the run knows an island of this name: others cost nothing to invent. */

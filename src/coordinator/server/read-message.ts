@@ -1,5 +1,5 @@
-import { HelioError } from '../../errors.ts';
 import { type IslandMessage, MAX_HELLO_BYTES } from '../../protocol/messages.ts';
+import { HelioError } from '../../util/errors.ts';
 import { requireVersion } from './handshake.ts';
 import type { Peer } from './peer.ts';
 

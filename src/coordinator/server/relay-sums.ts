@@ -2,7 +2,7 @@ import type { Content, Transfer } from '../../protocol/frame.ts';
 import { RefusedForNow } from '../../protocol/refusal.ts';
 import type { Effect, Event, Region } from '../events.ts';
 import { entryOf, type PersistentMap } from '../persistent-map.ts';
-import { regionName } from '../region-sums.ts';
+import { regionName } from '../relay-aggregation.ts';
 import type { Arrived } from '../state.ts';
 import type { ServerOptions } from './options.ts';
 import type { Peer } from './peer.ts';

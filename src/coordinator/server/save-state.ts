@@ -1,6 +1,6 @@
-import { trainedMsOf } from '../run.ts';
+import { trainedMsOf } from '../state-machine.ts';
+import type { StateMachine } from './logged-state-machine.ts';
 import type { ServerOptions } from './options.ts';
-import type { StateMachine } from './state-machine.ts';
 
 /** So that the next coordinator replays nothing: it may be another version, that would decide otherwise. */
 export async function saveState(options: ServerOptions, machine: StateMachine): Promise<void> {

@@ -1,5 +1,4 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { HelioError } from '../../errors.ts';
 import { contextOf, type SumContext } from '../../privacy/secure-sum/committee.ts';
 import type { Mask } from '../../privacy/secure-sum/masks.ts';
 import { holdsTogether, partnersOf } from '../../privacy/secure-sum/ring.ts';
@@ -15,6 +14,7 @@ import {
   type Witness,
   witnessText,
 } from '../../protocol/secure-sum.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { OpenedSum } from '../aggregation.ts';
 import type { Effect, Event } from '../events.ts';
 import { has } from '../persistent-map.ts';

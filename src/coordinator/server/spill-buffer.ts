@@ -1,8 +1,8 @@
 import { closeSync, mkdtempSync, openSync, readSync, rmSync, writeSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { explainSystemError } from '../../errors.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
+import { explainSystemError } from '../../util/errors.ts';
 import type { PayloadBuffer } from '../aggregation.ts';
 
 /**

@@ -1,6 +1,6 @@
-import { HelioError } from '../../errors.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';
 import type { Job } from '../../protocol/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /** Keeps islands without the capability `tables` from reading a table differently than the host does. */
 

@@ -1,6 +1,6 @@
-import { HelioError } from '../../errors.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';
 import type { Job } from '../../protocol/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /** Keeps islands without the capability `text` from reading the run's files with version 1 of the text reader. */
 

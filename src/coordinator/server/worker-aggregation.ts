@@ -2,7 +2,7 @@ import type { Agreement } from '../../outer/agreement.ts';
 import { type Fragment, unpack } from '../../outer/fragments.ts';
 import { wordsOf } from '../../privacy/secure-sum/fixed-point.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
-import { ThreadClient } from '../../threads.ts';
+import { ThreadClient } from '../../util/threads.ts';
 import {
   Aggregation,
   type AggregationSettings,

@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /** A value that both databases store alike. Whole numbers stay below 2⁵³. */
 export type Value = string | number | null;

@@ -1,7 +1,7 @@
 import { type FileHandle, mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises';
 import path from 'node:path';
-import { explainSystemError, HelioError } from '../../errors.ts';
-import { HOST, isAlive } from '../../processes.ts';
+import { explainSystemError, HelioError } from '../../util/errors.ts';
+import { HOST, isAlive } from '../../util/processes.ts';
 import { type BlobStore, NAME, PIECE_BYTES, type Pieces } from './blobs.ts';
 import { verified, verify } from './pieces.ts';
 import { within } from './retry.ts';

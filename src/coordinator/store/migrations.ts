@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { Transaction } from './database.ts';
 import { RECEIPTS_TABLE } from './receipts.ts';
 import { RECORDS_TABLE, SERIES_TABLE } from './series-tables.ts';

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import { hashOf, type Pieces } from './blobs.ts';
 
 /** Shared by the streaming methods of all blob stores: cutting, joining and checking. */

@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { hostname } from 'node:os';
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import { type Database, isHeld, type Row, type Transaction, type Value } from './database.ts';
 import { claim, type Given, type Held, release, renew, takeRun } from './fencing.ts';
 import type { PostgresSession } from './postgres-session.ts';

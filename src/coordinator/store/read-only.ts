@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import { DatabaseSync } from 'node:sqlite';
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { Row, Transaction, Value } from './database.ts';
 import type { RunStore } from './run-store.ts';
 import { selectRecords, selectSeries } from './series.ts';

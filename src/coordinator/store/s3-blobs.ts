@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import { type BlobStore, hashOf, PIECE_BYTES, type Pieces } from './blobs.ts';
 import { joined, recut, verified } from './pieces.ts';
 import type { RetryPolicy } from './retry.ts';

@@ -1,5 +1,5 @@
 import { AwsV4Signer } from 'aws4fetch';
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import { type Attempt, DEFAULT_RETRY, type RetryPolicy, SilenceError, withRetries } from './retry.ts';
 import type { CredentialSource, S3Credentials } from './s3-credentials.ts';
 

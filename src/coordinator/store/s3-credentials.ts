@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import { within } from './retry.ts';
 
 export interface S3Credentials {

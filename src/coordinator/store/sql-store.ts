@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { Event } from '../events.ts';
 import type { RunSettings, RunState } from '../state.ts';
 import type { Database, Row, Transaction } from './database.ts';

@@ -1,6 +1,6 @@
 import { existsSync, statSync } from 'node:fs';
 import { DatabaseSync, type StatementSync } from 'node:sqlite';
-import { explainSystemError, HelioError } from '../../errors.ts';
+import { explainSystemError, HelioError } from '../../util/errors.ts';
 import type { Database, Row, Transaction, Value } from './database.ts';
 import { claim, type Held, takeRun } from './fencing.ts';
 

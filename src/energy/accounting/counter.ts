@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /** What an energy meter's counter said at a moment. */
 export interface CounterReading {

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import { QUALITIES, type Quality, worstQuality } from '../figure.ts';
 import { averageSchema, contractSchema, marginalSchema, originSchema } from './intensity.ts';
 

@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /** Energy of one interval as meters of a home say it, all ≥ 0. */
 export interface MeasuredHome {

@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { Origin } from '../figure.ts';
 
 /** Electricity of moving data, as somebody published it. */

@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import { QUALITIES, type Quality, worstQuality } from '../figure.ts';
 import { HOUR_MS } from '../series.ts';
 import { type BySource, type EnergyInterval, PARTS, SOURCES, totalOf } from './interval.ts';

@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /** What making a machine emitted, and which part of it a run used: ISO/IEC 21031, M = TE × (TiR / EL) × (RR / ToR). */
 export interface Embodied {

@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import { type Battery, type BatteryState, checkBattery, checkStored } from './battery.ts';
 import { checkNumber, MOST_W, WATTS } from './check.ts';
 

@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import { checkNumber, WATTS } from './check.ts';
 
 /** A home battery as its plate says it; efficiencies are between the home's wires (AC) and what is stored. */

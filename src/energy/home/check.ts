@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /** What a number of a home must be, in words for the person who typed it or whose meter said it. */
 export interface Bounds {

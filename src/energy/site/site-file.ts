@@ -1,5 +1,5 @@
-import { HelioError } from '../../errors.ts';
-import { parseYaml } from '../../yaml-document.ts';
+import { parseYaml } from '../../formats/yaml-document.ts';
+import { HelioError } from '../../util/errors.ts';
 import { homeOf, reservePercentOf } from './home.ts';
 import { type Site, siteSchema } from './site-schema.ts';
 import { plantOf } from './solar.ts';

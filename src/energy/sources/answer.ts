@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /** One answer of a service on the internet: with a deadline, bounded, and JSON or a plain word about what it was instead. */
 

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { Vehicle } from '../policy/index.ts';
 import { fetchJson } from './answer.ts';
 import { Feed, type SourceDeps } from './feed.ts';

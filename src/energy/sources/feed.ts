@@ -1,8 +1,8 @@
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
-import { HelioError } from '../../errors.ts';
-import { writeWhole } from '../../files.ts';
+import { HelioError } from '../../util/errors.ts';
+import { writeWhole } from '../../util/files.ts';
 import { MOST_BYTES, NoAnswer } from './answer.ts';
 
 export interface SourceDeps {

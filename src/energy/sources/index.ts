@@ -1,5 +1,5 @@
-import { HelioError } from '../../errors.ts';
 import type { RawTable } from '../../formats/raw-table.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { Origin } from '../figure.ts';
 import { priceSeries, syntheticGrid, syntheticSky, weatherUnder, type Zone, zoneOf } from '../grid/index.ts';
 import { HOUR_MS, type Series } from '../series.ts';

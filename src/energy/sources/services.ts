@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { z } from 'zod';
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import { HOUR_MS } from '../series.ts';
 import type { IntensityConfig } from '../site/sources-schema.ts';
 import { fetchJson, NoAnswer, under } from './answer.ts';

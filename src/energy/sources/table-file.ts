@@ -1,5 +1,4 @@
 import { readFileSync, statSync } from 'node:fs';
-import { HelioError } from '../../errors.ts';
 import { findColumn } from '../../formats/cells.ts';
 import type { DateOrder } from '../../formats/dates.ts';
 import { parseJsonTable } from '../../formats/json-table.ts';
@@ -8,6 +7,7 @@ import { counted, quoted, type Source, unreadable } from '../../formats/problems
 import { columnCells, type RawTable } from '../../formats/raw-table.ts';
 import { readTableFile, readTableFileSync } from '../../formats/table-file.ts';
 import { decodeText } from '../../formats/text-encoding.ts';
+import { HelioError } from '../../util/errors.ts';
 import { type RowTime, rowTimes } from './row-times.ts';
 import { findTimeColumn } from './time-column.ts';
 

@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { WeatherConfig } from '../site/sources-schema.ts';
 import { readTable, type SeriesContext } from './table-file.ts';
 import { type WeatherTable, weatherTable } from './weather-table.ts';

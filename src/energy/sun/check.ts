@@ -1,4 +1,4 @@
-import { type ErrorCode, HelioError } from '../../errors.ts';
+import { type ErrorCode, HelioError } from '../../util/errors.ts';
 
 /** What a number from outside must be, in words for the person who typed it or whose meter said it. */
 export interface Bounds {

@@ -1,5 +1,5 @@
 /** The sun and solar panels: `heliotrope/sun`. Pure, without a dependency. docs/sun.md. */
-export { HelioError } from '../../errors.ts';
+export { HelioError } from '../../util/errors.ts';
 export { pressurePa, relativeAirMass } from './air.ts';
 export { CELL_MODELS, type CellModel, cellTemperatureC, FAIMAN } from './cell-temperature.ts';
 export { DEFAULT_LINKE_TURBIDITY, haurwitzWPerM2, type Irradiance, ineichenPerez } from './clear-sky.ts';

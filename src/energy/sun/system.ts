@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import { checkNumber, checkRatedPower } from './check.ts';
 import type { Place } from './position.ts';
 

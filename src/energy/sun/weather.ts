@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import { checkNumber } from './check.ts';
 
 /** At least global irradiance, or direct and diffuse; what is missing is derived. A gap is no weather: NaN is refused, never 0. */

@@ -1,17 +1,17 @@
-import { maySee, maySeeQuality, maySteer } from '../access/visitor.ts';
-import { readRental } from '../market/rental-file.ts';
-import { curveOf, energyCurveOf } from './answers/curve.ts';
-import { eventsOf } from './answers/events.ts';
-import { islandsOf, placesOf } from './answers/islands.ts';
-import { replayOf } from './answers/replay.ts';
-import { runOf } from './answers/run.ts';
-import { sitesOf } from './answers/sites.ts';
-import { timelineOf } from './answers/timeline.ts';
+import { readRental } from '../../run/folder/rental-file.ts';
+import { curveOf, energyCurveOf } from '../../run/views/curve.ts';
+import { eventsOf } from '../../run/views/events.ts';
+import { islandsOf, placesOf } from '../../run/views/islands.ts';
+import { remembered } from '../../run/views/memoize.ts';
+import { offerOf } from '../../run/views/offer.ts';
+import { replayOf } from '../../run/views/replay.ts';
+import { runOf } from '../../run/views/run.ts';
+import { sitesOf } from '../../run/views/sites.ts';
+import { timelineOf } from '../../run/views/timeline.ts';
+import { maySee, maySeeQuality, maySteer } from '../auth/visitor.ts';
 import { askedRun } from './asked-run.ts';
 import type { Api, ApiOptions } from './environment.ts';
-import { offerOf } from './offer.ts';
 import { problem } from './problem.ts';
-import { remembered } from './remember.ts';
 import { ANSWERS, OTHERS } from './routes.ts';
 
 /** A curve is asked for by every page that is open: it is drawn once a second. */

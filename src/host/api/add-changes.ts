@@ -1,4 +1,4 @@
-import { mayCommand } from '../access/visitor.ts';
+import { mayCommand } from '../auth/visitor.ts';
 import { askedRun } from './asked-run.ts';
 import type { Api, ApiOptions } from './environment.ts';
 import type { Guard } from './guard.ts';

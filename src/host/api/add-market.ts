@@ -1,13 +1,13 @@
 import type { Context } from 'hono';
 import { OPERATORS } from '../../market/commands.ts';
 import { readerOf } from '../../market/message.ts';
-import type { MarketHost } from '../market/market-host.ts';
-import { deskOf, offersOf, planOf, quoteOf, windowsOf } from '../market/views.ts';
+import type { MarketHost } from '../../market/server/market-host.ts';
+import { deskOf, offersOf, planOf, quoteOf, windowsOf } from '../../market/server/views.ts';
+import { remembered } from '../../run/views/memoize.ts';
 import type { Api, ApiEnvironment, ApiOptions } from './environment.ts';
 import { addressOf, socketOf } from './guard.ts';
 import { MARKET } from './market-routes.ts';
 import { problem } from './problem.ts';
-import { remembered } from './remember.ts';
 
 const WINDOWS_MS = 10_000;
 

@@ -1,6 +1,6 @@
 import { OpenAPIHono, z } from '@hono/zod-openapi';
 import { HTTPException } from 'hono/http-exception';
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import { addAnswers } from './add-answers.ts';
 import { addChanges } from './add-changes.ts';
 import { addMarket, OPEN_MARKET } from './add-market.ts';

@@ -1,7 +1,7 @@
 import type { Context } from 'hono';
-import { HelioError } from '../../errors.ts';
-import { maySee } from '../access/visitor.ts';
-import type { RunSource, Runs } from '../run-source.ts';
+import type { RunSource, Runs } from '../../run/views/run-source.ts';
+import { HelioError } from '../../util/errors.ts';
+import { maySee } from '../auth/visitor.ts';
 import type { ApiEnvironment } from './environment.ts';
 
 /**

@@ -1,11 +1,11 @@
 import { readdirSync } from 'node:fs';
 import { Readable } from 'node:stream';
 import { create } from 'tar';
-import { HelioError } from '../../errors.ts';
 import { encodeGguf } from '../../ml/models/gguf.ts';
-import { isOfModel } from '../folder/model-files.ts';
-import { openLanguageModel } from '../run/trained-model.ts';
-import type { RunSource } from '../run-source.ts';
+import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
+import { isOfModel } from '../../run/folder/model-files.ts';
+import type { RunSource } from '../../run/views/run-source.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /** A checkpoint as other programs take it, written as it is read: no copy of a model is made, on disk or in memory. */
 

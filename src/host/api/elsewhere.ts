@@ -1,7 +1,7 @@
 import type { ServerResponse } from 'node:http';
 import { RESPONSE_ALREADY_SENT } from '@hono/node-server/utils/response';
 import type { Context, MiddlewareHandler } from 'hono';
-import { isHandedOn } from '../../coordinator/server/request-address.ts';
+import { isHandedOn } from '../../net/request-address.ts';
 import type { Api, ApiOptions } from './environment.ts';
 import { type Guard, incomingOf } from './guard.ts';
 import { visitorOf } from './sign-in.ts';

@@ -1,10 +1,10 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { OpenAPIHono } from '@hono/zod-openapi';
-import type { KnownNames } from '../../coordinator/server/origin-check.ts';
-import type { Grants } from '../access/grants.ts';
-import type { Visitor } from '../access/visitor.ts';
-import type { MarketHost } from '../market/market-host.ts';
-import type { Runs } from '../run-source.ts';
+import type { MarketHost } from '../../market/server/market-host.ts';
+import type { KnownNames } from '../../net/origin-check.ts';
+import type { Runs } from '../../run/views/run-source.ts';
+import type { Grants } from '../auth/grants.ts';
+import type { Visitor } from '../auth/visitor.ts';
 
 export interface ApiOptions {
   readonly version: string;

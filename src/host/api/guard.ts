@@ -1,9 +1,9 @@
 import type { IncomingMessage } from 'node:http';
 import type { Context, MiddlewareHandler } from 'hono';
-import { countedAs } from '../../coordinator/server/address.ts';
-import { type Rate, RateByAddress } from '../../coordinator/server/limits.ts';
-import { type KnownNames, refusalOf } from '../../coordinator/server/origin-check.ts';
-import { addressOfRequest, isHandedOn } from '../../coordinator/server/request-address.ts';
+import { countedAs } from '../../net/address.ts';
+import { type Rate, RateByAddress } from '../../net/limits.ts';
+import { type KnownNames, refusalOf } from '../../net/origin-check.ts';
+import { addressOfRequest, isHandedOn } from '../../net/request-address.ts';
 import { problem } from './problem.ts';
 
 /** What every request has to be before anything is made of it, and what every answer tells the browser that it may do with it. */

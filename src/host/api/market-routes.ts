@@ -1,7 +1,6 @@
 import { createRoute, z } from '@hono/zod-openapi';
 import { commandSchema } from '../../market/commands.ts';
 import { messageSchema } from '../../market/message.ts';
-import { idSchema, wantsSchema } from '../../market/terms.ts';
 import {
   aboutSchema,
   deskSchema,
@@ -14,7 +13,8 @@ import {
   quoteSchema,
   statementSchema,
   windowsSchema,
-} from '../market/schema.ts';
+} from '../../market/server/schema.ts';
+import { idSchema, wantsSchema } from '../../market/terms.ts';
 import { body, get, json, REFUSALS } from './routes.ts';
 
 /**

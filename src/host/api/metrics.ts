@@ -1,7 +1,7 @@
 import { AggregatorRegistry, Gauge, Registry } from 'prom-client';
-import { maySee, type Visitor } from '../access/visitor.ts';
-import type { Runs } from '../run-source.ts';
-import { RUN_STATES } from './schema.ts';
+import { RUN_STATES } from '../../report/api-schema.ts';
+import type { Runs } from '../../run/views/run-source.ts';
+import { maySee, type Visitor } from '../auth/visitor.ts';
 
 /** All runs for Prometheus: how many there are in each state, and what the coordinators of those that are alive count, each with its label `run`. */
 export async function metricsText(

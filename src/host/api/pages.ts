@@ -3,7 +3,7 @@ import { existsSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
-import { COMMAND } from '../words/as-typed.ts';
+import { COMMAND } from '../../util/command-prefix.ts';
 import type { Api } from './environment.ts';
 
 const pack = promisify(gzip);

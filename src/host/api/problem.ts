@@ -1,7 +1,7 @@
 import type { Context } from 'hono';
 import type { ContentfulStatusCode } from 'hono/utils/http-status';
-import type { ErrorCode, HelioError } from '../../errors.ts';
-import type { Problem } from './schema.ts';
+import type { Problem } from '../../report/api-schema.ts';
+import type { ErrorCode, HelioError } from '../../util/errors.ts';
 
 /** Errors as RFC 9457 has them, with the code and remedy of a HelioError. */
 

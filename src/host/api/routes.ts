@@ -1,7 +1,7 @@
 import { createRoute, z } from '@hono/zod-openapi';
 import { RECORD_KINDS } from '../../coordinator/store/series.ts';
+import { rentalSchema } from '../../market/server/schema.ts';
 import { MAX_INVITATION_CHARS } from '../../protocol/invitation.ts';
-import { rentalSchema } from '../market/schema.ts';
 import {
   checkpointSchema,
   commandSchema,
@@ -28,7 +28,7 @@ import {
   submissionSchema,
   submittedSchema,
   timelineSchema,
-} from './schema.ts';
+} from '../../report/api-schema.ts';
 
 /** Every route that can be asked for answers: what it takes, what it gives, and how it fails. */
 

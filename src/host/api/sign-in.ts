@@ -2,10 +2,10 @@ import type { IncomingMessage } from 'node:http';
 import path from 'node:path';
 import type { Context } from 'hono';
 import { getCookie, setCookie } from 'hono/cookie';
-import type { Grants } from '../access/grants.ts';
-import type { Visitor } from '../access/visitor.ts';
-import { isAdminToken } from '../folder/admin-token.ts';
-import { listRuns } from '../folder/run-folder.ts';
+import { isAdminToken } from '../../run/folder/admin-token.ts';
+import { listRuns } from '../../run/folder/run-folder.ts';
+import type { Grants } from '../auth/grants.ts';
+import type { Visitor } from '../auth/visitor.ts';
 import { type Guard, incomingOf } from './guard.ts';
 
 /** Who asks: a browser by its cookie, a program by its token, the command line by the run's operator token. */

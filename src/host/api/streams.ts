@@ -1,10 +1,10 @@
 import type { Context } from 'hono';
-import { forViewers, maySee, type Visitor } from '../access/visitor.ts';
-import type { Runs } from '../run-source.ts';
-import { runOf } from './answers/run.ts';
+import type { Run, RunLine } from '../../report/api-schema.ts';
+import { runOf } from '../../run/views/run.ts';
+import type { Runs } from '../../run/views/run-source.ts';
+import { forViewers, maySee, type Visitor } from '../auth/visitor.ts';
 import { addressOf } from './guard.ts';
 import { problem } from './problem.ts';
-import type { Run, RunLine } from './schema.ts';
 
 /** One stream of server-sent events for each page: at most one a second, and only what has changed. */
 

@@ -1,8 +1,8 @@
-import { HelioError } from '../../errors.ts';
 import type { Standing } from '../../protocol/standing.ts';
-import type { RunCommand } from '../api/schema.ts';
-import { invitationOf, type Stage } from '../hosted-run.ts';
-import type { RunAction, RunNow, RunSource } from '../run-source.ts';
+import type { RunCommand } from '../../report/api-schema.ts';
+import type { RunAction, RunNow, RunSource } from '../../run/views/run-source.ts';
+import { HelioError } from '../../util/errors.ts';
+import { invitationOf, type Stage } from '../run-supervisor.ts';
 
 /** A run that its host does not train now, as the API needs it: read from its folder, with what the host knows of it. */
 

@@ -2,12 +2,12 @@ import { accessSync, constants, readFileSync } from 'node:fs';
 import type { Override } from '../../energy/policy/index.ts';
 import { modeOf, PLAIN_MODES, type PlainMode } from '../../energy/site/mode.ts';
 import { parseSite } from '../../energy/site/site-file.ts';
-import { HelioError } from '../../errors.ts';
 import { decodeYaml } from '../../formats/yaml-text.ts';
-import { readOverride, writeOverride } from '../../island/node/owner/control-file.ts';
-import { changeMode } from '../../island/node/owner/site-mode.ts';
-import { type HomeStanding, isRunning, readStanding } from '../../island/node/owner/standing-file.ts';
-import type { IslandDetail, RunCommand } from '../api/schema.ts';
+import { readOverride, writeOverride } from '../../provider/node/control-file.ts';
+import { changeMode } from '../../provider/node/site-mode.ts';
+import { type HomeStanding, isRunning, readStanding } from '../../provider/node/standing-file.ts';
+import type { IslandDetail, RunCommand } from '../../report/api-schema.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /**
  * The island that lives by the home of this machine: its owner's word and his site file lie here, so that its page steers it as `heliotrope pause`, `resume`, `drain`

@@ -2,7 +2,7 @@ import { emptyMap, entryOf, type PersistentMap, withEntry } from '../../coordina
 import type { Phase } from '../../coordinator/state.ts';
 import { isEndless } from '../../protocol/endless.ts';
 import { toldLoss } from '../../protocol/messages.ts';
-import type { LiveRecord } from '../run/records.ts';
+import type { LiveRecord } from '../../report/records.ts';
 import { type Growth, grown, perS } from './growth.ts';
 
 /** What a run does now: folded from its records, so that its page and every terminal say the same of it. */

@@ -1,15 +1,15 @@
-import { HelioError } from '../../errors.ts';
 import { operatorsOnProcessor } from '../../ml/engine/capabilities.ts';
 import type { Receipt } from '../../protocol/receipts.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { IslandHost } from '../host.ts';
 import { leaveReason } from '../leave-reason.ts';
-import { VisitorRules } from '../owner/visitor-rules.ts';
 import { ReconnectingConnection } from '../reconnecting-connection.ts';
 import { RemoteExchange } from '../remote-exchange.ts';
 import { RemoteTrainer } from '../remote-trainer.ts';
 import { IslandSession } from '../runtime.ts';
 import { keptIdentity } from './kept-identity.ts';
 import type { FromIsland, IslandNews, IslandStart, ToIsland } from './page-messages.ts';
+import { VisitorRules } from './visitor-rules.ts';
 import { openBrowserSocket } from './web-socket-wire.ts';
 import { WorkerThread } from './worker-thread.ts';
 

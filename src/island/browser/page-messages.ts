@@ -1,5 +1,5 @@
-import type { DeviceNow, VisitorWishes } from '../owner/visitor-rules.ts';
 import type { Ending } from '../runtime.ts';
+import type { DeviceNow, VisitorWishes } from './visitor-rules.ts';
 
 /** What a page and its island's worker say to each other. */
 

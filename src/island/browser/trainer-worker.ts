@@ -1,7 +1,7 @@
 import type { Runtime } from '../../ml/engine/session.ts';
 import { webRuntime } from '../../ml/engine/web-runtime.ts';
 import { readSafetensors, type Safetensors } from '../../ml/tensor/safetensors.ts';
-import { notify } from '../../remote-calls.ts';
+import { notify } from '../../util/remote-calls.ts';
 import { type LoadedData, openDelivered } from '../delivered-data.ts';
 import type { CheckpointPlace } from '../island-checkpoint.ts';
 import type { DataSizes } from '../layout.ts';

@@ -1,4 +1,4 @@
-import { RemoteCalls, type Thread, type ThreadPort } from '../../remote-calls.ts';
+import { RemoteCalls, type Thread, type ThreadPort } from '../../util/remote-calls.ts';
 
 /** A Web Worker, as a thread with one object to call. */
 export class WorkerThread implements Thread {

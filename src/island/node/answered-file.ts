@@ -1,7 +1,7 @@
 import { appendFileSync, existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { explainSystemError, HelioError } from '../../errors.ts';
-import { makeFolder } from '../../files.ts';
+import { explainSystemError, HelioError } from '../../util/errors.ts';
+import { makeFolder } from '../../util/files.ts';
 
 /** A question that a site has answered. What several say of one row adds up: so they are written down, one a line. */
 export interface Answered {

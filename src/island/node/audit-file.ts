@@ -2,8 +2,8 @@ import { createHash } from 'node:crypto';
 import { appendFileSync, createReadStream, existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
-import { explainSystemError, HelioError } from '../../errors.ts';
-import { makeFolder } from '../../files.ts';
+import { explainSystemError, HelioError } from '../../util/errors.ts';
+import { makeFolder } from '../../util/files.ts';
 import type { CoordinatorConnection } from '../host.ts';
 
 /**

@@ -1,8 +1,8 @@
 import { closeSync, mkdtempSync, openSync, readSync, rmSync, writeSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { explainSystemError } from '../../errors.ts';
 import type { Sink } from '../../protocol/frame.ts';
+import { explainSystemError } from '../../util/errors.ts';
 
 /** Writes frozen weights into a file as they arrive: they may be larger than memory, and the trainer reads them tensor by tensor. */
 export class BaseFile implements Sink {

@@ -1,7 +1,7 @@
 import { readdirSync, rmSync } from 'node:fs';
 import path from 'node:path';
-import { writePieces } from '../../files.ts';
 import { openSafetensors } from '../../ml/tensor/safetensors-file.ts';
+import { writePieces } from '../../util/files.ts';
 import type { CheckpointPlace } from '../island-checkpoint.ts';
 
 /** A folder for an island's checkpoints; it need not be there yet. */

@@ -4,7 +4,7 @@ import type { Socket } from 'node:net';
 import { Readable } from 'node:stream';
 import { HttpsProxyAgent } from 'https-proxy-agent';
 import { getProxyForUrl } from 'proxy-from-env';
-import type { LinkTurns } from '../../turns.ts';
+import type { LinkTurns } from '../../net/bandwidth-limiter.ts';
 import type { Route } from '../route-search.ts';
 import { certificateOf } from './certificate.ts';
 import { OTHER_CERTIFICATE } from './route-errors.ts';

@@ -1,4 +1,4 @@
-import { callerPort } from '../../threads.ts';
+import { callerPort } from '../../util/threads.ts';
 import { answerAsExchange } from '../remote-exchange.ts';
 
 /** The codecs' thread. */

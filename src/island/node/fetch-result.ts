@@ -4,11 +4,11 @@ import { text } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
-import { explainSystemError, HelioError } from '../../errors.ts';
-import { makeFolder } from '../../files.ts';
+import type { LinkTurns } from '../../net/bandwidth-limiter.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import { type ResultList, resultAuthorization, resultListSchema, resultPath } from '../../protocol/result.ts';
-import type { LinkTurns } from '../../turns.ts';
+import { explainSystemError, HelioError } from '../../util/errors.ts';
+import { makeFolder } from '../../util/files.ts';
 import type { Route } from '../route-search.ts';
 import { DataRequests } from './data-requests.ts';
 

@@ -2,8 +2,8 @@ import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
-import { HelioError } from '../../errors.ts';
-import { bytesOf } from '../../files.ts';
+import { HelioError } from '../../util/errors.ts';
+import { bytesOf } from '../../util/files.ts';
 import { stateFolder } from './state-folder.ts';
 
 /**

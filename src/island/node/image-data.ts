@@ -1,13 +1,13 @@
 /** The images of a job: class folders of PNG and JPEG files, or two IDX files. */
 import { existsSync } from 'node:fs';
-import { HelioError } from '../../errors.ts';
+import { type ExampleSet, isHeldOut, type Scaling } from '../../data/examples.ts';
+import { readIdx } from '../../data/idx.ts';
+import { type ImageFormat, readImageFolders } from '../../data/images/image-folder.ts';
+import { isFolder } from '../../data/images/listing.ts';
 import { quoted } from '../../formats/problems.ts';
-import { type ExampleSet, isHeldOut, type Scaling } from '../../ml/data/examples.ts';
-import { readIdx } from '../../ml/data/idx.ts';
-import { type ImageFormat, readImageFolders } from '../../ml/data/images/image-folder.ts';
-import { isFolder } from '../../ml/data/images/listing.ts';
 import { heldOutShare } from '../../protocol/job.ts';
 import type { Job } from '../../protocol/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /** How a run's images become numbers. */
 export interface ImagePreparation {

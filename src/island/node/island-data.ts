@@ -1,5 +1,4 @@
 import { rmSync } from 'node:fs';
-import { HelioError } from '../../errors.ts';
 import {
   type BatchList,
   type BatchSource,
@@ -9,12 +8,13 @@ import {
   documentsByNumber,
   type ExampleReader,
   evaluationBatches,
-} from '../../ml/data/batches.ts';
-import { exampleBatchesOf, exampleEvaluationBatches, rowsByNumber, rowsOfSet } from '../../ml/data/examples.ts';
-import type { TokenizedText } from '../../ml/data/tokenized-text.ts';
+} from '../../data/batches.ts';
+import { exampleBatchesOf, exampleEvaluationBatches, rowsByNumber, rowsOfSet } from '../../data/examples.ts';
+import type { TokenizedText } from '../../data/tokenized-text.ts';
 import type { DataOffer, WebFile } from '../../protocol/delivery.ts';
 import { holdsOutOwn } from '../../protocol/job.ts';
 import type { Job } from '../../protocol/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { DataSurroundings } from '../data-port.ts';
 import { type LoadedData, openDelivered, openDeliveredHeldOut } from '../delivered-data.ts';
 import { type DataAccess, dataArePrivate } from '../own-data.ts';

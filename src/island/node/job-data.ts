@@ -1,9 +1,8 @@
 import { readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { HelioError } from '../../errors.ts';
-import { targetsOfDocuments } from '../../ml/data/batches.ts';
-import { END_OF_TEXT, trainBpe } from '../../ml/data/bpe-training.ts';
-import { withStopTokens } from '../../ml/data/chat/stop-tokens.ts';
+import { targetsOfDocuments } from '../../data/batches.ts';
+import { END_OF_TEXT, trainBpe } from '../../data/bpe-training.ts';
+import { withStopTokens } from '../../data/chat/stop-tokens.ts';
 import {
   type Corpus,
   type Document,
@@ -13,8 +12,8 @@ import {
   type ReadOptions,
   readingNotices,
   TEXT_READER_VERSION,
-} from '../../ml/data/corpus.ts';
-import { filesOf } from '../../ml/data/corpus-files.ts';
+} from '../../data/corpus.ts';
+import { filesOf } from '../../data/corpus-files.ts';
 import {
   checkExamples,
   type ExampleSet,
@@ -22,20 +21,21 @@ import {
   measureTargets,
   type Scaling,
   splitExamples,
-} from '../../ml/data/examples.ts';
-import type { ImageFormat } from '../../ml/data/images/image-folder.ts';
-import type { TableLayout } from '../../ml/data/table.ts';
-import { readTableExamples } from '../../ml/data/tables/index.ts';
-import type { ColumnReading } from '../../ml/data/tables/infer-layout.ts';
-import type { TextFile } from '../../ml/data/text-file.ts';
-import { targetsIn } from '../../ml/data/token-stream.ts';
-import { type TokenizedText, tokenize } from '../../ml/data/tokenized-text.ts';
-import type { FilesBeside } from '../../ml/data/tokenizer/special-tokens.ts';
-import { loadTokenizer, type Tokenizer, withEndOfText } from '../../ml/data/tokenizer.ts';
-import { unpackFiles } from '../../ml/data/unpack.ts';
+} from '../../data/examples.ts';
+import type { ImageFormat } from '../../data/images/image-folder.ts';
+import type { TableLayout } from '../../data/table.ts';
+import { readTableExamples } from '../../data/tables/index.ts';
+import type { ColumnReading } from '../../data/tables/infer-layout.ts';
+import type { TextFile } from '../../data/text-file.ts';
+import { targetsIn } from '../../data/token-stream.ts';
+import { type TokenizedText, tokenize } from '../../data/tokenized-text.ts';
+import type { FilesBeside } from '../../data/tokenizer/special-tokens.ts';
+import { loadTokenizer, type Tokenizer, withEndOfText } from '../../data/tokenizer.ts';
+import { unpackFiles } from '../../data/unpack.ts';
 import { filesBeside } from '../../ml/models/tokenizer-files.ts';
 import { heldOutShare, holdsOutOwn } from '../../protocol/job.ts';
 import type { Job } from '../../protocol/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { DataSizes } from '../layout.ts';
 import { fetchNamed, trustedFiles } from './data-files.ts';
 import { type ImagePreparation, readImages } from './image-data.ts';

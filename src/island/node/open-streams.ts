@@ -2,8 +2,8 @@ import { randomBytes } from 'node:crypto';
 import { type IncomingMessage, request as plainRequest } from 'node:http';
 import { type RequestOptions, request as secureRequest } from 'node:https';
 import type { Socket } from 'node:net';
+import { StreamBundle } from '../../net/stream-bundle.ts';
 import { STREAMS, writeStreamPlace } from '../../protocol/streams.ts';
-import { StreamBundle } from '../../stream-bundle.ts';
 
 /** Somebody answered, and not with the upgrade. */
 export class StreamsRefused extends Error {

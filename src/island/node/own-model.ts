@@ -1,11 +1,11 @@
 import path from 'node:path';
 import { stringify } from 'yaml';
-import { writeWhole } from '../../files.ts';
 import { saveWeights } from '../../ml/models/hugging-face.ts';
 import type { ModelConfig } from '../../ml/models/model.ts';
 import { inOwnUnits } from '../../ml/models/own-units.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import type { Job } from '../../protocol/run-file.ts';
+import { writeWhole } from '../../util/files.ts';
 import { namedData, withData, withOwnData } from '../own-data.ts';
 import type { Assignment } from '../trainer-interface.ts';
 import type { Preparation } from './job-data.ts';

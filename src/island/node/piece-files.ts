@@ -1,7 +1,7 @@
 import { readdirSync, rmSync, statSync } from 'node:fs';
 import { readFile, rename, rm, utimes, writeFile } from 'node:fs/promises';
 import path from 'node:path';
-import { makeFolder } from '../../files.ts';
+import { makeFolder } from '../../util/files.ts';
 import type { PieceStore } from '../data-port.ts';
 
 const NAME = /^[0-9a-f]{64}$/;

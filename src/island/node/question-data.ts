@@ -1,11 +1,11 @@
 import path from 'node:path';
-import { HelioError } from '../../errors.ts';
+import { labelIndexer, labelText, MISSING } from '../../data/tables/labels.ts';
+import { openTable, type TablePart } from '../../data/tables/table-parts.ts';
 import { parseNumbers } from '../../formats/numbers.ts';
-import { labelIndexer, labelText, MISSING } from '../../ml/data/tables/labels.ts';
-import { openTable, type TablePart } from '../../ml/data/tables/table-parts.ts';
-import { MOST_ROWS } from '../../privacy/question/measures.ts';
-import { tally, type Values } from '../../privacy/question/tally.ts';
+import { MOST_ROWS } from '../../privacy/federated-analytics/measures.ts';
+import { tally, type Values } from '../../privacy/federated-analytics/tally.ts';
 import { isNumbers, type Question } from '../../protocol/run-file-question.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /** What a site's own rows say to a question, before noise and masks. */
 export interface OwnNumbers {

@@ -1,9 +1,9 @@
-import { HelioError } from '../../errors.ts';
 import type { Evaluation, StepResult } from '../../ml/training/trainer.ts';
-import { measuresOf, noiseOf } from '../../privacy/question/measures.ts';
-import { withNoise } from '../../privacy/question/tally.ts';
+import { measuresOf, noiseOf } from '../../privacy/federated-analytics/measures.ts';
+import { withNoise } from '../../privacy/federated-analytics/tally.ts';
 import { toPairs } from '../../privacy/secure-sum/whole-numbers.ts';
 import { isQuestion } from '../../protocol/question.ts';
+import { HelioError } from '../../util/errors.ts';
 import { dataArePrivate } from '../own-data.ts';
 import type { Assignment, IslandTrainer } from '../trainer-interface.ts';
 import { addAnswered, answeredWords, readAnswered, requireEpsilon } from './answered-file.ts';

@@ -1,10 +1,10 @@
-import { HelioError } from '../../errors.ts';
 import { requireMemory } from '../../ml/engine/machine-memory.ts';
 import { type Fragment, fragmentsIn } from '../../outer/fragments.ts';
 import { decodeFloats } from '../../protocol/frame.ts';
 import { contentHash } from '../../protocol/hash.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import { LEFT_AFTER_REVIEW } from '../../protocol/standing.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { Terms } from '../contract.ts';
 import { helloOf, type Introduced } from '../hello.ts';
 import type { IslandHost } from '../host.ts';

@@ -1,8 +1,8 @@
 import { appendFileSync, closeSync, openSync, readSync, renameSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { explainSystemError } from '../../errors.ts';
-import { makeFolder } from '../../files.ts';
 import type { Receipt } from '../../protocol/receipts.ts';
+import { explainSystemError } from '../../util/errors.ts';
+import { makeFolder } from '../../util/files.ts';
 
 /** A receipt as files have it: with the host's signature, and the key of the host that it was checked against. */
 export interface ReceiptLine extends Receipt {

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { statSync } from 'node:fs';
 import path from 'node:path';
-import type { Passages } from '../../ml/data/corpus.ts';
+import type { Passages } from '../../data/corpus.ts';
 import {
   applyScaling,
   applyTargetScaling,
@@ -9,9 +9,9 @@ import {
   type ExampleSet,
   shardOfRows,
   splitExamples,
-} from '../../ml/data/examples.ts';
-import { type TokenizedText, tokenizePassages } from '../../ml/data/tokenized-text.ts';
-import type { Tokenizer } from '../../ml/data/tokenizer.ts';
+} from '../../data/examples.ts';
+import { type TokenizedText, tokenizePassages } from '../../data/tokenized-text.ts';
+import type { Tokenizer } from '../../data/tokenizer.ts';
 import { heldOutShare } from '../../protocol/job.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import {

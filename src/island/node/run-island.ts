@@ -1,12 +1,12 @@
 import { operatorsOnProcessor } from '../../ml/engine/capabilities.ts';
 import { requireMemory } from '../../ml/engine/machine-memory.ts';
 import type { Provider } from '../../ml/engine/session.ts';
+import type { LinkTurns } from '../../net/bandwidth-limiter.ts';
 import type { Content, Sink } from '../../protocol/frame.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import type { LinkQuality } from '../../protocol/link-quality.ts';
 import type { Place } from '../../protocol/place.ts';
-import { ThreadClient } from '../../threads.ts';
-import type { LinkTurns } from '../../turns.ts';
+import { ThreadClient } from '../../util/threads.ts';
 import type { Terms } from '../contract.ts';
 import type { OpenWire } from '../coordinator-socket.ts';
 import type { ExchangeBytes } from '../exchange-bytes.ts';

@@ -1,6 +1,6 @@
 import { appendFileSync, closeSync, existsSync, openSync, readSync, statSync } from 'node:fs';
-import { explainSystemError } from '../../errors.ts';
-import { writePieces, writeWhole } from '../../files.ts';
+import { explainSystemError } from '../../util/errors.ts';
+import { writePieces, writeWhole } from '../../util/files.ts';
 import type { Span } from '../host.ts';
 
 /**

@@ -5,7 +5,7 @@ import type { ModelConfig } from '../../ml/models/model.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { readSafetensors, type Safetensors } from '../../ml/tensor/safetensors.ts';
 import { openSafetensors } from '../../ml/tensor/safetensors-file.ts';
-import { LinkTurns } from '../../turns.ts';
+import { LinkTurns } from '../../net/bandwidth-limiter.ts';
 import type { LoadedData } from '../delivered-data.ts';
 import type { CheckpointPlace } from '../island-checkpoint.ts';
 import type { DataSizes } from '../layout.ts';

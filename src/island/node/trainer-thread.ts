@@ -1,5 +1,5 @@
-import { notify } from '../../remote-calls.ts';
-import { callerPort } from '../../threads.ts';
+import { notify } from '../../util/remote-calls.ts';
+import { callerPort } from '../../util/threads.ts';
 import { LocalTrainer } from '../local-trainer.ts';
 import { answerAsTrainer } from '../remote-trainer.ts';
 import type { IslandTrainer } from '../trainer-interface.ts';

@@ -7,10 +7,10 @@ import { isIP, type LookupFunction } from 'node:net';
 import path from 'node:path';
 import { HttpsProxyAgent } from 'https-proxy-agent';
 import { getProxyForUrl } from 'proxy-from-env';
-import { explainSystemError, HelioError } from '../../errors.ts';
-import { bytesOf, makeFolder } from '../../files.ts';
+import type { LinkTurns } from '../../net/bandwidth-limiter.ts';
 import type { WebFile } from '../../protocol/delivery.ts';
-import type { LinkTurns } from '../../turns.ts';
+import { explainSystemError, HelioError } from '../../util/errors.ts';
+import { bytesOf, makeFolder } from '../../util/files.ts';
 import { isPublic } from './public-address.ts';
 import { stateFolder } from './state-folder.ts';
 

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { z } from 'zod';
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import { type Entered, enter, forgetTransfers, imbalanceOf, type Ledger, newLedger } from './ledger.ts';
 
 /**

@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import { Table } from '../table.ts';
 import { escrowOf, mayOwe, OUTSIDE } from './accounts.ts';
 import { formatCredits, plus } from './money.ts';

@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /**
  * Amounts are whole micro-credits: a credit has a million of them. Up to 2⁵³ (nine thousand million credits) they are exact; whatever would leave that range is

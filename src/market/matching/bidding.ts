@@ -1,4 +1,4 @@
-import { type Block, freeParts } from '../desk/coverage.ts';
+import { type Block, freeParts } from '../handlers/coverage.ts';
 import {
   type BidTerms,
   type Hours,

@@ -1,5 +1,5 @@
 import type { Preference } from '../../protocol/run-file-market.ts';
-import { coverage } from '../desk/coverage.ts';
+import { coverage } from '../handlers/coverage.ts';
 import type { Hours } from '../terms.ts';
 import { SHORTEST_S } from './bidding.ts';
 

@@ -1,8 +1,8 @@
 import type { Preference } from '../../protocol/run-file-market.ts';
-import { type Block, coverage, freeParts } from '../desk/coverage.ts';
-import { hoursOver } from '../desk/desk.ts';
-import { takenOf } from '../desk/ends.ts';
-import { reliabilityOf } from '../desk/reputation.ts';
+import { hoursOver } from '../handlers/context.ts';
+import { type Block, coverage, freeParts } from '../handlers/coverage.ts';
+import { takenOf } from '../handlers/ends.ts';
+import { reliabilityOf } from '../handlers/reputation.ts';
 import type { Market } from '../state.ts';
 import { type Hours, overlap, type Wants } from '../terms.ts';
 import { isWorthIt, MOST_OWN_BIDS } from './bidding.ts';

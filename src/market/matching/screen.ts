@@ -1,5 +1,5 @@
-import { isAudited } from '../desk/audits.ts';
-import { reliabilityOf, speedKeptBy } from '../desk/reputation.ts';
+import { isAudited } from '../handlers/audits.ts';
+import { reliabilityOf, speedKeptBy } from '../handlers/reputation.ts';
 import { formatCredits } from '../ledger/money.ts';
 import type { Market, Offer } from '../state.ts';
 import { type OfferTerms, overlap, perMTokensMicro, speedFor, type Wants, type Window } from '../terms.ts';

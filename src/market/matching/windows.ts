@@ -1,4 +1,4 @@
-import { freeIslandsOf } from '../desk/ends.ts';
+import { freeIslandsOf } from '../handlers/ends.ts';
 import type { Market } from '../state.ts';
 import { type Hours, overlap } from '../terms.ts';
 

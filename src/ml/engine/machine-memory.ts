@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { totalmem } from 'node:os';
 import path from 'node:path';
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { MemoryNeed } from './session.ts';
 
 /**

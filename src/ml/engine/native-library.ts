@@ -2,7 +2,7 @@
 import { createRequire } from 'node:module';
 import type * as OnnxRuntime from 'onnxruntime-node';
 import { findOnnxRuntime, ONNX_PLATFORMS } from '../../../bin/runtime.mjs';
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 
 type Library = typeof OnnxRuntime;
 

@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { Graph } from './graph.ts';
 import type { Dialect } from './ir.ts';
 import { requireMemory } from './machine-memory.ts';

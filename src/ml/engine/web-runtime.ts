@@ -1,5 +1,5 @@
 import type { InferenceSession } from 'onnxruntime-common';
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { Graph } from './graph.ts';
 import { toOnnx } from './onnx.ts';
 import { type CompileOptions, type Feeds, floatsOf, type Runtime, type Session, type Tensor } from './session.ts';

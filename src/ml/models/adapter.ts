@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { writeWhole } from '../../files.ts';
+import { writeWhole } from '../../util/files.ts';
 import { elementsOf, type ParameterArrays, type ParameterSpec } from '../tensor/parameters.ts';
 import { openSafetensors, writeSafetensors } from '../tensor/safetensors-file.ts';
 import { LazyArrays, lazySources, sourceOf, type TensorSource } from '../tensor/tensor-source.ts';

@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /** Reads a `config.json` with one clear error for each thing that does not fit. */
 export interface ConfigReader {

@@ -1,5 +1,5 @@
-import { byteToken } from '../data/tokenizer/bpe.ts';
-import { type Part, type Pattern, type TokenizerJson, vocabularyOf } from '../data/tokenizer/tokenizer-json.ts';
+import { byteToken } from '../../data/tokenizer/bpe.ts';
+import { type Part, type Pattern, type TokenizerJson, vocabularyOf } from '../../data/tokenizer/tokenizer-json.ts';
 
 /**
  * SentencePiece's byte-pair encoding, which llama.cpp calls `llama` (`llm_tokenizer_spm`): of all neighbours that together are a token it joins those

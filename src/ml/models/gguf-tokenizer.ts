@@ -1,14 +1,14 @@
-import { HelioError } from '../../errors.ts';
-import { chatStopIds } from '../data/chat/stop-tokens.ts';
-import { templateOf } from '../data/tokenizer/template.ts';
+import { chatStopIds } from '../../data/chat/stop-tokens.ts';
+import { templateOf } from '../../data/tokenizer/template.ts';
 import {
   type Part,
   type Pattern,
   parseTokenizerJson,
   type TokenizerJson,
   vocabularyOf,
-} from '../data/tokenizer/tokenizer-json.ts';
-import { WORDS } from '../data/tokenizer/unicode.ts';
+} from '../../data/tokenizer/tokenizer-json.ts';
+import { WORDS } from '../../data/tokenizer/unicode.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { GgufValue } from './family.ts';
 import { type SentencePiece, sentencePieceOf } from './gguf-sentencepiece.ts';
 import { type Unigram, unigramOf } from './gguf-unigram.ts';

@@ -1,5 +1,5 @@
-import { precompiled } from '../data/tokenizer/precompiled.ts';
-import type { Part, Pattern, TokenizerJson } from '../data/tokenizer/tokenizer-json.ts';
+import { precompiled } from '../../data/tokenizer/precompiled.ts';
+import type { Part, Pattern, TokenizerJson } from '../../data/tokenizer/tokenizer-json.ts';
 
 /**
  * SentencePiece's Unigram, which llama.cpp calls `t5` (`llm_tokenizer_ugm`): the cut of a text with the highest sum of scores. It normalizes by the same

@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { writeWhole } from '../../files.ts';
+import { writeWhole } from '../../util/files.ts';
 import type { ParameterArrays, ParameterSpec } from '../tensor/parameters.ts';
 import { FLOAT_TYPES, type Safetensors } from '../tensor/safetensors.ts';
 import { openSafetensors } from '../tensor/safetensors-file.ts';

@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { writePieces, writeWhole } from '../../files.ts';
+import { writePieces, writeWhole } from '../../util/files.ts';
 import type { Graph } from '../engine/graph.ts';
 import { type ExternalWeights, MAX_ONNX_BYTES, toOnnx } from '../engine/onnx.ts';
 import { elementsOf } from '../tensor/parameters.ts';

@@ -1,6 +1,6 @@
 import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
-import { writeWhole } from '../../files.ts';
+import { writeWhole } from '../../util/files.ts';
 import { elementsOf } from '../tensor/parameters.ts';
 import { writeSafetensors } from '../tensor/safetensors-file.ts';
 import type { TensorSource } from '../tensor/tensor-source.ts';

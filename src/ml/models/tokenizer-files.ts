@@ -1,9 +1,9 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { writeWhole } from '../../files.ts';
-import { withStopTokens } from '../data/chat/stop-tokens.ts';
-import { BESIDE, type FilesBeside } from '../data/tokenizer/special-tokens.ts';
-import { loadTokenizer, type Tokenizer } from '../data/tokenizer.ts';
+import { withStopTokens } from '../../data/chat/stop-tokens.ts';
+import { BESIDE, type FilesBeside } from '../../data/tokenizer/special-tokens.ts';
+import { loadTokenizer, type Tokenizer } from '../../data/tokenizer.ts';
+import { writeWhole } from '../../util/files.ts';
 import type { LanguageConfig, TokenIds } from './model.ts';
 import { requireTokenizerFile } from './model-folder.ts';
 import { readText } from './shards.ts';

@@ -1,4 +1,4 @@
-import { seededRandom } from './random.ts';
+import { seededRandom } from '../../util/random.ts';
 
 /** What a model says of one of its parameters: enough to create it, to optimize it and to send it. */
 export interface ParameterSpec {

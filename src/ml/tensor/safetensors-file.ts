@@ -1,5 +1,5 @@
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
-import { writePieces } from '../../files.ts';
+import { writePieces } from '../../util/files.ts';
 import { type ByteSource, damaged, openBytes, type Safetensors } from './safetensors.ts';
 import { layOutSafetensors } from './safetensors-layout.ts';
 import type { TensorSource } from './tensor-source.ts';

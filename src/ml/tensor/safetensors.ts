@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 import { bfloat16ToFloat32, float16ToFloat32 } from './half.ts';
 import { elementsOf } from './parameters.ts';
 import type { StoredTensor } from './safetensors-layout.ts';

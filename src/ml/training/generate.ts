@@ -1,6 +1,7 @@
-import { questionOf, turnEndOf } from '../data/chat/encode-chat.ts';
-import { textStream } from '../data/text-stream.ts';
-import type { Tokenizer } from '../data/tokenizer.ts';
+import { questionOf, turnEndOf } from '../../data/chat/encode-chat.ts';
+import { textStream } from '../../data/text-stream.ts';
+import type { Tokenizer } from '../../data/tokenizer.ts';
+import { seededRandom } from '../../util/random.ts';
 import {
   type Feeds,
   fetchFloats,
@@ -12,7 +13,6 @@ import {
 } from '../engine/session.ts';
 import { type LanguageConfig, parametersOf, withContext } from '../models/model.ts';
 import type { ParameterArrays } from '../tensor/parameters.ts';
-import { seededRandom } from '../tensor/random.ts';
 import { cacheNames, decodeGraph, nextCache, prefillGraph } from './generation-graph.ts';
 import { draw, type SamplingOptions } from './sampling.ts';
 

@@ -1,5 +1,6 @@
-import { HelioError } from '../../errors.ts';
-import type { Batch } from '../data/batches.ts';
+import type { Batch } from '../../data/batches.ts';
+import { HelioError } from '../../util/errors.ts';
+import { seededRandom } from '../../util/random.ts';
 import type { FloatType } from '../engine/ir.ts';
 import {
   type Feeds,
@@ -13,7 +14,6 @@ import {
 } from '../engine/session.ts';
 import { isLanguage, type ModelConfig, parametersOf } from '../models/model.ts';
 import { type ParameterArrays, type ParameterSpec, trainable } from '../tensor/parameters.ts';
-import { seededRandom } from '../tensor/random.ts';
 import type { InnerOptimizer } from './optimizer.ts';
 import { ParameterStore, storeMemoryNeed } from './parameter-store.ts';
 import { type Schedule, scheduleFactor } from './schedule.ts';

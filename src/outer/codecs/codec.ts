@@ -1,5 +1,5 @@
-import { HelioError } from '../../errors.ts';
 import type { CodecName } from '../../protocol/codec-names.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /**
  * How the float32 numbers of one fragment travel. Every codec is specified to the bit, with test vectors, in docs/protocol.md.

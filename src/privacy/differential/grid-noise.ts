@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /**
  * Gaussian noise for many numbers at once: 200,000 in a few milliseconds. They are rounded to a grid, and the noise is made of whole steps of it, as noise of floating

@@ -1,4 +1,4 @@
-import { HelioError } from '../../errors.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /**
  * Numbers as words modulo 2³², so that masks hide them wholly and a sum of all sites never wraps (Bonawitz et al., Practical Secure Aggregation, CCS 2017,

@@ -1,13 +1,13 @@
+import { isNews, thriftyCodecs } from '../../coordinator/adaptive-compression.ts';
 import { mostLength } from '../../coordinator/claims.ts';
 import { isAwaited, placeOf } from '../../coordinator/due.ts';
 import type { Effect, Event, RunRecord } from '../../coordinator/events.ts';
 import { deadlineMs } from '../../coordinator/merging.ts';
 import { waitsThatEnd } from '../../coordinator/patience.ts';
 import { canHandIn, islandOf } from '../../coordinator/roster.ts';
-import { initialState, isOver, react, runStepOf } from '../../coordinator/run.ts';
 import { deliveryOver, downlinkNews, mayBeSlow, mergeBytesOf } from '../../coordinator/slow-downlinks.ts';
 import type { RunSettings, RunState } from '../../coordinator/state.ts';
-import { isNews, thriftyCodecs } from '../../coordinator/thin-links.ts';
+import { initialState, isOver, react, runStepOf } from '../../coordinator/state-machine.ts';
 import type { Merged, Place, Told } from '../../island/state.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import { type Fragment, manifestOf } from '../../outer/fragments.ts';

@@ -5,7 +5,7 @@ import type { Standing } from '../../protocol/standing.ts';
 import { BookedHome } from '../booked-home.ts';
 import { HomeRecorder } from '../home-records.ts';
 import type { SimulatedSite } from '../homes-file.ts';
-import type { Witness } from './witness.ts';
+import type { Witness } from './observer.ts';
 
 /** What lets an island train, or not. */
 export interface IslandHome {

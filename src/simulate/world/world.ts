@@ -20,10 +20,10 @@ import { IslandShell } from './island-shell.ts';
 import { type IslandHome, LivingHome } from './living-home.ts';
 import { lossyBitsPerS } from './lossy.ts';
 import type { Member } from './member.ts';
+import type { Witness } from './observer.ts';
 import { Pipe } from './pipe.ts';
 import { RelayShell } from './relay-shell.ts';
 import { Timeline } from './timeline.ts';
-import type { Witness } from './witness.ts';
 
 /**
  * Lets a run happen in a world that is only described. What is decided is decided by the machines of the real coordinator and the real islands; here

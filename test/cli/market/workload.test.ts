@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
-import { BENCHMARK_TRAINING } from '../../../src/cli/benchmark.ts';
 import { flopPerStep, workloadOf } from '../../../src/cli/market/workload.ts';
-import { readRunFile } from '../../../src/host/folder/run-file.ts';
-import { prepareRun } from '../../../src/host/run/prepare-run.ts';
+import { readRunFile } from '../../../src/config/run-file.ts';
+import { BENCHMARK_TRAINING } from '../../../src/run/estimate/benchmark.ts';
+import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import { scratch, tinyRun } from '../../e2e/command.ts';
 
 const { optimizer } = BENCHMARK_TRAINING;

@@ -12,7 +12,7 @@ import {
   reportOf,
   splitMeasured,
 } from '../../../src/energy/accounting/index.ts';
-import { HelioError } from '../../../src/errors.ts';
+import { HelioError } from '../../../src/util/errors.ts';
 import { exampleDay, GRID, HOME, inputOf } from './example.ts';
 
 const [FIRST] = exampleDay(HOME, 2000);

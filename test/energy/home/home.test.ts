@@ -8,7 +8,7 @@ import {
   reserveWh,
   runHome,
 } from '../../../src/energy/home/index.ts';
-import { HelioError } from '../../../src/errors.ts';
+import { HelioError } from '../../../src/util/errors.ts';
 
 const BATTERY = batteryOf(10_000, 5000, 4000, 0.81);
 const HOME = { battery: BATTERY, reserveWh: 2000, exportLimitW: Infinity, importLimitW: Infinity };

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { readDashboard } from '../../../src/energy/meters/energy-dashboard.ts';
+import { readDashboard } from '../../../src/meters/energy-dashboard.ts';
 
 /** Shapes of Home Assistant's own types, `homeassistant/components/energy/data.py`, as its versions had them. */
 const found = (energySources: readonly unknown[]): Record<string, unknown> =>

@@ -1,9 +1,9 @@
 import { createHash } from 'node:crypto';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { openMeter } from '../../../src/energy/meters/meter.ts';
-import type { Settings } from '../../../src/energy/meters/settings.ts';
-import { readTemplate } from '../../../src/energy/meters/templates.ts';
-import { sanityFindings } from '../../../src/energy/site/sanity.ts';
+import { openMeter } from '../../../src/meters/meter.ts';
+import { sanityFindings } from '../../../src/meters/sanity.ts';
+import type { Settings } from '../../../src/meters/settings.ts';
+import { readTemplate } from '../../../src/meters/templates.ts';
 import { type Asked, answersOf, type HttpDevice, httpDevice, type Said as Reply } from '../../services/http-device.ts';
 import { type Said, said } from './said.ts';
 

@@ -3,14 +3,14 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { modelledPower, ratedPower } from '../../../src/energy/meters/machine/load-model.ts';
-import { machineMeter } from '../../../src/energy/meters/machine/machine.ts';
-import { parseNvidia } from '../../../src/energy/meters/machine/nvidia.ts';
-import { readPowerSupply } from '../../../src/energy/meters/machine/power-supply.ts';
-import { parsePowermetrics } from '../../../src/energy/meters/machine/powermetrics.ts';
-import { findZones, powerBetween, RAPL_COMMAND } from '../../../src/energy/meters/machine/rapl.ts';
-import { type System, thisSystem } from '../../../src/energy/meters/machine/system.ts';
-import type { Outcome, Reading } from '../../../src/energy/meters/reading.ts';
+import { modelledPower, ratedPower } from '../../../src/meters/machine/load-model.ts';
+import { machineMeter } from '../../../src/meters/machine/machine.ts';
+import { parseNvidia } from '../../../src/meters/machine/nvidia.ts';
+import { readPowerSupply } from '../../../src/meters/machine/power-supply.ts';
+import { parsePowermetrics } from '../../../src/meters/machine/powermetrics.ts';
+import { findZones, powerBetween, RAPL_COMMAND } from '../../../src/meters/machine/rapl.ts';
+import { type System, thisSystem } from '../../../src/meters/machine/system.ts';
+import type { Outcome, Reading } from '../../../src/meters/reading.ts';
 
 let root: string;
 beforeEach(() => {

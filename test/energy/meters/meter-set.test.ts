@@ -1,10 +1,10 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { openMeter } from '../../../src/energy/meters/meter.ts';
-import { MeterSet } from '../../../src/energy/meters/meter-set.ts';
-import { type Meter, type Outcome, QUANTITY_UNITS, type Quantity } from '../../../src/energy/meters/reading.ts';
-import { readTemplate } from '../../../src/energy/meters/templates.ts';
-import { STUCK_ALONE_MS, STUCK_MS } from '../../../src/energy/meters/watch.ts';
-import { HelioError } from '../../../src/errors.ts';
+import { openMeter } from '../../../src/meters/meter.ts';
+import { MeterSet } from '../../../src/meters/meter-set.ts';
+import { type Meter, type Outcome, QUANTITY_UNITS, type Quantity } from '../../../src/meters/reading.ts';
+import { readTemplate } from '../../../src/meters/templates.ts';
+import { STUCK_ALONE_MS, STUCK_MS } from '../../../src/meters/watch.ts';
+import { HelioError } from '../../../src/util/errors.ts';
 import { modbusDevice, registers, wordsOf } from '../../services/modbus-device.ts';
 
 /** Time is the test's: `wall` may be set, `monotonic` only goes on. */

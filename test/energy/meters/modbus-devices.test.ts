@@ -1,8 +1,8 @@
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { describe, expect, it } from 'vitest';
-import { openMeter } from '../../../src/energy/meters/meter.ts';
-import { readTemplate } from '../../../src/energy/meters/templates.ts';
+import { openMeter } from '../../../src/meters/meter.ts';
+import { readTemplate } from '../../../src/meters/templates.ts';
 import { modbusDevice, registers, sunspec, wordsOf } from '../../services/modbus-device.ts';
 import { type Said, said } from './said.ts';
 

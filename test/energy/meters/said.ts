@@ -1,7 +1,7 @@
-import { openMeter } from '../../../src/energy/meters/meter.ts';
-import type { Outcome, Quantity } from '../../../src/energy/meters/reading.ts';
-import type { Settings } from '../../../src/energy/meters/settings.ts';
-import { readTemplate } from '../../../src/energy/meters/templates.ts';
+import { openMeter } from '../../../src/meters/meter.ts';
+import type { Outcome, Quantity } from '../../../src/meters/reading.ts';
+import type { Settings } from '../../../src/meters/settings.ts';
+import { readTemplate } from '../../../src/meters/templates.ts';
 
 /** Of each quantity its value, or code and first part of what is wrong. */
 export type Said = Partial<Record<Quantity, number | string>>;

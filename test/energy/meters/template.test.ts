@@ -2,10 +2,10 @@ import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { decodeRegisters, REGISTER_TYPE_NAMES, REGISTER_TYPES } from '../../../src/energy/meters/decode.ts';
-import { at, parsePath } from '../../../src/energy/meters/json-path.ts';
-import { filledIn, type Settings } from '../../../src/energy/meters/settings.ts';
-import { parseTemplate } from '../../../src/energy/meters/template-file.ts';
+import { decodeRegisters, REGISTER_TYPE_NAMES, REGISTER_TYPES } from '../../../src/meters/decode.ts';
+import { at, parsePath } from '../../../src/meters/json-path.ts';
+import { filledIn, type Settings } from '../../../src/meters/settings.ts';
+import { parseTemplate } from '../../../src/meters/template-file.ts';
 
 const HTTP = `name: box
 about: a box

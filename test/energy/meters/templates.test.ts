@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import { openMeter } from '../../../src/energy/meters/meter.ts';
-import type { Quantity } from '../../../src/energy/meters/reading.ts';
-import type { Settings } from '../../../src/energy/meters/settings.ts';
-import { readTemplate, templateNames } from '../../../src/energy/meters/templates.ts';
+import { openMeter } from '../../../src/meters/meter.ts';
+import type { Quantity } from '../../../src/meters/reading.ts';
+import type { Settings } from '../../../src/meters/settings.ts';
+import { readTemplate, templateNames } from '../../../src/meters/templates.ts';
 import { answersOf, httpDevice } from '../../services/http-device.ts';
 import { modbusDevice, registers, sunspec, wordsOf } from '../../services/modbus-device.ts';
 import { read, type Said, said } from './said.ts';

@@ -1,11 +1,11 @@
 import { createServer, type Server, type Socket } from 'node:net';
 import { afterEach, describe, expect, it } from 'vitest';
 import { findMosquitto, findNut } from '../../../scripts/meter-servers.mjs';
-import { discoverHomeAssistant } from '../../../src/energy/meters/discover.ts';
-import { openMeter, type TemplateMeter } from '../../../src/energy/meters/meter.ts';
-import type { Settings } from '../../../src/energy/meters/settings.ts';
-import { parseTemplate } from '../../../src/energy/meters/template-file.ts';
-import { readTemplate } from '../../../src/energy/meters/templates.ts';
+import { discoverHomeAssistant } from '../../../src/meters/discover.ts';
+import { openMeter, type TemplateMeter } from '../../../src/meters/meter.ts';
+import type { Settings } from '../../../src/meters/settings.ts';
+import { parseTemplate } from '../../../src/meters/template-file.ts';
+import { readTemplate } from '../../../src/meters/templates.ts';
 import { homeAssistant } from '../../services/home-assistant.ts';
 import { answersOf, httpDevice } from '../../services/http-device.ts';
 import { modbusDevice, registers, wordsOf } from '../../services/modbus-device.ts';

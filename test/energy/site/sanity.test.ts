@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { type Finding, type SanityInput, sanityFindings } from '../../../src/energy/site/sanity.ts';
+import { type Finding, type SanityInput, sanityFindings } from '../../../src/meters/sanity.ts';
 
 const NOON = 55;
 const shown = (findings: readonly Finding[]): string =>

@@ -1,8 +1,8 @@
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { beforeEach, describe, expect, it } from 'vitest';
-import { Grants } from '../../../src/host/access/grants.ts';
-import type { Run, RunCommand } from '../../../src/host/api/schema.ts';
+import { Grants } from '../../../src/host/auth/grants.ts';
+import type { Run, RunCommand } from '../../../src/report/api-schema.ts';
 
 import { apiOver, newRuns, writeRun } from './shown.ts';
 
@@ -176,7 +176,7 @@ describe('a page of another site', () => {
 
 /** The runs of the folder, as if somebody hosted them. */
 async function acting(acted: RunCommand[]) {
-  const { EndedRuns } = await import('../../../src/host/ended/ended-runs.ts');
+  const { EndedRuns } = await import('../../../src/run/views/ended-runs.ts');
   const ended = new EndedRuns(runs);
   return {
     list: () => ended.list(),

@@ -2,9 +2,9 @@ import { symlinkSync } from 'node:fs';
 import path from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { isFalling } from '../../../src/host/api/answers/run.ts';
 import { ANSWERS, CHANGES, OTHERS } from '../../../src/host/api/routes.ts';
-import type { Curve, Events, EventView, IslandView, Run, Timeline } from '../../../src/host/api/schema.ts';
+import type { Curve, Events, EventView, IslandView, Run, Timeline } from '../../../src/report/api-schema.ts';
+import { isFalling } from '../../../src/run/views/run.ts';
 import { cases } from '../../soak.ts';
 import { apiOver, newRuns, T, WALL_S, writeRun } from './shown.ts';
 

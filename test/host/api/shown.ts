@@ -2,18 +2,18 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { onTestFinished } from 'vitest';
+import { readRunFile, writeRunFile } from '../../../src/config/run-file.ts';
 import type { RunRecord } from '../../../src/coordinator/events.ts';
 import { runEnergy } from '../../../src/coordinator/run-energy.ts';
 import { runTotals } from '../../../src/coordinator/run-totals.ts';
 import { Downsampler } from '../../../src/coordinator/store/downsample.ts';
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
 import { openSqlite } from '../../../src/coordinator/store/sqlite.ts';
-import { Grants, type Terms } from '../../../src/host/access/grants.ts';
 import { hostApi } from '../../../src/host/api/api.ts';
 import type { ApiOptions } from '../../../src/host/api/environment.ts';
-import { EndedRuns } from '../../../src/host/ended/ended-runs.ts';
-import { readRunFile, writeRunFile } from '../../../src/host/folder/run-file.ts';
+import { Grants, type Terms } from '../../../src/host/auth/grants.ts';
 import { NO_PROGRESS, type Progress } from '../../../src/protocol/messages.ts';
+import { EndedRuns } from '../../../src/run/views/ended-runs.ts';
 
 /** A folder with the run of two islands in ten minutes, as a coordinator would have left it; and the API over it. */
 

@@ -1,6 +1,6 @@
 import { beforeEach, expect, it, onTestFinished, vi } from 'vitest';
-import { EndedRuns } from '../../../src/host/ended/ended-runs.ts';
-import type { RunSource, Runs } from '../../../src/host/run-source.ts';
+import { EndedRuns } from '../../../src/run/views/ended-runs.ts';
+import type { RunSource, Runs } from '../../../src/run/views/run-source.ts';
 import { apiOver, newRuns, writeRun } from './shown.ts';
 
 /** A run that takes a step whenever `step` is called; time passes when the test says so. */

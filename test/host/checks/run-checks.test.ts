@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest';
 import type { HandedInWork } from '../../../src/coordinator/server/work-checks.ts';
-import { HelioError } from '../../../src/errors.ts';
-import type { Findings } from '../../../src/host/checks/findings-file.ts';
-import type { Judgement } from '../../../src/host/checks/judge.ts';
-import { RunChecks } from '../../../src/host/checks/run-checks.ts';
+import type { Findings } from '../../../src/run/verification/findings-file.ts';
+import type { Judgement } from '../../../src/run/verification/judge.ts';
+import { RunChecks } from '../../../src/run/verification/run-checks.ts';
+import { HelioError } from '../../../src/util/errors.ts';
 
 const NOTHING: Findings = { basis: '', handedInTokens: 0, repeatedTokens: 0, islands: {} };
 const RIGHT: Judgement = { tokens: 100, distance: 0, tolerance: 0.002, likeness: 1, verdict: 'stands' };

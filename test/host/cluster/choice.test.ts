@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { AT_ONCE, lostRuns, runsToLeave, runsToTake, type Standpoint } from '../../../src/host/cluster/choice.ts';
-import type { Look } from '../../../src/host/cluster/presence.ts';
+import { AT_ONCE, lostRuns, runsToLeave, runsToTake, type Standpoint } from '../../../src/host/failover/choice.ts';
+import type { Look } from '../../../src/host/failover/presence.ts';
 
 const run = (copy: string, host: string, term = 1) =>
   ({ name: copy, copy, host, term, hosting: { stage: 'live' } }) as const;

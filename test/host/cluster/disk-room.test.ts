@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { expect, it } from 'vitest';
-import { DiskRoom } from '../../../src/host/cluster/disk-room.ts';
+import { DiskRoom } from '../../../src/host/failover/disk-space.ts';
 
 it.skipIf(!existsSync('/proc/self'))(
   'a disk without room is full, one with room is not, and a missing one says nothing',

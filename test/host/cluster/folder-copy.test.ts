@@ -3,9 +3,9 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
-import { FolderCopy, requireKnown, restoreFolder } from '../../../src/host/cluster/folder-copy.ts';
-import { writeHosting } from '../../../src/host/folder/hosting-file.ts';
-import { secretFile, secretsInFolder, separateSecrets } from '../../../src/host/folder/run-secrets.ts';
+import { FolderCopy, requireKnown, restoreFolder } from '../../../src/host/failover/folder-copy.ts';
+import { writeHosting } from '../../../src/run/folder/hosting-file.ts';
+import { secretFile, secretsInFolder, separateSecrets } from '../../../src/run/folder/run-secrets.ts';
 import { readSecret } from '../secrets.ts';
 
 const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-copy-'));

@@ -2,8 +2,8 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import type { Cluster } from '../../../src/host/cluster/cluster.ts';
-import { RunHost } from '../../../src/host/run-host.ts';
+import type { Cluster } from '../../../src/host/failover/cluster.ts';
+import { RunHost } from '../../../src/host/host.ts';
 import { hostOptions } from '../host-options.ts';
 
 /** Nobody listens there any more. */

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { HANDED_ON, readWord, signWord } from '../../../src/host/cluster/handed-on.ts';
+import { HANDED_ON, readWord, signWord } from '../../../src/host/failover/proxied-request.ts';
 
 const KEY = 'of all hosts';
 const asked = { method: 'GET', url: '/v1/runs/flower' };

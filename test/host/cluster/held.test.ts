@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, expect, it, vi } from 'vitest';
 import type { BlobStore } from '../../../src/coordinator/store/blobs.ts';
-import { Held } from '../../../src/host/cluster/held.ts';
+import { Held } from '../../../src/host/failover/owned-run.ts';
 
 afterEach(() => vi.useRealTimers());
 

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { misfits } from '../../../src/host/cluster/misfits.ts';
+import { misfits } from '../../../src/host/failover/config-mismatch.ts';
 
 const host = (name: string, address: string, fingerprint: string | null = null) => ({
   host: name,

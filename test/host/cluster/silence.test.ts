@@ -6,7 +6,7 @@ import {
   type Heard,
   SILENT_MS,
   SilenceWatch,
-} from '../../../src/host/cluster/silence.ts';
+} from '../../../src/host/failover/failure-detector.ts';
 
 /** Looks once a beat from 0 on. @returns when the host counted as gone for the first time; undefined where it never did */
 function goneAtMs(heardAt: (ms: number) => Omit<Heard, 'host'> | 'no answer', forMs = 60_000): number | undefined {

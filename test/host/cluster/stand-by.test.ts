@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { HelioError } from '../../../src/errors.ts';
-import type { Cluster } from '../../../src/host/cluster/cluster.ts';
-import { standByRun } from '../../../src/host/cluster/stand-by.ts';
+import type { Cluster } from '../../../src/host/failover/cluster.ts';
+import { standByRun } from '../../../src/host/failover/standby.ts';
+import { HelioError } from '../../../src/util/errors.ts';
 
 type Answer = () => readonly object[];
 const away: Answer = () => {

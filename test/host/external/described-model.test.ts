@@ -3,14 +3,14 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSyn
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { matchWeights } from '../../../src/host/external/match-weights.ts';
-import { openWeightFiles } from '../../../src/host/external/open-model.ts';
-import { RunHost } from '../../../src/host/run-host.ts';
+import { RunHost } from '../../../src/host/host.ts';
 import { readSafetensors } from '../../../src/ml/tensor/safetensors.ts';
 import { layOutSafetensors } from '../../../src/ml/tensor/safetensors-layout.ts';
 import { inMemory, type TensorSource } from '../../../src/ml/tensor/tensor-source.ts';
 import { readLink } from '../../../src/protocol/invitation.ts';
 import { descriptionFault, type ModelDescription, type SavedTensor } from '../../../src/protocol/model-description.ts';
+import { matchWeights } from '../../../src/run/prepare/external/match-weights.ts';
+import { openWeightFiles } from '../../../src/run/prepare/external/open-model.ts';
 import { hostOptions } from '../host-options.ts';
 import { takePart } from './scripted-island.ts';
 

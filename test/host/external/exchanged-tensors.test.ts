@@ -1,11 +1,11 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { exchangedTensors, type Origin } from '../../../src/host/external/exchanged-tensors.ts';
 import { elementsOf } from '../../../src/ml/tensor/parameters.ts';
 import { readSafetensors } from '../../../src/ml/tensor/safetensors.ts';
 import { encodeSafetensors } from '../../../src/ml/tensor/safetensors-layout.ts';
 import { cutIntoFragments, fragmentsIn, manifestOf, pack, shapeOf, unpack } from '../../../src/outer/fragments.ts';
 import { faultOf, manifestSchema } from '../../../src/protocol/manifest.ts';
+import { exchangedTensors, type Origin } from '../../../src/run/prepare/external/exchanged-tensors.ts';
 
 interface Stored {
   readonly type?: string;

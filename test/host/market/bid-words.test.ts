@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { isAffordable, isPaidByWork, takenHow } from '../../../src/host/market/bid-words.ts';
+import { isAffordable, isPaidByWork, takenHow } from '../../../src/market/agents/bid-text.ts';
 
 it('a bid that uses up the budget within five minutes is none to take', () => {
   const bid = { islands: 2, perMTokensMicro: 1e6, tokensPerS: 1_000 };

@@ -1,9 +1,9 @@
 import { rmSync } from 'node:fs';
 import { expect, it, onTestFinished } from 'vitest';
-import { MarketHost, marketFolder } from '../../../src/host/market/market-host.ts';
-import type { Mine } from '../../../src/host/market/schema.ts';
 import { type Command, islandText } from '../../../src/market/commands.ts';
 import { type Message, signMessage, signReading } from '../../../src/market/message.ts';
+import { MarketHost, marketFolder } from '../../../src/market/server/market-host.ts';
+import type { Mine } from '../../../src/market/server/schema.ts';
 import { type Identity, newIdentity, updateText } from '../../../src/protocol/identity.ts';
 import { type Receipt, receiptText } from '../../../src/protocol/receipts.ts';
 import { BEGIN_S, bidTerms, OFFER, receiptOf, WANTS } from '../../market/world.ts';

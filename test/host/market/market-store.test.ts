@@ -1,12 +1,12 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { Database } from '../../../src/coordinator/store/database.ts';
-import { MarketStore } from '../../../src/host/market/market-store.ts';
 import { fundsOf } from '../../../src/market/ledger/accounts.ts';
 import { JournalCheck } from '../../../src/market/ledger/journal.ts';
 import { imbalanceOf } from '../../../src/market/ledger/ledger.ts';
 import { statementOf } from '../../../src/market/ledger/statement.ts';
 import type { Done } from '../../../src/market/market.ts';
+import { MarketStore } from '../../../src/market/server/market-store.ts';
 import { type Market, newMarket, restore, TABLES } from '../../../src/market/state.ts';
 import { storePlaces } from '../../coordinator/places.ts';
 import { checkMarket, moves, play } from '../../market/histories.ts';

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import type { Rental } from '../../../src/host/market/schema.ts';
+import type { Rental } from '../../../src/market/server/schema.ts';
 import { apiOver, newRuns, writeRun } from '../api/shown.ts';
 import { rentFor } from './rented-run.ts';
 

@@ -1,6 +1,6 @@
 import path from 'node:path';
-import { writeRental } from '../../../src/host/market/rental-file.ts';
-import { mineOf } from '../../../src/host/market/views.ts';
+import { mineOf } from '../../../src/market/server/views.ts';
+import { writeRental } from '../../../src/run/folder/rental-file.ts';
 import { bidTerms, keyOf, OFFER, World } from '../../market/world.ts';
 
 /** A run's folder as its tenant leaves it: one island is rented, and another provider bids. @returns ids */

@@ -1,10 +1,10 @@
 import { expect, it } from 'vitest';
 import { islandsOfLease } from '../../../src/cli/market/rent.ts';
-import { HelioError } from '../../../src/errors.ts';
-import type { SeenIsland } from '../../../src/host/market/lease-monitor.ts';
+import type { SeenIsland } from '../../../src/market/agents/lease-monitor.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
 import { signInvitation, writeLink } from '../../../src/protocol/invitation.ts';
 import { standing } from '../../../src/protocol/standing.ts';
+import { HelioError } from '../../../src/util/errors.ts';
 import { BEGIN_S, keyOf, World } from '../../market/world.ts';
 import { type Script, VirtualMarket } from './virtual-market.ts';
 

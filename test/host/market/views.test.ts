@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { MOST_SHOWN } from '../../../src/host/market/schema.ts';
-import { mineOf } from '../../../src/host/market/views.ts';
+import { MOST_SHOWN } from '../../../src/market/server/schema.ts';
+import { mineOf } from '../../../src/market/server/views.ts';
 import { keyOf, OFFER, World } from '../../market/world.ts';
 
 it('a participant sees the lease that he has, however many newer ones are over', () => {

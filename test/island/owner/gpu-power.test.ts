@@ -2,9 +2,9 @@ import { chmodSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { thisSystem } from '../../../src/energy/meters/machine/system.ts';
-import { GpuPower } from '../../../src/island/node/owner/gpu-power.ts';
-import { drawnWith, limitsFor, PowerCurve } from '../../../src/island/owner/gpu-limits.ts';
+import { thisSystem } from '../../../src/meters/machine/system.ts';
+import { drawnWith, limitsFor, PowerCurve } from '../../../src/provider/control/gpu-limits.ts';
+import { GpuPower } from '../../../src/provider/node/gpu-power.ts';
 
 const ONE = [{ index: 0, leastW: 100, mostW: 350, usualW: 350 }];
 

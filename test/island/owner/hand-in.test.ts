@@ -5,8 +5,8 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { islandTotals } from '../../../src/coordinator/energy-state.ts';
 import { islandOf } from '../../../src/coordinator/roster.ts';
-import { initialState, react } from '../../../src/coordinator/run.ts';
 import type { RunState } from '../../../src/coordinator/state.ts';
+import { initialState, react } from '../../../src/coordinator/state-machine.ts';
 import { upgradeState } from '../../../src/coordinator/state-upgrade.ts';
 import {
   type EnergyInterval,
@@ -18,11 +18,11 @@ import {
 import type { Decision, SiteNow } from '../../../src/energy/policy/index.ts';
 import { siteSchema } from '../../../src/energy/site/site-schema.ts';
 import { BooksReporter } from '../../../src/island/books-reporter.ts';
-import { BooksFile } from '../../../src/island/node/owner/books-file.ts';
-import { SiteBooks } from '../../../src/island/owner/site-books.ts';
 import type { EnergyTotals } from '../../../src/protocol/energy.ts';
 import { type IslandMessage, islandMessageSchema, parseMessage } from '../../../src/protocol/messages.ts';
 import { standing } from '../../../src/protocol/standing.ts';
+import { SiteBooks } from '../../../src/provider/control/site-books.ts';
+import { BooksFile } from '../../../src/provider/node/books-file.ts';
 import { settingsFor } from '../../coordinator/world.ts';
 
 const SITE = siteSchema.parse({

@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest';
-import { chatEncoder } from '../../../src/ml/data/chat/encode-chat.ts';
-import { chatStopIds, withStopTokens } from '../../../src/ml/data/chat/stop-tokens.ts';
-import { ReadingReport } from '../../../src/ml/data/reading-report.ts';
-import { documentOf } from '../../../src/ml/data/records.ts';
-import { documentOfV1 } from '../../../src/ml/data/records-v1.ts';
-import { idOf, isMasked } from '../../../src/ml/data/token-stream.ts';
-import { loadTokenizer, type Tokenizer } from '../../../src/ml/data/tokenizer.ts';
+import { chatEncoder } from '../../../src/data/chat/encode-chat.ts';
+import { chatStopIds, withStopTokens } from '../../../src/data/chat/stop-tokens.ts';
+import { ReadingReport } from '../../../src/data/reading-report.ts';
+import { documentOf } from '../../../src/data/records.ts';
+import { documentOfV1 } from '../../../src/data/records-v1.ts';
+import { idOf, isMasked } from '../../../src/data/token-stream.ts';
+import { loadTokenizer, type Tokenizer } from '../../../src/data/tokenizer.ts';
 import { ggufTokenizer } from '../../../src/ml/models/gguf-tokenizer.ts';
 import { loadFolderTokenizer } from '../../../src/ml/models/tokenizer-files.ts';
 import { FIXTURES } from '../models/reference.ts';

@@ -1,11 +1,11 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import type { Conversation, Message } from '../../../src/ml/data/chat/conversation.ts';
-import { chatEncoder, questionOf, turnEndOf } from '../../../src/ml/data/chat/encode-chat.ts';
-import { documentOf } from '../../../src/ml/data/records.ts';
-import { idOf, isMasked } from '../../../src/ml/data/token-stream.ts';
-import { tokenize } from '../../../src/ml/data/tokenized-text.ts';
-import { loadTokenizer } from '../../../src/ml/data/tokenizer.ts';
+import type { Conversation, Message } from '../../../src/data/chat/conversation.ts';
+import { chatEncoder, questionOf, turnEndOf } from '../../../src/data/chat/encode-chat.ts';
+import { documentOf } from '../../../src/data/records.ts';
+import { idOf, isMasked } from '../../../src/data/token-stream.ts';
+import { tokenize } from '../../../src/data/tokenized-text.ts';
+import { loadTokenizer } from '../../../src/data/tokenizer.ts';
 import { loadFolderTokenizer } from '../../../src/ml/models/tokenizer-files.ts';
 import { FIXTURES } from '../models/reference.ts';
 

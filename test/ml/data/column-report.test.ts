@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { reportColumns } from '../../../src/ml/data/column-report.ts';
-import { toExamples } from '../../../src/ml/data/table.ts';
+import { reportColumns } from '../../../src/data/column-report.ts';
+import { toExamples } from '../../../src/data/table.ts';
 
 const layout = {
   features: [

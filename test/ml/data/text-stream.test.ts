@@ -2,10 +2,10 @@ import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { cutText } from '../../../src/ml/data/text-pieces.ts';
-import { textStream } from '../../../src/ml/data/text-stream.ts';
-import { isMasked } from '../../../src/ml/data/token-stream.ts';
-import { tokenize } from '../../../src/ml/data/tokenized-text.ts';
+import { cutText } from '../../../src/data/text-pieces.ts';
+import { textStream } from '../../../src/data/text-stream.ts';
+import { isMasked } from '../../../src/data/token-stream.ts';
+import { tokenize } from '../../../src/data/tokenized-text.ts';
 import { loadFolderTokenizer } from '../../../src/ml/models/tokenizer-files.ts';
 import { FIXTURES } from '../models/reference.ts';
 

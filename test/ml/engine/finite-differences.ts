@@ -5,7 +5,7 @@ import type { Shape, Value } from '../../../src/ml/engine/ir.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { floatsOf, floatTensor } from '../../../src/ml/engine/session.ts';
 import { sizeOf } from '../../../src/ml/engine/shape.ts';
-import { seededRandom } from '../../../src/ml/tensor/random.ts';
+import { seededRandom } from '../../../src/util/random.ts';
 
 /**
  * Compares the graph's gradients with central finite differences along random directions.

@@ -2,8 +2,8 @@
 import { isMainThread } from 'node:worker_threads';
 import { Graph } from '../../../src/ml/engine/graph.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
-import { answerCalls } from '../../../src/remote-calls.ts';
-import { callerPort, ThreadClient } from '../../../src/threads.ts';
+import { answerCalls } from '../../../src/util/remote-calls.ts';
+import { callerPort, ThreadClient } from '../../../src/util/threads.ts';
 
 const subject = {
   async session(): Promise<void> {

@@ -4,10 +4,8 @@ import path from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { gguf } from '@huggingface/gguf';
 import { InferenceSession, Tensor } from 'onnxruntime-node';
-import { HelioError } from '../../../src/errors.ts';
-import { writePieces } from '../../../src/files.ts';
-import { trainBpe } from '../../../src/ml/data/bpe-training.ts';
-import { loadTokenizer } from '../../../src/ml/data/tokenizer.ts';
+import { trainBpe } from '../../../src/data/bpe-training.ts';
+import { loadTokenizer } from '../../../src/data/tokenizer.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { intTensor } from '../../../src/ml/engine/session.ts';
 import { saveAdapter } from '../../../src/ml/models/adapter.ts';
@@ -24,6 +22,8 @@ import { saveOnnx } from '../../../src/ml/models/onnx-file.ts';
 import { elementsOf, type ParameterArrays, trainable } from '../../../src/ml/tensor/parameters.ts';
 import { Generator } from '../../../src/ml/training/generate.ts';
 import { outputsGraph } from '../../../src/ml/training/training-graph.ts';
+import { HelioError } from '../../../src/util/errors.ts';
+import { writePieces } from '../../../src/util/files.ts';
 import { compute, FIXTURES, ids } from './reference.ts';
 
 /** What is measured of a tiny base that transformers made: test/fixtures/make_bases.py says how. */

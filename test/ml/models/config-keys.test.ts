@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { HelioError } from '../../../src/errors.ts';
 import { objectReader } from '../../../src/ml/models/config-reader.ts';
 import { readModelConfig } from '../../../src/ml/models/model.ts';
+import { HelioError } from '../../../src/util/errors.ts';
 import { folderOf } from './bases.ts';
 
 type Config = Readonly<Record<string, unknown>>;

@@ -3,14 +3,14 @@ import { existsSync, mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { writePieces } from '../../../src/files.ts';
-import { loadTokenizer } from '../../../src/ml/data/tokenizer.ts';
+import { loadTokenizer } from '../../../src/data/tokenizer.ts';
 import { encodeGguf } from '../../../src/ml/models/gguf.ts';
 import { ggufDifferences, ggufTokenizer } from '../../../src/ml/models/gguf-tokenizer.ts';
 import type { LanguageConfig } from '../../../src/ml/models/model.ts';
 import { parametersOf } from '../../../src/ml/models/model.ts';
 import { type FolderTokenizer, loadFolderTokenizer } from '../../../src/ml/models/tokenizer-files.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
+import { writePieces } from '../../../src/util/files.ts';
 import { FIXTURES } from './reference.ts';
 
 const folderOf = (kind: string): FolderTokenizer => loadFolderTokenizer(`${FIXTURES}/tokenizers/${kind}`);

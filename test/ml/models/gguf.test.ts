@@ -3,13 +3,13 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { GGMLQuantizationType, gguf } from '@huggingface/gguf';
 import { describe, expect, it } from 'vitest';
-import { writePieces } from '../../../src/files.ts';
-import { trainBpe } from '../../../src/ml/data/bpe-training.ts';
-import { loadTokenizer } from '../../../src/ml/data/tokenizer.ts';
+import { trainBpe } from '../../../src/data/bpe-training.ts';
+import { loadTokenizer } from '../../../src/data/tokenizer.ts';
 import { encodeGguf, type GgufType, quantize } from '../../../src/ml/models/gguf.ts';
 import { loadWeights } from '../../../src/ml/models/hugging-face.ts';
 import type { LanguageConfig } from '../../../src/ml/models/model.ts';
 import { loadFolderTokenizer } from '../../../src/ml/models/tokenizer-files.ts';
+import { writePieces } from '../../../src/util/files.ts';
 import { FIXTURES } from './reference.ts';
 
 const tokenizerJson = JSON.stringify(trainBpe(['to be or not to be'], 258));

@@ -2,8 +2,8 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { trainBpe } from '../../../src/ml/data/bpe-training.ts';
-import { loadTokenizer, withEndOfText } from '../../../src/ml/data/tokenizer.ts';
+import { trainBpe } from '../../../src/data/bpe-training.ts';
+import { loadTokenizer, withEndOfText } from '../../../src/data/tokenizer.ts';
 import { ggufTokenizer } from '../../../src/ml/models/gguf-tokenizer.ts';
 import type { LanguageConfig } from '../../../src/ml/models/model.ts';
 import { loadFolderTokenizer, saveTokenizer, tokenIdsOf } from '../../../src/ml/models/tokenizer-files.ts';

@@ -11,8 +11,8 @@ import {
   parametersOf,
 } from '../../../src/ml/models/model.ts';
 import { elementsOf, initializeParameters, trainable } from '../../../src/ml/tensor/parameters.ts';
-import { seededRandom } from '../../../src/ml/tensor/random.ts';
 import { gradientGraph, gradientName, targetShapeOf } from '../../../src/ml/training/training-graph.ts';
+import { seededRandom } from '../../../src/util/random.ts';
 import { feedsOf, relativeError } from '../models/reference.ts';
 
 const EXAMPLES = 5;

@@ -1,14 +1,14 @@
 import { describe, expect, it } from 'vitest';
-import { trainBpe } from '../../../src/ml/data/bpe-training.ts';
-import { loadTokenizer } from '../../../src/ml/data/tokenizer.ts';
+import { trainBpe } from '../../../src/data/bpe-training.ts';
+import { loadTokenizer } from '../../../src/data/tokenizer.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { floatsOf, intTensor } from '../../../src/ml/engine/session.ts';
 import { loadWeights } from '../../../src/ml/models/hugging-face.ts';
 import type { LanguageConfig } from '../../../src/ml/models/model.ts';
-import { seededRandom } from '../../../src/ml/tensor/random.ts';
 import { Generator, generate } from '../../../src/ml/training/generate.ts';
 import { draw } from '../../../src/ml/training/sampling.ts';
 import { outputsGraph } from '../../../src/ml/training/training-graph.ts';
+import { seededRandom } from '../../../src/util/random.ts';
 import { FIXTURES, feedsOf, runOnce } from '../models/reference.ts';
 
 describe.each(['llama', 'gpt2'])('a %s that writes token by token', (architecture) => {

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import type { Batch } from '../../../src/ml/data/batches.ts';
+import type { Batch } from '../../../src/data/batches.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { loadAdapter } from '../../../src/ml/models/adapter.ts';
 import { loadWeights } from '../../../src/ml/models/hugging-face.ts';

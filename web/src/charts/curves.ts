@@ -1,4 +1,4 @@
-import type { Curve } from '../../../src/host/api/schema.ts';
+import type { Curve } from '../../../src/report/api-schema.ts';
 import {
   bytes,
   compact,
@@ -7,7 +7,7 @@ import {
   percent,
   gramsCO2e as plainGrams,
   watthours,
-} from '../../../src/host/words/format.ts';
+} from '../../../src/util/format.ts';
 
 /** What a loss may be drawn against: all that a run spends. */
 export const EFFORTS = ['step', 'tokens', 'time', 'energy', 'carbon', 'cost'] as const;

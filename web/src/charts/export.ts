@@ -1,4 +1,4 @@
-import { csvRow } from '../../../src/host/words/csv.ts';
+import { csvRow } from '../../../src/util/csv.ts';
 import { color } from '../data/theme.svelte.ts';
 
 /** A column of a chart's table: what it shows, as numbers and words. */

@@ -1,4 +1,4 @@
-import type { Problem, RunCommand } from '../../../src/host/api/schema.ts';
+import type { Problem, RunCommand } from '../../../src/report/api-schema.ts';
 import { saved, savedAnswer } from './saved.ts';
 
 export type { Problem };

@@ -1,6 +1,6 @@
-import { type IslandsQuery, listed } from '../../../src/host/api/answers/listed.ts';
-import type { IslandView } from '../../../src/host/api/schema.ts';
-import type { Saved } from '../../../src/host/report/write-report.ts';
+import type { IslandView } from '../../../src/report/api-schema.ts';
+import { type IslandsQuery, listed } from '../../../src/run/views/listed.ts';
+import type { Saved } from '../../../src/run/views/write-report.ts';
 
 /** In a report the answers stand in the page itself: there is no host, and nothing changes any more. */
 const text = document.getElementById('saved')?.textContent;

@@ -1,5 +1,5 @@
-import type { IslandView, RunLine } from '../../../src/host/api/schema.ts';
 import { stepText } from '../../../src/protocol/endless.ts';
+import type { IslandView, RunLine } from '../../../src/report/api-schema.ts';
 import { isOver, wordsOf } from '../design/states.ts';
 
 /** Times as the reader's clock has them. */

@@ -1,7 +1,7 @@
 <script lang="ts">
-  import type { Offer } from '../../../src/host/api/schema.ts';
-  import type { VisitorWishes } from '../../../src/island/owner/visitor-rules.ts';
-  import { bytes, compact, integer, percent } from '../../../src/host/words/format.ts';
+  import type { Offer } from '../../../src/report/api-schema.ts';
+  import type { VisitorWishes } from '../../../src/island/browser/visitor-rules.ts';
+  import { bytes, compact, integer, percent } from '../../../src/util/format.ts';
   import { ApiError, type Problem } from '../data/api.ts';
   import Choice from '../design/Choice.svelte';
   import Figures from '../design/Figures.svelte';

@@ -1,4 +1,4 @@
-import type { DeviceNow } from '../../../src/island/owner/visitor-rules.ts';
+import type { DeviceNow } from '../../../src/island/browser/visitor-rules.ts';
 
 /** What this browser computes with. */
 export interface Engine {

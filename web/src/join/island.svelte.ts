@@ -1,5 +1,5 @@
 import type { FromIsland, IslandNews, IslandStart, ToIsland } from '../../../src/island/browser/page-messages.ts';
-import type { DeviceNow, VisitorWishes } from '../../../src/island/owner/visitor-rules.ts';
+import type { DeviceNow, VisitorWishes } from '../../../src/island/browser/visitor-rules.ts';
 import { type Engine, watchDevice } from './device.ts';
 import { browserKeeps, type JoinLink } from './link.ts';
 

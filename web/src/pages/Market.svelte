@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { About, Desk, OfferLine, Windows } from '../../../src/host/market/schema.ts';
+  import type { About, Desk, OfferLine, Windows } from '../../../src/market/server/schema.ts';
   import { formatCredits } from '../../../src/market/ledger/money.ts';
   import { flopPerTokenOf } from '../../../src/market/flop-per-token.ts';
   import { integer } from '../charts/curves.ts';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { RunLine } from '../../../src/host/api/schema.ts';
+  import type { RunLine } from '../../../src/report/api-schema.ts';
   import { isEndless } from '../../../src/protocol/endless.ts';
   import { compact, gramsCO2e, integer, UNITS, watthours } from '../charts/curves.ts';
   import Sparkline from '../charts/Sparkline.svelte';

@@ -1,4 +1,4 @@
-"""The same random numbers as on every other island of a run (`src/ml/tensor/random.ts`)."""
+"""The same random numbers as on every other island of a run (`src/util/random.ts`)."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import type { LinkTurns } from '../../../net/bandwidth-limiter.ts';
 import { askingToken, crypted, type HeldPart, type Holder, piecePath } from '../../../protocol/butterfly.ts';
 import { contentHash } from '../../../protocol/hash.ts';
-import type { LinkTurns } from '../../../turns.ts';
 import { longestMs, SILENCE_MS } from './patience.ts';
 
 /** So often in a row an island is asked, without any byte that came. */

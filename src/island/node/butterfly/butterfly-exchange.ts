@@ -1,3 +1,4 @@
+import type { LinkTurns } from '../../../net/bandwidth-limiter.ts';
 import { addPayload, chunkCount, cutIntoChunks, squaresIn } from '../../../outer/chunks.ts';
 import { encodedBytes, encodeNumbers } from '../../../outer/codecs/numbers.ts';
 import {
@@ -12,7 +13,6 @@ import { codecParts } from '../../../protocol/codec-names.ts';
 import type { Content, Packed, Transfer } from '../../../protocol/frame.ts';
 import { contentHash } from '../../../protocol/hash.ts';
 import { type Identity, updateText } from '../../../protocol/identity.ts';
-import type { LinkTurns } from '../../../turns.ts';
 import type { DirectExchange } from '../../direct-exchange.ts';
 import { type Asked, askForPiece } from './ask-for-piece.ts';
 import { mostOf } from './most-of.ts';

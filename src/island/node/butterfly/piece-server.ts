@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
+import type { LinkTurns } from '../../../net/bandwidth-limiter.ts';
 import {
   askingToken,
   crypted,
@@ -9,7 +10,6 @@ import {
   PROBE,
   readPiecePath,
 } from '../../../protocol/butterfly.ts';
-import type { LinkTurns } from '../../../turns.ts';
 
 /** Encrypted at once: a piece may be large, and many may ask for it. */
 const WINDOW_BYTES = 1024 * 1024;

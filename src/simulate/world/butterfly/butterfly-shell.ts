@@ -1,7 +1,7 @@
 import type { Effect, Event } from '../../../coordinator/events.ts';
-import { directIslands, hasUsualLink } from '../../../coordinator/reducing.ts';
+import { directIslands, hasUsualLink } from '../../../coordinator/reduce-scatter.ts';
 import { islandOf, trainingNames } from '../../../coordinator/roster.ts';
-import { MOST_HOLDERS } from '../../../coordinator/server/gathering.ts';
+import { MOST_HOLDERS } from '../../../coordinator/server/all-gather.ts';
 import { AGAIN_MS, Reduction } from '../../../coordinator/server/reduction.ts';
 import { Stragglers } from '../../../coordinator/server/stragglers.ts';
 import { CHECKED_OF } from '../../../coordinator/server/sum-checks.ts';

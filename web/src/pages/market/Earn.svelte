@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { About, OfferLine } from '../../../../src/host/market/schema.ts';
+  import type { About, OfferLine } from '../../../../src/market/server/schema.ts';
   import { formatCredits, MICRO } from '../../../../src/market/ledger/money.ts';
   import { earningsOf } from '../../../../src/market/matching/earnings.ts';
 

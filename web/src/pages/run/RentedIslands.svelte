@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Rental } from '../../../../src/host/market/schema.ts';
+  import type { Rental } from '../../../../src/market/server/schema.ts';
   import { formatCredits } from '../../../../src/market/ledger/money.ts';
   import { duration, gramsCO2e, integer, watthours } from '../../charts/curves.ts';
   import { live } from '../../data/live.svelte.ts';

@@ -1,5 +1,5 @@
 """Which rows of an island's data a batch has, and how they become one: the same batches as
-`src/ml/data/batches.ts` and `examples.ts` draw.
+`src/data/batches.ts` and `examples.ts` draw.
 
 A batch is a function of the data's length, the seed and the batch's number alone. So a run resumes at any
 step, and what the next steps read is known before.

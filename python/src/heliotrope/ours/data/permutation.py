@@ -1,4 +1,4 @@
-"""Shuffled orders that need no memory, the same as `src/ml/data/permutation.ts` gives."""
+"""Shuffled orders that need no memory, the same as `src/data/permutation.ts` gives."""
 
 from __future__ import annotations
 

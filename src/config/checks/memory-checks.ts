@@ -1,0 +1,60 @@
+import { readFileSync } from 'node:fs';
+import path from 'node:path';
+import { coordinatorBytes, islandBytes, minParameterCounts, type ParameterCounts } from '../../island/memory-need.ts';
+import { requireMemory } from '../../ml/engine/machine-memory.ts';
+import type { Job } from '../../protocol/run-file.ts';
+import { placeOfModel } from '../hub/model.ts';
+
+/** Refuses a run that cannot fit this machine. The `folder` is where the job's relative paths start. */
+
+const SMALLER = 'Choose a smaller model, train adapters on a base (model.lora), or use a machine with more memory.';
+
+/** Without reading the data. Undefined for a base that is not downloaded yet. */
+function countsOf(job: Job, folder: string): ParameterCounts | undefined {
+  const { base, config } = job.model;
+  if (base === undefined || config !== undefined) return minParameterCounts(job);
+  let read: Job['model']['config'];
+  try {
+    read = JSON.parse(readFileSync(path.join(placeOfModel(base, folder), 'config.json'), 'utf8'));
+  } catch {
+    // Opening the base reports this.
+    return undefined;
+  }
+  return minParameterCounts({ ...job, model: { ...job.model, config: read ?? undefined } });
+}
+
+/**
+ * @param trained the exact count, once the data have been read
+ * @throws HelioError HELIO-2003
+ */
+export function checkCoordinatorMemory(job: Job, folder: string, trained = countsOf(job, folder)?.trained): void {
+  if (trained === undefined) return;
+  const bytes = coordinatorBytes({ trained, frozen: 0 });
+  requireMemory({
+    task: 'The coordinator',
+    parameters: trained,
+    residentBytes: bytes,
+    allocatedBytes: bytes,
+    remedy: SMALLER,
+  });
+}
+
+/**
+ * A coordinator and its islands, each in a process of its own.
+ *
+ * @param islands how many are certain to train in this machine's RAM
+ * @throws HelioError HELIO-2003
+ */
+export function checkLocalRunMemory(job: Job, folder: string, islands: number): void {
+  const counts = countsOf(job, folder);
+  if (counts === undefined || islands < 1) return;
+  // An island that is never sampled does not touch its gradients and optimizer state.
+  const active = job.outer.sampling === undefined ? islands : 1;
+  requireMemory({
+    task: active === 1 ? 'Training' : `Training on ${active} islands`,
+    parameters: counts.trained + counts.frozen,
+    residentBytes: coordinatorBytes(counts) + active * islandBytes(job, counts),
+    allocatedBytes: islandBytes(job, counts),
+    remedy: active === 1 ? SMALLER : 'Use fewer islands (--islands), a smaller model, or a machine with more memory.',
+  });
+}

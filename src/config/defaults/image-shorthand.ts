@@ -1,0 +1,20 @@
+import path from 'node:path';
+import { filesOf } from '../../data/corpus-files.ts';
+import { isFolder, listImages } from '../../data/images/listing.ts';
+import { Tally } from '../../data/images/tally.ts';
+
+/**
+ * Reads `data: FOLDER` as `data: { images: FOLDER }` where the folder has images, and either it has no text or the model
+ * is one for images. This looks at the disk, so it is for local run files only, never for submitted ones.
+ *
+ * @param file the YAML document before validation
+ * @param base the folder that relative paths start from
+ */
+export function withImageShorthand(file: unknown, base: string): unknown {
+  const { data, model } = (file ?? {}) as { data?: unknown; model?: { architecture?: unknown } | null };
+  if (typeof data !== 'string' || !isFolder(path.resolve(base, data))) return file;
+  const readsImages = model?.architecture === 'cnn' || model?.architecture === 'mlp';
+  if (!readsImages && filesOf(data, base, 'may be none').length > 0) return file;
+  const hasImages = listImages(path.resolve(base, data), new Tally()).length > 0;
+  return hasImages ? { ...(file as object), data: { images: data } } : file;
+}

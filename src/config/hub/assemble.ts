@@ -1,0 +1,120 @@
+import { createHash } from 'node:crypto';
+import { constants, createReadStream, existsSync, linkSync, readFileSync, rmSync, statfsSync } from 'node:fs';
+import { copyFile } from 'node:fs/promises';
+import path from 'node:path';
+import { configReader } from '../../ml/models/config-reader.ts';
+import { readModelConfig } from '../../ml/models/model.ts';
+import { weightFiles } from '../../ml/models/shards.ts';
+import { explainSystemError } from '../../util/errors.ts';
+import { bytesOf, makeFolder } from '../../util/files.ts';
+import { unusable } from './client.ts';
+import type { RepoFile } from './local-cache.ts';
+
+/** Chooses the files that a model needs, and gathers them in a folder, each checked against its hash. */
+
+/** What a folder in Hugging Face layout has beside its weights. */
+const BESIDE = /^\w[\w.-]*\.(?:json|txt|jinja|model)$/;
+const WEIGHTS = /^\w[\w.-]*\.safetensors$/;
+const SINGLE = 'model.safetensors';
+const INDEX = 'model.safetensors.index.json';
+/** Left on the disk for everything else. */
+const SPARE_BYTES = 2 ** 30;
+
+export interface ModelSource {
+  /** Of the model, for messages. */
+  readonly name: string;
+  readonly files: readonly RepoFile[];
+  /** Files on this machine that may have the same content. */
+  localCopies(file: RepoFile): readonly string[];
+  download(file: RepoFile, to: string, isRight: (part: string) => Promise<boolean>): Promise<void>;
+}
+
+/**
+ * Files that are in the folder already, and right, are kept.
+ *
+ * @param isExternal any model, as PyTorch may know it; otherwise only one that the built-in engine can train
+ * @returns how many files were taken from local copies
+ * @throws HelioError HELIO-3001 when the model cannot be used
+ */
+export async function assemble(source: ModelSource, folder: string, isExternal: boolean): Promise<number> {
+  const { name, files } = source;
+  if (!files.some((file) => file.path === SINGLE || file.path === INDEX))
+    throw unusable(name, 'has no model.safetensors', 'Name a model that has one: most that were made since 2023 do.');
+  makeFolder(folder);
+  const beside = files.filter((file) => BESIDE.test(file.path));
+  const reused = await gather(source, beside, folder);
+  // The config tells whether the model can be used, before gigabytes are fetched.
+  if (!isExternal) {
+    const config = path.join(folder, 'config.json');
+    if (!existsSync(config)) throw unusable(name, 'has no config.json', 'Name a language model.');
+    readModelConfig(configReader(readFileSync(config, 'utf8'), `${name}/config.json`));
+  }
+  return reused + (await gather(source, weightsOf(source, folder), folder));
+}
+
+/** Shards are named in many ways, so the index decides which files are weights. */
+function weightsOf({ name, files }: ModelSource, folder: string): readonly RepoFile[] {
+  const available = new Map(files.filter((file) => WEIGHTS.test(file.path)).map((file) => [file.path, file]));
+  const wanted = weightFiles(folder).map((file) => path.basename(file));
+  const missing = wanted.find((file) => !available.has(file));
+  if (missing === undefined) return wanted.map((file) => available.get(file)!);
+  const single = available.get(SINGLE);
+  if (single === undefined)
+    throw unusable(
+      name,
+      `lacks ${JSON.stringify(missing)}, which its ${INDEX} names`,
+      'Name another revision or model.',
+    );
+  // A converted model may have kept the index of the original.
+  rmSync(path.join(folder, INDEX));
+  return [single];
+}
+
+async function gather(source: ModelSource, files: readonly RepoFile[], folder: string): Promise<number> {
+  const missing: RepoFile[] = [];
+  let reused = 0;
+  for (const file of files) {
+    const to = path.join(folder, file.path);
+    // The model may have changed since an earlier attempt, and its files kept their sizes.
+    if (existsSync(to) && bytesOf(to) === file.size && (await hasContent(to, file))) continue;
+    if (await reuse(source.localCopies(file), file, to)) reused++;
+    else missing.push(file);
+  }
+  const rest = (file: RepoFile): number => Math.max(0, file.size - bytesOf(path.join(folder, `${file.path}.part`)));
+  const bytes = missing.reduce((sum, file) => sum + rest(file), 0);
+  const { bavail, bsize } = statfsSync(folder);
+  if (bytes > 0 && bytes > bavail * bsize - SPARE_BYTES)
+    throw unusable(
+      source.name,
+      `needs ${(bytes / 1e9).toFixed(1)} GB, and the disk has too little left`,
+      `Make room, or name another disk in HELIOTROPE_HOME (the model goes to ${path.dirname(folder)}).`,
+    );
+  for (const file of missing) await source.download(file, path.join(folder, file.path), (got) => hasContent(got, file));
+  return reused;
+}
+
+/** A hard link takes no space, and survives when the cache is cleared. Across file systems the file is copied. */
+async function reuse(copies: readonly string[], file: RepoFile, to: string): Promise<boolean> {
+  for (const copy of copies) {
+    if (!(await hasContent(copy, file).catch(() => false))) continue;
+    for (const stale of [to, `${to}.part`]) rmSync(stale, { force: true });
+    try {
+      linkSync(copy, to);
+    } catch {
+      await copyFile(copy, to, constants.COPYFILE_FICLONE).catch((error: unknown) => {
+        throw explainSystemError(error, `copy ${copy} to ${to}`);
+      });
+    }
+    return true;
+  }
+  return false;
+}
+
+/** Large files are known by SHA-256, small ones by the hash that git gives them. */
+async function hasContent(file: string, { size, hash: expected }: RepoFile): Promise<boolean> {
+  if (expected === undefined) return true;
+  const isLarge = expected.length === 64;
+  const hash = isLarge ? createHash('sha256') : createHash('sha1').update(`blob ${size}\0`);
+  for await (const piece of createReadStream(file)) hash.update(piece as Buffer);
+  return hash.digest('hex') === expected;
+}

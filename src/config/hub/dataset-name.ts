@@ -1,0 +1,67 @@
+import { DATASET_SCHEME } from '../../island/node/hub-dataset-files.ts';
+import { HelioError } from '../../util/errors.ts';
+
+/** Parses and writes `hf://datasets/OWNER/NAME[@REVISION][/GLOB][?OPTION=VALUE&…]`. Up to the `?`, this is the form of `HfFileSystem`. */
+
+export interface DatasetName {
+  /** `OWNER/NAME`. */
+  readonly repo: string;
+  readonly revision?: string | undefined;
+  /** Files of the repository, instead of a configuration and a split. */
+  readonly glob?: string | undefined;
+  readonly config?: string | undefined;
+  readonly split?: string | undefined;
+  /** Text to read, in units of 10^9 bytes. */
+  readonly maxGB?: number | undefined;
+  /** How many row groups are read, in the order of `sampleRowGroups`. A run stores it when it begins. */
+  readonly rowGroups?: number | undefined;
+}
+
+/** The branch with the Hub's automatic conversion to Parquet. */
+export const CONVERTED = 'refs/convert/parquet';
+export const COMMIT = /^[0-9a-f]{40}$/;
+
+const SEGMENT = String.raw`\w[\w.-]*`;
+const REVISION = String.raw`~parquet|refs/convert/\w+|refs/pr/\d+|${SEGMENT}(?:%2[Ff]${SEGMENT})*`;
+const NAME = new RegExp(String.raw`^(${SEGMENT}/${SEGMENT})(?:@(${REVISION}))?(?:/([^?#\p{C}]*))?(?:\?(.*))?$`, 'u');
+const OPTIONS = ['config', 'split', 'maxGB', 'rowGroups'] as const;
+
+/** @throws HelioError HELIO-1001 */
+export function parseDatasetName(named: string): DatasetName {
+  const invalid = (why: string): HelioError =>
+    new HelioError(
+      'HELIO-1001',
+      `data ${named.slice(0, 300).replace(/\p{C}/gu, '?')} ${why}.`,
+      `Write ${DATASET_SCHEME}OWNER/NAME@REVISION?config=CONFIG&split=SPLIT. All after NAME is optional.`,
+    );
+  const [, repo, revision, glob, query] = NAME.exec(named.slice(DATASET_SCHEME.length)) ?? [];
+  if (repo === undefined || glob?.split('/').includes('..')) throw invalid('is not the name of a data set');
+  // A plus sign is no space here: `datasets` joins splits with it, and the error should show it.
+  const options = new URLSearchParams(query?.replaceAll('+', '%2B'));
+  for (const [key, value] of options) {
+    if (!OPTIONS.some((known) => known === key)) throw invalid(`has an option that is not ${OPTIONS.join(', ')}`);
+    if (value === '' || options.getAll(key).length > 1) throw invalid(`needs exactly one value for ${key}`);
+  }
+  const [config, split, size, groups] = OPTIONS.map((key) => options.get(key) ?? undefined);
+  if (glob && (config ?? split) !== undefined) throw invalid('names files, and also a configuration or split');
+  if (size !== undefined && !(Number(size) > 0)) throw invalid('has a maxGB that is not a positive number');
+  if (groups !== undefined && !/^[1-9]\d{0,8}$/.test(groups)) throw invalid('has a rowGroups that is not a count');
+  if (size !== undefined && groups !== undefined) throw invalid('has both maxGB and rowGroups');
+  return {
+    repo,
+    revision: revision === '~parquet' ? CONVERTED : revision?.replace(/%2F/gi, '/'),
+    glob: glob?.replace(/\/+$/, '') || undefined,
+    config,
+    split,
+    maxGB: size === undefined ? undefined : Number(size),
+    rowGroups: groups === undefined ? undefined : Number(groups),
+  };
+}
+
+/** The inverse of {@link parseDatasetName}. */
+export function formatDatasetName(name: DatasetName): string {
+  const revision = name.revision === undefined ? '' : `@${encodeURIComponent(name.revision)}`;
+  const options = OPTIONS.flatMap((key) => (name[key] === undefined ? [] : `${key}=${encodeURIComponent(name[key])}`));
+  const glob = name.glob === undefined ? '' : `/${name.glob}`;
+  return `${DATASET_SCHEME}${name.repo}${revision}${glob}${options.length === 0 ? '' : `?${options.join('&')}`}`;
+}

@@ -1,0 +1,35 @@
+import { STRATEGIES } from '../outer/settings.ts';
+import type { Asking } from '../protocol/question.ts';
+import { type Job, jobSchema, type RunFile } from '../protocol/run-file.ts';
+import type { Question } from '../protocol/run-file-question.ts';
+
+/**
+ * A question as a run: of one round, in which each site hands in its numbers as if they were an update. So it is merged, masked, recovered and written down as any other.
+ */
+export function questionJob(file: RunFile, question: Question, name: string): Job {
+  const rounds = STRATEGIES.fedavg({ islands: file.islands, steps: 1, inner: 'sgd' });
+  return jobSchema.parse({
+    ...file,
+    name: file.name ?? name,
+    model: { architecture: 'question' },
+    data: { private: true },
+    context: 2,
+    inner: { ...file.inner, optimizer: 'sgd', rate: 1, adamRate: 1, warmUpSteps: 0 },
+    stop: { steps: 1 },
+    outer: {
+      strategy: 'fedavg',
+      ...rounds,
+      innerSteps: 1,
+      secureAggregation: { minSites: question.minSites, range: 1, whole: true },
+    },
+  });
+}
+
+/** What of it was its author's to say. */
+export const questionFile = ({ name, question, islands, energy, seed }: Asking): object => ({
+  name,
+  question,
+  islands,
+  energy,
+  seed,
+});

@@ -1,0 +1,144 @@
+import { readFileSync } from 'node:fs';
+import path from 'node:path';
+import { stringify } from 'yaml';
+import { parseYaml } from '../formats/yaml-document.ts';
+import { configReader } from '../ml/models/config-reader.ts';
+import { isLanguage, type LanguageConfig, readModelConfig } from '../ml/models/model.ts';
+import { AVERAGINGS } from '../outer/averaging/index.ts';
+import { OUTER_OPTIMIZERS } from '../outer/outer-optimizer.ts';
+import { isEndless } from '../protocol/endless.ts';
+import { isQuestion } from '../protocol/question.ts';
+import { type Job, jobSchema, type RunFile, runFileSchemaOf } from '../protocol/run-file.ts';
+import { withImageShorthand } from './defaults/image-shorthand.ts';
+import { resolveInner } from './defaults/inner-defaults.ts';
+import { asOftenInShortRounds, resolveOuter, suitsTwoBits } from './defaults/outer-defaults.ts';
+import { withTableDefaults } from './defaults/table-defaults.ts';
+import { asNamed, placeOfModel } from './hub/model.ts';
+import { questionFile, questionJob } from './question-file.ts';
+import { readSource } from './source-file.ts';
+
+/**
+ * Reads and validates a run file, and makes every choice that it leaves open.
+ *
+ * @param islands instead of the file's number: defaults follow it
+ * @throws HelioError HELIO-1001 with file, line and column, or why it cannot be read
+ */
+export const readRunFile = (file: string, islands?: number): { readonly job: Job; readonly folder: string } =>
+  readJob(file, { islands });
+
+/** What the run in a folder was trained with. Its model can be used where the code of its rules is not. @throws HelioError as {@link readRunFile} */
+export const keptJobOf = (folder: string): Job => readJob(path.join(folder, 'run.yaml'), { schema: withAnyRules }).job;
+
+function readJob(file: string, instead: Instead) {
+  const source = readSource(file, {
+    code: 'HELIO-1001',
+    what: 'run file',
+    where: 'Check its name; `heliotrope train --help` shows a file to start from.',
+  });
+  const folder = path.dirname(path.resolve(file));
+  const expand = (document: unknown): unknown => withImageShorthand(document, folder);
+  return { job: resolveRunFile(source, file, folder, { ...instead, expand }), folder };
+}
+
+interface Instead {
+  /** What a model's name means: a folder, or a model of the Hub. */
+  readonly place?: (named: string) => string;
+  readonly islands?: number | undefined;
+  readonly schema?: typeof runFileSchema;
+  /** Rewrites shorthands in the document before it is validated. */
+  readonly expand?: (document: unknown) => unknown;
+}
+
+/**
+ * The same of a text that was sent.
+ *
+ * @param file what it is called
+ * @param folder where relative paths start
+ */
+export function resolveRunFile(
+  source: string,
+  file: string,
+  folder: string,
+  { place = (named) => asNamed(named, folder), islands, schema, expand }: Instead = {},
+): Job {
+  const name = path
+    .basename(file)
+    .replace(/\.ya?ml$/, '')
+    .replace(/[^A-Za-z0-9._-]/g, '-');
+  const read = withNamedModels(parseRunFile(source, file, schema, expand), place);
+  const base = read.model.base === undefined ? undefined : lookAtBase(read.model.base, folder);
+  const context = read.context ?? (base === undefined ? FRESH_CONTEXT : Math.min(base.contextLength, BASE_CONTEXT));
+  return resolveJob({ ...read, context, islands: islands ?? read.islands }, name, { baseWidth: base?.width });
+}
+
+/** Models of the Hub are known as such from here on. */
+function withNamedModels(file: RunFile, place: (named: string) => string): RunFile {
+  const { base, weights } = file.model;
+  const named = (model: string | undefined) => (model === undefined ? undefined : place(model));
+  return { ...file, model: { ...file.model, base: named(base), weights: named(weights) } };
+}
+
+export const runFileSchema = runFileSchemaOf({ averagings: AVERAGINGS.names, optimizers: OUTER_OPTIMIZERS.names });
+const withAnyRules = runFileSchemaOf();
+
+/** @param source YAML text; @param file its name, for messages */
+export const parseRunFile = (
+  source: string,
+  file: string,
+  schema = runFileSchema,
+  expand = (document: unknown): unknown => document,
+): RunFile =>
+  parseYaml(source, {
+    file,
+    schema,
+    code: 'HELIO-1001',
+    published: 'schema/run.schema.json',
+    withDefaults: (document) => withTableDefaults(expand(document)),
+  });
+
+interface OfModel {
+  /** Of the base, where there is one and it can be read. */
+  readonly baseWidth?: number | undefined;
+  /** Whether the default rule sends in two bits; left out, as the file's model and settings allow. */
+  readonly twoBits?: boolean;
+}
+
+/** Every choice made: a strategy's settings under what the file says, and Muon's or AdamW's own rate. */
+export function resolveJob(
+  file: RunFile,
+  name: string,
+  { baseWidth, twoBits = suitsTwoBits(file) }: OfModel = {},
+): Job {
+  if (file.question !== undefined) return questionJob(file, file.question, name);
+  const outer = resolveOuter(file, twoBits);
+  return jobSchema.parse({
+    ...file,
+    ...(twoBits ? asOftenInShortRounds(file, outer.innerSteps) : {}),
+    data: file.data ?? { private: true },
+    name: file.name ?? name,
+    context: file.context ?? FRESH_CONTEXT,
+    inner: resolveInner(file, twoBits ? outer : undefined, baseWidth),
+    outer,
+  });
+}
+
+const FRESH_CONTEXT = 128;
+/** Of a base's thousands of positions few pay at the batches of an island, and memory grows with each. */
+const BASE_CONTEXT = 256;
+
+/** A base that cannot be read is the matter of whoever opens it. */
+function lookAtBase(base: string, folder: string): Pick<LanguageConfig, 'contextLength' | 'width'> | undefined {
+  try {
+    const file = path.join(placeOfModel(base, folder), 'config.json');
+    const model = readModelConfig(configReader(readFileSync(file, 'utf8'), file));
+    return isLanguage(model) ? model : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** Of a question what was asked: all else follows from that. */
+export function writeRunFile(job: Job): string {
+  if (isQuestion(job)) return stringify(questionFile(job));
+  return stringify(isEndless(job.stop.steps) ? { ...job, stop: { ...job.stop, steps: 'endless' } } : job);
+}

@@ -1,0 +1,88 @@
+import { weightInMerge } from '../outer/merge.ts';
+import type { OuterSettings } from '../outer/settings.ts';
+import { MAX_CHUNKS } from '../protocol/butterfly.ts';
+import type { Pulling } from './due.ts';
+import type { Event } from './events.ts';
+import { lateOf } from './late-updates.ts';
+import { entriesOf, entryOf, has, keysOf, mapFrom, type PersistentMap } from './persistent-map.ts';
+import { addedUp, nameInSum, without } from './relay-aggregation.ts';
+import { canHandIn } from './roster.ts';
+import type { Arrived, Island, Merged } from './state.ts';
+import type { Step } from './step.ts';
+
+/**
+ * What of a merge is different where islands exchange directly (`outer.topology: butterfly`): those that reach one another keep what they contribute, and add it up among
+ * each other before the merge. Who is due, what is merged and what it weighs is decided as always.
+ */
+
+/**
+ * Who exchanges directly in a merge, in the order of names: those that reach one another, if there are at least two. One with a thin link would have the others wait for its part of
+ * the sum: it hands in to the coordinator.
+ */
+export function directIslands(
+  { topology }: Pick<OuterSettings, 'topology'>,
+  islands: readonly Island[],
+): readonly string[] {
+  if (topology !== 'butterfly') return [];
+  const reaching = (reach: Island['reach']): readonly string[] =>
+    islands.filter((island) => island.reach === reach && hasUsualLink(island)).map(({ name }) => name);
+  const [near, open] = [reaching('near'), reaching('open')];
+  const direct = open.length > near.length ? open : near;
+  return direct.length < 2 ? [] : direct.toSorted().slice(0, MAX_CHUNKS);
+}
+
+export const hasUsualLink = ({ thin, downlink }: Island): boolean => thin === undefined && downlink === undefined;
+
+export function reachable(step: Step, { island, reach }: Event & { readonly kind: 'reachable' }): void {
+  const { reach: _, ...before } = step.islandOf(island);
+  step.put(reach === null ? before : { ...before, reach });
+  step.record({ kind: 'reach', island, reach });
+}
+
+/** What arrived, with what it weighs, in the order of names. */
+export const weighed = ({ settings: { outer } }: Step, arrived: PersistentMap<Arrived>): readonly Merged[] =>
+  entriesOf(arrived).map(([island, { behind, isOffered: _, ...contribution }]) => ({
+    island,
+    ...contribution,
+    weight: weightInMerge(outer, { island, behind, ...contribution }),
+  }));
+
+/** All that can has been handed in or offered: the islands add it up among each other. */
+export function reduce(step: Step, index: number, { asked, arrived }: Pick<Pulling, 'asked' | 'arrived'>): void {
+  const { version } = step.state.fragments[index]!;
+  step.fragment(index, { stage: { kind: 'reducing', asked, arrived, isReduced: false } });
+  const all = weighed(step, arrived);
+  const isOffered = ({ island }: Merged): boolean => entryOf(arrived, island)?.isOffered === true;
+  const lengthOf = (name: string): number =>
+    all.reduce((most, { length = 0, ...each }) => (nameInSum(each) === name ? Math.max(most, length) : most), 0);
+  const offered = addedUp(all.filter(isOffered));
+  const others = addedUp(all.filter((each) => !isOffered(each)));
+  step.effect({
+    kind: 'reduce',
+    fragment: index,
+    version,
+    contributions: [
+      ...offered.map((each) => ({ ...each, length: lengthOf(each.island), isOffered: true })),
+      ...others.map((each) => ({ ...each, length: lengthOf(each.island), isOffered: false })),
+    ],
+  });
+}
+
+/**
+ * The islands have added up what they offered. Where they could not, it is asked for again, and handed in to the coordinator: what was trained is not lost.
+ */
+export function reduced(step: Step, { fragment: index, version, lost }: Event & { readonly kind: 'reduced' }): void {
+  const { stage, version: now } = step.state.fragments[index]!;
+  if (stage.kind !== 'reducing' || version !== now) return;
+  if (lost !== null)
+    return step.fragment(index, { stage: { ...stage, arrived: without(stage.arrived, lost), isReduced: true } });
+  const late = lateOf(step.state.fragments[index]!);
+  const asked = mapFrom(entriesOf(stage.asked).filter(([name]) => !has(late, name)));
+  const arrived = mapFrom(entriesOf(stage.arrived).filter(([, { isOffered }]) => isOffered !== true));
+  const lacking = keysOf(asked).filter((name) => !has(arrived, name) && canHandIn(step.islandOf(name)));
+  const { nowMs, settings } = step;
+  step.fragment(index, {
+    stage: { kind: 'pulling', sinceMs: nowMs, untilMs: nowMs + settings.leaseMs, asked, arrived, open: lacking.length },
+  });
+  for (const name of lacking) step.send(name, { kind: 'pull', fragment: index, version });
+}

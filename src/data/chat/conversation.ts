@@ -1,0 +1,62 @@
+import { HelioError } from '../../util/errors.ts';
+
+/** One message. Other fields (a name, tool calls) are passed to the template as they are. */
+export interface Message {
+  readonly role: string;
+  readonly [key: string]: unknown;
+}
+
+export interface ToolCall {
+  readonly id?: unknown;
+  readonly type: 'function';
+  readonly function: { readonly name: string; readonly arguments: unknown };
+}
+
+/** The keys are those of a record, so that a conversation can be written to JSON Lines and read again. */
+export interface Conversation {
+  readonly messages: readonly Message[];
+  readonly tools?: unknown;
+  /** Further variables of the chat template. */
+  readonly chat_template_kwargs?: Readonly<Record<string, unknown>>;
+  /** Set by version 1 of the reader: the template gets the messages unchecked, and every answer is trained on. */
+  readonly isVerbatim?: boolean;
+}
+
+export const MAX_MESSAGES = 1_000;
+
+/** Whether the loss counts a message. */
+export const isTrained = ({ role, weight }: Message): boolean => role === ASSISTANT && weight !== 0;
+
+/** @throws HelioError HELIO-1003 when it is no list of messages, or the assistant says nothing in it */
+export function conversationOf(messages: readonly unknown[], tools: unknown, source: string): Conversation {
+  const refused = (what: string): HelioError =>
+    new HelioError(
+      'HELIO-1003',
+      `${source} is no conversation to learn from: ${what}.`,
+      'Give each line "messages": [{"role": "user", "content": "…"}, {"role": "assistant", "content": "…"}].',
+    );
+  if (messages.length > MAX_MESSAGES) throw refused(`it has more than ${MAX_MESSAGES} messages`);
+  messages.forEach((message, i) => {
+    const { role, content } = (message ?? {}) as { readonly role?: unknown; readonly content?: unknown };
+    if (typeof role !== 'string') throw refused(`message ${i + 1} has no "role"`);
+    // Jinja would print a number without complaint.
+    if (content !== null && content !== undefined && typeof content !== 'string' && !Array.isArray(content))
+      throw refused(`message ${i + 1} has a "content" that is no text`);
+  });
+  const list = messages as readonly Message[];
+  if (!list.some(({ role }) => role === ASSISTANT)) throw refused('the assistant says nothing');
+  return tools === undefined || tools === null ? { messages: list } : { messages: list, tools };
+}
+
+/** The role whose messages are targets of the loss. */
+export const ASSISTANT = 'assistant';
+
+/** The content of all messages, to estimate sizes; or of those that are targets of the loss. */
+export const textOf = ({ messages, isVerbatim }: Conversation, whose: 'all' | 'targets' = 'all'): string =>
+  messages
+    .filter((message) => whose === 'all' || (isVerbatim === true ? message.role === ASSISTANT : isTrained(message)))
+    .map(({ content, reasoning_content: reasoning = '', tool_calls: calls }) => {
+      const text = typeof content === 'string' ? content : JSON.stringify(content ?? '');
+      return isVerbatim === true ? text : `${reasoning}${text}${calls === undefined ? '' : JSON.stringify(calls)}`;
+    })
+    .join('\n');

@@ -1,0 +1,37 @@
+import { HelioError } from '../../util/errors.ts';
+import { configOf, type FilesBeside } from '../tokenizer/special-tokens.ts';
+import type { Tokenizer } from '../tokenizer.ts';
+import { turnEndOf } from './encode-chat.ts';
+
+/** Every token at which `sample --chat` stops: the end of text first, then the end of the assistant's turn. */
+export function chatStopIds(tokenizer: Tokenizer): readonly number[] {
+  const turnEnd = usableTurnEnd(tokenizer);
+  return [...new Set([tokenizer.endOfTextId, ...(turnEnd === undefined ? [] : [turnEnd]), ...tokenizer.stopIds])];
+}
+
+/** A model whose template is missing or unusable still trains and exports as a plain language model. */
+function usableTurnEnd(tokenizer: Tokenizer): number | undefined {
+  if (tokenizer.chatTemplate === undefined) return undefined;
+  try {
+    return turnEndOf(tokenizer);
+  } catch (error) {
+    if (error instanceof HelioError) return undefined;
+    throw error;
+  }
+}
+
+/**
+ * `generate()` of `transformers` stops only at the `eos_token_id` of generation_config.json. A base model names just its
+ * end of text there, even if its chat template ends turns with another token.
+ *
+ * @returns the files, with all of {@link chatStopIds} in that one; it is unchanged where it has them or does not exist
+ */
+export function withStopTokens(beside: FilesBeside, tokenizer: Tokenizer): FilesBeside {
+  if (beside['generation_config.json'] === undefined) return beside;
+  // With `_from_model_config`, transformers 4 may rebuild these settings from config.json.
+  const { _from_model_config: _, ...config } = configOf(beside, 'generation_config.json');
+  const named = [config.eos_token_id].flat();
+  const ids = chatStopIds(tokenizer);
+  if (ids.every((id) => named.includes(id))) return beside;
+  return { ...beside, 'generation_config.json': `${JSON.stringify({ ...config, eos_token_id: ids }, null, 2)}\n` };
+}

@@ -1,0 +1,329 @@
+import { HelioError } from '../util/errors.ts';
+import { type CorpusKind, filesOf, kindOf } from './corpus-files.ts';
+import { heldOutOfFirst, isHeldOut } from './examples.ts';
+import { type NormalizedFile, normalizeFile } from './normalize-file.ts';
+import { ReadingReport } from './reading-report.ts';
+import { COMMENTS_SKIPPED, type Document, documentOf, type RecordOptions } from './records.ts';
+import { documentOfV1 } from './records-v1.ts';
+import { countLines, cutAt, lineStart, readPieces, sizeOf, type TextFile } from './text-file.ts';
+
+export type { Document } from './records.ts';
+
+/** The version of the text reader that new runs use. It changes when the same file would give other tokens. */
+export const TEXT_READER_VERSION = 2;
+
+export interface ReadOptions extends Omit<RecordOptions, 'report'> {
+  /** A run keeps the version that it began with. Default: {@link TEXT_READER_VERSION}. */
+  readonly version?: number;
+  /** Where converted copies of files are cached. Default: a temporary folder. */
+  readonly folder?: string;
+}
+
+/** A file of a corpus: one document of text, or one document a line. */
+export interface CorpusFile extends NormalizedFile {
+  readonly bytes: number;
+  readonly kind: CorpusKind;
+  /** Of JSON Lines: lines that are not blank. */
+  readonly documents: number;
+}
+
+/** Some documents of a corpus, streamed from the files each time. */
+export interface Passages {
+  /** Bytes of text; estimated for JSON Lines. */
+  readonly bytes: number;
+  readonly files: readonly CorpusFile[];
+  documents(): Iterable<Document>;
+}
+
+/** Training and held-out text. */
+export interface Corpus {
+  readonly files: readonly CorpusFile[];
+  readonly training: Passages;
+  readonly validation: Passages;
+  /** Part `index` of `count` of the training text, of nearly equal bytes. */
+  shard(index: number, count: number): Passages;
+}
+
+/**
+ * Opens what matches `patterns`, as {@link openFiles} does.
+ *
+ * @param base folder that relative patterns start from
+ * @throws HelioError HELIO-1003 when a pattern matches nothing, or a file is empty, unreadable or no text
+ */
+export const openCorpus = (patterns: readonly string[], base: string, share: number): Corpus =>
+  openFiles(
+    patterns.flatMap((pattern) => filesOf(pattern, base)),
+    share,
+  );
+
+/**
+ * Opens text files and JSON Lines.
+ *
+ * Held out is, by document: of text files and of the lines of all files together the share that is asked for, evenly spread; where that is no whole
+ * document, or of text files fewer than two, the end of each. A prompt's completion is never cut: of few such lines the last one is held out.
+ *
+ * @param places the files, as they are: nothing in their names is a pattern
+ * @param field of JSON Lines, the one that is the text
+ * @throws HelioError HELIO-1003 when a file is empty, unreadable or no text
+ */
+export function openFiles(
+  places: readonly (string | TextFile)[],
+  share: number,
+  field?: string,
+  options: ReadOptions = {},
+): Corpus {
+  const files = places.map((place) => inspect(place, options));
+  const texts = files.filter(({ kind }) => kind === 'text').length;
+  const wholeTexts = heldOutOfFirst(texts, share) >= 2;
+  const lines = files.reduce((sum, file) => sum + file.documents, 0);
+  const wholeLines = heldOutOfFirst(lines, share) >= 1;
+  let [text, line] = [0, 0];
+  const parts = files.map((file): FilePart => {
+    if (file.kind === 'lines') {
+      const first = line;
+      line += file.documents;
+      return { file, field, options, heldOut: { kind: 'lines', first, of: lines, share, whole: wholeLines } };
+    }
+    const number = text++;
+    const heldOut: HeldOut = wholeTexts
+      ? { kind: 'whole', held: isHeldOut(number, share) }
+      : { kind: 'from', byte: cutAt(file, Math.floor(file.bytes * (1 - share)), file.bytes) };
+    return { file, field, options, heldOut };
+  });
+  requireText(parts);
+  const total = parts.reduce((sum, part) => sum + lengthOf(part, false), 0);
+  const shard = (index: number, count: number): Passages =>
+    passagesOf(parts, false, Math.floor((total * index) / count), Math.floor((total * (index + 1)) / count));
+  return {
+    files,
+    training: passagesOf(parts, false, 0, total),
+    validation: passagesOf(parts, true, 0, Number.MAX_SAFE_INTEGER),
+    shard,
+  };
+}
+
+/** All documents that match, none held out. */
+export const openDocuments = (patterns: readonly string[], base: string): Passages =>
+  openWhole(patterns.flatMap((pattern) => filesOf(pattern, base)));
+
+/** All documents of files, as they are: nothing in their names is a pattern, and none is held out. */
+export function openWhole(places: readonly (string | TextFile)[], field?: string, options: ReadOptions = {}): Passages {
+  const parts = places.map((place) => wholePart(inspect(place, options), field, options));
+  requireText(parts);
+  return passagesOf(parts, false, 0, Number.MAX_SAFE_INTEGER);
+}
+
+const wholePart = (file: CorpusFile, field: string | undefined, options: ReadOptions): FilePart => ({
+  file,
+  field,
+  options,
+  heldOut: { kind: 'whole', held: false },
+});
+
+/** Bytes of records that {@link readingNotices} reads at most, so that a huge corpus starts without a long wait. */
+const SURVEYED_BYTES = 2 ** 28;
+
+/**
+ * What the reader drops, converts or guesses in these files: one sentence for each finding, with its count.
+ *
+ * @throws HelioError HELIO-1003 for the first record that is refused
+ */
+export function readingNotices(
+  files: readonly CorpusFile[],
+  field?: string,
+  options: ReadOptions = {},
+): readonly string[] {
+  const report = new ReadingReport();
+  for (const { name, isWindows1252, changedLineEnds = 0, comments = 0 } of files) {
+    if (isWindows1252 === true) report.add('Text that is not UTF-8 is read as Windows-1252', name, 'file');
+    if (changedLineEnds > 0) report.add('CRLF and CR line ends are read as LF', name, 'line', changedLineEnds);
+    if (comments > 0) report.add(COMMENTS_SKIPPED, name, 'line', comments);
+  }
+  const parts = files.filter(({ kind }) => kind === 'lines').map((file) => wholePart(file, field, options));
+  for (const _ of readParts(parts, false, 0, SURVEYED_BYTES, report));
+  const isPartial = parts.reduce((sum, { file }) => sum + file.bytes, 0) > SURVEYED_BYTES;
+  const partial = `Records were checked and counted in the first ${SURVEYED_BYTES / 2 ** 20} MiB. The same rules apply to the rest.`;
+  return [...report.notices(), ...(isPartial ? [partial] : [])];
+}
+
+const TABLE = /\.(csv|tsv)(\.(gz|zst))?$/i;
+
+function inspect(place: string | TextFile, { version, folder }: ReadOptions): CorpusFile {
+  const given = typeof place === 'string' ? { file: place, name: place } : place;
+  if (TABLE.test(given.name))
+    throw new HelioError(
+      'HELIO-1003',
+      `The corpus file ${given.name} is a table, and no text.`,
+      'To predict a column: data: { table: FILE, target: COLUMN } and model: { architecture: mlp }. If it is text, give it the ending .txt, or make a line of JSON of each row.',
+    );
+  const text = version === 1 ? given : normalizeFile(given, folder);
+  const [bytes, kind] = [sizeOf(text), kindOf(text.file)];
+  return { ...text, bytes, kind, documents: kind === 'lines' ? countLines(text, bytes).filled : 0 };
+}
+
+function requireText(parts: readonly FilePart[]): void {
+  const report = new ReadingReport();
+  for (const held of [false, true]) {
+    for (const { text } of readParts(parts, held, 0, Number.MAX_SAFE_INTEGER, report)) if (text.trim() !== '') return;
+  }
+  const names = parts.map(({ file }) => file.name);
+  throw new HelioError(
+    'HELIO-1003',
+    `The corpus ${names.slice(0, 5).join(', ')}${names.length > 5 ? ' …' : ''} holds no text.${report
+      .notices()
+      .map((notice) => ` ${notice}`)
+      .join('')}`,
+    'Point data.paths at files with text in them.',
+  );
+}
+
+/**
+ * What of a file is held out: from a byte on, all or nothing, or some of its lines. `first` is the number of its first document among the `of` of
+ * all files; without `whole` they are too few, and of each the end is held out.
+ */
+type HeldOut =
+  | { readonly kind: 'from'; readonly byte: number }
+  | { readonly kind: 'whole'; readonly held: boolean }
+  | {
+      readonly kind: 'lines';
+      readonly first: number;
+      readonly of: number;
+      readonly share: number;
+      readonly whole: boolean;
+    };
+
+interface FilePart {
+  readonly file: CorpusFile;
+  readonly field: string | undefined;
+  readonly options: ReadOptions;
+  readonly heldOut: HeldOut;
+}
+
+/** The byte range of a file that may contain training or held-out documents. */
+function spanOf({ file, heldOut }: FilePart, held: boolean): readonly [begin: number, end: number] {
+  switch (heldOut.kind) {
+    case 'from':
+      return held ? [heldOut.byte, file.bytes] : [0, heldOut.byte];
+    case 'whole':
+      return heldOut.held === held ? [0, file.bytes] : [0, 0];
+    case 'lines':
+      return [0, file.bytes];
+  }
+}
+
+function lengthOf(part: FilePart, held: boolean): number {
+  const [begin, end] = spanOf(part, held);
+  return end - begin;
+}
+
+function passagesOf(parts: readonly FilePart[], held: boolean, from: number, to: number): Passages {
+  let [start, bytes] = [0, 0];
+  for (const part of parts) {
+    const length = lengthOf(part, held);
+    const inside = Math.max(0, Math.min(start + length, to) - Math.max(start, from));
+    const share = part.heldOut.kind !== 'lines' ? 1 : held ? part.heldOut.share : 1 - part.heldOut.share;
+    bytes += inside * share;
+    start += length;
+  }
+  return {
+    bytes: Math.ceil(bytes),
+    files: parts.map(({ file }) => file),
+    documents: () => readParts(parts, held, from, to),
+  };
+}
+
+/** Documents between the offsets `from` and `to` of all spans laid end to end. Both move forward to the next line or word. */
+function* readParts(
+  parts: readonly FilePart[],
+  held: boolean,
+  from: number,
+  to: number,
+  report = new ReadingReport(),
+): Generator<Document> {
+  let start = 0;
+  for (const part of parts) {
+    const { file } = part;
+    const [spanBegin, spanEnd] = spanOf(part, held);
+    const place = (at: number): number => {
+      const byte = Math.min(spanEnd, Math.max(spanBegin, spanBegin + at - start));
+      if (byte === spanBegin || byte === spanEnd) return byte;
+      return file.kind === 'lines' ? lineStart(file, byte, spanEnd) : cutAt(file, byte, spanEnd);
+    };
+    const [begin, end] = [place(from), place(to)];
+    start += spanEnd - spanBegin;
+    if (end <= begin) continue;
+    if (file.kind === 'text') yield* readText(file, begin, end);
+    else yield* readLines(part, held, begin, end, report);
+  }
+}
+
+function* readText(file: CorpusFile, begin: number, end: number): Generator<Document> {
+  for (const { text, last } of readPieces(file, begin, end, 'anywhere')) {
+    yield last ? { source: file.name, text } : { source: file.name, text, continues: true };
+  }
+}
+
+function* readLines(
+  { file, field, options, heldOut }: FilePart,
+  held: boolean,
+  begin: number,
+  end: number,
+  report: ReadingReport,
+): Generator<Document> {
+  const recordOptions = { ...options, report };
+  const read = (line: string, number: number): Document | undefined => {
+    if (options.version === 1) return documentOfV1(line, `${file.name}:${number}`, field);
+    const tab = file.hasPlaces === true ? line.indexOf('\t') : -1;
+    return documentOf(
+      line.slice(tab + 1),
+      `${file.name}:${tab === -1 ? number : line.slice(0, tab)}`,
+      field,
+      recordOptions,
+    );
+  };
+  const before = begin === 0 ? { lines: 0, filled: 0 } : countLines(file, begin);
+  let [number, index] = [before.lines, before.filled];
+  for (const { text } of readPieces(file, begin, end, 'whole lines')) {
+    const lines = text.split('\n');
+    // A piece ends with its last line's newline, which splits off an empty string.
+    if (lines.at(-1) === '') lines.pop();
+    for (const line of lines) {
+      number++;
+      // The same rule as in `countLines`.
+      if (!FILLED.test(line)) continue;
+      const isWhole = heldOut.kind !== 'lines' || heldOut.whole;
+      const place = index++;
+      if (isWhole && isLineHeldOut(heldOut, place) !== held) continue;
+      const document = read(line, number);
+      if (document === undefined) continue;
+      yield* isWhole ? [document] : endOrRest(document, heldOut, place, held);
+    }
+  }
+}
+
+const FILLED = /[^\0- ]/;
+
+type HeldOutLines = HeldOut & { readonly kind: 'lines' };
+
+const isLineHeldOut = (heldOut: HeldOut, index: number): boolean =>
+  heldOut.kind === 'lines' ? isHeldOut(heldOut.first + index, heldOut.share) : heldOut.kind === 'whole' && heldOut.held;
+
+/** With too few lines to hold out whole ones: the end of each text is held out, or the last prompt or conversation. */
+function endOrRest(document: Document, heldOut: HeldOut, index: number, held: boolean): readonly Document[] {
+  const { first, of, share } = heldOut as HeldOutLines;
+  if (document.prompt !== undefined || document.conversation !== undefined)
+    return (of > 1 && first + index === of - 1) === held ? [document] : [];
+  const cut = cutOf(document.text, Math.floor(document.text.length * (1 - share)));
+  const text = held ? document.text.slice(cut) : document.text.slice(0, cut);
+  return text === '' ? [] : [{ ...document, text }];
+}
+
+/** The next beginning of a line, else of a word, else of a character. */
+function cutOf(text: string, at: number): number {
+  for (const separator of ['\n', ' ']) {
+    const found = text.indexOf(separator, at);
+    if (found !== -1 && found + 1 < text.length) return found + 1;
+  }
+  const code = text.charCodeAt(at);
+  return code >= 0xdc00 && code < 0xe000 ? at + 1 : at;
+}

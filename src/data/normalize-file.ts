@@ -1,0 +1,233 @@
+import { isAscii, isUtf8 } from 'node:buffer';
+import { createHash, randomUUID } from 'node:crypto';
+import {
+  closeSync,
+  existsSync,
+  fsyncSync,
+  mkdtempSync,
+  openSync,
+  readFileSync,
+  realpathSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { COMMENT, splitJsonRecords, WRAPPER } from '../formats/json-records.ts';
+import type { Source } from '../formats/problems.ts';
+import {
+  binaryFormatOf,
+  chunkDecoder,
+  detectEncoding,
+  ENCODING_SAMPLE_BYTES,
+  type TextEncoding,
+} from '../formats/text-encoding.ts';
+import { explainSystemError, HelioError } from '../util/errors.ts';
+import { writeWhole } from '../util/files.ts';
+import { kindOf } from './corpus-files.ts';
+import { readBytes, type TextFile } from './text-file.ts';
+import { keepCached, prepareCache } from './unpack.ts';
+
+/**
+ * The corpus reader seeks by byte offset, so it needs UTF-8 with LF line ends and one JSON record per line. Any other
+ * file is converted once, as a stream, into a cached copy. The copy of a text has the bytes of its clean twin, and so
+ * the same held-out part and the same shards.
+ */
+
+export interface NormalizedFile extends TextFile {
+  /** Whether each line of the copy begins with its place in the user's file and a tab. */
+  readonly hasPlaces?: boolean;
+  /** Whether the user's file is not Unicode, so that Windows-1252 is a guess. */
+  readonly isWindows1252?: boolean;
+  /** How many CRLF or CR line ends of a text became LF. */
+  readonly changedLineEnds?: number;
+  /** How many comments between records were skipped. */
+  readonly comments?: number;
+}
+
+/** What is known about a file, kept beside its copy. */
+interface Conversion extends Omit<NormalizedFile, keyof TextFile> {
+  readonly isCopied: boolean;
+}
+
+const CHUNK_BYTES = ENCODING_SAMPLE_BYTES;
+/** For a larger file it is worth remembering that it needs no copy. */
+const RESCANNED_BYTES = 2 ** 26;
+
+/**
+ * @param folder where copies are cached; by default a temporary folder of this process
+ * @throws HelioError HELIO-1003 when the file cannot be decoded or split into records; HELIO-3002 when the disk is full
+ */
+export function normalizeFile(text: TextFile, folder?: string): NormalizedFile {
+  const { size, mtimeMs } = statSync(text.file);
+  const key = JSON.stringify(['normalized', realpathSync(text.file), size, mtimeMs]);
+  const name = createHash('sha256').update(key).digest('hex').slice(0, 32);
+  const isLines = kindOf(text.file) === 'lines';
+  const filesIn = (cache: string) =>
+    [isLines ? '.jsonl' : '.txt', '.meta'].map((ending) => path.join(cache, name + ending)) as [string, string];
+  const known = folder === undefined ? undefined : cached(text, ...filesIn(folder));
+  if (known !== undefined) return known;
+
+  const source: Source = { name: text.name, code: 'HELIO-1003' };
+  const head = readBytes(text, 0, Math.min(size, CHUNK_BYTES));
+  // `sizeOf` refuses these, with advice for each format.
+  if (size === 0 || binaryFormatOf(head) !== undefined) return text;
+  const { encoding, hasCarriageReturns, hasBareReturns } = scan(text, size, head, source);
+  const start = chunkDecoder(encoding, source)(head);
+  const isClean = isLines ? !hasBareReturns && isOnePerLine(start) : !hasCarriageReturns && !hasByteOrderMark(head);
+  const isCopied = encoding !== 'utf-8' || !isClean;
+  if (!isCopied && (folder === undefined || size <= RESCANNED_BYTES)) return text;
+
+  const cache = folder ?? temporaryFolder();
+  const [copy, meta] = filesIn(cache);
+  const counts = { changedLineEnds: 0, comments: 0 };
+  try {
+    // One sweep serves a corpus of thousands of small files.
+    if (!preparedCaches.has(cache) || !existsSync(cache)) prepareCache(cache);
+    preparedCaches.add(cache);
+    const chunks = withLineFeeds(decodedChunks(text, size, encoding, source), counts);
+    if (isCopied) writeCopy(copy, isLines ? placedRecords(chunks, source, !MESSAGE_LIST.test(start), counts) : chunks);
+    const conversion: Conversion = {
+      isCopied,
+      isWindows1252: encoding === 'windows-1252',
+      ...(isLines ? { hasPlaces: isCopied, comments: counts.comments } : counts),
+    };
+    writeWhole(meta, JSON.stringify(conversion));
+  } catch (error) {
+    throw error instanceof HelioError ? error : explainSystemError(error, `convert ${text.name} into ${cache}`);
+  }
+  return cached(text, copy, meta)!;
+}
+
+function cached(text: TextFile, copy: string, meta: string): NormalizedFile | undefined {
+  if (!existsSync(meta)) return undefined;
+  const { isCopied, ...found } = JSON.parse(readFileSync(meta, 'utf8')) as Conversion;
+  if (isCopied && !existsSync(copy)) return undefined;
+  for (const file of isCopied ? [meta, copy] : [meta]) keepCached(file);
+  return isCopied ? { ...found, file: copy, name: text.name } : text;
+}
+
+const preparedCaches = new Set<string>();
+let processFolder: string | undefined;
+
+function temporaryFolder(): string {
+  if (processFolder !== undefined) return processFolder;
+  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-text-'));
+  process.once('exit', () => rmSync(folder, { recursive: true, force: true }));
+  processFolder = folder;
+  return folder;
+}
+
+const hasByteOrderMark = (head: Uint8Array): boolean => head[0] === 0xef && head[1] === 0xbb && head[2] === 0xbf;
+
+/** A file of conversations that are bare lists of messages, rather than one array of records. */
+export const MESSAGE_LIST = /^\s*\[\s*\{[^{}[]*?"(role|from)"\s*:\s*"(system|user|human)"/i;
+
+/** Whether the first line is one whole object. An array or an indented object has to be split into records. */
+function isOnePerLine(start: string): boolean {
+  if (WRAPPER.test(start)) return false;
+  const text = start.trimStart();
+  if (text[0] !== '{') return text[0] !== '[' && !COMMENT.test(text);
+  const end = text.indexOf('\n');
+  const line = end === -1 ? text : text.slice(0, end);
+  try {
+    return [...splitJsonRecords([line], { name: '', code: 'HELIO-1003' }, false)].length === 1;
+  } catch {
+    // A line that is longer than the sample is cut off here, which says nothing about the file.
+    return end === -1;
+  }
+}
+
+/** Reads the whole file: the first byte that is not UTF-8, or the first carriage return, may come late. */
+function scan(text: TextFile, size: number, head: Uint8Array, source: Source) {
+  let encoding: TextEncoding = detectEncoding(head, source, size > head.length);
+  let [hasCarriageReturns, hasBareReturns, wasAscii] = [false, false, true];
+  for (let at = 0; at < size && encoding === 'utf-8'; ) {
+    const read = readBytes(text, at, Math.min(size, at + CHUNK_BYTES));
+    if (read.length === 0) break;
+    const bytes = Buffer.from(read.buffer, read.byteOffset, at + read.length < size ? wholeLength(read) : read.length);
+    if (!isUtf8(bytes)) {
+      encoding = detectEncoding(bytes, source);
+      if (!wasAscii || encoding !== 'windows-1252') throw mixedEncodings(text, at);
+    }
+    wasAscii &&= isAscii(bytes);
+    for (let i = bytes.indexOf(13); i !== -1 && !hasBareReturns; i = bytes.indexOf(13, i + 1)) {
+      hasCarriageReturns = true;
+      hasBareReturns = read[i + 1] !== 10;
+    }
+    at += bytes.length;
+  }
+  return { encoding, hasCarriageReturns, hasBareReturns };
+}
+
+/** The length of a chunk without its last character, which may be incomplete. */
+function wholeLength(bytes: Uint8Array): number {
+  let end = bytes.length - 1;
+  while (end > bytes.length - 4 && (bytes[end]! & 0xc0) === 0x80) end--;
+  return Math.max(1, end);
+}
+
+const mixedEncodings = ({ name }: TextFile, at: number): HelioError =>
+  new HelioError(
+    'HELIO-1003',
+    `The corpus file ${name} begins as UTF-8 and has another encoding after byte ${at}.`,
+    'Save all of it as UTF-8.',
+  );
+
+function* decodedChunks(text: TextFile, size: number, encoding: TextEncoding, source: Source): Generator<string> {
+  const decode = chunkDecoder(encoding, source);
+  for (let at = 0; at < size; at += CHUNK_BYTES) yield decode(readBytes(text, at, Math.min(size, at + CHUNK_BYTES)));
+  yield decode();
+}
+
+/** CRLF and CR become LF, as in Python's text mode. */
+function* withLineFeeds(chunks: Iterable<string>, counts: { changedLineEnds: number }): Generator<string> {
+  let endedWithReturn = false;
+  for (const chunk of chunks) {
+    if (chunk === '') continue;
+    const lines = chunk.slice(endedWithReturn && chunk[0] === '\n' ? 1 : 0).split(/\r\n?/);
+    counts.changedLineEnds += lines.length - 1;
+    endedWithReturn = chunk.endsWith('\r');
+    yield lines.join('\n');
+  }
+}
+
+function* placedRecords(
+  chunks: Iterable<string>,
+  source: Source,
+  unwrapsArrays: boolean,
+  counts: { comments: number },
+): Generator<string> {
+  let [number, lastLine] = [0, 0];
+  for (const { line, json } of splitJsonRecords(chunks, source, unwrapsArrays, () => counts.comments++)) {
+    number++;
+    yield `${line}${line === lastLine ? ` (record ${number})` : ''}\t${json}\n`;
+    lastLine = line;
+  }
+}
+
+/** Several islands may convert one file at the same time, so each writes under its own name and then renames. */
+function writeCopy(file: string, pieces: Iterable<string>): void {
+  const temporary = `${file}.${randomUUID()}.tmp`;
+  try {
+    const descriptor = openSync(temporary, 'wx', 0o600);
+    try {
+      let waiting = '';
+      for (const piece of pieces) {
+        waiting += piece;
+        if (waiting.length < CHUNK_BYTES) continue;
+        writeFileSync(descriptor, waiting);
+        waiting = '';
+      }
+      writeFileSync(descriptor, waiting);
+      fsyncSync(descriptor);
+    } finally {
+      closeSync(descriptor);
+    }
+    renameSync(temporary, file);
+  } finally {
+    rmSync(temporary, { force: true });
+  }
+}

@@ -1,0 +1,35 @@
+import { counted } from '../formats/problems.ts';
+
+/** Different findings that are kept. Field names come from the data, so there could be any number. */
+const MAX_FINDINGS = 40;
+
+/** Counts what a reader drops, converts or guesses, so that each finding is reported once. */
+export class ReadingReport {
+  readonly #findings = new Map<string, { readonly first: string; readonly unit: string; count: number }>();
+  readonly #unread = new Map<string, number>();
+
+  /** @example report.add('Left out, because the text is null', 'a.jsonl:3') */
+  add(finding: string, source: string, unit = 'record', count = 1): void {
+    const known = this.#findings.get(finding);
+    if (known !== undefined) known.count += count;
+    else if (this.#findings.size < MAX_FINDINGS) this.#findings.set(finding, { first: source, unit, count });
+  }
+
+  addUnreadField(name: string): void {
+    if (this.#unread.has(name) || this.#unread.size < MAX_FINDINGS)
+      this.#unread.set(name, (this.#unread.get(name) ?? 0) + 1);
+  }
+
+  notices(): readonly string[] {
+    const unread = [...this.#unread].map(([name, count]) => `${shownName(name)} (${counted(count, 'record')})`);
+    return [
+      ...[...this.#findings].map(
+        ([finding, { first, unit, count }]) => `${finding}: ${counted(count, unit)}, first in ${first}.`,
+      ),
+      ...(unread.length === 0 ? [] : [`Fields that are not trained on: ${unread.join(', ')}.`]),
+    ];
+  }
+}
+
+/** A name from the data for a message: quoted, shortened, without control characters. */
+export const shownName = (name: string): string => JSON.stringify(name.slice(0, 64).replace(/\p{C}/gu, '?'));

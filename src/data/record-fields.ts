@@ -1,0 +1,85 @@
+import { HelioError } from '../util/errors.ts';
+import { shownName } from './reading-report.ts';
+
+export type JsonObject = Readonly<Record<string, unknown>>;
+
+export const isObject = (value: unknown): value is JsonObject =>
+  typeof value === 'object' && value !== null && !Array.isArray(value);
+
+/** Field names match in any case, with or without spaces, `_` and `-`. */
+export function foldField(name: string): string {
+  let folded = FOLDED.get(name);
+  if (folded === undefined) {
+    folded = name.toLowerCase().replace(/[\s_-]/g, '');
+    if (FOLDED.size < 1_000 && name.length < 64) FOLDED.set(name, folded);
+  }
+  return folded;
+}
+
+/** Every record is asked for the same few dozen names. */
+const FOLDED = new Map<string, string>();
+
+/** Merged data sets fill the fields of the other layouts with null, "" or []. */
+export const isEmpty = (value: unknown): boolean =>
+  value === undefined || value === null || value === '' || (Array.isArray(value) && value.length === 0);
+
+export interface Field {
+  /** As the record spells it. */
+  readonly name: string;
+  readonly value: unknown;
+}
+
+/** The fields of a record or a message. It remembers which were read, so that the others can be reported. */
+export class RecordFields {
+  readonly #byFolded = new Map<string, Field[]>();
+  readonly #read = new Set<string>();
+  readonly #source: string;
+
+  constructor(record: JsonObject, source: string) {
+    this.#source = source;
+    for (const [name, value] of Object.entries(record)) {
+      const folded = foldField(name);
+      const same = this.#byFolded.get(folded);
+      if (same === undefined) this.#byFolded.set(folded, [{ name, value }]);
+      else same.push({ name, value });
+    }
+  }
+
+  /** Whether one of these fields exists, even if it is empty. */
+  has(names: readonly string[]): boolean {
+    return names.some((name) => this.#byFolded.has(foldField(name)));
+  }
+
+  /**
+   * The first of these fields that is not empty. The exact spelling wins over others.
+   *
+   * @throws HelioError HELIO-1003 if two other spellings both have a value
+   */
+  peek(names: readonly string[]): Field | undefined {
+    for (const name of names) {
+      const filled = this.#byFolded.get(foldField(name))?.filter(({ value }) => !isEmpty(value));
+      if (filled === undefined) continue;
+      const exact = filled.find((field) => field.name === name);
+      if (exact === undefined && filled.length > 1)
+        throw new HelioError(
+          'HELIO-1003',
+          `${this.#source} has both ${shownName(filled[0]!.name)} and ${shownName(filled[1]!.name)}.`,
+          'Remove one, or name the text exactly: data.field.',
+        );
+      if (filled.length > 0) return exact ?? filled[0];
+    }
+    return undefined;
+  }
+
+  /** As {@link peek}, and the field counts as read. */
+  take(names: readonly string[]): Field | undefined {
+    const field = this.peek(names);
+    if (field !== undefined) this.#read.add(field.name);
+    return field;
+  }
+
+  /** Fields that have a value and were not read. */
+  unread(): readonly Field[] {
+    return [...this.#byFolded.values()].flat().filter(({ name, value }) => !this.#read.has(name) && !isEmpty(value));
+  }
+}

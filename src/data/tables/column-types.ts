@@ -1,0 +1,98 @@
+import { isMissing, isMissingNumber } from '../../formats/cells.ts';
+import { isDate } from '../../formats/dates.ts';
+import { numberReadings, type ParsedColumn, symbolOf } from '../../formats/numbers.ts';
+import { quoted } from '../../formats/problems.ts';
+import type { TableFormat } from '../table.ts';
+import { labelText } from './labels.ts';
+import { type NumberColumn, readNumberColumn, WITH_UNIT } from './number-column.ts';
+import { type TablePart, unusable } from './table-parts.ts';
+
+/** Decides from its cells whether a column holds numbers, dates or text. */
+
+/** A value of `data.columns` in a run file. `exact` is a category whose spellings all differ. */
+export type ColumnType = 'number' | 'date' | 'category' | 'exact' | 'ignore';
+
+export type TypedColumn =
+  | { readonly kind: 'number'; readonly column: NumberColumn; readonly parsed: ParsedColumn }
+  | { readonly kind: 'text' | 'empty' };
+
+const SAMPLE_CELLS = 500;
+/** Up to this many different words, or this share of the cells, are mistakes in a column of numbers. More make it text. */
+const MAX_STRAY_WORDS = 10;
+const MAX_STRAY_SHARE = 0.05;
+/** Levels such as 1, 2, 3 and "4+" are categories. */
+const MAX_LEVELS = 12;
+
+/** @throws HelioError HELIO-1003 if the column holds lists or records, or its numbers or dates are ambiguous */
+export function typeColumn(
+  parts: readonly TablePart[],
+  name: string,
+  cells: readonly unknown[],
+  declared: ColumnType | undefined,
+  format: TableFormat,
+): TypedColumn {
+  const nested = cells.findIndex((cell) => typeof cell === 'object' && cell !== null && !(cell instanceof Date));
+  if (nested !== -1)
+    throw unusable(
+      parts[0]!.file,
+      `column ${name} holds a list or record in row ${nested + 1}`,
+      `Split it into columns, or set data.columns: { ${quoted(name)}: ignore }.`,
+    );
+  if (cells.every(isMissing) && declared !== 'exact') return { kind: 'empty' };
+  if (declared === 'category' || declared === 'exact') return { kind: 'text' };
+  const sample = sampleOf(cells);
+  const mostly = (test: (cell: unknown) => boolean): boolean => sample.filter(test).length > sample.length / 2;
+  const isNumbers = mostly((cell) => numberReadings(cell) !== undefined);
+  const date = declared === 'date' || (!isNumbers && mostly(isDate));
+  const unit = isNumbers || date ? undefined : commonUnit(sample.filter((cell) => numberReadings(cell) === undefined));
+  if (!isNumbers && !date && unit === undefined && declared === undefined) return { kind: 'text' };
+  const symbol = isNumbers ? sample.map(symbolOf).find(Boolean) : undefined;
+  const column: NumberColumn = {
+    name,
+    kind: 'number',
+    ...(date ? { date } : {}),
+    ...(unit === undefined ? {} : { unit }),
+    ...(symbol === undefined ? {} : { symbol }),
+    ...(typeof sample[0] === 'boolean' ? { boolean: true } : {}),
+  };
+  const parsed = readNumberColumn(parts, column, format);
+  if (declared !== undefined) {
+    if (parsed.values.every(Number.isNaN))
+      throw unusable(
+        parts[0]!.file,
+        `column ${name} has no ${declared}, only values such as ${quoted(sample[0])}`,
+        'Correct data.columns.',
+      );
+    return { kind: 'number', column: { ...column, lenient: true }, parsed };
+  }
+  return isText(cells, parsed) ? { kind: 'text' } : { kind: 'number', column, parsed };
+}
+
+/** Cells with a value, evenly spread. */
+function sampleOf(cells: readonly unknown[]): readonly unknown[] {
+  const step = Math.ceil(cells.length / SAMPLE_CELLS);
+  const sample = cells.filter((cell, i) => i % step === 0 && !isMissingNumber(cell));
+  return sample.length >= SAMPLE_CELLS / 10 || step === 1
+    ? sample
+    : cells.filter((cell) => !isMissingNumber(cell)).slice(0, SAMPLE_CELLS);
+}
+
+/** The unit that follows the numbers, if there is only one. Some cells may leave it out. */
+function commonUnit(sample: readonly unknown[]): string | undefined {
+  const unit = WITH_UNIT.exec(String(sample[0]))?.[2];
+  const hasUnit = (cell: unknown): boolean => {
+    const match = WITH_UNIT.exec(String(cell));
+    return match !== null && match[2] === unit && numberReadings(match[1]) !== undefined;
+  };
+  return unit !== undefined && sample.every(hasUnit) ? unit : undefined;
+}
+
+/** Whether a column that is mostly numbers holds codes or levels. */
+function isText(cells: readonly unknown[], { values, invalid, missing }: ParsedColumn): boolean {
+  if (invalid.length === 0) return false;
+  const words = new Set(invalid.map((row) => labelText(cells[row]))).size;
+  const given = cells.length - missing;
+  if (words > MAX_STRAY_WORDS && invalid.length > MAX_STRAY_SHARE * given) return true;
+  const levels = new Set(values.filter((value) => !Number.isNaN(value))).size + words;
+  return levels <= MAX_LEVELS && levels <= given / 2 && invalid.length >= 2 * words;
+}

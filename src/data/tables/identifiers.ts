@@ -1,0 +1,92 @@
+import { foldName } from '../../formats/cells.ts';
+import type { Label } from './labels.ts';
+
+/**
+ * Recognizes columns that identify a row instead of describing it. A model would memorize them, and in a file that is sorted
+ * by class a row number gives the answer away.
+ */
+
+/** What pandas, R and Spark call the index that they write. */
+const INDEX_NAME = /^(?:unnamed: \d+(?:\.\d+)?|__index_level_\d+__|\.\.\.1|row\.?names|_c0)$/;
+const ROW_NAME = /^(?:index|idx|row|row (?:number|no|num)|no|nr|#|s no|sl no|serial(?: no| number)?)$/;
+const ID_NAME =
+  /(?:^| )(?:id|uuid|guid|identifier|mrn|ssn)$|^id |^(?:patient|customer|user|record|case|subject|sample|order|account|invoice|employee|student|member|passenger) ?(?:id|no|nr|number)$|^(?:kunden|patienten|fall|personal|auftrags|rechnungs) ?(?:id|nr|nummer)$/;
+const PERSONAL_NAME =
+  /^(?:(?:first|last|full|given|family|middle|sur|user|patient|customer) ?name|e ?mail(?: address)?|(?:tele)?phone(?: number)?)$/;
+const TEXT_NAME = /(?:^| )(?:name|address|comments?|notes?|remarks?|description)$/;
+const TIME_NAME = /(?:^| )(?:year|month|week|day|hour|time|age|t|x)$/;
+/** Quantities that an experiment raises in steps of one: a known word, or a unit as in "load (kg)" and "dose_mg". */
+const QUANTITY_NAME =
+  /(?:^| )(?:temp|temperature|dose|depth|distance|speed|weight|height|length)(?: |$)| (?:[mk]?g|[mck]m|ml|ms|sec|min)$|[([].+[)\]]$/;
+/** Below this many rows, a column may have a different value in each row by chance. */
+const MIN_ROWS = 20;
+const MANY_LABELS = 100;
+
+/** "PassengerId" and "passenger_id" become "passenger id". */
+const wordsOf = (name: string): string =>
+  foldName(name.replace(/(\p{Ll})(\p{Lu})/gu, '$1 $2'))
+    .replace(/[\s_.-]+/g, ' ')
+    .trim();
+
+export interface ColumnPlace {
+  readonly name: string;
+  readonly isFirst: boolean;
+  /** Whether the table has no other column besides the target. */
+  readonly isOnly: boolean;
+  /** Whether its cell in the header is blank. */
+  readonly isUnnamed: boolean;
+}
+
+const isIndex = ({ name, isFirst, isUnnamed }: ColumnPlace): boolean =>
+  (isFirst && isUnnamed) || INDEX_NAME.test(foldName(name));
+
+/** A column "phone" or "email" with two values in many rows says whether a person has one. */
+const isPersonal = (words: string, distinct: number, count: number): boolean =>
+  PERSONAL_NAME.test(words) && !(distinct === 2 && count > 4 && /^(?:e ?mail|(?:tele)?phone)$/.test(words));
+
+/** Whether a column's name says that its values are codes, such as store_id. */
+export const isNamedId = (name: string): boolean => ID_NAME.test(wordsOf(name));
+
+/** Whether a column's name says that it holds postal codes. */
+export const isPostalCode = (name: string): boolean =>
+  /(?:^| )(?:zip|(?:zip|post|postal) ?code|plz|postleitzahl)$/.test(wordsOf(name));
+
+/** @returns what a column of numbers holds, if it is not a feature */
+export function numericIdentifier(place: ColumnPlace, values: Float64Array): string | undefined {
+  const given = values.filter((value) => !Number.isNaN(value));
+  if (!given.every(Number.isInteger)) return undefined;
+  if (isIndex(place)) return 'row numbers';
+  const words = wordsOf(place.name);
+  const distinct = new Set(given).size;
+  if (isPersonal(words, distinct, given.length)) return 'personal details';
+  if (ID_NAME.test(words) && distinct > given.length / 2) return 'IDs';
+  if (distinct < values.length) return undefined;
+  if (ROW_NAME.test(words)) return 'row numbers';
+  if (place.isOnly) return undefined;
+  const sorted = given.toSorted();
+  const isYears = sorted[0]! >= 1800 && sorted.at(-1)! <= 2100;
+  const isMeasured = isYears || TIME_NAME.test(words) || QUANTITY_NAME.test(words);
+  const isConsecutive = sorted.at(-1)! - sorted[0]! === sorted.length - 1 && !isMeasured;
+  const isCounter =
+    place.isFirst && given.length > 3 && (given[0] === 0 || given[0] === 1) && given.every((n, i) => n === sorted[i]);
+  return isConsecutive &&
+    (isCounter || (given.length >= MIN_ROWS && (place.isFirst || sorted[0] === 0 || sorted[0] === 1)))
+    ? 'row numbers'
+    : undefined;
+}
+
+/** @returns what a column of text holds, if it is not a feature */
+export function textIdentifier(place: ColumnPlace, labels: readonly Label[]): string | undefined {
+  const words = wordsOf(place.name);
+  const count = labels.reduce((sum, label) => sum + label.count, 0);
+  if (isPersonal(words, labels.length, count)) return 'personal details';
+  // Most values of such a column occur once or twice.
+  if (labels.length <= count / (labels.length > MANY_LABELS ? 4 : 2) || labels.length < 3) return undefined;
+  if (isIndex(place)) return 'row names';
+  if (ID_NAME.test(words)) return 'IDs';
+  const hasWords = labels.filter(({ name }) => name.includes(' ')).length > labels.length / 2;
+  const kind = hasWords || TEXT_NAME.test(words) ? 'names or free text' : 'IDs or codes';
+  if (labels.length >= MIN_ROWS || TEXT_NAME.test(words)) return kind;
+  // A short table may list each category once, as a federation's example table does.
+  return labels.length === count && (hasWords || labels.every(({ name }) => /\d\d|@/.test(name))) ? kind : undefined;
+}

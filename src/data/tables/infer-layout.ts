@@ -1,0 +1,339 @@
+import { columnFinder } from '../../formats/cells.ts';
+import { counted, quoted } from '../../formats/problems.ts';
+import { HelioError } from '../../util/errors.ts';
+import { isHeldOut } from '../examples.ts';
+import type { Column, TableFormat, TableLayout } from '../table.ts';
+import { type ColumnType, typeColumn } from './column-types.ts';
+import { isNamedId, isPostalCode, numericIdentifier, textIdentifier } from './identifiers.ts';
+import { isMissingLabel, type Label, labelsOf } from './labels.ts';
+import { checkNumbers } from './number-column.ts';
+import { listed, requireColumn, type TablePart, unusable } from './table-parts.ts';
+
+/** Decides, once for a run and from the host's table, which columns are features and how each becomes numbers. */
+
+/** What a run file says about its table. */
+export interface TableRequest extends Pick<TableFormat, 'decimal' | 'dateOrder'> {
+  readonly target: readonly string[];
+  /** Left out, integers are classes. With `auto`, more than ten different ones are a quantity. */
+  readonly task?: 'classification' | 'regression' | 'auto' | undefined;
+  /** The only features; or types by name, where `*` stands for all other columns. */
+  readonly columns?: readonly string[] | Readonly<Record<string, ColumnType>> | undefined;
+  /** Share of the rows that is held out, and so has no part in the values that fill gaps. */
+  readonly heldOut: number;
+  /** Whether the table only describes the columns of the sites' tables, in which a constant column may vary. */
+  readonly private?: boolean | undefined;
+}
+
+/** How one column of the host's table was read. It is shown to the host only. */
+export interface ColumnReading {
+  readonly name: string;
+  readonly role: 'feature' | 'target' | 'ignored';
+  /** "number, 0.42 to 80", "3 categories: C, Q, S", or why the column is ignored. */
+  readonly description: string;
+  readonly missing: number;
+}
+
+export interface InferredLayout {
+  readonly layout: TableLayout;
+  readonly readings: readonly ColumnReading[];
+  readonly notices: readonly string[];
+}
+
+export const MAX_CATEGORIES = 256;
+const MAX_NUMERIC_CLASSES = 10;
+const BY_RUN_FILE = 'by data.columns';
+
+interface Context {
+  readonly parts: readonly TablePart[];
+  readonly files: string;
+  readonly format: TableFormat;
+  readonly keepsConstants: boolean;
+}
+
+interface Decision {
+  readonly reading: ColumnReading;
+  /** The column and its missing-value indicator; none if it is ignored. */
+  readonly columns: readonly Column[];
+  readonly labels?: readonly Label[];
+}
+
+/** @throws HelioError HELIO-1003 if a named column does not exist, a value is invalid, or there is nothing to learn */
+export function inferLayout(parts: readonly TablePart[], request: TableRequest): InferredLayout {
+  const { header, separator, decimalMark, dateOrder: evidentOrder } = parts[0]!;
+  const files = listed(parts.map(({ file }) => file));
+  const { decimal, dateOrder } = request;
+  const format = {
+    ...(decimal === undefined ? {} : { decimal, separator }),
+    ...(dateOrder === undefined ? {} : { dateOrder }),
+  };
+  const context = { parts, files, format, keepsConstants: request.private === true || header.length === 2 };
+  const find = columnFinder(header);
+  const resolve = (name: string, purpose: string, key: string): string => {
+    if (find(name) !== -1) return header[find(name)]!;
+    throw unusable(files, `it has no column ${name} ${purpose}; it has ${listed(header, 20)}`, `Correct ${key}.`);
+  };
+  const targetNames = new Set(request.target.map((name) => resolve(name, 'to predict', 'data.target')));
+  const { types, others } = declaredTypes(request.columns, (name) => resolve(name, 'for data.columns', 'data.columns'));
+
+  const targets = [...targetNames].map((name) =>
+    decideTarget(context, name, types.get(name), request.task, targetNames.size),
+  );
+  // 1 for the rows that are trained on, 2 for those held out, 0 for those without a target.
+  const use = new Uint8Array(parts.reduce((sum, part) => sum + part.rowCount, 0));
+  let kept = 0;
+  for (let row = 0; row < use.length; row++)
+    if (targets.every(({ hasValue }) => hasValue(row))) use[row] = isHeldOut(kept++, request.heldOut) ? 2 : 1;
+  if (kept === 0) throw unusable(files, `no row has all of ${listed([...targetNames])}`, 'Correct data.target.');
+
+  const byName = new Map<string, Decision>(targets.map((target) => [target.reading.name, target]));
+  const decisions = header.map(
+    (name) =>
+      byName.get(name) ??
+      decideFeature(context, name, types.has(name) ? types.get(name) : others, types.has(name), use),
+  );
+  const features = decisions.flatMap(({ reading, columns }) => (reading.role === 'feature' ? columns : []));
+  const ignored = decisions.flatMap(({ reading: { name, role, description } }) =>
+    role === 'ignored' && description !== BY_RUN_FILE ? [`${name} (${description})`] : [],
+  );
+  if (features.length === 0)
+    throw unusable(
+      files,
+      `it has no column besides ${listed([...targetNames, ...ignored])}`,
+      'Add columns to learn from, or name them in data.columns.',
+    );
+  // New rows are often too few to show the order of day and month.
+  const order =
+    dateOrder ?? (features.some((column) => column.kind === 'number' && column.date) ? evidentOrder : undefined);
+  // Nor do they show the decimal mark, which is in doubt among semicolons or where the host has commas.
+  const isInDoubt = decimal === undefined && decimalMark !== undefined && (decimalMark === ',' || separator === ';');
+  const stored = {
+    ...format,
+    ...(isInDoubt ? { hostDecimal: decimalMark, separator } : {}),
+    ...(order === undefined ? {} : { dateOrder: order }),
+  };
+  return {
+    layout: {
+      version: 2,
+      features,
+      targets: targets.flatMap(({ columns }) => columns),
+      ...(Object.keys(stored).length === 0 ? {} : { format: stored }),
+    },
+    readings: decisions.map(({ reading }) => reading),
+    notices: [
+      ...(ignored.length === 0
+        ? []
+        : [`Not used as features: ${listed(ignored)}. To use one, give its type in data.columns.`]),
+      ...features
+        .filter(
+          (column) =>
+            column.kind === 'number' && column.indicates === undefined && !column.lenient && isPostalCode(column.name),
+        )
+        .map(({ name }) => `${name} is read as a number. For postal codes, give it the type category in data.columns.`),
+      ...extraColumnNotices(parts),
+      ...spellingNotices(decisions),
+      ...targets.flatMap(({ notices }) => notices),
+    ],
+  };
+}
+
+/** A column of a list is in `types` without a type. */
+function declaredTypes(columns: TableRequest['columns'] = {}, resolve: (name: string) => string) {
+  const entries: readonly (readonly [string, ColumnType | undefined])[] = Array.isArray(columns)
+    ? [...columns.map((name) => [name, undefined] as const), ['*', 'ignore'] as const]
+    : Object.entries(columns as Readonly<Record<string, ColumnType>>);
+  return {
+    types: new Map(entries.filter(([name]) => name !== '*').map(([name, type]) => [resolve(name), type])),
+    others: entries.find(([name]) => name === '*')?.[1],
+  };
+}
+
+const cellsOf = ({ parts }: Context, name: string): readonly unknown[] =>
+  parts.length === 1 ? requireColumn(parts[0]!, name) : parts.flatMap((part) => requireColumn(part, name));
+
+function decideTarget(
+  context: Context,
+  name: string,
+  declared: ColumnType | undefined,
+  task: TableRequest['task'],
+  targetCount: number,
+): Decision & { readonly hasValue: (row: number) => boolean; readonly notices: readonly string[] } {
+  const { parts, files, format } = context;
+  const refuse = (detail: string, remedy: string): HelioError =>
+    unusable(files, `column ${name}, which is to be predicted, ${detail}`, remedy);
+  if (declared === 'ignore') throw refuse('is ignored by data.columns', 'Remove it from data.columns.');
+  const cells = cellsOf(context, name);
+  const exact = declared === 'exact';
+  const labels = labelsOf(cells, exact);
+  if (labels.length === 0) throw refuse('has no values', 'Correct data.target.');
+  if (labels.length === 1 && cells.length > 1)
+    throw refuse(`is ${quoted(labels[0]!.name)} in every row`, 'Add rows with other values, or correct data.target.');
+  const typed = typeColumn(parts, name, cells, declared, format);
+  const numbers = new Set(typed.kind === 'number' ? typed.parsed.values.filter((value) => !Number.isNaN(value)) : []);
+  const hasFractions = [...numbers].some((value) => !Number.isInteger(value));
+  const isMany = numbers.size > MAX_NUMERIC_CLASSES;
+  const isQuantity =
+    declared === 'number' ||
+    targetCount > 1 ||
+    numbers.size > MAX_CATEGORIES ||
+    (task === 'auto' ? isMany || hasFractions : isMany && hasFractions);
+  if (task === 'regression' || (task !== 'classification' && isQuantity)) {
+    if (typed.kind !== 'number')
+      throw refuse(
+        `has values such as ${quoted(labels.at(-1)!.name)}, and a regression needs numbers`,
+        'Predict one column, with model.task: classification.',
+      );
+    checkNumbers(parts, typed.column, typed.parsed);
+    const { values, missing, invalid } = typed.parsed;
+    return {
+      reading: {
+        name,
+        role: 'target',
+        description: describeNumbers(typed.column, values),
+        missing: missing + invalid.length,
+      },
+      columns: [typed.column],
+      hasValue: (row) => !Number.isNaN(values[row]),
+      notices:
+        task === 'regression'
+          ? []
+          : [`${name} is predicted as a number. To predict classes, set model.task: classification.`],
+    };
+  }
+  if (targetCount > 1)
+    throw refuse('is one of several, and a classification predicts one', 'Name one column in data.target.');
+  // Among numbered classes, a dash or "unknown" is a missing value.
+  const isNumbered = typed.kind === 'number' && typed.parsed.invalid.length === 0;
+  const hasValue = (row: number): boolean =>
+    isNumbered ? !Number.isNaN(typed.parsed.values[row]) : !isMissingLabel(cells[row], exact);
+  const given = cells.filter((_, row) => hasValue(row));
+  const classes = isNumbered ? labelsOf(given, false) : labels;
+  if (classes.length > MAX_CATEGORIES)
+    throw new HelioError(
+      'HELIO-1003',
+      `Column ${name} of the table ${files}, which is to be predicted, has ${classes.length} different ${isMany ? 'numbers' : 'values'}, and classes are ${MAX_CATEGORIES} at most.`,
+      isMany ? 'To predict a number, set model.task: regression.' : 'Correct data.target, or merge rare classes.',
+    );
+  const values = classes.map((label) => label.name);
+  return {
+    reading: {
+      name,
+      role: 'target',
+      description: `${values.length} classes: ${listed(values, 6)}`,
+      missing: cells.length - given.length,
+    },
+    columns: [
+      { name, kind: 'category', values, ...(exact ? { exact } : {}), ...(isNumbered ? { numbered: true } : {}) },
+    ],
+    labels: classes,
+    hasValue,
+    notices: [],
+  };
+}
+
+/** @param isNamed whether the run file names the column, which makes it a feature whatever it looks like */
+function decideFeature(
+  context: Context,
+  name: string,
+  declared: ColumnType | undefined,
+  isNamed: boolean,
+  use: Uint8Array,
+): Decision {
+  const ignore = (description: string): Decision => ({
+    reading: { name, role: 'ignored', description, missing: 0 },
+    columns: [],
+  });
+  if (declared === 'ignore') return ignore(BY_RUN_FILE);
+  const { parts, format } = context;
+  const { header, unnamed } = parts[0]!;
+  const isFirst = name === header[0];
+  const place = { name, isFirst, isOnly: header.length === 2, isUnnamed: isFirst && unnamed[0] === name };
+  const cells = cellsOf(context, name);
+  const feature = (column: Column, description: string, isGap: (row: number) => boolean): Decision => {
+    const missing = use.reduce((count, used, row) => (used !== 0 && isGap(row) ? count + 1 : count), 0);
+    const indicator = { name: `${name} (missing)`, kind: 'number', indicates: name } as const;
+    return {
+      reading: { name, role: 'feature', description, missing },
+      columns: missing > 0 ? [column, indicator] : [column],
+    };
+  };
+
+  const typed = typeColumn(parts, name, cells, declared, format);
+  if (typed.kind === 'empty') return ignore('empty');
+  const isConstant =
+    typed.kind === 'number'
+      ? typed.parsed.values.every((value, _, all) => value === all[0])
+      : cells.every((cell) => cell === cells[0]);
+  if (isConstant && !isNamed && !context.keepsConstants) return ignore('constant');
+  const isCode = declared === undefined && isNamedId(name);
+  if (typed.kind === 'number') {
+    const { values } = typed.parsed;
+    const identifier = isNamed || typed.column.date ? undefined : numericIdentifier(place, values);
+    if (identifier !== undefined) return ignore(identifier);
+    if (!isCode || values.some((value) => value % 1 > 0)) {
+      checkNumbers(parts, typed.column, typed.parsed);
+      const column = { ...typed.column, fill: meanOf(values, use) };
+      return feature(column, describeNumbers(column, values), (row) => Number.isNaN(values[row]));
+    }
+  }
+  const exact = declared === 'exact';
+  const labels = labelsOf(cells, exact);
+  const identifier = isNamed ? undefined : textIdentifier(place, labels);
+  if (identifier !== undefined) return ignore(identifier);
+  const frequent = mostFrequent(labels);
+  const cellCount = (some: readonly Label[]): number => some.reduce((sum, { count }) => sum + count, 0);
+  const isOpen = frequent.length < labels.length;
+  if (isOpen && !isNamed && (isCode || cellCount(frequent) < cellCount(labels) / 2))
+    return ignore(isCode ? 'IDs' : counted(labels.length, 'different value'));
+  const values = frequent.map((label) => label.name);
+  const column: Column = {
+    name,
+    kind: 'category',
+    values,
+    ...(exact ? { exact } : {}),
+    ...(isOpen ? { open: true } : {}),
+  };
+  const description = `${isOpen ? `the ${values.length} most frequent of ` : ''}${labels.length} ${labels.length === 1 ? 'category' : 'categories'}: ${listed(values, 6)}`;
+  return { ...feature(column, description, (row) => isMissingLabel(cells[row], exact)), labels };
+}
+
+/** At most {@link MAX_CATEGORIES} labels, in their order. */
+function mostFrequent(labels: readonly Label[]): readonly Label[] {
+  if (labels.length <= MAX_CATEGORIES) return labels;
+  const kept = new Set(labels.toSorted((a, b) => b.count - a.count).slice(0, MAX_CATEGORIES));
+  return labels.filter((label) => kept.has(label));
+}
+
+/** The mean over the training rows, which the run's scaling tells every site anyway; 0 if they have no value. */
+function meanOf(values: Float64Array, use: Uint8Array): number {
+  const given = values.filter((value, row) => use[row] === 1 && !Number.isNaN(value));
+  return given.reduce((sum, value) => sum + value, 0) / Math.max(1, given.length);
+}
+
+function describeNumbers({ date, unit }: Column & { readonly kind: 'number' }, values: Float64Array): string {
+  const given = values.filter((value) => !Number.isNaN(value));
+  const range = [given.reduce((a, b) => Math.min(a, b)), given.reduce((a, b) => Math.max(a, b))];
+  if (date) return `date, ${range.map((days) => new Date(days * 86_400_000).toISOString().slice(0, 10)).join(' to ')}`;
+  return `number, ${range.map((value) => Number(value.toPrecision(10))).join(' to ')}${unit === undefined ? '' : ` ${unit}`}`;
+}
+
+/** The first file decides which columns the table has. */
+function extraColumnNotices([first, ...others]: readonly TablePart[]): readonly string[] {
+  const find = columnFinder(first!.header);
+  const extra = new Set(others.flatMap(({ header }) => header.filter((name) => find(name) === -1)));
+  return extra.size === 0 ? [] : [`Not used, because ${first!.file} lacks them: ${listed([...extra])}.`];
+}
+
+function spellingNotices(decisions: readonly Decision[]): readonly string[] {
+  const merged = decisions.flatMap(({ reading, labels = [] }) => {
+    const count = labels.reduce((sum, label) => sum + label.variantCount, 0);
+    const example = labels.find(({ variants }) => variants.length > 0);
+    if (example === undefined) return [];
+    return [
+      `${reading.name} (${counted(count, 'cell')}, such as ${quoted(example.variants[0])} for ${quoted(example.name)})`,
+    ];
+  });
+  if (merged.length === 0) return [];
+  return [
+    `Merged spellings of one label in ${listed(merged)}. To keep them apart, give the column the type exact in data.columns.`,
+  ];
+}

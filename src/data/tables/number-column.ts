@@ -1,0 +1,151 @@
+import { evidentDateOrder, parseDates } from '../../formats/dates.ts';
+import { decimalMarkOf, numberReadings, type ParsedColumn, parseNumbers, symbolOf } from '../../formats/numbers.ts';
+import { counted, quoted } from '../../formats/problems.ts';
+import { HelioError } from '../../util/errors.ts';
+import type { Column, TableFormat } from '../table.ts';
+import { requireColumn, type TablePart } from './table-parts.ts';
+
+export type NumberColumn = Column & { readonly kind: 'number' };
+
+const DAY_MS = 86_400_000;
+/** The largest 32-bit float, rounded down. */
+const MAX_VALUE = 3.4e38;
+
+/** A number and the unit after it, as in "12.5 kg". */
+export const WITH_UNIT = /^(.{0,40}\d) ?([\p{L}°][\p{L}°/²³]{0,11})$/u;
+
+/**
+ * Reads a column of numbers, or of dates as days since 1970, from all files. Each file has its own decimal mark and date
+ * order. `invalid` counts rows through all files.
+ *
+ * @throws HelioError HELIO-1003 if a file lacks the column, or a value is ambiguous
+ */
+export function readNumberColumn(
+  parts: readonly TablePart[],
+  column: NumberColumn,
+  format: TableFormat = {},
+): ParsedColumn {
+  const parsed = parts.map((part) => (column.date ? readDates : readNumbers)(part, column, format));
+  if (parsed.length === 1) return parsed[0]!;
+  const values = new Float64Array(parts.reduce((sum, part) => sum + part.rowCount, 0));
+  const invalid: number[] = [];
+  let offset = 0;
+  for (const each of parsed) {
+    values.set(each.values, offset);
+    for (const row of each.invalid) invalid.push(offset + row);
+    offset += each.values.length;
+  }
+  const missing = parsed.reduce((sum, each) => sum + each.missing, 0);
+  return { values, invalid, missing, notices: parsed.flatMap((each) => each.notices) };
+}
+
+function readNumbers(part: TablePart, column: NumberColumn, format: TableFormat): ParsedColumn {
+  const { name, unit } = column;
+  const cells = requireColumn(part, name).map((cell) => {
+    // Runs of the first release read Parquet timestamps as milliseconds.
+    if (cell instanceof Date) return cell.getTime();
+    // Parquet's booleans are the numbers 0 and 1, and a text file beside it spells them out.
+    if (column.boolean && typeof cell === 'string' && /^(?:true|false|t|f)$/i.test(cell)) return /^t/i.test(cell);
+    const match = unit !== undefined && typeof cell === 'string' ? WITH_UNIT.exec(cell) : null;
+    return match !== null && match[2] === unit ? match[1] : cell;
+  });
+  // The run file describes the host's table. A file with another separator comes from another program.
+  const applies =
+    format.decimal !== undefined && format.separator === part.separator && decimalMarkOf(cells) === undefined;
+  // A file of one column has no separator to compare.
+  const isLikeHost =
+    part.decimalMark === undefined && (format.separator === part.separator || part.header.length === 1);
+  const assumed =
+    isLikeHost && format.hostDecimal && decimalMarkOf(cells) === undefined ? format.hostDecimal : undefined;
+  const decimalMark = applies ? format.decimal : assumed;
+  const parsed = parseNumbers(cells, {
+    source: part.source,
+    column: name,
+    table: part,
+    decimalMark,
+    setting: 'data.decimal',
+  });
+  const notices = [...parsed.notices];
+  const row = assumed === undefined ? -1 : cells.findIndex(isAmbiguous);
+  if (row !== -1)
+    notices.push(
+      `Column ${name}: ${quoted(cells[row])} is read as ${parsed.values[row]}, with the decimal mark of the run's table.`,
+    );
+  return { ...parsed, notices: [...notices, ...symbolNotices(column, cells, parsed)] };
+}
+
+function isAmbiguous(cell: unknown): boolean {
+  const readings = numberReadings(cell);
+  return readings !== undefined && Math.abs(readings['.'] - readings[',']) > 0;
+}
+
+/** 12% is 12 in a text file and 0.12 in a workbook, and no currency is converted. An amount without a sign is usual. */
+function symbolNotices(
+  { name, symbol = '' }: NumberColumn,
+  cells: readonly unknown[],
+  parsed: ParsedColumn,
+): readonly string[] {
+  const row = cells.findIndex((cell, i) => {
+    if (symbol === '' && !(typeof cell === 'string' && cell.includes('%'))) return false;
+    const own = symbolOf(cell);
+    if (own === undefined || own === symbol || parsed.values[i] === 0) return false;
+    return own === '%' || symbol === '%' || (own !== '' && symbol !== '');
+  });
+  // parseNumbers reports a file that has two signs itself.
+  if (row === -1 || new Set(cells.map(symbolOf).filter(Boolean)).size > 1) return [];
+  return [
+    `Column ${name}: ${quoted(cells[row])} is read as ${parsed.values[row]}, but the run's table has numbers ${symbol === '' ? 'without %' : `in ${symbol}`}. Nothing is converted; check the unit.`,
+  ];
+}
+
+function readDates(part: TablePart, { name }: NumberColumn, { dateOrder }: TableFormat): ParsedColumn {
+  const cells = requireColumn(part, name);
+  const options = { source: part.source, column: name, table: part, setting: 'data.dateOrder' };
+  const inDays = (parsed: ParsedColumn): ParsedColumn => ({
+    ...parsed,
+    values: parsed.values.map((ms) => ms / DAY_MS),
+  });
+  if (dateOrder === undefined || evidentDateOrder(cells) !== undefined) return inDays(parseDates(cells, options));
+  const parsed = parseDates(cells, { ...options, order: part.dateOrder ?? dateOrder });
+  const other = parseDates(cells, { ...options, order: dateOrder === 'day-first' ? 'month-first' : 'day-first' });
+  const isAssumed = part.dateOrder === undefined && parsed.values.some((ms, i) => !Object.is(ms, other.values[i]));
+  return inDays({
+    ...parsed,
+    notices: [
+      ...parsed.notices,
+      ...(isAssumed ? [`Column ${name}: dates are read ${dateOrder}, as in the run's table.`] : []),
+    ],
+  });
+}
+
+/** The file that has a row, counted through all files, and the row's index in it. */
+export function locate(parts: readonly TablePart[], row: number): readonly [TablePart, number] {
+  let index = row;
+  for (const part of parts) {
+    if (index < part.rowCount) return [part, index];
+    index -= part.rowCount;
+  }
+  throw new RangeError(`the table has no row ${row}`);
+}
+
+/** @throws HelioError HELIO-1003 with the first cell that is too large, or invalid in a column that is not lenient */
+export function checkNumbers(
+  parts: readonly TablePart[],
+  column: NumberColumn,
+  { values, invalid }: ParsedColumn,
+): void {
+  const refuse = (row: number, needed: string, remedy: string): HelioError => {
+    const [part, index] = locate(parts, row);
+    const cell = quoted(requireColumn(part, column.name)[index]);
+    return new HelioError('HELIO-1003', `${part.where(index)}: ${column.name} is ${cell}, and ${needed}.`, remedy);
+  };
+  const type = column.date ? 'date' : 'number';
+  if (invalid.length > 0 && column.lenient !== true)
+    throw refuse(
+      invalid[0]!,
+      `a ${type} is needed${invalid.length > 1 ? ` (${counted(invalid.length, 'such cell')})` : ''}`,
+      `Correct or empty the cell. Or set data.columns: { ${quoted(column.name)}: ${type} } to count such cells as missing; category and ignore are other choices.`,
+    );
+  const large = values.findIndex((value) => Math.abs(value) > MAX_VALUE);
+  if (large !== -1) throw refuse(large, `a number within ±${MAX_VALUE} is needed`, 'Correct or empty the cell.');
+}

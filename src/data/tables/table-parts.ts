@@ -1,0 +1,117 @@
+import { closeSync, openSync, readSync } from 'node:fs';
+import { columnFinder } from '../../formats/cells.ts';
+import { type Source, unreadable } from '../../formats/problems.ts';
+import { checkTableSize, columnCells, type RawTable } from '../../formats/raw-table.ts';
+import { readTableFile } from '../../formats/table-file.ts';
+import { binaryFormatOf } from '../../formats/text-encoding.ts';
+import { HelioError } from '../../util/errors.ts';
+import { parquetRows, parquetShape } from '../parquet.ts';
+
+/** One file of a table, in any format, as columns of cells that are not yet interpreted. */
+export interface TablePart
+  extends Pick<RawTable, 'header' | 'unnamed' | 'separator' | 'decimalMark' | 'dateOrder' | 'notices'> {
+  readonly file: string;
+  readonly source: Source;
+  readonly rowCount: number;
+  /** The cells of a column, whose name may differ in case and spacing; undefined if there is none. */
+  column(name: string): readonly unknown[] | undefined;
+  /** "people.csv, line 7", for the row with this index. */
+  where(row: number): string;
+}
+
+/** What a table in Parquet may decompress to. */
+const MAX_PARQUET_BYTES = 2 ** 34;
+
+/**
+ * @param expected columns that the caller needs, which help to find the header
+ * @throws HelioError HELIO-1003 if a file cannot be read, or no file has a row
+ */
+export async function openTable(files: readonly string[], expected: readonly string[]): Promise<readonly TablePart[]> {
+  const parts: TablePart[] = [];
+  let cells = 0;
+  for (const file of files) {
+    const source = { name: `The table ${file}`, code: 'HELIO-1003' } as const;
+    const part = await (isParquet(file) ? parquetPart(file, source) : spreadsheetPart(file, source, expected));
+    cells += part.rowCount * part.header.length;
+    checkTableSize(part.header.length, cells, source);
+    if (part.rowCount > 0) parts.push(part);
+  }
+  if (parts.length === 0) throw unusable(files.join(', '), 'it has no rows', 'Export it again.');
+  return parts;
+}
+
+async function spreadsheetPart(file: string, source: Source, expected: readonly string[]): Promise<TablePart> {
+  const { rows, preamble: _, isJson, ...table } = await readTableFile(file, { source, expected });
+  const find = columnFinder(table.header);
+  return {
+    ...table,
+    file,
+    source,
+    rowCount: rows.length,
+    column: (name) => (find(name) === -1 ? undefined : columnCells({ rows }, find(name))),
+    where: (row) => `${file}, ${isJson ? 'row' : 'line'} ${rows[row]!.line}`,
+  };
+}
+
+function isParquet(file: string): boolean {
+  if (/\.parquet$/i.test(file)) return true;
+  let descriptor: number | undefined;
+  try {
+    descriptor = openSync(file, 'r');
+    const start = new Uint8Array(8);
+    readSync(descriptor, start, 0, start.length, 0);
+    return binaryFormatOf(start) === 'Parquet';
+  } catch {
+    // The reader of the other formats reports why the file cannot be opened.
+    return false;
+  } finally {
+    if (descriptor !== undefined) closeSync(descriptor);
+  }
+}
+
+async function parquetPart(file: string, source: Source): Promise<TablePart> {
+  try {
+    const { columns: header, rowCount } = await parquetShape(file);
+    checkTableSize(header.length, header.length * rowCount, source);
+    const rows = await parquetRows(file, MAX_PARQUET_BYTES);
+    const find = columnFinder(header);
+    const column = (name: string | undefined) => (name === undefined ? undefined : rows.map((row) => row[name]));
+    return {
+      file,
+      source,
+      header,
+      unnamed: [],
+      notices: [],
+      rowCount: rows.length,
+      column: (name) => column(header[find(name)]),
+      where: (row) => `${file}, row ${row + 1}`,
+    };
+  } catch (error) {
+    if (error instanceof HelioError) throw error;
+    throw unreadable(source, (error as Error).message.replace(/\.$/, ''), 'Check its path, or export it again.');
+  }
+}
+
+/** @throws HelioError HELIO-1003 if the file has no such column */
+export function requireColumn(part: TablePart, name: string): readonly unknown[] {
+  const cells = part.column(name);
+  if (cells !== undefined) return cells;
+  throw new HelioError(
+    'HELIO-1003',
+    `The table ${part.file} has no column ${name}, which the run reads; it has ${listed(part.header, 20)}.`,
+    'Add or rename the column; or ask the host for a run without it.',
+  );
+}
+
+/** What the readers of the files skipped or assumed. */
+export const fileNotices = (parts: readonly TablePart[]): readonly string[] =>
+  parts.flatMap(({ file, notices }) => notices.map((notice) => (parts.length > 1 ? `${file}: ${notice}` : notice)));
+
+export const unusable = (files: string, detail: string, remedy: string): HelioError =>
+  new HelioError('HELIO-1003', `The table ${files} cannot be used: ${detail}.`, remedy);
+
+/** @example listed(['a', 'b', 'c'], 2) // "a, b and 1 more" */
+export function listed(items: readonly string[], max = 8): string {
+  const shown = items.slice(0, max).map((item) => (item.length > 100 ? `${item.slice(0, 100)}…` : item));
+  return `${shown.join(', ')}${items.length > max ? ` and ${(items.length - max).toLocaleString('en-US')} more` : ''}`;
+}

@@ -1,0 +1,220 @@
+import { isMap, isScalar, isSeq, LineCounter, type Node, parseDocument } from 'yaml';
+import type { z } from 'zod';
+import { type ErrorCode, HelioError } from '../util/errors.ts';
+import { knownKeys, type SchemaPart } from './schema-parts.ts';
+import { tidyYaml } from './yaml-text.ts';
+import { withTypedValues } from './yaml-values.ts';
+
+/** A file that a person writes: what is wrong in it is said with its line and column. */
+export interface YamlKind<S extends z.ZodType> {
+  /** Its name, for messages. */
+  readonly file: string;
+  readonly schema: S;
+  readonly code: ErrorCode;
+  /** Where its schema is published. */
+  readonly published: string;
+  /** Adds defaults that depend on other keys, before validation. */
+  readonly withDefaults?: (value: unknown) => unknown;
+}
+
+/** Parsing and validation recurse once for each level. */
+const MAX_DEPTH = 100;
+
+/**
+ * Parses and validates. Values may be written as people type them; see formats/yaml-values.ts.
+ *
+ * @param source YAML (or JSON) text
+ * @throws HelioError with the kind's code, and file, line and column
+ */
+export function parseYaml<S extends z.ZodType>(source: string, kind: YamlKind<S>): z.output<S> {
+  try {
+    return parseExactly(source, kind);
+  } catch (error) {
+    // Only after a failure: in a valid file, such characters are inside a text value.
+    const tidy = tidyYaml(source);
+    if (tidy === source) throw error;
+    return parseExactly(tidy, kind);
+  }
+}
+
+/** Also true for a value that contains itself through an alias. */
+const isDeeperThan = (depth: number, value: unknown): boolean =>
+  typeof value === 'object' &&
+  value !== null &&
+  (depth === 0 || Object.values(value).some((item) => isDeeperThan(depth - 1, item)));
+
+function parseExactly<S extends z.ZodType>(
+  source: string,
+  { file, schema, code, published, withDefaults }: YamlKind<S>,
+): z.output<S> {
+  const lines = new LineCounter();
+  const document = parseDocument(source, { lineCounter: lines, prettyErrors: false, merge: true });
+  const where = (offset: number): string => {
+    const { line, col } = lines.linePos(offset);
+    return `${file}:${line}:${col}`;
+  };
+  const refuse = (offset: number, what: string, how: string): never => {
+    throw new HelioError(code, `${where(offset)}: ${what}.`, how);
+  };
+  const tooDeep = (offset: number): never =>
+    refuse(offset, `values are nested more than ${MAX_DEPTH} levels deep`, 'Check that it is the right file.');
+  const exhausted = document.errors.find((error) => error.code === 'RESOURCE_EXHAUSTION');
+  if (exhausted !== undefined) tooDeep(exhausted.pos[0]);
+  const [syntax] = document.errors;
+  if (syntax !== undefined)
+    refuse(
+      syntax.pos[0],
+      syntax.message.replace(/\.$/, ''),
+      syntax.code === 'BAD_DQ_ESCAPE'
+        ? 'Put a Windows path in single quotes, or write it with forward slashes.'
+        : 'Correct the YAML there.',
+    );
+  let value: unknown;
+  try {
+    value = document.toJS({ maxAliasCount: 50 }) ?? {};
+  } catch (cause) {
+    const what = `${file}: ${(cause as Error).message.replace(/\.$/, '')}.`;
+    throw new HelioError(code, what, 'In YAML * and << refer to other values: put text with them in quotes.', {
+      cause,
+    });
+  }
+  if (isDeeperThan(MAX_DEPTH, value)) tooDeep(0);
+  const parts = schema as unknown as SchemaPart;
+  value = withTypedValues(parts, value, document.contents, { text: source, refuse });
+  value = withDefaults?.(value) ?? value;
+  const result = schema.safeParse(value);
+  if (result.success) return result.data;
+  const fault = firstFault(result.error);
+  const node = locate(document.contents, fault.key);
+  const keysAt: KeysAt = (path) => knownKeys(parts, value, path);
+  throw new HelioError(
+    code,
+    `${where(node?.offset ?? 0)}: ${describeFault(fault, node?.value)}.`,
+    remedy(fault, keysAt, published),
+  );
+}
+
+type Issue = z.core.$ZodIssue;
+
+/** Of all that a schema refuses, what says most. */
+export interface Fault {
+  /** From the outermost key to the one that is wrong. */
+  readonly key: readonly PropertyKey[];
+  readonly issue: Issue;
+}
+
+/** What to tell of a value that a schema refused; of unions within unions, of the alternative that was meant. */
+export function firstFault({ issues }: z.ZodError): Fault {
+  const issue = telling(issues)!;
+  return { issue, key: keyOf(issue) };
+}
+
+/** A key that is misspelt is missing as well: that it is unknown says more. Of alternatives, the one that got furthest says most. */
+function telling(issues: readonly Issue[]): Issue | undefined {
+  const issue = issues.find(({ code }) => code === 'unrecognized_keys') ?? issues[0];
+  if (issue?.code !== 'invalid_union') return issue;
+  const leaves = issue.errors.flatMap((alternative) => telling(alternative) ?? []);
+  const wanted = leaves.flatMap((leaf) => expectedBy(leaf) ?? []);
+  // A word that is none of those there are: they are named, with what else there may be.
+  if (wanted.length === leaves.length && leaves.some(({ code }) => code === 'invalid_value'))
+    return { ...leaves[0]!, path: issue.path, message: `expected ${[...new Set(wanted)].join(', or ')}` };
+  const [best] = leaves.toSorted((a, b) => rank(b) - rank(a));
+  return best === undefined ? issue : { ...best, path: [...issue.path, ...best.path] };
+}
+
+/** What an alternative wants that is another kind of value altogether. */
+const expectedBy = (issue: Issue): string | undefined =>
+  issue.path.length === 0 && !isMissing(issue) && (issue.code === 'invalid_type' || issue.code === 'invalid_value')
+    ? /expected (.+?)(?:, received .*)?$/.exec(issue.message)?.[1]
+    : undefined;
+
+/** As deep as it goes; at one depth a wrong value, before a key that is missing, before keys that belong to another alternative. */
+function rank(issue: Issue): number {
+  const says = issue.code === 'unrecognized_keys' ? 1 / (1 + issue.keys.length) : isMissing(issue) ? 1 : 2;
+  return keyOf(issue).length * 3 + says;
+}
+
+const keyOf = (issue: Issue): readonly PropertyKey[] =>
+  issue.code === 'unrecognized_keys' ? [...issue.path, ...issue.keys.slice(0, 1)] : issue.path;
+
+const isMissing = ({ message }: Issue): boolean => message.endsWith('received undefined');
+
+const BOUNDS = { '>=': 'at least', '>': 'more than', '<=': 'at most', '<': 'less than' } as const;
+
+/** One sentence without its full stop. @param value what stands there, where that is no list and no mapping */
+export function describeFault({ key, issue }: Fault, value?: unknown): string {
+  const name = key.join('.') || 'the file';
+  if (issue.code === 'unrecognized_keys') return `unknown key ${name}`;
+  if (isMissing(issue)) return `${name} is missing`;
+  const shown = value === undefined ? '' : ` is ${JSON.stringify(value)}`;
+  const message = issue.message
+    .replace(/^Invalid [a-z ]+[:.] [Ee]xpected/, 'expected')
+    .replace(/^Too/, 'too')
+    .replace(/expected number to be ([<>]=?)/, (_, sign: keyof typeof BOUNDS) => `it must be ${BOUNDS[sign]} `);
+  return `${name}${shown}: ${message}`;
+}
+
+/** The place and value of a key, or the place of the nearest parent that is there. */
+function locate(
+  root: unknown,
+  key: readonly PropertyKey[],
+): { readonly offset: number; readonly value: unknown } | undefined {
+  let node = root as Node | null;
+  let offset = node?.range?.[0];
+  let value: unknown;
+  for (const part of key) {
+    value = undefined;
+    if (isMap(node)) {
+      const pair = node.items.find((item) => isScalar(item.key) && String(item.key.value) === String(part));
+      if (pair === undefined) break;
+      offset = (pair.key as Node).range?.[0] ?? offset;
+      node = pair.value as Node | null;
+    } else if (isSeq(node)) {
+      node = (node.items[Number(part)] as Node | undefined) ?? null;
+      offset = node?.range?.[0] ?? offset;
+    } else break;
+    value = isScalar(node) ? node.value : undefined;
+  }
+  return offset === undefined ? undefined : { offset, value };
+}
+
+type KeysAt = (path: readonly PropertyKey[]) => readonly string[];
+
+function remedy({ key, issue }: Fault, keysAt: KeysAt, published: string): string {
+  const known = keysAt(issue.path);
+  const see = `See ${key[0] === undefined ? 'what there may be' : `"${String(key[0])}"`} in ${published}.`;
+  if (issue.code !== 'unrecognized_keys' || known.length === 0) return see;
+  const given = issue.keys[0]!;
+  // `hours` for `hoursPerDay`: the beginning of a name is more than a few letters in common.
+  const longer =
+    given.length >= 3 ? known.find((name) => name.toLowerCase().startsWith(given.toLowerCase())) : undefined;
+  const nearest = known.toSorted((a, b) => editDistance(a, given) - editDistance(b, given))[0]!;
+  const places = placesOf(given, issue.path, keysAt);
+  // A name that is right somewhere is seldom mistyped.
+  const mostEdits = Math.min(places.length === 0 ? 3 : 1, given.length - 1);
+  const meant = longer ?? (editDistance(nearest, given) <= mostEdits ? nearest : undefined);
+  const elsewhere = places.length === 0 ? [] : [`There is a key ${given} ${places.join(' and ')}.`];
+  return [...elsewhere, meant === undefined ? `Known here: ${known.join(', ')}.` : `Did you mean ${meant}?`].join(' ');
+}
+
+/** Where else a key is known: at the top, or one step down from there or from where it stands. */
+function placesOf(given: string, path: readonly PropertyKey[], keysAt: KeysAt): readonly string[] {
+  const below = (parent: readonly PropertyKey[]) => keysAt(parent).map((key) => [...parent, key]);
+  const paths = [[], ...below([]), ...(path.length === 0 ? [] : below(path))];
+  return paths
+    .filter((other) => keysAt(other).includes(given))
+    .map((other) => (other.length === 0 ? 'at the top of the file' : `under ${other.join('.')}`));
+}
+
+/** Levenshtein's distance. */
+export function editDistance(a: string, b: string): number {
+  let row = Array.from({ length: b.length + 1 }, (_, j) => j);
+  for (let i = 1; i <= a.length; i++) {
+    const next = [i];
+    for (let j = 1; j <= b.length; j++) {
+      next.push(Math.min(next[j - 1]! + 1, row[j]! + 1, row[j - 1]! + (a[i - 1] === b[j - 1] ? 0 : 1)));
+    }
+    row = next;
+  }
+  return row[b.length]!;
+}

@@ -1,7 +1,0 @@
-import type { RunSource } from '../../run-source.ts';
-import { worstFirst } from '../../words/site-words.ts';
-import type { Site } from '../schema.ts';
-
-/** How good the model is at each site, whom it serves worst first. @param may whether whoever asks may know that of a site */
-export const sitesOf = (source: RunSource, may: (island: string) => boolean): readonly Site[] =>
-  worstFirst(source.sites().filter(({ island }) => may(island)));

@@ -1,0 +1,135 @@
+import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { ServeLine, Summary } from '../report/records.ts';
+import { readJson } from '../run/folder/run-folder.ts';
+import { refuseIfHosted } from '../run/folder/run-lock.ts';
+import { AlreadyFinished } from '../run/lifecycle/begin-run.ts';
+import { openRun, type RunOrigin } from '../run/lifecycle/open-run.ts';
+import type { RunLife } from '../run/lifecycle/run-handle.ts';
+import { requireFreePort } from '../run/network/port.ts';
+import { count, duration, severalOf } from '../util/format.ts';
+import { RunHost, type RunHostOptions } from './host.ts';
+
+export interface HostRunOptions extends Omit<RunHostOptions, 'emit' | 'folder' | 'dataRoots' | 'isLasting'> {
+  /** A run file to begin with, or the folder of a run to go on with. */
+  readonly source: RunOrigin;
+  readonly islands: number | undefined;
+  readonly emit: (line: ServeLine) => void;
+  /** Aborted: the run stops with a checkpoint, and its islands end. */
+  readonly stop: AbortSignal;
+  /** Aborted: this process ends with a report, and the islands wait until the run is resumed. */
+  readonly interrupt?: AbortSignal;
+  /** Aborted: this process ends in good order, and the run goes on when another one resumes it. */
+  readonly handOver?: AbortSignal;
+  /** Called with the summary as soon as it is written, while sites may still be downloading the result. */
+  readonly onSummary?: (summary: Summary) => void;
+  /** How long the host keeps serving the result and the dashboard after the run has ended. */
+  readonly lingerS?: number | undefined;
+}
+
+/** How long a site that said it would download the result is waited for while it downloads nothing. */
+const FETCH_IDLE_MS = 30_000;
+const POLL_MS = 1_000;
+
+/** A host of one run, from its first island to its report. @returns its summary, as written to the run's folder; undefined when it was handed over */
+export async function hostRun(options: HostRunOptions): Promise<Summary | undefined> {
+  const { source, lingerS = 0 } = options;
+  try {
+    return await hostUntilOver(options);
+  } catch (error) {
+    if (!(error instanceof AlreadyFinished) || source.kind !== 'resume' || lingerS === 0) throw error;
+    return serveFinished(source.folder, options);
+  }
+}
+
+/** A certificate of the run's own stays with it, so that links to it outlast a move. */
+const openHost = (folder: string, options: HostRunOptions): Promise<RunHost> =>
+  RunHost.open({
+    ...options,
+    folder,
+    dataRoots: [],
+    isLasting: false,
+    emit: (_, line) => line.kind !== 'error' && options.emit(line),
+  });
+
+/** Serves the result of a run that finished earlier, at the address and with the certificate of its links. */
+async function serveFinished(folder: string, options: HostRunOptions): Promise<Summary> {
+  const summary = readJson<Summary>(path.join(folder, 'summary.json'))!;
+  const host = await openHost(folder, options);
+  try {
+    options.onSummary?.(summary);
+    await serveResult(host, path.basename(folder), [], options);
+    return summary;
+  } finally {
+    await host.close();
+  }
+}
+
+async function hostUntilOver(options: HostRunOptions): Promise<Summary | undefined> {
+  const { source, stop, interrupt, handOver } = options;
+  // Whoever serves it already has the port as well: that is the better answer.
+  if (source.kind === 'resume') refuseIfHosted(source.folder);
+  await requireFreePort(options);
+  const opened = await openRun(source, options.islands);
+  let host: RunHost;
+  try {
+    host = await openHost(opened.folder, options);
+  } catch (error) {
+    opened.unlock();
+    throw error;
+  }
+  try {
+    const run = await host.begin(opened);
+    const life = run.stage.kind === 'live' ? run.stage.life : undefined;
+    const handedOver = new Promise<undefined>((resolve) => {
+      const leave = (): void => resolve(undefined);
+      // A run that is paused has its checkpoint already.
+      const orLeave = (end: () => void) => () => (run.stage.kind === 'live' ? end() : leave());
+      onceAborted(
+        stop,
+        orLeave(() => run.stop()),
+      );
+      onceAborted(
+        interrupt,
+        orLeave(() => run.interrupt()),
+      );
+      onceAborted(handOver, leave);
+    });
+    const summary = await Promise.race([run.concluded, handedOver]);
+    if (summary === undefined) return undefined;
+    options.onSummary?.(summary);
+    await serveResult(host, run.run, life?.resultFetchers() ?? [], options);
+    return summary;
+  } finally {
+    await host.close();
+  }
+}
+
+/** Keeps the port open until the sites have the result, and for `lingerS`. Any request to end cuts both short. */
+async function serveResult(
+  host: RunHost,
+  run: string,
+  sites: ReturnType<RunLife['resultFetchers']>,
+  { stop, interrupt, handOver, emit, lingerS = 0 }: HostRunOptions,
+): Promise<void> {
+  const signal = AbortSignal.any([stop, interrupt, handOver].filter((each) => each !== undefined));
+  const say = (sentence: string): void => emit({ kind: 'notice', sentence });
+  const untilMs = performance.now() + 1000 * lingerS;
+  const missing = await host.results.waitFor(run, sites, FETCH_IDLE_MS, signal);
+  if (missing.length < sites.length) say(`${count(sites.length - missing.length, 'site')} downloaded the result`);
+  if (missing.length > 0)
+    say(
+      `the result did not reach ${severalOf(missing.map(({ island }) => island))}: send it (heliotrope runs share ${run}), or serve it again (heliotrope serve --resume ${run} --linger 24h)`,
+    );
+  if (lingerS === 0 || signal.aborted) return;
+  say(
+    `serving the result for ${duration(lingerS)}; sites of a federation download it with: heliotrope site fetch LINK (Ctrl-C: exit)`,
+  );
+  while (!signal.aborted && performance.now() < untilMs)
+    await sleep(Math.min(POLL_MS, untilMs - performance.now()), undefined, { signal }).catch(() => {});
+}
+
+function onceAborted(signal: AbortSignal | undefined, act: () => void): void {
+  if (signal?.aborted === true) act();
+  else signal?.addEventListener('abort', act, { once: true });
+}

@@ -1,0 +1,37 @@
+import type { IslandShare } from '../../coordinator/run-energy.ts';
+import { sourceShares } from '../../report/energy-text.ts';
+import { gramsCO2e, watthours } from '../../util/format.ts';
+import type { LeaseEnergy } from '../terms.ts';
+
+/** What islands used and emitted, as it stands in the receipt of their lease. */
+
+interface Counted {
+  readonly island: string;
+  readonly energy?: IslandShare | undefined;
+}
+
+/** By name. */
+export const energyByIsland = (islands: readonly Counted[]): ReadonlyMap<string, LeaseEnergy> =>
+  new Map(
+    islands.flatMap(({ island, energy }) =>
+      energy === undefined ? [] : [[island, { computeWh: energy.computeWh, gCO2e: energy.attributionalG }] as const],
+    ),
+  );
+
+export const sumOfEnergy = (a: LeaseEnergy, b: LeaseEnergy): LeaseEnergy => ({
+  computeWh: {
+    pv: a.computeWh.pv + b.computeWh.pv,
+    battery: a.computeWh.battery + b.computeWh.battery,
+    grid: a.computeWh.grid + b.computeWh.grid,
+    unallocated: a.computeWh.unallocated + b.computeWh.unallocated,
+  },
+  gCO2e: a.gCO2e + b.gCO2e,
+});
+
+const totalWh = ({ computeWh }: LeaseEnergy): number => Object.values(computeWh).reduce((sum, wh) => sum + wh, 0);
+
+/** `  1.2 kWh (sun 80 %, grid 20 %)  34 gCO2e`, to stand after the rest of a receipt. */
+export const energyWords = (energy: LeaseEnergy | null): string =>
+  energy === null
+    ? ''
+    : `  ${watthours(totalWh(energy))} (${sourceShares({ ...energy, totalWh: totalWh(energy) })})  ${gramsCO2e(energy.gCO2e)}`;

@@ -1,0 +1,139 @@
+import { randomBytes } from 'node:crypto';
+import { setTimeout as wait } from 'node:timers/promises';
+import { isLoopback } from '../../net/address.ts';
+import { type Address, addressOfUrl, ask, type Question } from '../../net/http-client.ts';
+import type { Identity } from '../../protocol/identity.ts';
+import { HelioError } from '../../util/errors.ts';
+import type { Command } from '../commands.ts';
+import type { KeptJournalRecord } from '../ledger/journal.ts';
+import type { StatementLine } from '../ledger/statement.ts';
+import { signMessage, signReading } from '../message.ts';
+import type { About, MarketPlan, Mine, OfferLine, QuoteAsked, QuoteView, Windows } from '../server/schema.ts';
+import type { Wants } from '../terms.ts';
+
+const REMEDY = 'Look whether the market runs, and whether a firewall is between.';
+/** How often a command is sent again when no answer came: the same message does nothing twice. */
+const TRIES = 4;
+const AGAIN_MS = 1_000;
+/** Longer than the market waits with an answer. */
+const NEWS_MS = 20_000;
+
+/** A market, as one participant speaks with it. */
+export class MarketClient {
+  readonly identity: Identity;
+  readonly about: About;
+  readonly #address: Address;
+
+  private constructor(identity: Identity, about: About, address: Address) {
+    this.identity = identity;
+    this.about = about;
+    this.#address = address;
+  }
+
+  /** @param url https://HOST:PORT#fingerprint=… @throws HelioError HELIO-1006, 4002 or 4003 when no market is there */
+  static async open(url: string, identity: Identity): Promise<MarketClient> {
+    const address = await addressOfUrl(url, '--market').catch(nameTheMarket);
+    const about = await ask<About>(address, { method: 'GET', at: '/v1/market', remedy: REMEDY }).catch(nameTheMarket);
+    return new MarketClient(identity, about, address);
+  }
+
+  /** What is public of it, as it is now. */
+  look(): Promise<About> {
+    return this.#ask({ method: 'GET', at: '/v1/market' });
+  }
+
+  /** Whether it is on this machine, and its participants may be. */
+  get isHere(): boolean {
+    return isLoopback(this.#address.host);
+  }
+
+  /** @returns the id of what it made or changed @throws HelioError what the market refuses for, or HELIO-4002 when it does not answer */
+  async send(command: Command): Promise<string> {
+    if (command.kind === 'deploy') for (const { wants } of command.groups) this.#requireSupported(wants);
+    const nonce = randomBytes(16).toString('base64url');
+    const atS = Math.floor(Date.now() / 1000);
+    const body = await signMessage(this.identity, { market: this.about.key, nonce, atS, command });
+    for (let tries = 1; ; tries++) {
+      try {
+        return (await this.#ask<{ readonly id: string }>({ method: 'POST', at: '/v1/market/messages', body })).id;
+      } catch (error) {
+        if (tries === TRIES || !(error instanceof HelioError) || error.code !== 'HELIO-4002') throw error;
+        await wait(AGAIN_MS * tries);
+      }
+    }
+  }
+
+  /** All that concerns this participant. @param after the version that is known: then it is told when there is another, or after a while */
+  mine(after?: string): Promise<Mine> {
+    return this.#read(`/v1/market/mine${after === undefined ? '' : `?after=${encodeURIComponent(after)}`}`, {
+      withinMs: NEWS_MS,
+    });
+  }
+
+  /** The same, or undefined as soon as the signal is aborted. */
+  async news(after: string | undefined, signal: AbortSignal): Promise<Mine | undefined> {
+    if (signal.aborted) return undefined;
+    const { promise: aborted, resolve } = Promise.withResolvers<undefined>();
+    const leave = (): void => resolve(undefined);
+    signal.addEventListener('abort', leave);
+    try {
+      return await Promise.race([this.mine(after), aborted]);
+    } finally {
+      signal.removeEventListener('abort', leave);
+    }
+  }
+
+  statement(deployment?: string): Promise<readonly StatementLine[]> {
+    return this.#read(`/v1/market/statement${deployment === undefined ? '' : `?deployment=${deployment}`}`);
+  }
+
+  journal(after: number): Promise<readonly KeptJournalRecord[]> {
+    return this.#read(`/v1/market/journal?after=${after}`);
+  }
+
+  offers(flopPerToken?: number): Promise<readonly OfferLine[]> {
+    const query = flopPerToken === undefined ? '' : `?flopPerToken=${flopPerToken}`;
+    return this.#ask({ method: 'GET', at: `/v1/market/offers${query}` });
+  }
+
+  windows(): Promise<Windows> {
+    return this.#ask({ method: 'GET', at: '/v1/market/windows' });
+  }
+
+  async plan(wants: Wants): Promise<MarketPlan> {
+    this.#requireSupported(wants);
+    return this.#ask({ method: 'POST', at: '/v1/market/plan', body: wants });
+  }
+
+  async quote(asked: QuoteAsked): Promise<QuoteView> {
+    this.#requireSupported(asked);
+    return this.#ask({ method: 'POST', at: '/v1/market/quote', body: asked });
+  }
+
+  async #read<T>(at: string, more: Pick<Question, 'withinMs'> = {}): Promise<T> {
+    const authorization = await signReading(this.identity, this.about.key, at, Date.now() / 1000);
+    return this.#ask<T>({ method: 'GET', at, authorization, ...more });
+  }
+
+  /** A host closes connections of strangers that are old, or have sent much: each question has its own. */
+  #ask<T>(question: Omit<Question, 'remedy' | 'alone'>): Promise<T> {
+    return ask<T>(this.#address, { ...question, alone: true, remedy: REMEDY }).catch(nameTheMarket);
+  }
+
+  /** A market of an earlier version would ignore these conditions, and rent out any machine. */
+  #requireSupported({ acceleratorModels, acceleratorCount }: Wants): void {
+    if (acceleratorModels === undefined && acceleratorCount === undefined) return;
+    if (this.about.features?.includes('accelerator-lists')) return;
+    throw new HelioError(
+      'HELIO-7001',
+      "The order asks for several GPUs or GPU models, which this market's version cannot match.",
+      'Ask for one GPU of one model, or ask the operator to upgrade the market.',
+    );
+  }
+}
+
+/** The shared HTTP client calls every server a coordinator. */
+function nameTheMarket(error: unknown): never {
+  if (!(error instanceof HelioError) || error.code !== 'HELIO-4002') throw error;
+  throw new HelioError(error.code, error.what.replace('No coordinator', 'No market'), REMEDY, { cause: error });
+}

@@ -1,0 +1,52 @@
+import { HelioError } from '../../util/errors.ts';
+import type { CommandOf } from '../commands.ts';
+import { fundsOf, OUTSIDE } from '../ledger/accounts.ts';
+import { availableMicro } from '../ledger/ledger.ts';
+import { formatCredits } from '../ledger/money.ts';
+import { book, type Desk, impossible, note } from './context.ts';
+import { AFTERWARDS_S } from './payments.ts';
+
+/** Credits come in and go out by an operator's word: he has seen the money. */
+
+export function topUp(desk: Desk, { account, amountMicro, reference }: CommandOf<'top-up'>): string {
+  // The same reference is the same payment, however often it is entered.
+  const id = `top-up:${reference}`;
+  book(desk, { kind: 'pay', id, from: OUTSIDE, to: fundsOf(account), amountMicro, what: `paid in: ${reference}` });
+  return id;
+}
+
+/** Holds the amount until the operator has sent it. */
+export function payout(desk: Desk, { amountMicro, to }: CommandOf<'payout'>): string {
+  const { market, id, nowS } = desk;
+  const key = desk.by!;
+  // Also one that has ended: nobody is sent the same credits twice.
+  if (market.transfers.get(`payout:${id}`) !== undefined) return id;
+  const haveMicro = availableMicro(market, fundsOf(key));
+  if (haveMicro < amountMicro)
+    throw new HelioError(
+      'HELIO-7003',
+      `You asked for a payout of ${formatCredits(amountMicro)} credits, and have ${formatCredits(haveMicro)} available.`,
+      `${haveMicro > 0 ? `Ask for ${formatCredits(haveMicro)} or less. ` : ''}\`heliotrope ledger statement\` shows what you have earned, and \`heliotrope market status\` the payments that are pending.`,
+    );
+  const last = market.leases
+    .of(key)
+    .find(({ tenant, life }) => tenant === key && life.state === 'closed' && life.sinceS + AFTERWARDS_S > nowS);
+  if (last !== undefined)
+    throw impossible(
+      `Your lease ${last.id} ended less than ${AFTERWARDS_S / 60} minutes ago, and its provider may still submit work.`,
+      `Ask again in ${Math.ceil((last.life.sinceS + AFTERWARDS_S - nowS) / 60)} minutes.`,
+    );
+  book(desk, { kind: 'pend', id: `payout:${id}`, from: fundsOf(key), to: OUTSIDE, amountMicro, what: 'paid out' });
+  market.payouts.set(id, { id, key, amountMicro, to, askedS: nowS });
+  note(desk, 'payout-asked', id);
+  return id;
+}
+
+export function endPayout(desk: Desk, { payout: id, paid }: CommandOf<'end-payout'>): string {
+  const asked = desk.market.payouts.get(id);
+  if (asked === undefined) throw impossible(`Nobody waits for a payout ${id}.`, 'See `heliotrope ledger payouts`.');
+  book(desk, { kind: paid ? 'post' : 'void', id: `payout:${id}`, amountMicro: asked.amountMicro });
+  desk.market.payouts.delete(id);
+  note(desk, 'payout-ended', id, paid ? 'paid' : 'refused');
+  return id;
+}

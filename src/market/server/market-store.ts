@@ -1,0 +1,216 @@
+import type { Database, Row, Transaction } from '../../coordinator/store/database.ts';
+import { insertRows } from '../../coordinator/store/rows.ts';
+import { HelioError } from '../../util/errors.ts';
+import {
+  type ChainHead,
+  type JournalRecord,
+  type KeptJournalRecord,
+  NO_RECORDS,
+  readRecord,
+} from '../ledger/journal.ts';
+import type { Done } from '../market.ts';
+import { type MarketChange, TABLES as TABLE_NAMES } from '../state.ts';
+
+/**
+ * A market's memory: its rows as they are now, and its journal since the beginning. What one command did is in one transaction, so that no crash comes between a
+ * lease and its payment. Many commands share a transaction, and one wait for the disk.
+ */
+const TABLES = [
+  `CREATE TABLE IF NOT EXISTS helio_market_rows (market TEXT NOT NULL, kind TEXT NOT NULL, id TEXT NOT NULL, value TEXT NOT NULL,
+    PRIMARY KEY (market, kind, id))`,
+  `CREATE TABLE IF NOT EXISTS helio_market_journal (market TEXT NOT NULL, number BIGINT NOT NULL, text TEXT NOT NULL,
+    content_hash TEXT NOT NULL, hash TEXT NOT NULL, PRIMARY KEY (market, number))`,
+  // Which records name an account.
+  `CREATE TABLE IF NOT EXISTS helio_market_accounts (market TEXT NOT NULL, account TEXT NOT NULL, number BIGINT NOT NULL,
+    PRIMARY KEY (market, account, number))`,
+];
+const VERSION = 1;
+
+interface Waiting {
+  readonly done: Done;
+  readonly resolve: () => void;
+  readonly reject: (error: unknown) => void;
+}
+
+export class MarketStore {
+  readonly #database: Database;
+  readonly #market: string;
+  #waiting: Waiting[] = [];
+  #writing: Promise<void> | undefined;
+  /** Why nothing more is written: what comes after a gap would stand on what is not there. */
+  #failed: unknown;
+
+  private constructor(database: Database, market: string) {
+    this.#database = database;
+    this.#market = market;
+  }
+
+  /** @param market its name: a database may hold several @throws HelioError HELIO-3001 when a newer version has written it */
+  static async open(database: Database, market: string): Promise<MarketStore> {
+    await database.transact((transaction) => prepare(transaction, database.place));
+    return new MarketStore(database, market);
+  }
+
+  /** Everything that was committed. From then on it writes again. */
+  async load(): Promise<{ readonly rows: readonly MarketChange[]; readonly head: ChainHead }> {
+    const loaded = await this.#read();
+    this.#failed = undefined;
+    return loaded;
+  }
+
+  #read(): Promise<{ readonly rows: readonly MarketChange[]; readonly head: ChainHead }> {
+    return this.#database.transact(async (transaction) => {
+      const rows = await transaction.query('SELECT kind, id, value FROM helio_market_rows WHERE market = $1', [
+        this.#market,
+      ]);
+      const [last] = await transaction.query(
+        'SELECT number, hash FROM helio_market_journal WHERE market = $1 ORDER BY number DESC LIMIT 1',
+        [this.#market],
+      );
+      return {
+        rows: rows.map((row) => changeOf(row, this.#database.place)),
+        head: last === undefined ? NO_RECORDS : { number: Number(last.number), hash: String(last.hash) },
+      };
+    });
+  }
+
+  /**
+   * Resolves when it outlives a power cut: nobody is told of it before. Commands are written in the order in which they were carried out.
+   *
+   * @throws HelioError when it could not be written; then nothing after it is either, and the market has to be loaded again
+   */
+  write(done: Done): Promise<void> {
+    if (this.#failed !== undefined) return Promise.reject(this.#failed);
+    if (done.record === undefined && done.changes.length === 0) return Promise.resolve();
+    const written = new Promise<void>((resolve, reject) => this.#waiting.push({ done, resolve, reject }));
+    this.#writing ??= this.#writeAll().finally(() => {
+      this.#writing = undefined;
+    });
+    return written;
+  }
+
+  async #writeAll(): Promise<void> {
+    while (this.#waiting.length > 0) {
+      // Whatever is asked in the same turn of the event loop comes along.
+      await new Promise(setImmediate);
+      const batch = this.#waiting;
+      this.#waiting = [];
+      try {
+        await this.#database.transact((transaction) =>
+          insertAll(
+            transaction,
+            this.#market,
+            batch.map(({ done }) => done),
+          ),
+        );
+        for (const { resolve } of batch) resolve();
+      } catch (error) {
+        this.#failed = error;
+        for (const { reject } of [...batch, ...this.#waiting]) reject(error);
+        this.#waiting = [];
+      }
+    }
+  }
+
+  /** Records after one, the oldest first. */
+  journal(after: number, most: number): Promise<readonly KeptJournalRecord[]> {
+    return this.#database.transact(async (transaction) => {
+      const rows = await transaction.query(
+        `SELECT number, text, content_hash, hash FROM helio_market_journal WHERE market = $1 AND number > $2
+          ORDER BY number LIMIT ${most}`,
+        [this.#market, after],
+      );
+      return rows.map(recordOf);
+    });
+  }
+
+  /** The records that name an account, the oldest first. */
+  recordsOf(account: string): Promise<readonly JournalRecord[]> {
+    return this.#database.transact(async (transaction) => {
+      const rows = await transaction.query(
+        `SELECT text FROM helio_market_journal WHERE market = $1 AND number IN
+          (SELECT number FROM helio_market_accounts WHERE market = $2 AND account = $3) ORDER BY number`,
+        [this.#market, this.#market, account],
+      );
+      return rows.map((row) => readRecord(String(row.text)));
+    });
+  }
+
+  async close(): Promise<void> {
+    await this.#writing;
+    await this.#database.close();
+  }
+}
+
+/** @throws HelioError HELIO-3001 where it cannot be read: without it people would have other credits than they have */
+function changeOf({ kind, id, value }: Row, place: string): MarketChange {
+  const table = TABLE_NAMES.find((each) => each === kind);
+  const row = rowOf(String(value));
+  if (table !== undefined && row !== undefined) return { table, id: String(id), row };
+  throw new HelioError(
+    'HELIO-3001',
+    `The market in ${place} has a row that cannot be read: ${String(kind)} ${String(id)}.`,
+    'Install the newer Heliotrope that wrote it, or restore a copy. Nothing was changed.',
+  );
+}
+
+function rowOf(text: string): object | undefined {
+  try {
+    return JSON.parse(text) as object;
+  } catch {
+    return undefined;
+  }
+}
+
+const recordOf = (row: Row): KeptJournalRecord => ({
+  number: Number(row.number),
+  text: String(row.text),
+  contentHash: String(row.content_hash),
+  hash: String(row.hash),
+});
+
+async function prepare(transaction: Transaction, place: string): Promise<void> {
+  await transaction.query('CREATE TABLE IF NOT EXISTS helio_meta (name TEXT PRIMARY KEY, value TEXT NOT NULL)');
+  await transaction.query("INSERT INTO helio_meta (name, value) VALUES ('market schema', $1) ON CONFLICT DO NOTHING", [
+    String(VERSION),
+  ]);
+  const [row] = await transaction.query("SELECT value FROM helio_meta WHERE name = 'market schema'");
+  if (Number(row?.value) !== VERSION)
+    throw new HelioError(
+      'HELIO-3001',
+      `The market in ${place} has version ${String(row?.value)}, and this Heliotrope reads version ${VERSION}.`,
+      'Install the newer Heliotrope that wrote it. Nothing was changed.',
+    );
+  for (const statement of TABLES) await transaction.query(statement);
+}
+
+async function insertAll(transaction: Transaction, market: string, batch: readonly Done[]): Promise<void> {
+  const records = batch.flatMap(({ record }) => record ?? []);
+  await insertRows(
+    transaction,
+    'INSERT INTO helio_market_journal (market, number, text, content_hash, hash)',
+    records.map(({ number, text, contentHash, hash }) => [market, number, text, contentHash, hash]),
+  );
+  const named = records.flatMap(({ number, text }) => accountsIn(text!).map((account) => [market, account, number]));
+  await insertRows(transaction, 'INSERT INTO helio_market_accounts (market, account, number)', named);
+  // Of a row that changed several times only the last state is written.
+  const last = new Map(batch.flatMap(({ changes }) => changes.map((each) => [`${each.table} ${each.id}`, each])));
+  const kept = [...last.values()].filter(({ row }) => row !== undefined);
+  await insertRows(
+    transaction,
+    'INSERT INTO helio_market_rows (market, kind, id, value)',
+    kept.map(({ table, id, row }) => [market, table, id, JSON.stringify(row)]),
+    'ON CONFLICT (market, kind, id) DO UPDATE SET value = excluded.value',
+  );
+  for (const { table, id, row } of last.values())
+    if (row === undefined)
+      await transaction.query('DELETE FROM helio_market_rows WHERE market = $1 AND kind = $2 AND id = $3', [
+        market,
+        table,
+        id,
+      ]);
+}
+
+const accountsIn = (text: string): readonly string[] => [
+  ...new Set(readRecord(text).entries.flatMap(({ from, to }) => [from, to])),
+];

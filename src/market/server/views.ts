@@ -1,0 +1,211 @@
+import { freeIslandsOf, missingOf } from '../handlers/ends.ts';
+import { reliabilityOf, trustIn } from '../handlers/reputation.ts';
+import { soldHoursOf } from '../handlers/tenant.ts';
+import { claimOf, debtOf, escrowOf, fundsOf } from '../ledger/accounts.ts';
+import { accountOf, availableMicro } from '../ledger/ledger.ts';
+import { quoteFor } from '../matching/quote.ts';
+import { expectedOf, screenAll, screeningSentences } from '../matching/screen.ts';
+import { hoursAhead } from '../matching/windows.ts';
+import {
+  bidStanding,
+  deploymentStanding,
+  groupStanding,
+  lastsS,
+  leaseStanding,
+  orderStanding,
+  paymentStanding,
+} from '../standing.ts';
+import type { Bid, Lease, Market, Order, Payment } from '../state.ts';
+import { perMTokensMicro, type Wants } from '../terms.ts';
+import {
+  type BidView,
+  type Desk,
+  type LeaseView,
+  type MarketPlan,
+  type Mine,
+  MOST_SHOWN,
+  type OfferLine,
+  type QuoteAsked,
+  type QuoteView,
+  type Windows,
+} from './schema.ts';
+
+/** The rows of a market as those see them whom they concern. */
+
+export function mineOf(market: Market, key: string, nowS: number): Omit<Mine, 'version'> {
+  const funds = accountOf(market, fundsOf(key));
+  const orders = market.orders.of(key);
+  const own = newest(orders.filter(({ tenant }) => tenant === key));
+  const bids = [...market.bids.of(key), ...own.flatMap(({ id }) => market.bids.of(id))];
+  return {
+    key,
+    funds: {
+      availableMicro: funds.balanceMicro - funds.heldMicro,
+      heldMicro: funds.heldMicro,
+      owedMicro: -accountOf(market, debtOf(key)).balanceMicro,
+      claimedMicro: accountOf(market, claimOf(key)).balanceMicro,
+    },
+    offer: market.offers.get(key)?.terms ?? null,
+    deployments: newest(market.deployments.of(key)).map((deployment) => ({
+      id: deployment.id,
+      run: deployment.run,
+      availableMicro: availableMicro(market, escrowOf(deployment.id)),
+      lastsS: lastsS(market, deployment.id),
+      standing: deploymentStanding(market, deployment, nowS),
+    })),
+    groups: newest(market.groups.of(key)).map((group) => ({
+      id: group.id,
+      deployment: group.deployment,
+      standing: groupStanding(group),
+    })),
+    orders: own.map((order) => orderOf(market, order, order.wants, nowS)),
+    // What a tenant would pay at most is his own matter.
+    asked: mostFunded(
+      market,
+      orders.filter(({ tenant }) => tenant !== key),
+    ).map((order) =>
+      orderOf(market, order, { ...order.wants, maxPerMTokensMicro: undefined, maxPerHourMicro: undefined }, nowS),
+    ),
+    bids: newest(bids).map((bid) => bidOf(market, bid)),
+    leases: newest(market.leases.of(key)).map((lease) => leaseOf(market, lease, nowS)),
+    payments: newest(market.payments.of(key)).map(paymentOf),
+  };
+}
+
+/** Orders cost next to nothing: many that cannot pay are not to hide one that can. */
+const mostFunded = (market: Market, orders: readonly Order[]): readonly Order[] =>
+  orders
+    .map((order) => ({ order, fundsMicro: availableMicro(market, escrowOf(order.deployment)) }))
+    .sort((a, b) => isOver(a.order) - isOver(b.order) || b.fundsMicro - a.fundsMicro)
+    .slice(0, MOST_SHOWN)
+    .map(({ order }) => order);
+
+/** First what is not over, however old: an agent takes a lease that it does not see for one that is forgotten. */
+const newest = <Row extends { readonly life: { readonly state: string; readonly sinceS: number } }>(
+  rows: readonly Row[],
+): readonly Row[] =>
+  rows.toSorted((a, b) => isOver(a) - isOver(b) || b.life.sinceS - a.life.sinceS).slice(0, MOST_SHOWN);
+const isOver = ({ life }: { readonly life: { readonly state: string } }): number =>
+  life.state === 'closed' || life.state === 'lost' ? 1 : 0;
+
+const orderOf = (market: Market, order: Order, wants: Wants, nowS: number): Mine['orders'][number] => ({
+  id: order.id,
+  deployment: order.deployment,
+  run: market.deployments.get(order.deployment)!.run,
+  wants,
+  room: missingOf({ market }, order),
+  trust: trustIn(market, order.tenant),
+  bidsUntilS: order.bidsUntilS,
+  reopenings: order.reopenings ?? 0,
+  standing: orderStanding(market, order, nowS),
+});
+
+const bidOf = (market: Market, bid: Bid): BidView => ({
+  id: bid.id,
+  order: bid.terms.order,
+  provider: bid.provider,
+  name: market.offers.get(bid.provider)?.terms.name ?? bid.provider,
+  islands: bid.terms.islands,
+  price: bid.terms.price,
+  tokensPerS: bid.terms.tokensPerS,
+  perMTokensMicro: perMTokensMicro(bid.terms),
+  gPerKWh: bid.terms.gPerKWh,
+  hours: bid.hours ?? null,
+  noticeS: bid.terms.noticeS,
+  validUntilS: bid.validUntilS,
+  reliability: reliabilityOf(market, bid.provider),
+  standing: bidStanding(bid),
+});
+
+const leaseOf = (market: Market, lease: Lease, nowS: number): LeaseView => ({
+  id: lease.id,
+  order: lease.order,
+  deployment: lease.deployment,
+  tenant: lease.tenant,
+  provider: lease.provider,
+  run: lease.run,
+  invitation: lease.invitation,
+  islands: lease.islands,
+  keys: market.islands.of(lease.id).map(({ key }) => key),
+  price: lease.price,
+  tokensPerS: lease.tokensPerS,
+  gPerKWh: lease.gPerKWh,
+  hours: lease.hours ?? null,
+  beganS: lease.beganS,
+  reclaimedAtS: lease.reclaimedAtS,
+  tokens: lease.tokens,
+  confirmedTokens: lease.confirmedTokens,
+  billedMicro: lease.billedMicro,
+  energy: lease.energy ?? null,
+  ...(lease.health === undefined ? {} : { health: lease.health }),
+  standing: leaseStanding(lease, nowS),
+});
+
+const paymentOf = (payment: Payment): Mine['payments'][number] => ({
+  id: payment.id,
+  lease: payment.lease,
+  upToTokens: payment.upToTokens,
+  coveredMicro: payment.coveredMicro,
+  owedMicro: payment.owedMicro,
+  dueAtS: payment.dueAtS,
+  objection: payment.objection,
+  answer: payment.answer,
+  standing: paymentStanding(payment),
+});
+
+/** @param flopPerToken of a model for which the offers are compared; null: of none */
+export const offersOf = (market: Market, flopPerToken: number | null, nowS: number): readonly OfferLine[] =>
+  [...market.offers.entries()]
+    .map(([provider, offer]) => {
+      const expected = flopPerToken === null ? null : expectedOf(market, offer, { islands: 1, flopPerToken }, nowS);
+      return {
+        provider,
+        offer: offer.terms,
+        reliability: reliabilityOf(market, provider),
+        freeIslands: Math.max(0, freeIslandsOf({ market }, provider, undefined)),
+        tokensPerS: expected?.tokensPerS ?? null,
+        perMTokensMicro: expected?.perMTokensMicro ?? null,
+      };
+    })
+    .sort((a, b) => (a.perMTokensMicro ?? a.offer.perHourMicro) - (b.perMTokensMicro ?? b.offer.perHourMicro))
+    .slice(0, MOST_SHOWN);
+
+export function planOf(market: Market, wants: Wants, nowS: number): MarketPlan {
+  const screening = screenAll(market, wants, nowS);
+  return {
+    offers: screening.offers,
+    fit: screening.fit.slice(0, MOST_SHOWN).map(({ offer: { provider, terms }, expected }) => ({
+      provider,
+      name: terms.name,
+      islands: terms.islands,
+      ...expected,
+    })),
+    excluded: [...screening.excluded],
+    sentences: [...screeningSentences(screening, wants)],
+  };
+}
+
+export function quoteOf(market: Market, { prefer, ...wants }: QuoteAsked, nowS: number): QuoteView {
+  const quote = quoteFor(market, wants, nowS, prefer);
+  return { ...quote, depth: [...quote.depth] };
+}
+
+const HOURS_AHEAD = 24;
+
+export const windowsOf = (market: Market, nowS: number): Windows => ({
+  hours: [...hoursAhead(market, nowS, HOURS_AHEAD)],
+  forSale: market.leases.of('active').flatMap((lease) => {
+    const { id, islands, price, tokensPerS, gPerKWh, premiumMicro } = lease;
+    const hours = soldHoursOf(lease, nowS) ?? null;
+    return premiumMicro === null ? [] : [{ lease: id, islands, price, tokensPerS, gPerKWh, hours, premiumMicro }];
+  }),
+});
+
+export const deskOf = (market: Market): Desk => ({
+  payouts: [...market.payouts.entries()].map(([, payout]) => payout),
+  disputes: [...market.payments.of('objected'), ...market.payments.of('disputed')].map((payment) => ({
+    ...paymentOf(payment),
+    tenant: payment.tenant,
+    provider: payment.provider,
+  })),
+});

@@ -1,0 +1,109 @@
+import { worstQuality } from '../energy/figure.ts';
+import type { HelioError } from '../util/errors.ts';
+import { QUANTITY_UNITS, type Quantity, type Reading } from './reading.ts';
+import type { Doubt } from './watch.ts';
+
+/** How the values of several meters become one value of the home. */
+
+/** What is known of one quantity of one meter. */
+export interface Held {
+  readonly meter: string;
+  /** Position of the meter in the set: two meters may have the same name. */
+  readonly index?: number;
+  readonly isAggregator?: boolean | undefined;
+  readonly isSeparate?: boolean | undefined;
+  readonly quantity: Quantity;
+  /**
+   * `never`: nothing came yet. `stale`: too old. `doubted`: it came, and cannot be. `absent`: the home has no such part.
+   * A part that once had a value is never absent: a battery that drops off its bus may still discharge.
+   */
+  readonly state: 'fresh' | 'stale' | 'never' | 'doubted' | 'absent';
+  /** The last one that was believed, whatever its age. */
+  readonly reading?: Reading;
+  readonly ageMs?: number;
+  /** Polls without a value, one after the other. */
+  readonly failures: number;
+  readonly problem?: HelioError;
+  readonly doubt?: Doubt;
+}
+
+/** The solar modes stop while one of these has a meter and no value. */
+export const NEEDED_QUANTITIES: readonly Quantity[] = ['grid-power', 'pv-power', 'battery-power', 'battery-charge'];
+
+/** Each inverter or battery contributes a part of these. */
+const ADDED: ReadonlySet<Quantity> = new Set<Quantity>(['pv-power', 'battery-power', 'pv-energy']);
+
+/**
+ * The meters that count for a quantity. An aggregator (evcc, Home Assistant) already includes the devices that it
+ * reads, so beside one only meters with `separate: true` are added. Without one, all but `separate: false` are.
+ */
+export function countedParts(held: readonly Held[], quantity: Quantity): readonly Held[] {
+  const parts = held.filter((each) => each.quantity === quantity && each.state !== 'absent');
+  if (!ADDED.has(quantity)) return parts;
+  const total = parts.find(({ isAggregator, isSeparate }) => isAggregator === true && isSeparate === undefined);
+  const counted = parts.filter((part) => part === total || (part.isSeparate ?? total === undefined));
+  return counted.length > 0 ? counted : parts.slice(0, 1);
+}
+
+/** The meters whose silence leaves the quantity unknown: any part of a sum, or all of several redundant meters. */
+export function silentParts(held: readonly Held[], quantity: Quantity): readonly Held[] {
+  const parts = countedParts(held, quantity);
+  const silent = parts.filter(({ state }) => state !== 'fresh');
+  return ADDED.has(quantity) || silent.length === parts.length ? silent : [];
+}
+
+/**
+ * Powers of inverters and batteries are added. Of several batteries the lowest charge counts, so that none is
+ * drained below the reserve. For every other quantity the first meter with a fresh value is used.
+ *
+ * @returns undefined where the value is unknown
+ */
+export function combined(held: readonly Held[], quantity: Quantity): Reading | undefined {
+  if (silentParts(held, quantity).length > 0) return undefined;
+  const parts = countedParts(held, quantity).flatMap(({ state, reading }) => (state === 'fresh' ? [reading!] : []));
+  if (quantity === 'battery-charge') return parts.toSorted((a, b) => a.value - b.value)[0];
+  if (parts.length <= 1 || !ADDED.has(quantity)) return parts[0];
+  return {
+    quantity,
+    value: parts.reduce((sum, { value }) => sum + value, 0),
+    unit: QUANTITY_UNITS[quantity],
+    atMs: Math.min(...parts.map(({ atMs }) => atMs)),
+    origin: {
+      quality: worstQuality(parts.map(({ origin }) => origin.quality)),
+      method: parts.map(({ origin }) => origin.method).join(' + '),
+    },
+  };
+}
+
+/** Two meters of one plant differ by the inverter's losses and by the moment of reading. */
+const SAME_PLANT = { minW: 200, tolerance: 0.05 } as const;
+
+/** Names the meters that are left out of a sum, or may be counted twice, unless the owner has set `separate`. */
+export function overlapNotes(held: readonly Held[]): readonly string[] {
+  return (['pv-power', 'battery-power'] as const).flatMap((quantity) => {
+    const counted = countedParts(held, quantity);
+    const undecided = held.filter(
+      (each) => each.quantity === quantity && each.reading !== undefined && each.isSeparate === undefined,
+    );
+    const total = counted.find(({ isAggregator }) => isAggregator === true);
+    if (total !== undefined)
+      return undecided
+        .filter((each) => !counted.includes(each))
+        .map(
+          ({ meter }) =>
+            `${total.meter} and ${meter} both report ${quantity}; only the total of ${total.meter} is used. If that total lacks this device, set separate: true on ${meter}.`,
+        );
+    return undecided.flatMap((first, i) =>
+      undecided
+        .slice(i + 1)
+        .filter((second) => areAlike(first.reading!.value, second.reading!.value))
+        .map(
+          ({ meter }) =>
+            `${first.meter} and ${meter} report almost the same ${quantity}, and both are added. Set separate: false on ${meter} if they measure the same device, otherwise separate: true.`,
+        ),
+    );
+  });
+}
+
+const areAlike = (aW: number, bW: number): boolean =>
+  Math.abs(aW) > SAME_PLANT.minW && Math.abs(aW - bW) <= SAME_PLANT.tolerance * Math.abs(aW);

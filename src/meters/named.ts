@@ -1,0 +1,46 @@
+import { HelioError } from '../util/errors.ts';
+import { machineMeter } from './machine/machine.ts';
+import { openMeter, type TemplateMeter } from './meter.ts';
+import { isSecretFile, readSecretFile } from './secret-file.ts';
+import type { Settings } from './settings.ts';
+import type { MeterTemplate } from './template.ts';
+import { readTemplate } from './templates.ts';
+
+/** Stands for the machine itself, where a template is asked for. */
+export const MACHINE = 'machine';
+
+/**
+ * A meter as a site names it: `{ template: shelly-pro-3em, host: 192.168.1.20 }`. A setting of the form
+ * `@/absolute/path` is read from that file.
+ *
+ * @param template a shipped one, a file of one's own, or {@link MACHINE}
+ * @throws HelioError HELIO-6103 for a template or a setting that is wrong; whatever the device does is an outcome of its reads
+ */
+export async function openNamedMeter(template: string, settings: Settings): Promise<TemplateMeter> {
+  if (template !== MACHINE) {
+    const parsed = readTemplate(template);
+    return openMeter(parsed, withSecrets(parsed, withSafeScheme(template, settings)));
+  }
+  const [name] = Object.keys(settings);
+  if (name !== undefined)
+    throw new HelioError('HELIO-6103', `The meter ${MACHINE} has no setting ${name}.`, 'It takes none.');
+  const meter = machineMeter();
+  return { ...meter, notes: [] };
+}
+
+const withSecrets = ({ name }: MeterTemplate, settings: Settings): Settings =>
+  Object.fromEntries(
+    Object.entries(settings).map(([key, value]) => [
+      key,
+      isSecretFile(value) ? readSecretFile(value.slice(1), `the ${key} of ${name}`) : value,
+    ]),
+  );
+
+/**
+ * Earlier versions of `provide` wrote a token file but dropped the URL's scheme and its default port. The owner may have
+ * given `https://`, so such an entry must not fall back to the template's plain HTTP.
+ */
+function withSafeScheme(template: string, settings: Settings): Settings {
+  const isSchemeLost = template === 'home-assistant' && isSecretFile(settings.token) && settings.scheme === undefined;
+  return isSchemeLost ? { port: '', ...settings, scheme: 'auto' } : settings;
+}

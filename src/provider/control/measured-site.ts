@@ -1,0 +1,184 @@
+import { type Home, hoursLeft } from '../../energy/home/index.ts';
+import {
+  FULL_PERCENT,
+  type Override,
+  type Signal,
+  type SiteForecast,
+  type SiteNow,
+} from '../../energy/policy/index.ts';
+import { homeOf, reservePercentOf } from '../../energy/site/home.ts';
+import { leastTrainW } from '../../energy/site/site-file.ts';
+import type { Site } from '../../energy/site/site-schema.ts';
+import type { EvccState } from '../../energy/sources/evcc.ts';
+import { sunPosition } from '../../energy/sun/index.ts';
+import type { SiteView } from '../../island/features/energy/governor.ts';
+import { combined, countedParts, NEEDED_QUANTITIES, silentParts } from '../../meters/combine.ts';
+import type { Held, MeterSet, Quantity } from '../../meters/index.ts';
+
+/** What is known of a site from elsewhere than its meters. */
+export interface Surroundings {
+  /** What the panels should give now, W, by sun and weather: used where no meter says it. */
+  pvW(nowMs: number): number | undefined;
+  forecast(nowMs: number): SiteForecast;
+  intensityGPerKWh(nowMs: number): number | undefined;
+  pricePerKWh(nowMs: number): number | undefined;
+  /** What evcc says; undefined without evcc, `heardMs` when it was last heard. */
+  evcc?(nowMs: number): { readonly state: EvccState | undefined; readonly heardMs: number };
+  /** Since when nobody has used this machine. */
+  idleSinceMs(): number | undefined;
+  idleProblem?(): string | undefined;
+  signals(nowMs: number, machine: SiteNow['machine'], drawsW: number): readonly Signal[];
+  override(nowMs: number): Override | null;
+  dataThisMonthBytes(): number;
+}
+
+/** An inverter holds its export limit about so closely, W. */
+const AT_LIMIT_W = 50;
+
+/** Inverters switch off before sunset and start after sunrise. Below this elevation panels give next to nothing. */
+const SUN_DOWN_DEG = 5;
+
+/** A real site: what its meters measure, and what sun, weather and an average household make of the rest. */
+export class MeasuredSite implements SiteView {
+  readonly #site: Site;
+  readonly #meters: MeterSet;
+  readonly #around: Surroundings;
+  readonly #home: Home;
+  readonly #silentSinceMs = new Map<string, number>();
+  /** As the mains meter last said: one that falls silent in an outage ends no outage. */
+  #isGridConnected = true;
+
+  constructor(site: Site, meters: MeterSet, around: Surroundings) {
+    this.#site = site;
+    this.#meters = meters;
+    this.#around = around;
+    this.#home = homeOf(site);
+  }
+
+  now(nowMs: number, computeW: number): SiteNow {
+    const { machine, household } = this.#site;
+    const held = this.#held(nowMs);
+    const measured = (quantity: Quantity): number | undefined => combined(held, quantity)?.value;
+    const has = (quantity: Quantity): boolean => countedParts(held, quantity).length > 0;
+    const bounds = { idleW: machine.idleW, leastW: leastTrainW(machine), mostW: machine.trainW };
+    const ownW = measured('compute-power') ?? computeW;
+    const hasGridMeter = has('grid-power');
+    const totalW = measured('load-power');
+    const mains = measured('mains');
+    if (mains !== undefined) this.#isGridConnected = mains !== 0;
+    const evcc = this.#around.evcc?.(nowMs);
+    const batteryPercent = measured('battery-charge');
+    const pvW = measured('pv-power') ?? (has('pv-power') ? undefined : this.#around.pvW(nowMs));
+    const gridW = measured('grid-power');
+    // A battery whose power is not reported hides its discharge from the grid meter, so the balance estimates it.
+    const isOverlooked = this.#site.battery !== undefined && held.some(({ quantity }) => quantity === 'battery-power');
+    const isUnmetered = (batteryPercent !== undefined || isOverlooked) && !has('battery-power');
+    const batteryW =
+      isUnmetered && gridW !== undefined && pvW !== undefined
+        ? Math.max(0, (totalW ?? household.averageW + ownW) - pvW - gridW)
+        : measured('battery-power');
+    return {
+      power: {
+        pvW,
+        gridW,
+        batteryW,
+        // The device counts this machine as part of the home.
+        loadW: totalW === undefined ? (hasGridMeter ? undefined : household.averageW) : Math.max(0, totalW - ownW),
+        computeW: ownW,
+        curtailedW: this.#curtailedW(nowMs, measured),
+      },
+      batteryPercent,
+      // In an outage all of it is the home's.
+      reservePercent: this.#isGridConnected ? reservePercentOf(this.#home) : 100,
+      batteryLastsHours: this.#batteryLastsHours(batteryPercent),
+      isGridConnected: this.#isGridConnected,
+      home: this.#home,
+      machine: bounds,
+      temperatureC: measured('temperature'),
+      idleSinceMs: this.#around.idleSinceMs(),
+      idleProblem: this.#around.idleProblem?.(),
+      intensityGPerKWh: this.#around.intensityGPerKWh(nowMs),
+      pricePerKWh: this.#around.pricePerKWh(nowMs),
+      vehicles: this.#site.evcc?.vehiclesFirst === true ? (evcc?.state?.vehicles ?? []) : undefined,
+      isCheapNow: this.#site.evcc?.cheapHours === true && evcc?.state?.isCheap === true,
+      dataThisMonthBytes: this.#around.dataThisMonthBytes(),
+      signals: this.#around.signals(nowMs, bounds, ownW),
+      override: this.#around.override(nowMs),
+      silentMeter:
+        this.#silentMeter(held, nowMs) ??
+        (evcc !== undefined && evcc.state === undefined ? { name: 'evcc', sinceMs: evcc.heardMs } : undefined),
+    };
+  }
+
+  forecast(nowMs: number): SiteForecast {
+    return this.#around.forecast(nowMs);
+  }
+
+  /**
+   * What the inverter throws away, W. No device measures it: it is what the panels should give beyond what they do, while export is at its limit, or in an outage
+   * with a full battery. Where training takes it and more, export leaves its limit, and this is 0.
+   */
+  #curtailedW(nowMs: number, measured: (quantity: Quantity) => number | undefined): number | undefined {
+    const [measuredW, gridW, batteryPercent] = [
+      measured('pv-power'),
+      measured('grid-power'),
+      measured('battery-charge'),
+    ];
+    const expectedW = this.#around.pvW(nowMs);
+    if (measuredW === undefined || expectedW === undefined) return undefined;
+    const { exportLimitW } = this.#home;
+    const isAtLimit = this.#isGridConnected
+      ? gridW !== undefined && gridW < 0 && gridW <= AT_LIMIT_W - exportLimitW
+      : batteryPercent === undefined || batteryPercent >= FULL_PERCENT;
+    return isAtLimit ? Math.max(0, expectedW - measuredW) : 0;
+  }
+
+  #batteryLastsHours(batteryPercent: number | undefined): number | undefined {
+    const { battery } = this.#home;
+    if (batteryPercent === undefined || battery.capacityWh === 0) return undefined;
+    return hoursLeft(battery, (batteryPercent / 100) * battery.capacityWh, 0, this.#site.household.averageW);
+  }
+
+  /**
+   * The meters' values. Many inverters switch their network interface off at night: while the sun is down, an inverter
+   * without a value produces 0 W, and the grid meter behind it is not missed. A battery is still missed.
+   */
+  #held(nowMs: number): readonly Held[] {
+    const held = this.#meters.held();
+    const hasBattery = combined(held, 'battery-charge') !== undefined;
+    const asleep = held.filter(({ quantity, state, reading, problem }) => {
+      if (quantity !== 'pv-power' || state === 'absent') return false;
+      // Some inverters keep answering with 0 W, and only their grid meter sleeps.
+      if (state === 'fresh') return reading!.value === 0 && !hasBattery;
+      // A device that rejects the password is awake.
+      return problem?.code !== 'HELIO-6104';
+    });
+    if (asleep.length === 0 || 90 - sunPosition(this.#site.location, nowMs).apparentZenithDeg >= SUN_DOWN_DEG)
+      return held;
+    return held.map((each): Held => {
+      const { meter, quantity, state, reading } = each;
+      if (state === 'fresh' || !asleep.some(({ index }) => index === each.index)) return each;
+      if (quantity === 'pv-power') {
+        const origin = { quality: 'assumed', method: `${meter} is asleep while the sun is down` } as const;
+        return { ...each, state: 'fresh', reading: { quantity, value: 0, unit: 'W', atMs: nowMs, origin } };
+      }
+      const isBattery = quantity === 'battery-power' || quantity === 'battery-charge';
+      const isExpected = this.#site.battery !== undefined && !hasBattery;
+      return isBattery && (reading !== undefined || isExpected) ? each : { ...each, state: 'absent' };
+    });
+  }
+
+  /** The meter that has left a needed quantity unknown for the longest time. */
+  #silentMeter(held: readonly Held[], nowMs: number): SiteNow['silentMeter'] {
+    const silent = NEEDED_QUANTITIES.flatMap((quantity) => silentParts(held, quantity)).map(
+      ({ meter, index, quantity }) => {
+        const key = `${index} ${quantity}`;
+        return { key, name: meter, sinceMs: this.#silentSinceMs.get(key) ?? nowMs };
+      },
+    );
+    this.#silentSinceMs.clear();
+    for (const { key, sinceMs } of silent) this.#silentSinceMs.set(key, sinceMs);
+    const [first] = silent.toSorted((a, b) => a.sinceMs - b.sinceMs);
+    return first === undefined ? undefined : { name: first.name, sinceMs: first.sinceMs };
+  }
+}

@@ -1,0 +1,38 @@
+import path from 'node:path';
+import { siteFolder } from '../island/node/state-folder.ts';
+import { type Place, regionOf } from '../protocol/place.ts';
+import { type OpenSite, openSite } from './node/open-site.ts';
+import { followSiteFile, readSiteFile } from './site-file.ts';
+import { lockSite } from './site-lock.ts';
+
+/** The owner's home on this machine, at work. */
+export type OpenHome = OpenSite & { readonly place: Place | undefined };
+
+/**
+ * Opens the home of a site file for one island.
+ *
+ * @throws HelioError HELIO-1011 when the file is wrong, HELIO-1005 when another island lives by this home
+ */
+export async function openHomeOf(
+  siteFile: string,
+  environment: NodeJS.ProcessEnv,
+  say: (sentence: string) => void,
+): Promise<OpenHome> {
+  const folder = siteFolder(environment);
+  const unlock = lockSite(folder);
+  try {
+    const site = readSiteFile(siteFile);
+    const open = await openSite({
+      site,
+      siteFile: path.resolve(siteFile),
+      folder,
+      say,
+      changed: followSiteFile(siteFile, say),
+    });
+    const place = site.location.onMap ? regionOf(site.location) : undefined;
+    return { ...open, place, close: () => open.close().finally(unlock) };
+  } catch (error) {
+    unlock();
+    throw error;
+  }
+}

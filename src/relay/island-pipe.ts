@@ -1,0 +1,274 @@
+import type { Socket } from 'node:net';
+import type { WebSocket } from 'ws';
+import type { Wire } from '../island/coordinator-socket.ts';
+import { openWebSocket } from '../island/node/web-socket-wire.ts';
+import type { Route } from '../island/route-search.ts';
+import { LinkMeter } from '../net/bandwidth-meter.ts';
+import { Channel, overWebSocket } from '../protocol/channel.ts';
+import { type Content, encodeFrames, type Packed, sharedAs, type Transfer } from '../protocol/frame.ts';
+import { InOrder } from '../protocol/in-order.ts';
+import {
+  type CoordinatorMessage,
+  type IslandMessage,
+  islandMessageSchema,
+  MAX_MESSAGE_BYTES,
+} from '../protocol/messages.ts';
+import { transferMetered } from '../protocol/metered.ts';
+import { refusal } from '../protocol/refusal.ts';
+import { TELLING_MS } from '../protocol/relay.ts';
+import { HelioError } from '../util/errors.ts';
+import type { Averages, Neighbour } from './averages.ts';
+import { LinkReports } from './link-reports.ts';
+import type { Shelf } from './payload-cache.ts';
+import type { Region } from './region.ts';
+
+/** How far an island may be behind in reading: this many times the whole model, and at least so many bytes. */
+const MODELS_BEHIND = 4;
+const BYTES_BEHIND = 64 * 2 ** 20;
+/** An island that sends something large says nothing meanwhile: it is said for it that it is there. */
+const ALIVE_MS = 1_000;
+const CLOSE_MS = 2_000;
+
+export interface PipeOptions {
+  readonly socket: WebSocket;
+  readonly wire: Socket;
+  /** To the coordinator. */
+  readonly route: Route;
+  readonly token: string;
+  readonly region: Region;
+  readonly shelf: Shelf;
+  /** How often the region averages in a round, and where; once is the coordinator's merge alone. */
+  readonly merges: number;
+  readonly averages: Averages;
+  /** The coordinator has let the island in. */
+  readonly admitted: () => void;
+  /** The token with which it asks for data. */
+  readonly offered: (token: string) => void;
+}
+
+type Message = { readonly kind?: unknown } & Readonly<Record<string, unknown>>;
+
+/** An island of the region, and its own connection to the coordinator: messages pass as they are, tensors do not. */
+export class IslandPipe implements Neighbour {
+  readonly #options: PipeOptions;
+  readonly #channel: Channel<typeof islandMessageSchema, CoordinatorMessage>;
+  readonly #coordinator: Wire;
+  readonly #toIsland = new InOrder<() => void>(
+    (send) => send(),
+    (error) => this.close(1011, String(error)),
+  );
+  /** Fragments that the island was asked for. */
+  readonly #asked = new Set<number>();
+  readonly #reports: LinkReports;
+  readonly #meter: LinkMeter;
+  readonly #mostBehind: number;
+  #name = '';
+  #heardBytes = 0;
+  #isAdmitted = false;
+  /** Whether it can average with its region; and whether it trains. */
+  #isRegional = false;
+  isTraining = false;
+  /** What the island has of payloads that it was sent before. */
+  #beginnings: readonly { readonly hash: string; readonly bytes: number }[] = [];
+
+  constructor(options: PipeOptions) {
+    this.#options = options;
+    const { socket, wire, route, token, region } = options;
+    this.#mostBehind = BYTES_BEHIND + MODELS_BEHIND * region.mostBytes.reduce((sum, bytes) => sum + bytes, 0);
+    this.#channel = new Channel(overWebSocket(socket), islandMessageSchema, {
+      most: (content) =>
+        content.kind === 'contribution' || content.kind === 'regional' ? (region.mostBytes[content.fragment] ?? 0) : 0,
+      keeps: (content) =>
+        content.kind === 'contribution'
+          ? this.#asked.has(content.fragment)
+          : content.kind === 'regional' &&
+            content.part < options.merges &&
+            content.version <= region.version(content.fragment),
+    });
+    this.#coordinator = openWebSocket(route, {
+      opened: () => this.#coordinator.send(JSON.stringify({ kind: 'through', token } satisfies IslandMessage)),
+      message: (data) => (typeof data === 'string' ? this.#fromCoordinator(data) : this.close(1011, 'a frame')),
+      failed: ({ why }) => this.close(1013, why),
+      notBefore: () => {},
+      closed: (code, reason) => this.#toIsland.put(() => this.close(passedOn(code), reason)),
+    });
+    socket.on('message', (data: Buffer, isBinary) => {
+      try {
+        if (isBinary) this.#frame(data);
+        else this.#fromIsland(data.toString());
+      } catch (error) {
+        this.#refuse(error);
+      }
+    });
+    socket.on('error', () => socket.terminate());
+    this.#meter = new LinkMeter(socket, wire, () => performance.now());
+    this.#reports = new LinkReports(this.#meter);
+    const timers = [
+      setInterval(() => this.#sayAlive(wire.bytesRead), ALIVE_MS).unref(),
+      setInterval(() => this.#tellLink(), TELLING_MS).unref(),
+    ];
+    socket.once('close', () => {
+      for (const timer of timers) clearInterval(timer);
+      this.#coordinator.terminate();
+    });
+  }
+
+  /** Ends both connections. */
+  close(code: number, reason: string): void {
+    const { socket } = this.#options;
+    // A reason has 123 bytes at most (RFC 6455, section 5.5).
+    socket.close(code, Buffer.from(reason).subarray(0, 120).toString().replace(/�+$/, ''));
+    setTimeout(() => socket.terminate(), CLOSE_MS).unref();
+  }
+
+  #sayAlive(bytesRead: number): void {
+    if (bytesRead !== this.#heardBytes && this.#isAdmitted && this.#coordinator.isOpen)
+      this.#coordinator.send('{"kind":"alive"}');
+    this.#heardBytes = bytesRead;
+  }
+
+  #tellLink(): void {
+    if (!this.#isAdmitted || !this.#coordinator.isOpen) return;
+    this.#meter.look(this.#channel.waitingBytes === 0);
+    const report = this.#reports.next(this.#channel.underway);
+    if (report !== undefined)
+      this.#coordinator.send(JSON.stringify({ kind: 'relayed-link', ...report } satisfies IslandMessage));
+  }
+
+  #fromCoordinator(text: string): void {
+    const message = JSON.parse(text) as CoordinatorMessage;
+    const send = (): void => this.#channel.send(message);
+    switch (message.kind) {
+      // It depends on nothing before it.
+      case 'alive':
+        return this.#channel.sendAtOnce(message);
+      case 'payload':
+        return this.#payload(message.content, message.hash);
+      case 'admitted':
+        this.#isAdmitted = true;
+        this.#options.admitted();
+        break;
+      case 'welcome':
+        if (message.data.kind === 'delivered') this.#options.offered(message.data.token);
+        this.#toIsland.put(send);
+        this.#tellLink();
+        return this.#joinRegion();
+      case 'start':
+      case 'wait':
+      case 'paused':
+        this.isTraining = message.kind === 'start';
+        break;
+      case 'pull':
+        this.#asked.add(message.fragment);
+        break;
+      default:
+        break;
+    }
+    this.#toIsland.put(send);
+  }
+
+  /** From now on it is asked for where it is within a round as well. */
+  #joinRegion(): void {
+    const { merges, averages, socket } = this.#options;
+    if (merges === 1 || !this.#isRegional) return;
+    this.#toIsland.put(() => this.#channel.send({ kind: 'region', merges }));
+    socket.once('close', averages.join(this));
+  }
+
+  /** The average of its region. */
+  send(average: Packed): void {
+    this.#channel.transfer(average).catch((error: unknown) => this.close(1011, String(error)));
+  }
+
+  #payload(content: Content, hash: string): void {
+    const { socket, shelf } = this.#options;
+    const packed = shelf.get(content, hash);
+    this.#toIsland.put(
+      packed.then((ready) => () => {
+        if (this.#channel.waitingBytes > this.#mostBehind) return socket.terminate();
+        const there = this.#beginnings.find((beginning) => beginning.hash === hash);
+        this.#beginnings = this.#beginnings.filter((beginning) => beginning !== there);
+        const from = there !== undefined && there.bytes <= ready.payload.length ? there.bytes : 0;
+        transferMetered(this.#channel, this.#meter, sharedAs(ready, content), from).catch((error: unknown) =>
+          this.close(1011, String(error)),
+        );
+      }),
+    );
+  }
+
+  #fromIsland(text: string): void {
+    if (text.length > MAX_MESSAGE_BYTES)
+      throw new HelioError('HELIO-4004', `A message has ${text.length} bytes.`, 'Tensors travel in frames.');
+    const message = parsed(text);
+    switch (message.kind) {
+      case 'relay':
+        throw new HelioError(
+          'HELIO-4013',
+          'This is a relay, and relays connect to the coordinator itself: one behind another would only be slower.',
+          "Start it with the link of the run's host, and not with that of a relay.",
+        );
+      case 'through':
+      case 'handed-in':
+      case 'relayed-link':
+      case 'unsummed':
+        throw new HelioError('HELIO-4004', `An island said ${message.kind}.`, 'Relays say that.');
+      case 'hello':
+        if (typeof message.island === 'string') this.#name = message.island;
+        this.#isRegional = Array.isArray(message.capabilities) && message.capabilities.includes('regional');
+        break;
+      case 'standing':
+        if (message.state === 'away') this.isTraining = false;
+        break;
+      case 'resume':
+        this.#beginnings = (message as IslandMessage & { readonly kind: 'resume' }).beginnings ?? [];
+        break;
+      default:
+        break;
+    }
+    if (this.#coordinator.isOpen) this.#coordinator.send(text);
+  }
+
+  #frame(data: Buffer): void {
+    const transfer = this.#channel.frame(data);
+    if (transfer === undefined) return;
+    this.#meter.arrived();
+    transfer.then((whole) => this.#handIn(whole)).catch((error: unknown) => this.#refuse(error));
+  }
+
+  /** Keeps a contribution, and tells the coordinator so. What cannot be read goes to the coordinator as it came: he counts offences. */
+  #handIn({ content, payload, hash }: Transfer): void {
+    if (content.kind === 'regional') return this.#options.averages.take(this, content, payload);
+    if (content.kind !== 'contribution' || !this.#coordinator.isOpen) return;
+    this.#asked.delete(content.fragment);
+    const { kind: _, work: __, form, ...update } = content;
+    let length: number;
+    try {
+      if (form === 'masked') throw new HelioError('HELIO-4004', 'It is under masks.', 'A relay takes none.');
+      length = this.#options.region.keep(this.#name, content, payload, hash);
+    } catch (error) {
+      if (!(error instanceof HelioError)) throw error;
+      for (const frame of encodeFrames({ content, payload, hash })) this.#coordinator.sendFrame(frame, () => {});
+      return;
+    }
+    const message: IslandMessage = { kind: 'handed-in', ...update, form, hash, length };
+    this.#coordinator.send(JSON.stringify(message));
+  }
+
+  #refuse(error: unknown): void {
+    const told =
+      error instanceof HelioError ? error : new HelioError('HELIO-4013', `The relay failed: ${error}`, 'Connect anew.');
+    this.#channel.send(refusal(told));
+    this.close(1008, told.code);
+  }
+}
+
+function parsed(text: string): Message {
+  try {
+    return (JSON.parse(text) ?? {}) as Message;
+  } catch {
+    throw new HelioError('HELIO-4004', 'A message is no JSON.', 'The island connects again by itself.');
+  }
+}
+
+/** Codes that only a library says itself (RFC 6455, section 7.4.1) are sent to nobody. */
+const passedOn = (code: number): number => (code === 1000 || (code > 1006 && code !== 1015) ? code : 1013);

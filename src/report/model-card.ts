@@ -1,0 +1,115 @@
+import path from 'node:path';
+import { hubNameOf, nameOfModel } from '../config/hub/model.ts';
+import { softwareCarbonIntensity } from '../energy/accounting/index.ts';
+import { namedData } from '../island/own-data.ts';
+import { isLanguage, type ModelConfig, titleOf } from '../ml/models/model.ts';
+import { innerStepsAt } from '../outer/settings.ts';
+import { heldOutShare } from '../protocol/job.ts';
+import type { Job } from '../protocol/run-file.ts';
+import { bytes, count, duration, gramsCO2e, integer, watthours } from '../util/format.ts';
+import { markdownCode, markdownText } from '../util/markdown.ts';
+import { PACKAGE_FOLDER } from '../util/package.ts';
+import { json } from '../util/terminal-text.ts';
+import { bookLines } from './energy-text.ts';
+import { headlineOf, qualityOf, risenSince } from './quality.ts';
+import type { Summary } from './records.ts';
+
+/** `README.md` of a model folder, with the front matter that Hugging Face reads. */
+export function modelCard(job: Job, model: ModelConfig | null, s: Summary): string {
+  const { unit, second } = qualityOf(s);
+  const headline = headlineOf(s);
+  const risen = risenSince(s);
+  const loss = (value: number | null): string => value?.toFixed(4) ?? 'not measured';
+  const base = hubNameOf(job.model.base ?? '')?.split('@')[0];
+  return `---
+${base === undefined ? '' : `base_model: ${base}\n`}${model === null ? 'library_name: pytorch' : isLanguage(model) ? 'library_name: transformers\npipeline_tag: text-generation' : `pipeline_tag: ${TASKS[model.architecture]}`}
+tags:
+- heliotrope
+${model === null ? '' : `- ${model.architecture}\n`}- decentralized-training${s.simulation === undefined ? '' : '\n- simulated-homes'}
+co2_eq_emissions:
+  emissions: ${s.gCO2e.toPrecision(4)}
+  source: ${json(`Heliotrope, ${s.energyMethod}; ${s.carbonMethod}`)}
+${model === null ? '' : `  training_type: ${job.model.base === undefined ? 'pre-training' : 'fine-tuning'}\n`}${s.location === undefined ? '' : `  geographical_location: ${json(s.location)}\n`}${s.hardware === undefined || s.hardware === '' ? '' : `  hardware_used: ${json(s.hardware)}\n`}---
+# ${markdownText(s.name)}
+
+${sentence(job, model, s)}
+${s.simulation === undefined ? '' : `\n${IN_SIMULATED_HOMES}\n`}
+| | before | after |
+| --- | --- | --- |
+| ${headline.name}, ${headline.of} | ${loss(headline.before)} | ${loss(headline.after)} |
+${second === null ? '' : `| ${second.name} | ${second.before} | ${second.after} |\n`}
+${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, ${integer(s.steps)} steps, ${integer(s.tokens)} ${unit}, ${duration(s.wallS)}.
+- Exchanged: ${bytes(s.bytesPerIsland)} an island; per-step data-parallel in float32 would have taken ${bytes(s.bytesPerIslandDataParallel)}.
+- Energy: ${watthours(s.energyWh)}, ${s.energyMethod}; ${gramsCO2e(s.gCO2e)}, ${s.carbonMethod}.${s.energyQuality === undefined ? '' : ` Both together are ${s.energyQuality}.`}
+${
+  s.energy === undefined
+    ? ''
+    : bookLines(s.energy)
+        .map((line) => `  - ${markdownText(line)}\n`)
+        .join('')
+}${carbonRate(s, unit)}- Data: ${dataOf(job)}.
+
+${model === null ? WITH_OWN_CODE : isLanguage(model) ? IN_TRANSFORMERS : IN_PYTORCH}
+`;
+}
+
+/** ISO/IEC 21031 with a training token as its unit, of this run alone: who published others on the way to the model adds theirs. */
+function carbonRate({ gCO2e, tokens, energy }: Summary, unit: string): string {
+  if (tokens === 0) return '';
+  const embodiedG = energy?.embodiedG ?? null;
+  const { gPerUnit } = softwareCarbonIntensity(gCO2e, embodiedG ?? 0, tokens, unit);
+  const made =
+    embodiedG === null
+      ? 'without the making of the machines'
+      : `with ${gramsCO2e(embodiedG)} for the making of ${energy!.withEmbodied} of ${energy!.islands} machines`;
+  return `- Software Carbon Intensity (ISO/IEC 21031): ${(gPerUnit * 1e9).toPrecision(3)} gCO2e for 10⁹ training ${unit} of this run; ${made}.\n`;
+}
+
+/** The card is written by the coordinator, whose energy figures are never those of the simulated machines. */
+const IN_SIMULATED_HOMES = `**Trained in simulated homes.** The training is real; the homes, their weather and their clock were simulated.
+Energy and emissions on this card are estimates for the computer that ran the training. The kWh that the report and
+\`summary.json\` give for the homes are those of simulated machines in accelerated time.`;
+
+const TASKS = { mlp: 'tabular-classification', cnn: 'image-classification' } as const;
+
+const IN_TRANSFORMERS = `\`\`\`python
+from transformers import AutoModelForCausalLM, AutoTokenizer
+model, tokenizer = AutoModelForCausalLM.from_pretrained("."), AutoTokenizer.from_pretrained(".")
+\`\`\``;
+const IN_PYTORCH = `The weights have the names of a plain PyTorch module; docs/models.md of Heliotrope shows it. \`preparation.json\` says
+how examples become its input.`;
+const WITH_OWN_CODE = `The weights have the names that PyTorch gives them. \`transformers\` loads this folder where it has a config.json;
+otherwise:
+
+\`\`\`python
+from safetensors.torch import load_file
+model.load_state_dict(load_file("model.safetensors"), strict=False)  # tied weights are in it once, and buffers are not
+\`\`\``;
+
+function sentence({ model: { base }, context, outer, inner }: Job, model: ModelConfig | null, s: Summary): string {
+  const [first, last] = [outer.innerSteps, innerStepsAt(outer, s.steps)];
+  const exchange = `exchanged parameters every ${last > first ? `${first} to ${last}` : first} steps (${markdownText(outer.strategy)}, outer rate ${outer.rate}, momentum ${outer.momentum}`;
+  if (model === null)
+    return `A model of ${integer(s.parameters)} parameters, trained in PyTorch by ${count(s.islands, 'island')} of compute that ${exchange}).`;
+  const sizes = isLanguage(model)
+    ? ` (${model.layers} layers, width ${model.width}, ${model.heads} heads, context ${context}, vocabulary ${integer(model.vocabularySize)})`
+    : '';
+  if (s.personal !== undefined)
+    return `The common part of a ${titleOf(model)} of ${integer(s.parameters)} parameters, trained by ${count(s.islands, 'island')} of compute that ${exchange}; inner optimizer ${inner.optimizer}). **Its last layer is as it was at first:** each island has trained one of its own, which never left it, and has a whole model. The figures below are theirs.`;
+  const adapted =
+    s.trainedParameters < s.parameters
+      ? ` Only low-rank adapters of ${integer(s.trainedParameters)} parameters were trained, on the base ${markdownCode(nameOfModel(base ?? ''))}; they are folded in here, and by themselves in \`adapter/\`.`
+      : '';
+  return `A ${titleOf(model)} of ${integer(s.parameters)} parameters${sizes}, trained by ${count(s.islands, 'island')} of compute that ${exchange}; inner optimizer ${inner.optimizer}).${adapted}`;
+}
+
+/** A card gets published, and the quickstart names the bundled data by a path that may hold the user's name. */
+const withoutInstallFolder = (place: string): string =>
+  place.startsWith(path.join(PACKAGE_FOLDER, 'data', path.sep)) ? path.relative(PACKAGE_FOLDER, place) : place;
+
+function dataOf(job: Job): string {
+  const named = namedData(job).map((place) => markdownCode(withoutInstallFolder(place)));
+  return named.length === 0
+    ? "each island's own"
+    : `${named.join(', ')}; ${(100 * heldOutShare(job)).toFixed(0)} % held out`;
+}

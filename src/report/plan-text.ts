@@ -1,0 +1,288 @@
+import {
+  FITTED,
+  type FoundPlan,
+  islandsIn,
+  type LossRange,
+  lossRangeOf,
+  type Obstacle,
+  type Question,
+  type Verdict,
+} from '../plan/index.ts';
+import { dollars } from '../util/dollars.ts';
+import { bytes, count, gramsCO2e, integer, percent, severalOf, watthours } from '../util/format.ts';
+
+/** The answer of `heliotrope plan`: the verdict first, and what the time has to do with the loss. */
+export function answerLines(question: Question, plan: FoundPlan, verdict: Verdict): readonly string[] {
+  const { gap } = plan;
+  const islands = islandsIn(plan.islands);
+  const range = lossRangeOf(question.model, plan.tokens);
+  const warning = lossWarning(range);
+  return [
+    verdictLine(question, plan, verdict),
+    ...verdict.obstacles.flatMap((obstacle) => {
+      const words = obstacleWords(obstacle, question, plan);
+      return words === undefined ? [] : [`  ✗ ${words}`];
+    }),
+    ...remedyLines(verdict),
+    ...tradeLines(verdict),
+    // What does not fit on one does not fit on all.
+    ...(verdict.allIslands === undefined || verdict.obstacles.some(({ kind }) => kind === 'memory')
+      ? []
+      : [partLine(question, islands, verdict.allIslands)]),
+    ...plan.islands.map((island) =>
+      fact(
+        island.name.slice(0, 13),
+        `${islands === 1 ? '' : `${integer(island.count)} × `}${integer(island.devices)} ${island.device}, ${bytes(island.stateBytesPerDevice)} of state on each; ${integer(island.tokensPerS)} tokens/s, ${percent(island.usefulShare)} of them merged`,
+      ),
+    ),
+    ...(plan.exchange.kind === 'alone' ? [] : exchangeLines(plan)),
+    fact('batch', `${large(plan.batchTokens)} tokens a step and island, ${integer(plan.steps)} steps`),
+    fact(
+      'loss',
+      `${range === 'unusable' ? 'not predicted' : `about ${plan.loss.toFixed(2)}`}${islands === 1 ? '' : `${range === 'unusable' ? ';' : ':'} ${signed(gap.likely)} over one cluster (${signed(gap.least)} to ${signed(gap.most)})`}`,
+    ),
+    ...(warning === undefined ? [] : [fact('', warning)]),
+    fact('cost', `${dollars(plan.cost)}, ${watthours(plan.energyWh)}, ${gramsCO2e(plan.gCO2e)}`),
+    'Why:',
+    ...reasons(question, plan, verdict).map((reason) => `  · ${reason}`),
+    'By formulas and published figures, not by a trial: see docs/guides/plan.md for what is measured.',
+  ];
+}
+
+export const FITTED_RANGE = `models of ${FITTED.parameters.map(large).join(' to ')} parameters on ${FITTED.tokens.map(large).join(' to ')} tokens`;
+
+/** @returns undefined within the range that the scaling law was fitted to */
+export function lossWarning(range: LossRange): string | undefined {
+  if (range === 'fitted') return undefined;
+  return range === 'extrapolated'
+    ? `Extrapolated: the scaling law was fitted to ${FITTED_RANGE}.`
+    : `This run is far outside the scaling law's range (${FITTED_RANGE}). The comparisons of loss in this answer are extrapolated: measure them with a short run.`;
+}
+
+const fact = (name: string, text: string): string => `  ${name.padEnd(14)}${text}`;
+
+/** The whole answer in one sentence. */
+function verdictLine(question: Question, plan: FoundPlan, { works, obstacles }: Verdict): string {
+  const [islands, all] = [islandsIn(plan.islands), islandsIn(question.groups)];
+  const isAlone = islands === 1 && all > 1;
+  const isLate = obstacles.some(({ kind }) => kind === 'late');
+  const answer = works
+    ? islands === all
+      ? 'Yes'
+      : `Yes, with ${integer(islands)} of the ${integer(all)}`
+    : isLate && question.deadlineS === undefined
+      ? 'Not in practice'
+      : 'No';
+  const who = `${isAlone ? 'one island alone' : count(islands, 'island')}${devicesWords(plan)}`;
+  const when = `${days(plan.calendarS)}${isLate ? ' at the soonest' : ''}`;
+  const others = isAlone && !works ? ', and the others would not help' : '';
+  return `${answer}: ${large(question.model.parameters)} parameters and ${large(plan.tokens)} tokens take ${who} ${when}${others}${lossWords(plan)}.`;
+}
+
+/** An island can be many machines: whoever has one at home should see that at once. */
+function devicesWords({ islands }: FoundPlan): string {
+  const [island, ...others] = islands;
+  return island === undefined || others.length > 0 || island.devices === 1
+    ? ''
+    : ` (${integer(island.devices)} ${island.device}${island.count === 1 ? '' : ' each'})`;
+}
+
+function remedyLines({ remedies }: Verdict): readonly string[] {
+  const { faster, smallerModel } = remedies ?? {};
+  const taking = (found: FoundPlan): string =>
+    `${count(islandsIn(found.islands), 'island')} ${days(found.calendarS)}${lossWords(found)}`;
+  const ways: readonly string[] = [
+    ...(faster === undefined
+      ? []
+      : [
+          `with ${[
+            ...(faster.links === 1 ? [] : [`links ${integer(faster.links)} times as fast`]),
+            ...(faster.host === 1 ? [] : [`a coordinator ${integer(faster.host)} times as fast ${HOST_OPTIONS}`]),
+          ].join(' and ')}: ${taking(faster.plan)}`,
+        ]),
+    ...(smallerModel === undefined
+      ? []
+      : [
+          `with a model of ${large(smallerModel.parameters)} parameters on the same devices: ${taking(smallerModel.plan)}`,
+        ]),
+  ];
+  return ways.map((way, i) => fact(i === 0 ? 'would work' : '', way));
+}
+
+const HOST_OPTIONS = '(--host-speed, --host-link)';
+
+const lossWords = ({ gap, exchange }: FoundPlan): string =>
+  exchange.kind === 'alone'
+    ? ''
+    : gap.likely < 0.0005
+      ? ', and end at the loss of one cluster'
+      : `, and end ${(100 * gap.likely).toFixed(1)} % above the loss of one cluster`;
+
+/** Whoever trains sooner ends at a higher loss: what there is on either side of this plan. */
+function tradeLines({ sooner, lowerLoss }: Verdict): readonly string[] {
+  const other = (name: string, found: FoundPlan | undefined, how = ''): readonly string[] =>
+    found === undefined
+      ? []
+      : [fact(name, `${count(islandsIn(found.islands), 'island')} ${days(found.calendarS)}${how}${lossWords(found)}`)];
+  return [
+    ...other('sooner', sooner, sooner && ` (--deadline ${deadlineOf(sooner.calendarS)})`),
+    ...other('lower loss', lowerLoss),
+  ];
+}
+
+/** As the option takes it. */
+const deadlineOf = (seconds: number): string =>
+  seconds >= 10 * 86_400
+    ? `${Math.ceil(seconds / 86_400)}d`
+    : seconds >= 10 * 3_600
+      ? `${Math.ceil(seconds / 3_600)}h`
+      : `${Math.ceil(seconds / 60)}m`;
+
+function partLine(question: Question, islands: number, all: NonNullable<Verdict['allIslands']>): string {
+  const [obstacle] = all.obstacles;
+  const otherwise =
+    obstacle === undefined
+      ? `with all it would take ${days(all.plan.calendarS)}, and end ${signed(all.plan.gap.likely)} over one cluster`
+      : `not all. ${obstacleWords(obstacle, question, all.plan)}`;
+  return fact('islands', `${integer(islands)} of ${integer(islandsIn(question.groups))}: ${otherwise}`);
+}
+
+function exchangeLines(plan: FoundPlan): readonly string[] {
+  const { fragments } = plan.exchange;
+  return [
+    fact('run file', `outer: ${settingsOf(plan)}`),
+    fact(
+      'exchange',
+      `${bytes(plan.bytesPerMerge * fragments)} up and as much down, every ${days(plan.roundS)}${fragments > 1 ? `, in ${fragments} parts` : ''}`,
+    ),
+    fact(
+      'coordinator',
+      `${rate(plan.hostMeanBitsPerS)} each way on average, ${rate(plan.hostPeakBitsPerS)} at its peak; ${bytes(plan.hostMemoryBytes)} of memory`,
+    ),
+  ];
+}
+
+function reasons(question: Question, plan: FoundPlan, verdict: Verdict): readonly string[] {
+  const when = (condition: boolean, sentence: string): readonly string[] => (condition ? [sentence] : []);
+  const islands = islandsIn(plan.islands);
+  const { fasterHost, fewerIslands, ifReached, dataParallelShare } = verdict;
+  return [
+    ...when(
+      islandsIn(question.groups) > 1,
+      `If they exchanged after every step, islands would compute ${percent(dataParallelShare)} of the time.`,
+    ),
+    {
+      alone: 'One island trains alone: nothing has to be exchanged.',
+      rounds: 'Islands wait for each merge: on these links that costs less than to train on meanwhile.',
+      delayed: 'Each merge is taken a round later: links need that long.',
+      decoupled: 'Parts are merged in turn while islands train on, so that nobody waits for a link.',
+    }[plan.exchange.kind],
+    ...when(
+      plan.exchange.topology === 'butterfly',
+      `Islands add up among each other: an exchange takes ${seconds(plan.exchangeS)}, and by the coordinator, the narrow place, ${seconds(plan.exchangeByHostS)}. For that they have to reach one another.`,
+    ),
+    ...(ifReached === undefined
+      ? []
+      : [
+          `Islands exchange by the coordinator, as most home routers let nobody in. If they reached one another (isReached: true in an islands file), ${count(islandsIn(ifReached.islands), 'island')} would take ${days(ifReached.calendarS)}${lossWords(ifReached)}.`,
+        ]),
+    ...(fasterHost === undefined ? [] : [hostReason(fasterHost, verdict.sooner)]),
+    ...(fewerIslands === undefined
+      ? []
+      : [
+          `${count(islandsIn(fewerIslands.islands), 'island')} alone${question.groups.length === 1 ? '' : ` (${severalOf(fewerIslands.islands.map(({ name }) => name))})`} would take ${days(fewerIslands.calendarS)} and end ${signed(fewerIslands.gap.likely)} over one cluster.`,
+        ]),
+    ...when(islands > 16, 'Nobody has published the loss of more than 16 islands: the trend was continued.'),
+    ...when(
+      question.goal !== 'time' && question.deadlineS === undefined,
+      `This is the least ${question.goal} within a year. Say with --deadline when it has to be done.`,
+    ),
+  ];
+}
+
+/** What a faster coordinator gains: time; or only loss, where it could be done as soon without. */
+function hostReason({ times, plan }: NonNullable<Verdict['fasterHost']>, sooner: FoundPlan | undefined): string {
+  const inPlaceOf =
+    sooner === undefined || plan.calendarS < 0.9 * sooner.calendarS
+      ? ''
+      : `, in place of ${(100 * sooner.gap.likely).toFixed(1)} % without`;
+  return `The coordinator holds them up. Were it and its link ${times} times as fast ${HOST_OPTIONS}, ${count(islandsIn(plan.islands), 'island')} would take ${days(plan.calendarS)}${lossWords(plan)}${inPlaceOf}.`;
+}
+
+function obstacleWords(
+  obstacle: Obstacle,
+  { model, groups, deadlineS }: Question,
+  plan: FoundPlan,
+): string | undefined {
+  switch (obstacle.kind) {
+    case 'memory': {
+      const has = groups.find(({ name }) => name === obstacle.island)!.device.memoryBytes;
+      const needs = plan.islands.find(({ name }) => name === obstacle.island)!.stateBytesPerDevice;
+      return `The model does not fit: ${bytes(needs)} on each device, which has ${bytes(has)}. Leave --devices out to see how many it takes.`;
+    }
+    case 'late':
+      return deadlineS === undefined ? undefined : `The deadline is in ${days(deadlineS)}.`;
+    case 'waiting':
+      return `Only ${percent(obstacle.share)} of what islands compute would count: faster links, a faster coordinator or fewer islands.`;
+    case 'alone':
+      if (lossRangeOf(model, plan.tokens) === 'unusable')
+        return `In ${days(plan.calendarS)} one island alone would probably reach a lower loss.`;
+      return `In ${days(plan.calendarS)} one island alone would end lower: at ${obstacle.loss.toFixed(2)}, and ${count(islandsIn(plan.islands), 'island')} at ${plan.loss.toFixed(2)}.`;
+    case 'host-memory':
+      return `The coordinator would need ${bytes(obstacle.bytes)} of memory, more than one machine has.`;
+  }
+}
+
+/** As it stands in a run file. */
+function settingsOf({ exchange, innerSteps, overlapSteps }: FoundPlan): string {
+  const topology = exchange.topology === 'butterfly' ? ', topology: butterfly' : '';
+  const codecs = `upCodec: ${exchange.codec}, downCodec: ${exchange.codec}${topology}`;
+  switch (exchange.kind) {
+    case 'alone':
+    case 'rounds':
+      return `{ innerSteps: ${innerSteps}, ${codecs} }`;
+    case 'delayed':
+      return `{ strategy: dilocox, innerSteps: ${innerSteps}, overlapSteps: ${innerSteps - 1}, ${codecs} }`;
+    case 'decoupled':
+      return `{ strategy: decoupled, innerSteps: ${innerSteps}, fragments: ${exchange.fragments}, overlapSteps: ${overlapSteps}, ${codecs} }`;
+  }
+}
+
+/** 107 B, 2.14 T: as the field writes the sizes of models and texts. */
+function large(value: number): string {
+  const [unit, name] = (
+    [
+      [1e12, ' T'],
+      [1e9, ' B'],
+      [1e6, ' M'],
+      [1e3, ' k'],
+    ] as const
+  ).find(([u]) => value >= u) ?? [1, ''];
+  return `${Number((value / unit).toPrecision(3))}${name}`;
+}
+
+const rate = (bitsPerS: number): string =>
+  bitsPerS >= 1e9
+    ? `${Number((bitsPerS / 1e9).toPrecision(2))} Gbit/s`
+    : `${Number((bitsPerS / 1e6).toPrecision(2))} Mbit/s`;
+
+/** 3.6, 144: of small numbers a tenth counts. */
+const digits = (value: number): string => (value < 9.95 ? `${Number(value.toFixed(1))}` : integer(value));
+
+function days(seconds: number): string {
+  const years = seconds / (365 * 86_400);
+  if (years >= 2) return `${digits(years)} years`;
+  const [unit, name] = (
+    [
+      [86_400, 'days'],
+      [3_600, 'hours'],
+      [60, 'minutes'],
+    ] as const
+  ).find(([u]) => seconds >= 2 * u) ?? [1, 'seconds'];
+  return seconds < 1 ? 'less than a second' : `${digits(seconds / unit)} ${name}`;
+}
+
+/** Of which the difference counts. */
+const seconds = (value: number): string => (value < 100 ? `${Number(value.toPrecision(2))} seconds` : days(value));
+
+const signed = (share: number): string => `${share < 0 ? '−' : '+'}${Math.abs(100 * share).toFixed(1)} %`;

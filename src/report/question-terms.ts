@@ -1,0 +1,76 @@
+import {
+  COUNTED,
+  centreOf,
+  hasDeviation,
+  type Measure,
+  measuresOf,
+  noiseOf,
+  numbersIn,
+} from '../privacy/federated-analytics/measures.ts';
+import type { Asking } from '../protocol/question.ts';
+import { isNumbers, type Question, type QuestionColumn } from '../protocol/run-file-question.ts';
+import { count, integer } from '../util/format.ts';
+
+/** What a question wants of a site, for whoever has to approve it. */
+export function questionTerms({ question, islands }: Asking): readonly (readonly [string, string])[] {
+  const measures = measuresOf(question);
+  const added = noiseOf(question, measures);
+  return [
+    ['asks', 'about the table of this site; no model is trained'],
+    ...Object.entries(question.columns).map(([name, column]) => ['reads', `${name}: ${wanted(column)}`] as const),
+    [
+      'sends',
+      `${count(numbersIn(measures), 'number')} in all, added up over the rows; no row, and nothing else of the table`,
+    ],
+    [
+      'the host sees',
+      `the sums of at least ${question.minSites} sites, and no number of this one; so do the other sites`,
+    ],
+    ['and', 'when this site takes part, and how long it computed'],
+    [
+      'noise',
+      added === undefined
+        ? 'none: who knows all rows but one, or asks again with other sites, can learn about single ones'
+        : `ε ${added.epsilon.toFixed(2)} at δ ${added.delta} for any one row; answers to several questions add up`,
+    ],
+    ['ends', `after one answer; ${count(islands, 'site')} are expected`],
+  ];
+}
+
+function wanted(column: QuestionColumn): string {
+  if (!isNumbers(column)) return `how many rows have ${column.categories.join(', ')}, another value, or none`;
+  const { range, bins, mean } = column;
+  const statistics = [
+    'how many rows have a number',
+    ...(mean ? ['its mean'] : []),
+    ...(hasDeviation(column) ? ['its standard deviation'] : []),
+    ...(bins === undefined ? [] : [`a histogram of ${count(bins, 'bin')}`]),
+  ];
+  return `${statistics.join(', ')}; from ${range[0]} to ${range[1]}`;
+}
+
+/** The very numbers that would be added to those of the others, in their own units. */
+export function numberLines(question: Question, numbers: Float64Array): readonly string[] {
+  return measuresOf(question).flatMap((measure) => {
+    const { column, first, cells, scale } = measure;
+    const own = Array.from(numbers.subarray(first, first + cells), (steps) => steps / scale);
+    return `  ${`${column}, ${KINDS[measure.kind]}`.padEnd(28)} ${named(question, measure, own)}`;
+  });
+}
+
+const KINDS = {
+  count: 'rows',
+  sum: 'sum',
+  squares: 'sum of squares',
+  bins: 'rows in each bin',
+  categories: 'rows',
+} as const;
+
+function named({ columns }: Question, { column, kind }: Measure, own: readonly number[]): string {
+  const asked = columns[column]!;
+  const labelled = (names: readonly string[]): string => own.map((n, i) => `${names[i]} ${integer(n)}`).join(', ');
+  if (!isNumbers(asked)) return labelled([...asked.categories, 'others', 'missing']);
+  if (kind === 'count') return labelled([...COUNTED]);
+  if (kind === 'bins') return own.map(integer).join(' ');
+  return `${own[0]}, of the ${kind === 'sum' ? 'differences' : 'squared differences'} to ${centreOf(asked.range)}`;
+}

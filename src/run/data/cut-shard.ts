@@ -1,0 +1,111 @@
+import { createHash } from 'node:crypto';
+import { gzipSync } from 'node:zlib';
+import type { ExampleSet, Scaling } from '../../data/examples.ts';
+import { bytesPerTokenOf, encodeTokens } from '../../data/token-stream.ts';
+import type { TokenizedText } from '../../data/tokenized-text.ts';
+import { BYTES_OF, DATA_PIECE_BYTES, type PieceArray, type ShardIndex } from '../../protocol/delivery.ts';
+
+/**
+ * Cuts numbers into the pieces that are delivered. What was measured, of English novels (4.7 MB): tokens take 3.5 MB at a vocabulary of 1,024 and 2.4 MB at
+ * 8,192; packed 1.8 and 1.5 MB, where the packed text itself has 1.8 MB. So tokens cost no more than text, and islands need no time for them.
+ */
+
+/** Where packed pieces go, one after the other. */
+export interface PieceSink {
+  put(hash: string, packed: Uint8Array): void;
+}
+
+/** An array as it is cut, piece by piece. */
+interface Source {
+  readonly type: PieceArray['type'];
+  readonly length: number;
+  readonly pieceLength: number;
+  /** Bytes of `count` numbers from place `from` on. */
+  read(from: number, count: number): Uint8Array;
+}
+
+export function cutText(
+  { tokens, documents }: TokenizedText,
+  vocabularySize: number,
+  packed: boolean,
+  sink: PieceSink,
+): ShardIndex {
+  const width = bytesPerTokenOf(vocabularySize);
+  return {
+    kind: 'text',
+    vocabularySize,
+    tokens: cut(
+      {
+        type: width === 2 ? 'u16' : 'u32',
+        length: tokens.length,
+        pieceLength: DATA_PIECE_BYTES / width,
+        read: (from, count) => encodeTokens(tokens.read(from, count), width),
+      },
+      sink,
+    ),
+    documents: packed
+      ? null
+      : cut(
+          {
+            type: 'f64',
+            length: documents.length,
+            pieceLength: DATA_PIECE_BYTES / 8,
+            read: (from, count) => bytesOf(documents.slice(from, from + count)),
+          },
+          sink,
+        ),
+  };
+}
+
+/** @param pixels how they are scaled, where the set is of images, which are not scaled yet; null for a table, which is */
+export function cutExamples(set: ExampleSet, rows: Uint32Array, pixels: Scaling | null, sink: PieceSink): ShardIndex {
+  const { shape, outputs, features, targets } = set;
+  const numeric = targets instanceof Float64Array;
+  const size = shape.reduce((product, d) => product * d, 1);
+  const length = size + (numeric ? outputs : 1);
+  const type = pixels === null ? 'f32' : 'u8';
+  const most = DATA_PIECE_BYTES / BYTES_OF[type];
+  const factor = pixels === null ? 1 : 255;
+  const numberAt = (place: number): number => {
+    const [row, column] = [rows[Math.floor(place / length)]!, place % length];
+    // What was a byte comes out as that byte.
+    if (column < size)
+      return pixels === null ? features[row * size + column]! : Math.round(features[row * size + column]! * factor);
+    return Number(numeric ? targets[row * outputs + column - size] : targets[row]);
+  };
+  return {
+    kind: 'examples',
+    shape: [...shape],
+    outputs,
+    numeric,
+    scaling: pixels === null ? null : { mean: [...pixels.mean], deviation: [...pixels.deviation] },
+    rows: cut(
+      {
+        type,
+        length: rows.length * length,
+        // Whole rows, where they are no longer than a piece.
+        pieceLength: length > most ? most : most - (most % length),
+        read(from, count) {
+          const numbers = pixels === null ? new Float32Array(count) : new Uint8Array(count);
+          for (let i = 0; i < count; i++) numbers[i] = numberAt(from + i);
+          return bytesOf(numbers);
+        },
+      },
+      sink,
+    ),
+  };
+}
+
+function cut({ type, length, pieceLength, read }: Source, sink: PieceSink): PieceArray {
+  const pieces: string[] = [];
+  for (let at = 0; at < length; at += pieceLength) {
+    const bytes = read(at, Math.min(pieceLength, length - at));
+    const hash = createHash('sha256').update(bytes).digest('hex');
+    sink.put(hash, gzipSync(bytes));
+    pieces.push(hash);
+  }
+  return { type, length, pieceLength, pieces };
+}
+
+const bytesOf = ({ buffer, byteOffset, byteLength }: ArrayBufferView): Uint8Array =>
+  new Uint8Array(buffer, byteOffset, byteLength);

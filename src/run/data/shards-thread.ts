@@ -1,0 +1,131 @@
+import {
+  closeSync,
+  existsSync,
+  fsyncSync,
+  openSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeSync,
+} from 'node:fs';
+import path from 'node:path';
+import type { DataPart } from '../../coordinator/server/data-source.ts';
+import { trustedFiles } from '../../island/node/data-files.ts';
+import { isPacked, type Preparation, tokenizerOf } from '../../island/node/job-data.ts';
+import { openRunExamples, openRunText } from '../../island/node/run-data.ts';
+import type { ShardIndex } from '../../protocol/delivery.ts';
+import type { Job } from '../../protocol/run-file.ts';
+import { explainSystemError } from '../../util/errors.ts';
+import { makeFolder, writeWhole } from '../../util/files.ts';
+import { answerCalls, notify } from '../../util/remote-calls.ts';
+import { callerPort } from '../../util/threads.ts';
+import { cutExamples, cutText, type PieceSink } from './cut-shard.ts';
+
+/** The thread of `DeliveredShards`: turns parts of the run's data into files of pieces. */
+
+/** Another one where the same data give other pieces than they did before. */
+const VERSION = 1;
+
+/** Beside a file of packed pieces, end to end: what they are, and where each ends. */
+export interface PartFile {
+  readonly key: string;
+  readonly index: ShardIndex;
+  readonly hashes: readonly string[];
+  readonly ends: readonly number[];
+}
+
+export interface ThreadOptions {
+  readonly job: Job;
+  readonly preparation: Preparation;
+  readonly dataFolder: string;
+  readonly folder: string;
+}
+
+type Cutter = (part: DataPart, sink: PieceSink) => ShardIndex;
+
+let options: ThreadOptions;
+let opened: Promise<{ readonly key: string; readonly cut: Cutter }> | undefined;
+
+const calls = {
+  begin(given: ThreadOptions): void {
+    options = given;
+  },
+  async make(part: DataPart): Promise<void> {
+    opened ??= open(options);
+    // What was missing may be there the next time.
+    opened.catch(() => {
+      opened = undefined;
+    });
+    const { key, cut } = await opened;
+    const name = path.join(options.folder, String(part));
+    if (existsSync(`${name}.json`)) {
+      const before = JSON.parse(readFileSync(`${name}.json`, 'utf8')) as PartFile;
+      if (before.key === key && existsSync(`${name}.pieces`) && statSync(`${name}.pieces`).size === before.ends.at(-1))
+        return;
+    }
+    const made = writePart(`${name}.pieces`, (sink) => cut(part, sink));
+    writeWhole(`${name}.json`, JSON.stringify({ key, ...made } satisfies PartFile));
+    rmSync(path.join(options.folder, 'tokens'), { recursive: true, force: true });
+  },
+};
+
+async function open({ job, preparation, dataFolder, folder }: ThreadOptions) {
+  const files = trustedFiles(job, dataFolder);
+  const { islands, data, batch: _, ...rest } = job;
+  const seen = files.map((file) => [file, statSync(file).size, statSync(file).mtimeMs]);
+  const key = JSON.stringify([VERSION, islands, data, rest.context, rest.model.architecture, preparation.kind, seen]);
+  const shardOf = (part: number) => ({ index: part, count: islands });
+  if (preparation.kind === 'text') {
+    const { vocabularySize } = tokenizerOf(preparation);
+    const onProgress = (share: number): void => notify(callerPort(), share);
+    const text = await openRunText(job, preparation, files, { cache: path.join(folder, 'tokens'), onProgress });
+    const cut: Cutter = (part, sink) => {
+      const tokens = part === 'held-out' ? text.heldOut() : text.training(shardOf(part));
+      try {
+        return cutText(tokens, vocabularySize, isPacked(job), sink);
+      } finally {
+        tokens.tokens.close?.();
+      }
+    };
+    return { key, cut };
+  }
+  const pixels = preparation.kind === 'images' ? preparation.scaling : null;
+  const examples = await openRunExamples(job, preparation, files, pixels === null);
+  const cut: Cutter = (part, sink) => {
+    const { set, rows } = part === 'held-out' ? examples.heldOut() : examples.training(shardOf(part));
+    return cutExamples(set, rows, pixels, sink);
+  };
+  return { key, cut };
+}
+
+/** Written piece by piece under another name, and renamed when all are there. */
+function writePart(file: string, cut: (sink: PieceSink) => ShardIndex): Omit<PartFile, 'key'> {
+  const temporary = `${file}.tmp`;
+  const [hashes, ends]: [string[], number[]] = [[], []];
+  let at = 0;
+  try {
+    makeFolder(path.dirname(file));
+    const descriptor = openSync(temporary, 'w', 0o600);
+    try {
+      const index = cut({
+        put(hash, packed) {
+          for (let done = 0; done < packed.length; ) done += writeSync(descriptor, packed, done);
+          at += packed.length;
+          hashes.push(hash);
+          ends.push(at);
+        },
+      });
+      fsyncSync(descriptor);
+      renameSync(temporary, file);
+      return { index, hashes, ends };
+    } finally {
+      closeSync(descriptor);
+    }
+  } catch (error) {
+    rmSync(temporary, { force: true });
+    throw explainSystemError(error, `keep the data for islands in ${file}`);
+  }
+}
+
+answerCalls(callerPort(), calls, () => []);

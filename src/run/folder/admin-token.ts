@@ -1,0 +1,65 @@
+import { createHmac, timingSafeEqual } from 'node:crypto';
+import { readFileSync, rmSync } from 'node:fs';
+import type { IncomingMessage } from 'node:http';
+import path from 'node:path';
+import { addressOfRequest } from '../../net/request-address.ts';
+import { writeWhole } from '../../util/files.ts';
+import { adminTokenOf } from './run-identity.ts';
+import { LOCAL_TOKEN_PREFIX, secretFile } from './run-secrets.ts';
+
+/**
+ * Checks a run's operator token.
+ *
+ * The token itself is among the run's secrets. Scripts written for version 0.1.0 read `run.admin` in the run folder,
+ * and a symbolic link would not do for them: `zip -r` and `scp -r` follow links. So while the run is hosted, that
+ * file holds a derived token that is accepted only from the host's own machine, and only while the file exists.
+ */
+
+const MIN_TOKEN_CHARS = 32;
+const PROXY_HEADERS = ['forwarded', 'via', 'x-forwarded-for', 'x-real-ip'] as const;
+
+const localFile = (folder: string): string => path.join(folder, 'run.admin');
+const localTokenOf = (token: string): string =>
+  LOCAL_TOKEN_PREFIX + createHmac('sha256', token).update('same-machine token').digest('base64url');
+
+/** The run's operator token. @throws when it cannot be read */
+export const readAdminToken = (folder: string): string => readFileSync(secretFile(folder, 'run.admin'), 'utf8').trim();
+
+/** Writes the same-machine token into the run folder. */
+export function writeLocalToken(folder: string): void {
+  const token = adminTokenOf(folder);
+  // A folder whose secrets could not be moved has the token itself there.
+  if (secretFile(folder, 'run.admin') !== localFile(folder)) writeWhole(localFile(folder), localTokenOf(token), 0o600);
+}
+
+export function removeLocalToken(folder: string): void {
+  try {
+    if (readFileSync(localFile(folder), 'utf8').startsWith(LOCAL_TOKEN_PREFIX)) rmSync(localFile(folder));
+  } catch {
+    // There is none, or the folder is gone.
+  }
+}
+
+/** Whether `token` makes the sender of `request` the operator of the run in `folder`. */
+export function isAdminToken(folder: string, token: string, request: IncomingMessage | undefined): boolean {
+  try {
+    const known = readAdminToken(folder);
+    if (known.length < MIN_TOKEN_CHARS) return false;
+    if (isEqual(token, known)) return true;
+    if (request === undefined || !isFromThisMachine(request)) return false;
+    return isEqual(token, localTokenOf(known)) && isEqual(token, readFileSync(localFile(folder), 'utf8'));
+  } catch {
+    return false;
+  }
+}
+
+function isFromThisMachine(request: IncomingMessage): boolean {
+  if (PROXY_HEADERS.some((header) => request.headers[header] !== undefined)) return false;
+  const address = addressOfRequest(request);
+  return address === request.socket.localAddress || /^(::1$|(::ffff:)?127\.)/.test(address);
+}
+
+function isEqual(a: string, b: string): boolean {
+  const [left, right] = [Buffer.from(a), Buffer.from(b)];
+  return left.length === right.length && timingSafeEqual(left, right);
+}

@@ -1,0 +1,32 @@
+import path from 'node:path';
+import { z } from 'zod';
+import { ERROR_CODES, type ErrorCode } from '../../util/errors.ts';
+import { writeWhole } from '../../util/files.ts';
+import { readJson } from './run-folder.ts';
+
+/** What a host is to do with a run when it begins anew. Runs that were never submitted to one, and those that are over, have none. */
+export const hostingSchema = z.discriminatedUnion('stage', [
+  z.object({ stage: z.literal('live') }),
+  z.object({ stage: z.literal('paused') }),
+  z.object({
+    stage: z.literal('failed'),
+    code: z.string().refine((code): code is ErrorCode => Object.hasOwn(ERROR_CODES, code)),
+    what: z.string(),
+    remedy: z.string(),
+  }),
+  z.object({ stage: z.literal('over') }),
+]);
+export type Hosting = z.output<typeof hostingSchema>;
+
+/** Where hosts share their runs: under which name the database has this one, which says what becomes of it, and which process had it here. */
+const fileSchema = hostingSchema.and(z.object({ copy: z.string().optional(), host: z.string().optional() }));
+type HostingFile = z.output<typeof fileSchema>;
+
+const fileIn = (folder: string): string => path.join(folder, 'hosting.json');
+
+/** @throws HelioError when it cannot be written */
+export const writeHosting = (folder: string, hosting: HostingFile): void =>
+  writeWhole(fileIn(folder), `${JSON.stringify(hosting)}\n`);
+
+export const readHosting = (folder: string): HostingFile | undefined =>
+  fileSchema.safeParse(readJson(fileIn(folder))).data;

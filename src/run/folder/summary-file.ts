@@ -1,0 +1,52 @@
+import path from 'node:path';
+import { z } from 'zod';
+import { islandShareSchema, runEnergySchema } from '../../coordinator/run-energy.ts';
+import { siteQualitySchema } from '../../coordinator/site-quality.ts';
+import { readJson } from './run-folder.ts';
+
+/** What is shown of a run's `summary.json`: it may be of an earlier version, or come from somebody else. */
+
+const amount = z.number();
+const known = amount.nullable();
+
+const summarySchema = z.object({
+  status: z.enum(['finished', 'interrupted', 'failed']),
+  reason: z.string(),
+  startedAt: z.string().refine((text) => !Number.isNaN(Date.parse(text))),
+  /** When it ended by the clock of its world, where it was simulated; else the file's age says it. */
+  simulated: z.object({ endedAt: z.iso.datetime() }).optional(),
+  islands: z.int(),
+  parameters: z.int(),
+  steps: z.int(),
+  merges: z.int(),
+  tokens: z.int(),
+  wallS: amount,
+  validationLoss: z.object({ after: known }),
+  trainingLoss: known.optional(),
+  accuracy: z.object({ after: known }).nullish(),
+  bytesPerIsland: amount,
+  bytesPerIslandDataParallel: amount,
+  energy: runEnergySchema.optional().catch(undefined),
+  samples: z.object({ before: z.string(), after: z.string() }).nullish(),
+  islandDetails: z.array(
+    z.object({
+      island: z.string(),
+      steps: z.int(),
+      tokens: z.int(),
+      computeS: amount,
+      waitS: amount,
+      exchangeS: amount,
+      evaluateS: amount,
+      cpuS: amount,
+      sentBytes: amount,
+      receivedBytes: amount,
+      energy: islandShareSchema.optional().catch(undefined),
+      measured: siteQualitySchema.optional().catch(undefined),
+    }),
+  ),
+});
+export type EndedSummary = z.output<typeof summarySchema>;
+
+/** @returns undefined where there is none that can be read: the run's records tell as much */
+export const readSummary = (folder: string): EndedSummary | undefined =>
+  summarySchema.safeParse(readJson(path.join(folder, 'summary.json'))).data;

@@ -1,0 +1,54 @@
+import path from 'node:path';
+import type { Ending, RunServer } from '../../coordinator/server/server.ts';
+import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
+import { isQuestion } from '../../protocol/question.ts';
+import { readValidation } from '../../report/metrics.ts';
+import { modelCard } from '../../report/model-card.ts';
+import type { Summary } from '../../report/records.ts';
+import { writeWhole } from '../../util/files.ts';
+import { byProduct } from '../../util/optional-output.ts';
+import { saveTrained } from '../checkpoints/trained-model.ts';
+import { simulationOf } from '../folder/folder-simulation.ts';
+import { withTrained } from '../prepare/prepare-run.ts';
+import { writeReport } from '../views/write-report.ts';
+import { concludeQuestion } from './conclude-question.ts';
+import type { CostCounter } from './costs.ts';
+import type { OpenedRun } from './open-run.ts';
+import { sampleBoth, summarize } from './summarize.ts';
+
+/** Writes what a run leaves behind: model, summary, card and report. */
+export async function conclude(
+  { prepared, folder }: OpenedRun,
+  server: RunServer,
+  trained: ParameterArrays,
+  ending: Ending,
+  costs: CostCounter,
+  say: (sentence: string) => void,
+): Promise<Summary> {
+  const parameters = withTrained(prepared, trained);
+  if (isQuestion(prepared.job)) {
+    const answer = concludeQuestion(folder, prepared.job, parameters, say);
+    const summary = summarize(prepared, server, ending, null, costs.now(), []);
+    const answered = { ...summary, ...(answer === undefined ? {} : { answer }) };
+    writeWhole(path.join(folder, 'summary.json'), `${JSON.stringify(answered, null, 2)}\n`);
+    return answered;
+  }
+  saveTrained(folder, prepared, parameters);
+  // The model is saved. From here on only summary.json, which marks the run as ended, may fail it.
+  const samples =
+    ending.status === 'finished'
+      ? await byProduct('the text samples', say, () => sampleBoth(prepared, parameters))
+      : null;
+  const validation = await byProduct('the lowest validation loss', say, () => readValidation(folder));
+  const simulation = simulationOf({ folder });
+  const summary: Summary = {
+    ...summarize(prepared, server, ending, samples ?? null, costs.now(), validation ?? []),
+    ...(simulation === undefined ? {} : { simulation }),
+  };
+  writeWhole(path.join(folder, 'summary.json'), `${JSON.stringify(summary, null, 2)}\n`);
+  await byProduct('the model card', say, () =>
+    writeWhole(path.join(folder, 'README.md'), modelCard(prepared.job, prepared.model, summary)),
+  );
+  await byProduct('the report', say, () => writeReport(folder));
+  return summary;
+}

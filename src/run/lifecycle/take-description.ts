@@ -1,0 +1,98 @@
+import { renameSync, rmSync } from 'node:fs';
+import type { IncomingMessage } from 'node:http';
+import path from 'node:path';
+import { placeOfModel } from '../../config/hub/model.ts';
+import { openSafetensors } from '../../ml/tensor/safetensors-file.ts';
+import { readInvitation } from '../../protocol/invitation.ts';
+import type { Job } from '../../protocol/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
+import { writeWhole } from '../../util/files.ts';
+import { descriptionIn } from '../prepare/external/described-model.ts';
+import { matchWeights } from '../prepare/external/match-weights.ts';
+import { openWeightFiles } from '../prepare/external/open-model.ts';
+import { givenModelIn, matchedModelIn, prepareDescribed } from '../prepare/external/prepare-external.ts';
+import type { PreparedRun } from '../prepare/prepare-run.ts';
+import { announcedOf, Refused, receiveModel } from './receive-model.ts';
+
+/** `POST /v1/runs/RUN/model`: the first island describes its model, and uploads the tensors that the host lacks (docs/protocol.md). */
+
+export type DescriptionAnswer =
+  /** The run accepts a description; `weights`: its run file names some; `config`: their config.json. */
+  | { readonly state: 'open'; readonly weights: boolean; readonly config: string | undefined }
+  /** The same description is to be sent again, with these tensors. */
+  | { readonly state: 'incomplete'; readonly missing: readonly string[] }
+  | { readonly state: 'taken' }
+  /** The run has its model already. */
+  | { readonly state: 'settled' };
+
+/** A run that may accept a description. */
+export interface Describable {
+  readonly job: Job;
+  readonly folder: string;
+  /** Where the job's relative paths start. */
+  readonly dataFolder: string;
+  /** The config.json of `model.weights`. */
+  readonly config: Uint8Array | undefined;
+  isOpen(): boolean;
+  /** Called before a body is read, so that it may take longer than other requests. */
+  expectBody(): void;
+  /** The description is stored, and the run is to begin with it. */
+  begin(prepared: PreparedRun): void;
+}
+
+/** Where an upload is until it is accepted. */
+export const partIn = (folder: string): string => path.join(folder, 'initial.part.safetensors');
+
+/** An empty body asks whether the run is open. @throws Refused why the description is not accepted: the run stays as it was */
+export async function takeDescription(request: IncomingMessage, run: Describable): Promise<DescriptionAnswer> {
+  const { job, folder, dataFolder } = run;
+  if (!run.isOpen()) return { state: 'settled' };
+  if (request.headers['content-length'] === '0')
+    return {
+      state: 'open',
+      weights: job.model.weights !== undefined,
+      config: run.config && Buffer.from(run.config).toString(),
+    };
+  const part = partIn(folder);
+  const opened: { close(): void }[] = [];
+  try {
+    const announced = await announcedOf(request, folder);
+    run.expectBody();
+    await receiveModel(request, announced, part);
+    const uploaded = openSafetensors(part);
+    opened.push(uploaded);
+    const place = job.model.weights === undefined ? undefined : placeOfModel(job.model.weights, dataFolder);
+    const weights = place === undefined ? undefined : openWeightFiles(place);
+    if (weights !== undefined) opened.push(weights);
+    const model = await matchWeights(descriptionIn(uploaded), weights);
+    const missing = model.saved.filter(({ name, source }) => source === undefined && !uploaded.tensors.has(name));
+    if (missing.length > 0) return { state: 'incomplete', missing: missing.map(({ name }) => name) };
+    // An island of an earlier version may have joined meanwhile.
+    if (!run.isOpen()) return { state: 'settled' };
+    const prepared = prepareDescribed(job, dataFolder, model, uploaded, weights);
+    // The rename commits both files.
+    writeWhole(matchedModelIn(folder), JSON.stringify(model));
+    renameSync(part, givenModelIn(folder));
+    // The run reads them from now on.
+    opened.length = 0;
+    run.begin(prepared);
+    return { state: 'taken' };
+  } catch (error) {
+    if (!(error instanceof HelioError) || error instanceof Refused) throw error;
+    throw new Refused(422, error.code, error.what.replaceAll(part, 'The model'), error.remedy);
+  } finally {
+    for (const file of opened) file.close();
+    rmSync(part, { force: true });
+  }
+}
+
+/** As for an island that joins; no use of the invitation is counted. @throws Refused with 401 */
+export async function requireInvited({ headers }: IncomingMessage, hostKey: string, run: string): Promise<void> {
+  const invitation = /^Bearer ([\w.-]+)$/.exec(headers.authorization ?? '')?.[1] ?? '';
+  try {
+    await readInvitation(invitation, hostKey, run, Date.now() / 1000);
+  } catch (error) {
+    if (!(error instanceof HelioError)) throw error;
+    throw new Refused(401, error.code, error.what, error.remedy);
+  }
+}

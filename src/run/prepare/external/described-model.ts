@@ -1,0 +1,153 @@
+import { isDeepStrictEqual } from 'node:util';
+import { elementsOf } from '../../../ml/tensor/parameters.ts';
+import type { Safetensors } from '../../../ml/tensor/safetensors.ts';
+import { lazySources, type TensorSource } from '../../../ml/tensor/tensor-source.ts';
+import {
+  DESCRIPTION_KEY,
+  descriptionFault,
+  type ModelDescription,
+  modelDescriptionSchema,
+} from '../../../protocol/model-description.ts';
+import { HelioError } from '../../../util/errors.ts';
+import { layoutOf } from './exchanged-tensors.ts';
+import { jsonObjectOf, type MatchedModel, type MatchedTensor } from './match-weights.ts';
+import type { OpenedExternal, Weights } from './open-model.ts';
+
+/** Converts between the tensors that islands exchange and those that their library saves, as the first island described them. */
+
+/** @throws HelioError HELIO-3001 when the file has no description, or an inconsistent one */
+export function descriptionIn({ metadata }: Safetensors): ModelDescription {
+  const { data, error } = modelDescriptionSchema.safeParse(jsonObjectOf(metadata[DESCRIPTION_KEY] ?? ''));
+  const [issue] = error?.issues ?? [];
+  const fault = data === undefined ? `${issue!.path.join('.')}: ${issue!.message}` : descriptionFault(data);
+  if (fault === undefined) return data!;
+  throw new HelioError(
+    'HELIO-3001',
+    `The description of the model cannot be used: ${fault}.`,
+    'Install the same version of Heliotrope on the island and the host.',
+  );
+}
+
+/** @throws HelioError HELIO-3001 when a tensor is no longer where it was matched */
+export function openDescribed(
+  model: MatchedModel,
+  uploaded: Safetensors,
+  weights: Weights | undefined,
+): OpenedExternal {
+  const initial = ({ name, shape, source }: MatchedTensor): TensorSource => {
+    const found = source === undefined ? uploaded.tensors.get(name) : weights?.tensors.get(source);
+    if (found?.shape.join() === shape.join()) return found;
+    throw new HelioError(
+      'HELIO-3001',
+      `${source === undefined ? "The first island's model" : 'model.weights'} has no ${source ?? name} of shape [${shape.join(', ')}].`,
+      'Restore the files that the run began with.',
+    );
+  };
+  const parts = Map.groupBy(model.saved, ({ tensor }) => tensor);
+  const lazy = lazySources();
+  const exchanged = model.exchanged.toSorted((a, b) => (a.name < b.name ? -1 : 1));
+  const sources = new Map(
+    exchanged.map(({ name, shape }): [string, TensorSource] => {
+      const own = parts.get(name)!.map((part) => ({ ...part, values: initial(part) }));
+      const quantized = own.find(({ values }) => values.stored !== undefined);
+      if (quantized !== undefined)
+        throw new HelioError('HELIO-3001', `${quantized.name} is exchanged, and is no float.`, 'Send it as float32.');
+      const whole = own.find(({ view }) => view === undefined);
+      if (whole !== undefined) return [name, { ...whole.values, shape }];
+      const assemble = (): Float32Array => {
+        const tensor = new Float32Array(elementsOf({ shape }));
+        for (const part of own) {
+          const values = part.values.read(0, elementsOf(part));
+          eachElement(part, (index, at) => {
+            tensor[at] = values[index]!;
+          });
+        }
+        return tensor;
+      };
+      return [name, lazy(shape, assemble)];
+    }),
+  );
+  const layouts = exchanged.map(({ name, statistic }) => ({
+    ...layoutOf(name, sources.get(name)!),
+    ...(statistic && { statistic }),
+  }));
+  const kept = new Map((parts.get(undefined) ?? []).map((tensor) => [tensor.name, initial(tensor)]));
+  const { beside, notices } = filesOf(model, weights);
+  return {
+    tensors: layouts.filter(({ statistic }) => statistic === undefined),
+    statistics: layouts.filter(({ statistic }) => statistic !== undefined),
+    sources,
+    kept,
+    beside,
+    notices: [...model.notices, ...notices],
+  };
+}
+
+/** The saved tensors that are exchanged ones, or parts of those. */
+export function savedFrom(
+  { saved }: MatchedModel,
+  exchanged: ReadonlyMap<string, TensorSource>,
+): ReadonlyMap<string, TensorSource> {
+  const lazy = lazySources();
+  return new Map(
+    saved.flatMap((part): [string, TensorSource][] => {
+      const { name, shape, tensor, view } = part;
+      if (tensor === undefined) return [];
+      const source = exchanged.get(tensor)!;
+      if (view === undefined) return [[name, { ...source, shape }]];
+      const cut = (): Float32Array => {
+        const [whole, values] = [source.read(0, elementsOf(source)), new Float32Array(elementsOf(part))];
+        eachElement(part, (index, at) => {
+          values[index] = whole[at]!;
+        });
+        return values;
+      };
+      return [[name, lazy(shape, cut)]];
+    }),
+  );
+}
+
+/** Visits a view's elements in row-major order, each with its index in the viewed tensor. */
+function eachElement({ shape, view }: MatchedTensor, visit: (index: number, at: number) => void): void {
+  const { offset, strides } = view!;
+  let index = 0;
+  const along = (axis: number, at: number): void => {
+    if (axis === shape.length) visit(index++, at);
+    else for (let i = 0; i < shape[axis]!; i++) along(axis + 1, at + i * strides[axis]!);
+  };
+  along(0, offset);
+}
+
+/** Keys of a config.json that say how it was saved or used, and nothing about the model. */
+const BOOKKEEPING = new Set([
+  '_name_or_path',
+  'transformers_version',
+  'dtype',
+  'torch_dtype',
+  'use_cache',
+  'pretrained_cfg',
+]);
+
+/** The files of `model.weights`, and the island's where those are missing or describe another model. */
+function filesOf(model: MatchedModel, weights: Weights | undefined): Pick<OpenedExternal, 'beside' | 'notices'> {
+  const given = Object.entries(model.files).map(([name, text]) => [name, Buffer.from(text)] as const);
+  const beside = new Map<string, Uint8Array>([...given, ...(weights?.beside ?? [])]);
+  const replace = (name: keyof MatchedModel['files']): unknown => beside.set(name, Buffer.from(model.files[name]!));
+  if (model.format === 'peft') {
+    // Beside a config.json, `from_pretrained` would take the folder for the base model.
+    beside.delete('config.json');
+    replace('adapter_config.json');
+    return { beside, notices: [] };
+  }
+  const own = model.files['config.json'];
+  if (own === undefined) return { beside, notices: [] };
+  const [here, there] = [own, Buffer.from(beside.get('config.json')!).toString()].map(jsonObjectOf);
+  const differing = Object.keys(here!).filter(
+    (key) => Object.hasOwn(there!, key) && !BOOKKEEPING.has(key) && !isDeepStrictEqual(here![key], there![key]),
+  );
+  // A key that the file lacks has the library's default there, and may have another value on the island.
+  const isExtended = Object.keys(here!).some((key) => !Object.hasOwn(there!, key) && !BOOKKEEPING.has(key));
+  if (differing.length > 0 || isExtended) replace('config.json');
+  const what = `The result has the islands' config.json, which differs from that of model.weights in ${differing.join(', ')}.`;
+  return { beside, notices: differing.length > 0 ? [what] : [] };
+}

@@ -1,0 +1,128 @@
+import { existsSync } from 'node:fs';
+import path from 'node:path';
+import { checkEnergyPlan } from '../../../config/checks/energy-plan-checks.ts';
+import { checkOuter } from '../../../config/checks/outer-checks.ts';
+import { placeOfModel } from '../../../config/hub/model.ts';
+import type { Safetensors } from '../../../ml/tensor/safetensors.ts';
+import { openSafetensors } from '../../../ml/tensor/safetensors-file.ts';
+import { LazyArrays } from '../../../ml/tensor/tensor-source.ts';
+import { cutIntoFragments, manifestOf } from '../../../outer/fragments.ts';
+import { withStatistics } from '../../../outer/statistics.ts';
+import { MAX_WELCOME_BYTES } from '../../../protocol/messages.ts';
+import type { Job } from '../../../protocol/run-file.ts';
+import { HelioError } from '../../../util/errors.ts';
+import { readJson } from '../../folder/run-folder.ts';
+import type { PreparedRun } from '../prepare-run.ts';
+import { openDescribed } from './described-model.ts';
+import type { Origin } from './exchanged-tensors.ts';
+import type { MatchedModel } from './match-weights.ts';
+import { type OpenedExternal, openExternal, openWeightFiles, type Weights } from './open-model.ts';
+
+/** In a run's folder: the model that its first island gave. */
+const GIVEN = 'initial.safetensors';
+export const givenModelIn = (folder: string): string => path.join(folder, GIVEN);
+/** Beside it, where that island described its model: a {@link MatchedModel}. */
+export const matchedModelIn = (folder: string): string => path.join(folder, 'initial.json');
+
+export interface ExternalRun extends PreparedRun {
+  /** Tensors that are not exchanged, and reach the result unchanged. */
+  readonly kept: OpenedExternal['kept'];
+  /** Undefined until an island has described the model; islands of earlier versions never do. */
+  readonly described: MatchedModel | undefined;
+}
+
+/** What a run file says of such a run, before there is a model. @throws HelioError HELIO-1001 for settings that contradict */
+export function checkExternal(job: Job): void {
+  checkOuter(job);
+  checkEnergyPlan(job);
+}
+
+export interface InitialModel {
+  /** A safetensors file, or a folder in Hugging Face layout. */
+  readonly place: string;
+  readonly origin: Origin;
+}
+
+/**
+ * What training begins with: what the run file names, or what the first island gave.
+ *
+ * @param folder where relative paths start; of a run that goes on, its own
+ * @returns undefined while the model is awaited
+ */
+export function initialModelOf({ model }: Job, folder: string): InitialModel | undefined {
+  if (model.weights !== undefined) return { place: placeOfModel(model.weights, folder), origin: 'state' };
+  const place = givenModelIn(folder);
+  return existsSync(place) ? { place, origin: 'parameters' } : undefined;
+}
+
+/** Bytes of a welcome beside the manifest: the run file, above all. */
+const BESIDE_MANIFEST_BYTES = 256 * 1024;
+
+/**
+ * A run whose model only PyTorch knows: it is settled as soon as its tensors are. Data, and how they become numbers, are each island's own affair.
+ *
+ * @throws HelioError HELIO-1001 when there are more fragments than tensors, HELIO-3001 when the model cannot be read or trained
+ */
+export function prepareExternal(job: Job, folder: string, { place, origin }: InitialModel): ExternalRun {
+  checkExternal(job);
+  return prepareOpened(job, folder, openExternal(place, origin), place, undefined);
+}
+
+/** The same for a model that an island has described. @throws HelioError as {@link prepareExternal} */
+export const prepareDescribed = (
+  job: Job,
+  folder: string,
+  model: MatchedModel,
+  uploaded: Safetensors,
+  weights: Weights | undefined,
+): ExternalRun => prepareOpened(job, folder, openDescribed(model, uploaded, weights), 'The model', model);
+
+/** A run that goes on, if an island has described its model. @throws HelioError as {@link prepareExternal} */
+export function reopenDescribed(job: Job, folder: string): ExternalRun | undefined {
+  const [given, matched] = [givenModelIn(folder), matchedModelIn(folder)];
+  if (!existsSync(given) || !existsSync(matched)) return undefined;
+  checkExternal(job);
+  const model = readJson<MatchedModel>(matched);
+  if (model === undefined)
+    throw new HelioError('HELIO-3001', `${matched} is not JSON.`, 'Restore the folder from a copy.');
+  const { weights } = job.model;
+  const opened = weights === undefined ? undefined : openWeightFiles(placeOfModel(weights, folder));
+  return prepareDescribed(job, folder, model, openSafetensors(given), opened);
+}
+
+function prepareOpened(
+  job: Job,
+  folder: string,
+  { tensors, statistics = [], sources, kept, notices, beside }: OpenedExternal,
+  place: string,
+  described: MatchedModel | undefined,
+): ExternalRun {
+  const cut = cutIntoFragments(tensors, job.outer.fragments, job.outer.fragmentation);
+  const fragments = withStatistics(cut, statistics);
+  const welcomeBytes = JSON.stringify(manifestOf(fragments)).length + BESIDE_MANIFEST_BYTES;
+  if (welcomeBytes > MAX_WELCOME_BYTES)
+    throw new HelioError(
+      'HELIO-1002',
+      `${place} has ${tensors.length} tensors, whose names and shapes take ${welcomeBytes} bytes of at most ${MAX_WELCOME_BYTES}.`,
+      'Stack tensors that are alike, such as those of experts.',
+    );
+  const elements = tensors.reduce((sum, tensor) => sum + tensor.elements, 0);
+  const preparation = { kind: 'external', ...(described && { fingerprint: described.fingerprint }) } as const;
+  return {
+    job,
+    kept,
+    described,
+    dataFolder: folder,
+    model: null,
+    preparation,
+    tokenizer: undefined,
+    base: new LazyArrays(sources),
+    beside,
+    fragments,
+    parameterCount: elements,
+    trainedCount: elements,
+    trainingTokens: 0,
+    heldOutTokens: 0,
+    notices,
+  };
+}

@@ -1,0 +1,41 @@
+import path from 'node:path';
+import { SHARD_BYTES, writeShards } from '../../../ml/models/shards.ts';
+import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
+import { writeSafetensors } from '../../../ml/tensor/safetensors-file.ts';
+import { sourceOf, type TensorSource } from '../../../ml/tensor/tensor-source.ts';
+import { shapeOf } from '../../../outer/fragments.ts';
+import { writeWhole } from '../../../util/files.ts';
+import type { PreparedRun } from '../prepare-run.ts';
+import { savedFrom } from './described-model.ts';
+import type { ExternalRun } from './prepare-external.ts';
+
+/** Writes a model that only PyTorch knows as its own library would: exchanged tensors, those that stayed as they were, and the files beside them. */
+export function saveExternal(
+  folder: string,
+  { fragments, beside, kept = new Map(), described }: PreparedRun & Partial<ExternalRun>,
+  parameters: ParameterArrays,
+): void {
+  const exchanged = new Map(
+    fragments
+      .flatMap((fragment) => fragment.tensors)
+      .map((tensor) => [tensor.name, sourceOf(parameters, tensor.name, shapeOf(tensor))] as const),
+  );
+  const saved = sorted([...kept, ...(described === undefined ? exchanged : savedFrom(described, exchanged))]);
+  const isAdapter = described?.format === 'peft';
+  if (isAdapter) writeSafetensors(path.join(folder, 'adapter_model.safetensors'), saved);
+  writeShards(folder, isAdapter ? sorted([...exchanged]) : saved, SHARD_BYTES);
+  for (const [name, bytes] of beside ?? [])
+    writeWhole(path.join(folder, name), name === 'config.json' ? inFloat32(bytes) : bytes);
+}
+
+const sorted = (tensors: readonly (readonly [string, TensorSource])[]): ReadonlyMap<string, TensorSource> =>
+  new Map(tensors.toSorted(([a], [b]) => (a < b ? -1 : 1)));
+
+/** `from_pretrained` rounds weights to the type that config.json names, and the result is in float32. Latin-1 keeps every other byte. */
+const inFloat32 = (config: Uint8Array): Uint8Array =>
+  Buffer.from(
+    Buffer.from(config)
+      .toString('latin1')
+      .replaceAll(/("(?:torch_)?dtype"\s*:\s*")b?float16"/g, '$1float32"'),
+    'latin1',
+  );

@@ -1,0 +1,17 @@
+import type { Job } from '../../protocol/run-file.ts';
+import { answerCalls } from '../../util/remote-calls.ts';
+import { callerPort } from '../../util/threads.ts';
+import { type OwnRun, prepareRun } from './prepare-run.ts';
+
+/** The thread of `prepareAside`. */
+
+export type Prepared = Pick<OwnRun, 'preparation' | 'notices'> & Pick<Job, 'data'>;
+
+const calls = {
+  async prepare(job: Job, dataFolder: string): Promise<Prepared> {
+    const { preparation, notices, job: pinned } = await prepareRun(job, dataFolder);
+    return { preparation, notices, data: pinned.data };
+  },
+};
+
+answerCalls(callerPort(), calls, () => []);

@@ -1,0 +1,20 @@
+import type { Job } from '../../protocol/run-file.ts';
+import { ThreadClient } from '../../util/threads.ts';
+import type { Prepared } from './preparation-thread.ts';
+import { type OwnRun, prepareRun } from './prepare-run.ts';
+
+/**
+ * Prepares a run while others go on: a tokenizer is trained, and data are scaled, in a thread of its own.
+ *
+ * @throws HelioError as {@link prepareRun}
+ */
+export async function prepareAside(job: Job, dataFolder: string): Promise<OwnRun> {
+  const thread = new ThreadClient(new URL('./preparation-thread', import.meta.url), 'preparation');
+  try {
+    const { preparation, notices, data } = await thread.call<Prepared>('prepare', [job, dataFolder]);
+    // The thread has pinned Hub data sets to a commit; a branch could have moved since.
+    return { ...(await prepareRun({ ...job, data }, dataFolder, preparation)), notices };
+  } finally {
+    await thread.end();
+  }
+}

@@ -1,0 +1,31 @@
+import { checkOuter } from '../../config/checks/outer-checks.ts';
+import { LazyArrays, lazySources } from '../../ml/tensor/tensor-source.ts';
+import { cutIntoFragments } from '../../outer/fragments.ts';
+import { measuresOf, numbersIn } from '../../privacy/federated-analytics/measures.ts';
+import type { Asking } from '../../protocol/question.ts';
+import type { PreparedRun } from './prepare-run.ts';
+
+/** The tensor that the sites' numbers are added up in: a pair for each (`secure-sum/whole-numbers.ts`). */
+export const NUMBERS = 'numbers';
+
+/** A question's run before its first site comes: all numbers are zero. @throws HelioError HELIO-1001 when there are too few sites, or too many */
+export function prepareQuestion(job: Asking, folder: string): PreparedRun {
+  checkOuter(job);
+  const count = numbersIn(measuresOf(job.question));
+  const shape = [count, 2];
+  const elements = 2 * count;
+  return {
+    job,
+    dataFolder: folder,
+    model: null,
+    preparation: { kind: 'external' },
+    tokenizer: undefined,
+    base: new LazyArrays(new Map([[NUMBERS, lazySources()(shape, () => new Float32Array(elements))]])),
+    fragments: cutIntoFragments([{ name: NUMBERS, shape, elements, role: 'other' }], 1, 'balanced'),
+    parameterCount: count,
+    trainedCount: count,
+    trainingTokens: 0,
+    heldOutTokens: 0,
+    notices: [],
+  };
+}

@@ -1,0 +1,167 @@
+import { createReadStream, existsSync } from 'node:fs';
+import type { IncomingMessage, ServerResponse } from 'node:http';
+import type { Socket } from 'node:net';
+import path from 'node:path';
+import { Readable } from 'node:stream';
+import { pipeline } from 'node:stream/promises';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { keptJobOf } from '../../config/run-file.ts';
+import { RESULT_FILE, resultSigner } from '../../protocol/result.ts';
+import { HelioError } from '../../util/errors.ts';
+import { runIdentity } from '../folder/run-identity.ts';
+import { Refused } from '../lifecycle/receive-model.ts';
+import { readRecipients } from './recipients.ts';
+import { type ResultFile, resultFiles } from './result-files.ts';
+
+export interface ResultDownloadsOptions {
+  /** Folder of runs. */
+  readonly runs: string;
+  /** Whether a run is training or being saved: a model in its folder is then an earlier one. */
+  readonly isRunning: (run: string) => boolean;
+  /** Lifts the limits on unauthenticated connections. */
+  readonly letIn: (socket: Socket) => void;
+  /** Waits until `bytes` may be sent, where the uplink has a cap. */
+  readonly pace?: ((bytes: number) => Promise<void>) | undefined;
+}
+
+/** A client that reads nothing for so long is disconnected. */
+const STALLED_MS = 60_000;
+const MAX_OPEN_PER_SITE = 4;
+const POLL_MS = 20;
+
+/** Serves the results of ended runs to the sites that took part (`protocol/result.ts`). */
+export class ResultDownloads {
+  readonly #options: ResultDownloadsOptions;
+  /** Open transfers by public key. */
+  readonly #open = new Map<string, number>();
+  /** `RUN KEY` of each site that has been sent the last file. */
+  readonly #complete = new Set<string>();
+
+  constructor(options: ResultDownloadsOptions) {
+    this.#options = options;
+  }
+
+  /** @param name of a file; undefined asks for the list */
+  async answer(request: IncomingMessage, response: ServerResponse, run: string, name?: string): Promise<void> {
+    try {
+      const key = await this.#authenticate(request, run);
+      this.#options.letIn(request.socket);
+      const files = filesOf(path.join(this.#options.runs, run));
+      if (name === undefined) {
+        response.writeHead(200, { 'content-type': 'application/json', 'cache-control': 'no-store' });
+        response.end(JSON.stringify({ files: files.map(({ name, bytes }) => ({ name, bytes })) }));
+        return;
+      }
+      const file = files.find((each) => each.name === name);
+      if (file === undefined) throw new Refused(404, 'HELIO-1005', 'The result has no such file.', 'Ask for its list.');
+      if ((await this.#send(key, file, response)) && file === files.at(-1)) this.#complete.add(`${run} ${key}`);
+    } catch (error) {
+      if (!(error instanceof Refused)) throw error;
+      const { status, code, what: detail, remedy, retryAfterS } = error;
+      const retry = retryAfterS === undefined ? {} : { 'retry-after': String(retryAfterS) };
+      response.writeHead(status, { 'content-type': 'application/problem+json', ...retry });
+      response.end(JSON.stringify({ type: 'about:blank', title: 'No download', status, detail, code, remedy }));
+    }
+  }
+
+  /**
+   * Waits until each site has downloaded the result, or none of the rest has been downloading for `idleMs`.
+   *
+   * @returns the sites that have not
+   */
+  async waitFor<Site extends { readonly key: string }>(
+    run: string,
+    sites: readonly Site[],
+    idleMs: number,
+    signal: AbortSignal,
+  ): Promise<readonly Site[]> {
+    let untilMs = performance.now() + idleMs;
+    for (;;) {
+      const missing = sites.filter(({ key }) => !this.#complete.has(`${run} ${key}`));
+      if (missing.some(({ key }) => this.#open.has(key))) untilMs = performance.now() + idleMs;
+      if (missing.length === 0 || signal.aborted || performance.now() >= untilMs) return missing;
+      await sleep(POLL_MS);
+    }
+  }
+
+  /** @returns the site's public key @throws Refused */
+  async #authenticate(request: IncomingMessage, run: string): Promise<string> {
+    const folder = path.join(this.#options.runs, run);
+    const job = ['run.yaml', 'run.id'].every((name) => existsSync(path.join(folder, name))) && keptJobOf(folder);
+    const header = request.headers.authorization ?? '';
+    const key = job && (await resultSigner(header, runIdentity(job.name, folder), Date.now() / 1000));
+    if (!job || !key)
+      throw new Refused(
+        401,
+        'HELIO-4003',
+        `The request is not signed for a run ${run} of this host.`,
+        "Use the link that this site joined with, and check this machine's clock.",
+      );
+    if (!job.data.private)
+      throw new Refused(
+        403,
+        'HELIO-4003',
+        `${run} is not a federation (data.private), so its model belongs to its host.`,
+        `Ask the host to send it: \`heliotrope runs share ${run}\`.`,
+      );
+    if (this.#options.isRunning(run) || !existsSync(path.join(folder, 'summary.json')))
+      throw new Refused(503, 'HELIO-1005', `The run ${run} has not ended yet.`, 'Try again when it has.', 1);
+    const recipients = readRecipients(folder);
+    if (recipients === undefined)
+      throw new Refused(
+        404,
+        'HELIO-1005',
+        `${run} has no list of its sites: it was imported, or ended under an older version.`,
+        `Ask the host to send the result: \`heliotrope runs share ${run}\`.`,
+      );
+    if (recipients.includes(key)) return key;
+    throw new Refused(
+      403,
+      'HELIO-4003',
+      `This key did not take part in ${run}, or was removed from it.`,
+      'Give the --state folder that this site joined with.',
+    );
+  }
+
+  /** @returns whether all of it was sent */
+  async #send(key: string, file: ResultFile, response: ServerResponse): Promise<boolean> {
+    const open = this.#open.get(key) ?? 0;
+    if (open >= MAX_OPEN_PER_SITE)
+      throw new Refused(429, 'HELIO-3006', `This site has ${open} downloads open.`, 'Wait for them.', 1);
+    this.#open.set(key, open + 1);
+    const { pace } = this.#options;
+    try {
+      response.setTimeout(STALLED_MS, () => response.destroy());
+      response.writeHead(200, { 'content-type': 'application/octet-stream', 'content-length': file.bytes });
+      await pipeline(
+        'file' in file ? createReadStream(file.file) : Readable.from([Buffer.from(file.text)]),
+        async function* (chunks: AsyncIterable<Buffer>) {
+          for await (const chunk of chunks) {
+            await pace?.(chunk.length);
+            yield chunk;
+          }
+        },
+        response,
+      );
+      return true;
+    } catch {
+      // The connection is closed, so the site sees a short file and tries again.
+      return false;
+    } finally {
+      const left = this.#open.get(key)! - 1;
+      if (left === 0) this.#open.delete(key);
+      else this.#open.set(key, left);
+    }
+  }
+}
+
+/** Without the code that some models bring along. @throws Refused with a reason that names no path of the host */
+function filesOf(folder: string): readonly ResultFile[] {
+  try {
+    return resultFiles(folder).filter(({ name }) => RESULT_FILE.test(name));
+  } catch (error) {
+    if (!(error instanceof HelioError)) throw error;
+    if (error.code === 'HELIO-1006') throw new Refused(404, error.code, error.what, error.remedy);
+    throw new Refused(404, 'HELIO-1005', 'The run ended without a result.', 'Ask its host.');
+  }
+}

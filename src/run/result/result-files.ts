@@ -1,0 +1,62 @@
+import { existsSync, readdirSync, statSync } from 'node:fs';
+import path from 'node:path';
+import { keptJobOf, writeRunFile } from '../../config/run-file.ts';
+import { isExternal } from '../../protocol/external.ts';
+import { isQuestion } from '../../protocol/question.ts';
+import type { Job } from '../../protocol/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
+import { requireWeights, whyPartial } from '../checkpoints/trained-model.ts';
+import { isOfModel } from '../folder/model-files.ts';
+import { sharedJob } from '../prepare/shared-job.ts';
+
+/**
+ * The files of a run that may be given to others: an allowlist. Summaries, reports, logs and the database are not on
+ * it, because they hold each site's scores.
+ */
+
+/** A file on disk, or a text that is generated. */
+export type ResultFile = { readonly name: string; readonly bytes: number } & (
+  | { readonly file: string }
+  | { readonly text: string }
+);
+
+/** @throws HelioError HELIO-1005 when the run has no result yet, HELIO-1006 when its model is not complete */
+export function resultFiles(folder: string): readonly ResultFile[] {
+  const job = keptJobOf(folder);
+  const onDisk = (name: string): ResultFile => {
+    const file = path.join(folder, name);
+    return { name, file, bytes: statSync(file).size };
+  };
+  if (isQuestion(job)) {
+    const names = ['answer.json', 'answer.csv'].filter((name) => existsSync(path.join(folder, name)));
+    if (names.length > 0) return names.map(onDisk);
+    throw new HelioError('HELIO-1005', `${job.name} has no answer yet.`, 'Wait until enough sites have answered.');
+  }
+  requireWeights(folder);
+  const partial = whyPartial(folder);
+  if (partial !== undefined)
+    throw new HelioError('HELIO-1006', partial, 'Each site has its complete model: `heliotrope join` printed where.');
+  const names = readdirSync(folder).filter((name) => isOfModel(name) || name === 'preparation.json');
+  const generated = (name: string, text: string): ResultFile => ({ name, text, bytes: Buffer.byteLength(text) });
+  // The model card has the mean validation loss, from which one of two sites could compute the other's.
+  const hasCard = !job.data.private && existsSync(path.join(folder, 'README.md'));
+  return [
+    ...names.toSorted().map(onDisk),
+    generated('run.yaml', writeRunFile(sharedJob(job))),
+    hasCard ? onDisk('README.md') : generated('README.md', readme(job)),
+  ];
+}
+
+/** The command that shows what a shared result is worth; undefined where no command of ours can use it. */
+export const usageOf = (job: Job, folder: string): string | undefined =>
+  isQuestion(job) || isExternal(job) ? undefined : `heliotrope eval ${folder} --data YOUR_DATA`;
+
+function readme(job: Job): string {
+  const usage = usageOf(job, '.');
+  const predicts = 'paths' in job.data ? '' : 'Predict new data: `heliotrope predict . --data NEW_DATA`\n\n';
+  const how =
+    usage === undefined
+      ? 'Load `model.safetensors` into the PyTorch module that was trained.'
+      : `${predicts}Evaluate it on your own data: \`${usage}\`\n\nExport it for other programs: \`heliotrope export . --format onnx\``;
+  return `# ${job.name}\n\nA model trained with Heliotrope. \`run.yaml\` has its training settings.\n\n${how}\n`;
+}

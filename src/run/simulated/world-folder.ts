@@ -1,0 +1,184 @@
+import { appendFileSync, existsSync, readdirSync } from 'node:fs';
+import path from 'node:path';
+import { writeRunFile } from '../../config/run-file.ts';
+import type { RunRecord } from '../../coordinator/events.ts';
+import { assumedFromGrid } from '../../coordinator/run-energy.ts';
+import type { Machine } from '../../coordinator/server/peer.ts';
+import { type EnergyInterval, intervalLine } from '../../energy/accounting/index.ts';
+import type { Job } from '../../protocol/run-file.ts';
+import type { LiveRecord, Summary } from '../../report/records.ts';
+import { SIMULATED_WORLD } from '../../report/simulation.ts';
+import type { HomeRecord } from '../../simulate/home-records.ts';
+import type { SimulatedSite } from '../../simulate/homes-file.ts';
+import type { WorldOutcome } from '../../simulate/world/description.ts';
+import type { Witness } from '../../simulate/world/observer.ts';
+import type { WorldGroup } from '../../simulate/world-file.ts';
+import { HelioError } from '../../util/errors.ts';
+import { makeFolder, writeWhole } from '../../util/files.ts';
+import { keepHomes } from '../folder/stored-homes.ts';
+import { energyOf } from '../views/with-homes.ts';
+
+/** Of lines that are not written yet. */
+const MOST_WAITING = 2 ** 22;
+/** An island's progress is written down this many times in all, roughly, however long the run is. Of few islands more often: between two looks the pages show them waiting. */
+const looksOf = (islands: number): number => Math.max(200, 20_000 / islands);
+
+interface Described {
+  readonly job: Job;
+  readonly parameters: number;
+  readonly tokensPerStep: number;
+  /** Its clock begins. */
+  readonly startMs: number;
+  readonly homes: readonly SimulatedSite[];
+  /** Islands without a home, by name. */
+  readonly others: ReadonlyMap<string, Pick<WorldGroup, 'location' | 'powerW' | 'gCO2ePerKWh'>>;
+}
+
+/** A simulated run as the folder of a run: the dashboard shows it like any other, on the clock of its world. */
+export class WorldFolder implements Witness {
+  readonly #folder: string;
+  readonly #world: Described;
+  readonly #waiting = new Map<string, string[]>();
+  #characters = 0;
+  /** When an island's progress was written down last. */
+  readonly #progressMs = new Map<string, number>();
+  #runStep = 0;
+
+  /** @throws HelioError HELIO-1005 where something is in the folder */
+  constructor(folder: string, world: Described) {
+    if (existsSync(folder) && readdirSync(folder).length > 0)
+      throw new HelioError('HELIO-1005', `The folder ${folder} is not empty.`, 'Name another, or delete it.');
+    this.#folder = folder;
+    this.#world = world;
+    const { job, startMs, homes, others } = world;
+    const machines = [...others].map(([name, { location }]): readonly [string, Machine] => [
+      name,
+      { host: 'process', device: 'simulated', threads: 1, place: location && { ...location, withinKm: 1 } },
+    ]);
+    makeFolder(folder);
+    writeWhole(path.join(folder, 'run.yaml'), writeRunFile(job));
+    writeWhole(
+      path.join(folder, 'costs.json'),
+      `${JSON.stringify({ startedAt: new Date(startMs).toISOString(), machines, simulation: SIMULATED_WORLD })}\n`,
+    );
+    if (homes.length > 0)
+      keepHomes(folder, { realStartMs: startMs, siteStartMs: startMs, speed: 1 }, { fromMs: startMs, homes });
+  }
+
+  recorded(record: RunRecord, atMs: number, bytes: Parameters<Witness['recorded']>[2]): void {
+    // Nothing is learned, so there is nothing to measure and to keep.
+    if (record.kind === 'evaluation' || record.kind === 'checkpoint') return;
+    if (record.kind === 'progress') {
+      const lastMs = this.#progressMs.get(record.island) ?? Number.NEGATIVE_INFINITY;
+      if (atMs - lastMs < atMs / looksOf(this.#world.job.islands)) return;
+      this.#progressMs.set(record.island, atMs);
+    }
+    if (record.kind === 'merge') this.#runStep = Math.max(this.#runStep, record.runStep);
+    const line: LiveRecord = { ...record, atS: atMs / 1_000, ...bytes };
+    this.#append('metrics.jsonl', `${JSON.stringify(line)}\n`);
+  }
+
+  lived(home: string, record: HomeRecord): void {
+    this.#append(path.join('islands', home, 'day.jsonl'), `${JSON.stringify(record)}\n`);
+  }
+
+  used(home: string, record: EnergyInterval): void {
+    this.#append(path.join('islands', home, 'energy.jsonl'), intervalLine(record));
+  }
+
+  #append(file: string, line: string): void {
+    const lines = this.#waiting.get(file) ?? [];
+    this.#waiting.set(file, lines);
+    lines.push(line);
+    this.#characters += line.length;
+    if (this.#characters > MOST_WAITING) this.#write();
+  }
+
+  #write(): void {
+    for (const [name, lines] of this.#waiting) {
+      const file = path.join(this.#folder, name);
+      makeFolder(path.dirname(file));
+      appendFileSync(file, lines.join(''));
+    }
+    this.#waiting.clear();
+    this.#characters = 0;
+  }
+
+  /** Writes what became of it. */
+  conclude(outcome: WorldOutcome): void {
+    this.#write();
+    const summary = summaryOf(path.basename(this.#folder), this.#world, outcome, this.#runStep);
+    writeWhole(path.join(this.#folder, 'summary.json'), `${JSON.stringify(summary, null, 2)}\n`);
+  }
+}
+
+function summaryOf(
+  name: string,
+  { job, parameters, tokensPerStep, startMs, others }: Described,
+  { status, reason, islands, merges, endedMs }: WorldOutcome,
+  steps: number,
+): Summary {
+  const islandDetails = islands.map((island): Summary['islandDetails'][number] => ({
+    island: island.name,
+    steps: island.steps,
+    tokens: Math.round(island.steps * tokensPerStep),
+    skippedSteps: 0,
+    joins: 1 + island.failures,
+    computeS: island.computedMs / 1_000,
+    waitS: island.steps === 0 ? 0 : (island.computedMs * (1 / island.computingShare - 1)) / 1_000,
+    exchangeS: 0,
+    evaluateS: 0,
+    cpuS: 0,
+    peakMemoryBytes: 0,
+    sentBytes: island.upBytes,
+    receivedBytes: island.downBytes,
+  }));
+  const sum = (of: (island: (typeof islandDetails)[number]) => number): number =>
+    islandDetails.reduce((total, island) => total + of(island), 0);
+  const [computeS, waitS] = [sum((island) => island.computeS), sum((island) => island.waitS)];
+  const energies = islands.map(({ name: island, energy, computedMs }) => {
+    if (energy !== null) return energy;
+    const { powerW = 0, gCO2ePerKWh = 0 } = others.get(island) ?? {};
+    const energyWh = (powerW * computedMs) / 3_600_000;
+    return assumedFromGrid(energyWh, (energyWh * gCO2ePerKWh) / 1_000);
+  });
+  const used = energyOf(energies, { job });
+  const unknown = { before: null, after: null };
+  return {
+    name,
+    status: status === 'stalled' ? 'failed' : status,
+    reason,
+    startedAt: new Date(startMs).toISOString(),
+    simulated: { endedAt: new Date(startMs + endedMs).toISOString() },
+    simulation: SIMULATED_WORLD,
+    islands: islands.length,
+    parameters,
+    trainedParameters: parameters,
+    vocabularySize: null,
+    steps,
+    merges,
+    tokens: sum(({ tokens }) => tokens),
+    wallS: endedMs / 1_000,
+    validationLoss: unknown,
+    trainingLoss: null,
+    perplexity: null,
+    accuracy: null,
+    skippedSteps: 0,
+    bytesPerIsland: Math.round(sum(({ sentBytes, receivedBytes }) => sentBytes + receivedBytes) / islands.length),
+    bytesPerIslandDataParallel: Math.round(2 * 4 * parameters * steps),
+    bytesMethod: 'simulated; data-parallel: every float32 gradient up and every sum down at each step',
+    computeS,
+    waitS,
+    exchangeS: 0,
+    evaluateS: 0,
+    computeShare: computeS / Math.max(1e-9, computeS + waitS),
+    ...(used.totalWh === 0 ? {} : { energy: used }),
+    energyWh: used.totalWh,
+    energyMethod: others.size === 0 ? 'simulated homes' : 'simulated: time in steps × powerW, or the books of a home',
+    energyQuality: others.size === 0 ? 'modelled' : 'assumed',
+    gCO2e: used.attributionalG,
+    carbonMethod: 'each watt-hour by its source, as the world describes it',
+    samples: null,
+    islandDetails,
+  };
+}

@@ -1,0 +1,31 @@
+import { LocalTrainer } from '../../island/local-trainer.ts';
+import { NodeTrainerMachine } from '../../island/node/trainer-machine.ts';
+import type { Assignment } from '../../island/trainer-interface.ts';
+import { answerCalls } from '../../util/remote-calls.ts';
+import { callerPort } from '../../util/threads.ts';
+import { type Claimed, type Judgement, judge, shake, toleranceOf, unstableTolerance } from './judge.ts';
+
+/** The thread of `RoundRepeater`: an island's own trainer, so that the same code leads to the same numbers. */
+const trainer = new LocalTrainer(new NodeTrainerMachine());
+
+const calls = {
+  async repeat(
+    assignment: Assignment,
+    global: Float32Array,
+    claimed: Claimed,
+    moments: Uint8Array,
+  ): Promise<Judgement> {
+    await trainer.release();
+    await trainer.prepare(assignment, [global]);
+    const layout = assignment.fragments[0]!;
+    const found = await trainer.repeat(global, moments, claimed.steps);
+    const tolerance = toleranceOf(claimed.device);
+    const first = judge(claimed, layout, global, found, tolerance);
+    if (first.verdict === 'stands') return first;
+    // Before anybody is accused.
+    const shaken = await trainer.repeat(shake(global), moments, claimed.steps);
+    const unstable = unstableTolerance(global, found.own, shaken.own);
+    return judge(claimed, layout, global, found, Math.max(tolerance, unstable));
+  },
+};
+answerCalls(callerPort(), calls, () => []);

@@ -1,0 +1,334 @@
+import { existsSync, statSync } from 'node:fs';
+import path from 'node:path';
+import { keptJobOf } from '../../config/run-file.ts';
+import { totalProgress } from '../../coordinator/membership.ts';
+import { islandShare, type RunEnergy, runEnergy } from '../../coordinator/run-energy.ts';
+import { meanLoss } from '../../coordinator/run-totals.ts';
+import type { Machine } from '../../coordinator/server/peer.ts';
+import type { SiteQuality } from '../../coordinator/site-quality.ts';
+import { RUN_IS_OVER } from '../../coordinator/standing.ts';
+import { readStore, type StoredHistory } from '../../coordinator/store/read-only.ts';
+import { isExternal } from '../../protocol/external.ts';
+import { NO_PROGRESS } from '../../protocol/messages.ts';
+import type { Job } from '../../protocol/run-file.ts';
+import { type Standing, standing } from '../../protocol/standing.ts';
+import type { Checkpoint, IslandView, Site } from '../../report/api-schema.ts';
+import { HelioError } from '../../util/errors.ts';
+import { hasModel } from '../checkpoints/trained-model.ts';
+import { resumeCommand } from '../folder/resume-command.ts';
+import { readJson } from '../folder/run-folder.ts';
+import { isHosted } from '../folder/run-lock.ts';
+import { type EndedSummary, readSummary } from '../folder/summary-file.ts';
+import { checkpointsIn } from './checkpoints.ts';
+import { homeOf } from './home.ts';
+import { machineOf } from './machine-of.ts';
+import { type Replayed, type ReplayedIsland, replay } from './replay-log.ts';
+import type { IslandHome, RunNow, RunSource } from './run-source.ts';
+
+/** What hosting it has cost, as far as it is needed here. */
+interface Costs {
+  readonly startedAt?: string;
+  readonly cpuS?: number;
+  readonly machines?: readonly (readonly [string, Machine])[];
+  readonly traffic?: readonly (readonly [string, { readonly sentBytes: number; readonly receivedBytes: number }])[];
+}
+
+/**
+ * A run that nobody hosts here, read from its folder. Nothing in it is changed.
+ *
+ * @param hosted whether it goes on in another process
+ */
+export async function openEndedRun(
+  folder: string,
+  hosted = isHosted(folder),
+): Promise<RunSource & { close(): Promise<void> }> {
+  const run = path.basename(folder);
+  const job = keptJobOf(folder);
+  // One that goes on elsewhere has the summary of when it was stopped.
+  const summary = hosted ? undefined : readSummary(folder);
+  const costs = readJson<Costs>(path.join(folder, 'costs.json')) ?? {};
+  const startedAt = summary?.startedAt ?? costs.startedAt;
+  const startedAtS = startedAt === undefined ? changedAtS(path.join(folder, 'run.yaml')) : Date.parse(startedAt) / 1000;
+  const stored = await withTotals(readStore(path.join(folder, 'run.sqlite')));
+  const replayed =
+    stored !== undefined && summary !== undefined
+      ? undefined
+      : await replay({
+          folder,
+          job,
+          startedAtS,
+          coordinatorCpuS: costs.cpuS ?? 0,
+          isLocal: (summary?.energy?.parts.networkWh ?? 0) === 0,
+        });
+  const history = stored ?? replayed!.history;
+  const machines = new Map(costs.machines ?? []);
+  const islands =
+    summary === undefined
+      ? islandsOf(replayed!, job, machines, costs, hosted)
+      : summary.islandDetails.map((each) => islandOf(each, summary, machines));
+  const sites = sitesOf(
+    summary?.islandDetails ?? [...replayed!.islands].map(([island, { measured }]) => ({ island, measured })),
+  );
+  const now: RunNow =
+    summary === undefined
+      ? unfinished(folder, replayed!, islands, job, startedAtS, hosted)
+      : concluded(folder, summary, startedAtS, endedAtS(folder, summary), useOf(folder, job, summary));
+  const refuse = (): never => {
+    throw new HelioError(
+      'HELIO-1006',
+      `Nobody hosts ${run} here: this page only shows it.`,
+      `To go on with it: \`${resumeCommand(folder)}\`.`,
+    );
+  };
+  return {
+    run,
+    folder,
+    job,
+    parameters: summary?.parameters ?? 0,
+    now: () => now,
+    islands: () => islands,
+    sites: () => sites,
+    home: async (island): Promise<IslandHome | undefined> => homeOf(folder, island),
+    history,
+    checkpoints: () => checkpointsOf({ folder, job, summary, now, history }),
+    model: async (checkpoint) => {
+      if (checkpoint !== FINAL || !hasModel(folder))
+        throw new HelioError('HELIO-1005', `${run} has no checkpoint ${checkpoint}.`, 'Ask for the list of them.');
+      return { folder, release: () => {} };
+    },
+    possible: () => [],
+    act: async () => refuse(),
+    invite: async () => refuse(),
+    close: async () => {
+      await stored?.close();
+      await replayed?.history.close();
+    },
+  };
+}
+
+const changedAtS = (file: string): number => statSync(file).mtimeMs / 1000;
+
+const endedAtS = (folder: string, { simulated }: EndedSummary): number =>
+  simulated === undefined ? changedAtS(path.join(folder, 'summary.json')) : Date.parse(simulated.endedAt) / 1000;
+
+/** Coordinators of earlier versions kept no series of the run as a whole. */
+async function withTotals(stored: StoredHistory | undefined): Promise<StoredHistory | undefined> {
+  if (stored === undefined) return undefined;
+  const query = { names: ['wallS'], islands: [''], fromS: 0, toS: Number.MAX_SAFE_INTEGER, resolutionS: 600 } as const;
+  try {
+    if ((await stored.series(query)).length > 0) return stored;
+  } catch {
+    // Damaged, or of another version: the records beside it tell the same.
+  }
+  await stored.close();
+  return undefined;
+}
+
+/** What a run that is over has trained. */
+const FINAL = 'final';
+
+async function checkpointsOf({
+  folder,
+  job,
+  summary,
+  now,
+  history,
+}: Pick<RunSource, 'folder' | 'job' | 'history'> & {
+  readonly summary: EndedSummary | undefined;
+  readonly now: RunNow;
+}): Promise<readonly Checkpoint[]> {
+  const earlier = await checkpointsIn(history, () => []);
+  if (!hasModel(folder)) return earlier;
+  const isLanguage = existsSync(path.join(folder, 'tokenizer.json')) && !isExternal(job);
+  const { prompt = '' } = job.sample;
+  const text = summary?.samples?.after.slice(prompt.length);
+  const last = earlier.find(({ runStep }) => runStep === now.runStep);
+  return [
+    {
+      id: FINAL,
+      atS: now.endedAtS,
+      runStep: now.runStep,
+      validationLoss: now.validationLoss,
+      formats: isLanguage ? ['hf', 'gguf'] : ['hf'],
+      sample: text === undefined ? (last?.sample ?? null) : { prompt, text },
+    },
+    // The last one holds the same model.
+    ...earlier.filter((checkpoint) => checkpoint !== last),
+  ];
+}
+
+/** The command that shows what the model can do; null after a simulation, which has none. */
+function useOf(folder: string, job: Job, { simulated }: EndedSummary): string | null {
+  if (simulated !== undefined) return null;
+  const writes = existsSync(path.join(folder, 'tokenizer.json'));
+  return `heliotrope ${isExternal(job) ? 'export' : writes ? 'sample' : 'eval'} ${path.basename(folder)}`;
+}
+
+function concluded(
+  folder: string,
+  summary: EndedSummary,
+  startedAtS: number,
+  endedAtS: number,
+  use: string | null,
+): RunNow {
+  const { status, reason, islands } = summary;
+  return {
+    state: status,
+    standing: {
+      state: status,
+      reason: 'run-is-over',
+      next: { what: status === 'interrupted' ? 'It can go on where it was stopped.' : reason, atS: null },
+      fix: status === 'finished' ? use : resumeCommand(folder),
+    },
+    startedAtS,
+    endedAtS,
+    runStep: summary.steps,
+    islands: { training: 0, away: 0, joining: 0, gone: islands },
+    validationLoss: summary.validationLoss.after,
+    trainingLoss: summary.trainingLoss ?? null,
+    accuracy: summary.accuracy?.after ?? null,
+    tokens: summary.tokens,
+    tokensPerS: null,
+    wallS: summary.wallS,
+    merges: summary.merges,
+    nextMergeStep: null,
+    endsAtS: null,
+    bytes: {
+      sentPerIsland: summary.bytesPerIsland,
+      dataParallelPerIsland: summary.bytesPerIslandDataParallel,
+    },
+    energy: summary.energy ?? null,
+    joinRequests: [],
+    invitation: null,
+    onlyHere: null,
+  };
+}
+
+const sitesOf = (
+  islands: readonly { readonly island: string; readonly measured?: SiteQuality | undefined }[],
+): readonly Site[] =>
+  islands.flatMap(({ island, measured }) => (measured === undefined ? [] : [{ island, ...measured }]));
+
+function islandOf(
+  { island, steps, tokens, computeS, exchangeS, waitS, evaluateS, ...rest }: EndedSummary['islandDetails'][number],
+  { tokens: all }: EndedSummary,
+  machines: ReadonlyMap<string, Machine>,
+): IslandView {
+  return {
+    island,
+    status: 'gone',
+    standing: RUN_IS_OVER,
+    ...machineOf(machines.get(island)),
+    step: steps,
+    tokens,
+    tokensPerS: null,
+    share: all === 0 ? 0 : tokens / all,
+    sentBytes: rest.sentBytes,
+    receivedBytes: rest.receivedBytes,
+    timeS: { compute: computeS, exchange: exchangeS, wait: waitS, evaluate: evaluateS },
+    energy: rest.energy ?? islandShare({ progress: { ...NO_PROGRESS, cpuS: rest.cpuS }, past: null }, NO_FACTORS),
+  };
+}
+
+/** Summaries of earlier versions have no energy of each island. */
+const NO_FACTORS = { wattsPerCore: 0, intensityGPerKWh: 0 };
+
+/** Islands of a run without a summary, as its records have them. @param hosted another process has it, and its islands are where they said last */
+function islandsOf(
+  { islands }: Replayed,
+  job: Job,
+  machines: ReadonlyMap<string, Machine>,
+  { traffic = [] }: Costs,
+  hosted: boolean,
+): readonly IslandView[] {
+  const bytes = new Map(traffic);
+  const tokensOf = (island: ReplayedIsland): number => totalProgress(island)?.tokens ?? 0;
+  const all = [...islands.values()].reduce((sum, island) => sum + tokensOf(island), 0);
+  return [...islands].map(([name, island]) => {
+    const total = totalProgress(island) ?? NO_PROGRESS;
+    return {
+      island: name,
+      ...(hosted
+        ? {
+            status: island.status,
+            standing: { state: island.status, reason: 'hosted-elsewhere', next: null, fix: null },
+          }
+        : {
+            status: 'gone' as const,
+            standing: standing('gone', 'coordinator-restarted', 'It continues when the run does.'),
+          }),
+      ...machineOf(machines.get(name)),
+      step: total.step,
+      tokens: total.tokens,
+      tokensPerS: null,
+      share: all === 0 ? 0 : total.tokens / all,
+      // Sent and received are the island's here, and the coordinator's there.
+      sentBytes: bytes.get(name)?.receivedBytes ?? island.sentBytes,
+      receivedBytes: bytes.get(name)?.sentBytes ?? island.receivedBytes,
+      timeS: {
+        compute: total.computeS,
+        exchange: total.exchangeS,
+        wait: total.waitS,
+        evaluate: total.evaluateS,
+      },
+      energy: islandShare(island, job.energy),
+    };
+  });
+}
+
+function unfinished(
+  folder: string,
+  replayed: Replayed,
+  islands: readonly IslandView[],
+  job: Job,
+  startedAtS: number,
+  hosted: boolean,
+): RunNow {
+  const energy: RunEnergy = runEnergy(
+    { islands: replayed.islands.values(), coordinatorCpuS: 0, networkBytes: 0 },
+    job.energy,
+  );
+  const phase = replayed.phase?.phase ?? 'gathering';
+  const told: Standing = hosted
+    ? {
+        state: phase,
+        reason: 'hosted-elsewhere',
+        next: { what: 'Another process hosts it: its own page shows it as it goes.', atS: null },
+        fix: `heliotrope status ${path.basename(folder)}`,
+      }
+    : {
+        state: 'suspended',
+        reason: 'host-ended',
+        next: { what: 'It goes on where it was as soon as somebody resumes it.', atS: null },
+        fix: resumeCommand(folder),
+      };
+  const sent = islands.reduce((sum, island) => sum + island.sentBytes + island.receivedBytes, 0);
+  return {
+    state: hosted ? phase : 'suspended',
+    standing: told,
+    startedAtS,
+    endedAtS: hosted ? null : startedAtS + replayed.wallS,
+    runStep: replayed.runStep,
+    islands: countsOf(islands),
+    validationLoss: replayed.validation?.loss ?? null,
+    trainingLoss: meanLoss([...replayed.islands.values()]),
+    accuracy: replayed.validation?.accuracy ?? null,
+    tokens: islands.reduce((sum, { tokens }) => sum + tokens, 0),
+    tokensPerS: null,
+    wallS: replayed.wallS,
+    merges: replayed.merges,
+    nextMergeStep: null,
+    endsAtS: null,
+    bytes: { sentPerIsland: sent / Math.max(1, islands.length), dataParallelPerIsland: 0 },
+    energy,
+    joinRequests: [],
+    invitation: null,
+    onlyHere: null,
+  };
+}
+
+function countsOf(islands: readonly IslandView[]): RunNow['islands'] {
+  const counts = { training: 0, away: 0, joining: 0, gone: 0 };
+  for (const { status } of islands) counts[status]++;
+  return counts;
+}

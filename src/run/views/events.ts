@@ -1,0 +1,130 @@
+import type { RunRecord } from '../../coordinator/events.ts';
+import { type KeptRecord, RECORD_KINDS, type RecordKind } from '../../coordinator/store/series.ts';
+import type { Standing } from '../../protocol/standing.ts';
+import type { Events, EventView, Run } from '../../report/api-schema.ts';
+import { describeRecord } from '../../report/describe-record.ts';
+import type { RunSource } from './run-source.ts';
+
+/** What happened, as sentences, with what helps. */
+
+export interface EventsQuery {
+  readonly search?: string | undefined;
+  readonly island?: string | undefined;
+  readonly kind?: string | undefined;
+  readonly before?: number | undefined;
+  readonly most: number;
+}
+
+/** Records that are read at a time, and how often: a search for what never happened ends, and can be gone on with. */
+const READ = 1_000;
+const MOST_READS = 20;
+/** Of one moment, in which thousands may lose their connection, no more are told. */
+const MOST_EVENTS = 1_000;
+
+const isKind = (kind: string): kind is RecordKind => (RECORD_KINDS as readonly string[]).includes(kind);
+
+export async function eventsOf(
+  source: RunSource,
+  { search = '', island, kind, before = Number.MAX_SAFE_INTEGER, most }: EventsQuery,
+): Promise<Readonly<Events>> {
+  const kinds = kind === undefined ? RECORD_KINDS : isKind(kind) ? [kind] : [];
+  const wanted = search.toLowerCase();
+  const isFiltered = wanted !== '' || island !== undefined;
+  const { state, standing } = source.now();
+  const now = { run: source.run, state, fix: standing.fix };
+  const events: EventView[] = [];
+  let untilS = before;
+  let toS: number | null = null;
+  for (let reads = 0; reads < MOST_READS; reads++) {
+    const records = await readBefore(source, kinds, untilS, isFiltered ? READ : Math.min(READ, 2 * most + 10));
+    toS ??= records.at(-1)?.atS ?? null;
+    for (const record of records.toReversed()) {
+      const event = eventOf(record, now);
+      if (event === undefined || !concerns(record.record, event, island)) continue;
+      if (wanted !== '' && !`${event.island ?? ''} ${event.kind} ${event.sentence}`.toLowerCase().includes(wanted))
+        continue;
+      // What happened in the same moment is not torn apart: whoever asks on names that moment.
+      const last = events.at(-1)?.atS;
+      if ((events.length >= most && event.atS !== last) || events.length >= MOST_EVENTS)
+        return { fromS: last!, toS, events };
+      events.push(event);
+    }
+    if (records.length === 0) return { fromS: null, toS, events };
+    untilS = records[0]!.atS;
+  }
+  return { fromS: untilS, toS, events };
+}
+
+/** The newest before that moment, the oldest first. Of the oldest moment all or none, where there are others. */
+async function readBefore(
+  { history }: RunSource,
+  kinds: readonly RecordKind[],
+  toS: number,
+  most: number,
+): Promise<readonly KeptRecord[]> {
+  const records = await history.records({ kinds, toS, most });
+  const whole = records.filter(({ atS }) => atS !== records[0]!.atS);
+  return records.length < most || whole.length === 0 ? records : whole;
+}
+
+function concerns(record: RunRecord, { island }: EventView, asked: string | undefined): boolean {
+  if (asked === undefined || island === asked) return true;
+  if (record.kind === 'merge')
+    return record.missing.includes(asked) || record.contributions.some((each) => each.island === asked);
+  return record.kind === 'checkpoint' && record.missing.includes(asked);
+}
+
+type RunAtPresent = Pick<Run, 'run' | 'state'> & Pick<Standing, 'fix'>;
+
+/** Undefined for what only the charts need. */
+function eventOf({ atS, record }: KeptRecord, now: RunAtPresent): EventView | undefined {
+  const sentence = describeRecord({ ...record, atS });
+  if (sentence === undefined) return undefined;
+  const island = 'island' in record ? record.island : null;
+  return { atS, kind: record.kind, island, sentence, ...weightOf(record, now) };
+}
+
+/** How much it matters to whoever hosts the run, and what he can do about it. */
+function weightOf(record: RunRecord, { run, state, fix }: RunAtPresent): Pick<EventView, 'level' | 'fix'> {
+  const of = (level: EventView['level'], fix: string | null = null) => ({ level, fix });
+  switch (record.kind) {
+    case 'phase': {
+      const { phase } = record;
+      // What has passed needs no help any more.
+      const isSo = state === phase;
+      if (phase === 'failed') return of('problem', isSo ? fix : null);
+      if (phase === 'interrupted') return of('attention', isSo ? fix : null);
+      if (phase === 'paused') return of(isSo ? 'attention' : 'info', isSo ? fix : null);
+      return of(phase === 'finished' || phase === 'training' ? 'good' : 'info');
+    }
+    case 'island':
+      return of(record.status === 'training' ? 'good' : record.status === 'gone' ? 'attention' : 'info');
+    case 'merge':
+      return of(record.missing.length > record.contributions.length ? 'attention' : 'info');
+    case 'evaluation':
+    case 'sample':
+    case 'reach':
+    case 'link':
+    case 'relay-link':
+    case 'downlink':
+      return of('info');
+    case 'evaluation-given-up':
+      return of('attention');
+    case 'checkpoint':
+      return of(record.missing.length > 0 ? 'attention' : 'good');
+    case 'offence':
+      return of('problem', record.banned ? null : `heliotrope status ${run}`);
+    case 'energy-refused':
+      return of('attention', 'heliotrope doctor');
+    case 'doubted':
+    case 'left-out':
+    case 'took-records':
+      return of('attention');
+    case 'plan':
+      return of(record.rule === null ? 'info' : 'attention');
+    case 'agreement':
+    case 'energy':
+    case 'progress':
+      return of('info');
+  }
+}

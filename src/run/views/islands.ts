@@ -1,0 +1,24 @@
+import type { Places } from '../../report/api-schema.ts';
+import { siteClockOf } from '../folder/stored-homes.ts';
+import { type IslandsQuery, type Listed, listed } from './listed.ts';
+import type { RunSource } from './run-source.ts';
+
+/** A page of the list of islands. */
+export const islandsOf = (source: RunSource, query: IslandsQuery): Listed => listed(source.islands(), query);
+
+/** For the map: those whose owners say where they are. */
+export function placesOf(source: RunSource): Places {
+  const atS = siteClockOf(source)(source.now().endedAtS ?? Date.now() / 1000);
+  const places: Places = { atS, island: [], status: [], latitudeDeg: [], longitudeDeg: [], elsewhere: 0 };
+  for (const { island, status, place } of source.islands()) {
+    if (place === null) {
+      places.elsewhere++;
+      continue;
+    }
+    places.island.push(island);
+    places.status.push(status);
+    places.latitudeDeg.push(place.latitudeDeg);
+    places.longitudeDeg.push(place.longitudeDeg);
+  }
+  return places;
+}

@@ -1,0 +1,133 @@
+import { nameOfModel } from '../../config/hub/model.ts';
+import { stepText } from '../../protocol/endless.ts';
+import { isExternal } from '../../protocol/external.ts';
+import { unitOf } from '../../protocol/job.ts';
+import { isQuestion } from '../../protocol/question.ts';
+import type { Run, RunLine } from '../../report/api-schema.ts';
+import { questionSentence } from '../../report/question-text.ts';
+import { duration, integer, roughly, watthours } from '../../util/format.ts';
+import { simulationOf } from '../folder/folder-simulation.ts';
+import { lastKnown } from './memoize.ts';
+import type { RunSource } from './run-source.ts';
+
+/** A run at a glance: what it does, whether that is good, and what comes next. */
+
+const SPARKS = 40;
+
+/** Its line in the list of runs. */
+export async function lineOf(source: RunSource): Promise<RunLine> {
+  const now = source.now();
+  const { state, standing, startedAtS, endedAtS, runStep, islands, tokens, tokensPerS, energy } = now;
+  const losses = await lastKnown(source, 'losses', 5_000, [], () => newestLosses(source));
+  return {
+    run: source.run,
+    state,
+    standing,
+    startedAtS,
+    endedAtS,
+    runStep,
+    steps: source.job.stop.steps,
+    unit: unitOf(source.job),
+    islands,
+    validationLoss: now.validationLoss,
+    trainingLoss: now.trainingLoss,
+    tokens,
+    tokensPerS,
+    energyWh: energy?.totalWh ?? null,
+    gCO2e: energy?.attributionalG ?? null,
+    losses: [...losses],
+    simulation: simulationOf(source) ?? null,
+  };
+}
+
+async function newestLosses({ history }: RunSource): Promise<readonly number[]> {
+  const evaluations = await history.records({ kinds: ['evaluation'], most: SPARKS });
+  return evaluations.flatMap(({ record }) => (record.kind === 'evaluation' ? [record.loss] : []));
+}
+
+/** @param may what whoever asks may do at all */
+export async function runOf(source: RunSource, may: (action: Run['may'][number]) => boolean): Promise<Run> {
+  const line = await lineOf(source);
+  const { job } = source;
+  const now = source.now();
+  const { energy, joinRequests, invitation } = now;
+  const hasPerplexity = line.unit === 'tokens' && !isExternal(job);
+  return {
+    ...now,
+    ...line,
+    sentence: sentenceOf(source, line, now.endsAtS),
+    hasPerplexity,
+    parameters: source.parameters,
+    model: modelOf(job),
+    strategy: job.outer.strategy,
+    perplexity: hasPerplexity && line.validationLoss !== null ? Math.exp(line.validationLoss) : null,
+    alwaysOnG: energy === null || energy.withBooks === 0 ? null : (energy.totalWh / 1000) * job.energy.intensityGPerKWh,
+    joinRequests: may('admit') ? joinRequests : [],
+    invitation: may('invite') ? invitation : null,
+    may: source.possible().filter(may),
+  };
+}
+
+function modelOf({ model }: RunSource['job']): string {
+  const name = model.architecture === 'external' ? 'PyTorch' : model.architecture;
+  if (model.personal !== undefined) return `${name}, the last layer each island's own`;
+  const from = model.base ?? model.weights;
+  return from === undefined ? name : `${name}, from ${nameOfModel(from)}`;
+}
+
+/** By the newest two against the two before: a single one that is a little worse says nothing. */
+export function isFalling(losses: readonly number[]): boolean {
+  const many = Math.min(2, Math.floor(losses.length / 2));
+  const sum = (some: readonly number[]): number => some.reduce((all, loss) => all + loss, 0);
+  return sum(losses.slice(-many)) < sum(losses.slice(-2 * many, -many));
+}
+
+function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null): string {
+  const { job } = source;
+  const { state, runStep, steps, islands, losses, validationLoss, trainingLoss, standing } = line;
+  const at = stepText(runStep, steps);
+  const measured = validationLoss ?? trainingLoss;
+  const kind = validationLoss === null ? 'training' : 'validation';
+  const loss = measured === null ? '' : `, ${kind} loss ${measured.toFixed(3)}`;
+  const reason = standing.next?.what ?? '';
+  if (isQuestion(job)) return questionSentence(state, islands.training + islands.joining, job.islands, reason);
+  switch (state) {
+    case 'preparing':
+      return reason;
+    case 'gathering':
+      return `It waits for islands: ${islands.training + islands.joining} of ${job.islands} are there.`;
+    case 'measuring':
+      return `The model is measured on held-out data at ${at}.`;
+    case 'training': {
+      const { training } = islands;
+      const who =
+        training === 0 ? 'It is training' : training === 1 ? '1 island trains' : `${integer(training)} islands train`;
+      const left = endsAtS === null ? '' : ` About ${roughly(endsAtS - Date.now() / 1000)} left.`;
+      const newest = losses.at(-1);
+      if (newest === undefined) return `${who}${loss}.${left}`;
+      const trend = losses.length === 1 ? '' : isFalling(losses) ? ' and falling' : ', and no longer falling';
+      return `${who}: the loss is ${newest.toFixed(3)}${trend}.${left}`;
+    }
+    case 'paused':
+      return `Nobody trains it now, at ${at}${loss}. ${reason}`.trim();
+    case 'concluding':
+      return `It has ended at ${at}, and its model is being measured and saved.`;
+    case 'suspended':
+      return `It ${standing.reason === 'paused-by-operator' ? 'is paused' : 'rests'} at ${at}${loss}. ${reason}`.trim();
+    case 'finished':
+      return finishedSentence(line, loss.replace(/^, (validation )?/, ': '), duration(source.now().wallS));
+    case 'interrupted':
+      return `It was stopped at ${at}${loss}.`;
+    case 'failed':
+      return `It failed at ${at}${loss}: ${reason}.`;
+  }
+}
+
+function finishedSentence({ standing, energyWh, simulation }: RunLine, loss: string, time: string): string {
+  const energy = energyWh === null ? null : watthours(energyWh);
+  if (simulation?.kind === 'world')
+    return `The simulated run is over, after ${time}${energy === null ? '' : ` and ${energy}`}.`;
+  const result = `${standing.fix === null ? 'It is over' : 'The model is trained'}${loss}, after ${time}`;
+  if (energy === null) return `${result}.`;
+  return simulation == null ? `${result} and ${energy}.` : `${result}. Its simulated homes used ${energy}.`;
+}

@@ -1,0 +1,123 @@
+import { readHomeIntervals } from '../../config/homes.ts';
+import { type RunEnergy, withHost } from '../../coordinator/run-energy.ts';
+import type { SeriesPoint } from '../../coordinator/store/series.ts';
+import { type EnergyInterval, NO_TOTALS, sumOfTotals, totalsOfRecord } from '../../energy/accounting/index.ts';
+import type { EnergyTotals } from '../../protocol/energy.ts';
+import type { IslandView } from '../../report/api-schema.ts';
+import { siteMs } from '../../simulate/site-clock.ts';
+import { type KeptHomes, readKeptHomes } from '../folder/stored-homes.ts';
+import { cumulative, ENERGY_SERIES } from './cumulative.ts';
+import type { RunSource } from './run-source.ts';
+
+/** Books of homes that still train are read anew this often. */
+const FRESH_MS = 5_000;
+const known = new WeakMap<RunSource, RunSource>();
+
+/**
+ * A run whose islands live in simulated homes: what they used is what their homes' books say, on their clock, and not what this machine needed to simulate it. Any
+ * other run is as it was.
+ */
+export function withHomes<Source extends RunSource>(source: Source): Source {
+  const before = known.get(source);
+  if (before !== undefined) return before as Source;
+  const kept = readKeptHomes(source.folder);
+  if (kept === undefined) return source;
+  const own = ownPart(source, kept);
+  const whole = new Proxy(source, {
+    get(target, name) {
+      if (Object.hasOwn(own, name)) return own[name as keyof typeof own];
+      const value = Reflect.get(target, name, target);
+      return typeof value === 'function' ? value.bind(target) : value;
+    },
+  });
+  known.set(source, whole);
+  return whole;
+}
+
+function ownPart(source: RunSource, { homes, clock }: KeptHomes) {
+  const places = new Map(homes.map((home) => [home.name, home]));
+  let read: { readonly atMs: number; readonly books: Books } | undefined;
+  const books = (): Books => {
+    const nowMs = performance.now();
+    const isFresh = read !== undefined && (source.now().endedAtS !== null || nowMs - read.atMs < FRESH_MS);
+    if (!isFresh) read = { atMs: nowMs, books: readBooks(source, homes) };
+    return read!.books;
+  };
+
+  function viewOf(island: IslandView): IslandView {
+    const [home, own] = [places.get(island.island), books().totals.get(island.island)];
+    if (home === undefined || own === undefined) return island;
+    const { parts: _, islands: __, withBooks: ___, withEmbodied: ____, ...share } = energyOf([own], source);
+    const place = { latitudeDeg: home.latitudeDeg, longitudeDeg: home.longitudeDeg, withinKm: 1 };
+    return { ...island, place, energy: { ...share, coveredS: own.coveredS, refused: null } };
+  }
+
+  const series: RunSource['history']['series'] = async (query) => {
+    const asked = ENERGY_SERIES.filter((name) => query.names.includes(name));
+    if (asked.length === 0 || query.islands?.includes('') !== true) return source.history.series(query);
+    const others = query.names.filter((name) => !(asked as readonly string[]).includes(name));
+    const found = await source.history.series({ ...query, names: [...new Set([...others, 'wallS'])] });
+    const rows = found.filter(({ name, island }) => name === 'wallS' && island === '');
+    const momentsMs = rows.map(({ atS }) => siteMs(clock, (atS + query.resolutionS) * 1000));
+    const sums = books().intervals.map((each) => cumulative(each, momentsMs));
+    const own = rows.flatMap(({ atS }, i) =>
+      asked.map((name) => pointOf(name, atS, total(sums.map((each) => each[i]![name])))),
+    );
+    return [...found.filter(({ name }) => others.includes(name)), ...own];
+  };
+
+  return {
+    now: () => ({ ...source.now(), energy: books().energy }),
+    islands: () => source.islands().map(viewOf),
+    home: async (island: string) => {
+      const home = await source.home(island);
+      const timeZone = places.get(island)?.timeZone;
+      return home === undefined || timeZone === undefined ? home : { ...home, timeZone };
+    },
+    history: { records: (query) => source.history.records(query), series } satisfies RunSource['history'],
+  };
+}
+
+interface Books {
+  readonly intervals: readonly (readonly EnergyInterval[])[];
+  readonly totals: ReadonlyMap<string, EnergyTotals>;
+  readonly energy: RunEnergy;
+}
+
+function readBooks(source: RunSource, homes: KeptHomes['homes']): Books {
+  const intervals = homes.map(({ name }) => readHomeIntervals(source.folder, name));
+  const totals = intervals.map((each) => each.map((one) => totalsOfRecord(one)).reduce(sumOfTotals, NO_TOTALS));
+  return {
+    intervals,
+    totals: new Map(homes.map(({ name }, i) => [name, totals[i]!])),
+    energy: energyOf(totals, source),
+  };
+}
+
+/** Of simulated islands alone: their coordinator and their network take nothing. */
+export const energyOf = (homes: readonly EnergyTotals[], { job }: Pick<RunSource, 'job'>): RunEnergy =>
+  withHost(
+    {
+      books: homes.reduce(sumOfTotals, NO_TOTALS),
+      outsideCpuS: 0,
+      storedDebtWh: total(homes.map(({ counterfactual }) => counterfactual.storedDebtWh)),
+      islands: homes.length,
+      withBooks: homes.length,
+      withEmbodied: 0,
+    },
+    { coordinatorCpuS: 0, networkBytes: 0 },
+    job.energy,
+  );
+
+const total = (values: readonly number[]): number => values.reduce((sum, value) => sum + value, 0);
+
+const pointOf = (name: string, atS: number, value: number): SeriesPoint => ({
+  name,
+  island: '',
+  atS,
+  count: 1,
+  min: value,
+  max: value,
+  sum: value,
+  last: value,
+});

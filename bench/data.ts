@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { trainBpe } from '../src/data/bpe-training.ts';
-import { openDocuments } from '../src/data/corpus.ts';
-import { tokenize } from '../src/data/tokenized-text.ts';
+import { openDocuments } from '../src/data/text/corpus.ts';
+import { tokenize } from '../src/data/text/tokenized-text.ts';
 import { loadTokenizer } from '../src/data/tokenizer.ts';
 import { type Figure, median, publish } from './figures.ts';
 import { tableFigures } from './table-reading.ts';

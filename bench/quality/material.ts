@@ -1,9 +1,9 @@
 import path from 'node:path';
 import { type Batch, type BatchSource, batchesOf, evaluationBatches } from '../../src/data/batches.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
-import { openCorpus } from '../../src/data/corpus.ts';
+import { openCorpus } from '../../src/data/text/corpus.ts';
+import { tokenize } from '../../src/data/text/tokenized-text.ts';
 import { streamOf, type TokenStream } from '../../src/data/token-stream.ts';
-import { tokenize } from '../../src/data/tokenized-text.ts';
 import { loadTokenizer } from '../../src/data/tokenizer.ts';
 import { llamaHiddenWidth } from '../../src/ml/models/llama.ts';
 import type { LanguageConfig } from '../../src/ml/models/model.ts';

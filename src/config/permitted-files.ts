@@ -1,6 +1,6 @@
 import { realpathSync } from 'node:fs';
 import path from 'node:path';
-import { filesOf, GLOB } from '../data/corpus-files.ts';
+import { filesOf, GLOB } from '../data/text/corpus-files.ts';
 import { HelioError } from '../util/errors.ts';
 
 /**

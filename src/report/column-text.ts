@@ -1,4 +1,4 @@
-import type { ColumnReport } from '../data/column-report.ts';
+import type { ColumnReport } from '../data/tables/column-report.ts';
 import type { ColumnReading } from '../data/tables/infer-layout.ts';
 import { integer } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';

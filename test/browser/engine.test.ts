@@ -3,7 +3,7 @@ import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { findChromium } from '../../scripts/chromium.mjs';
 import { trainBpe } from '../../src/data/bpe-training.ts';
-import { tokenize } from '../../src/data/tokenized-text.ts';
+import { tokenize } from '../../src/data/text/tokenized-text.ts';
 import { loadTokenizer } from '../../src/data/tokenizer.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { IS_SOAK } from '../soak.ts';

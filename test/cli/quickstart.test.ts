@@ -3,7 +3,7 @@ import { exampleWithSteps } from '../../src/cli/commands/quickstart.ts';
 import { withStages } from '../../src/cli/live/stages.ts';
 import { secondsPerStep, stepsThatFit } from '../../src/cli/quickstart-length.ts';
 import { readRunFile } from '../../src/config/run-file.ts';
-import { openCorpus } from '../../src/data/corpus.ts';
+import { openCorpus } from '../../src/data/text/corpus.ts';
 
 describe("the quickstart's length", () => {
   it('fits three minutes on two cores where 400 steps take 728 CPU seconds', () => {

@@ -2,9 +2,9 @@ import { createHash } from 'node:crypto';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { openWhole } from '../../src/data/corpus.ts';
-import { filesOf } from '../../src/data/corpus-files.ts';
-import { tokenize } from '../../src/data/tokenized-text.ts';
+import { openWhole } from '../../src/data/text/corpus.ts';
+import { filesOf } from '../../src/data/text/corpus-files.ts';
+import { tokenize } from '../../src/data/text/tokenized-text.ts';
 import { loadTokenizer } from '../../src/data/tokenizer.ts';
 import { filesBeside } from '../../src/ml/models/tokenizer-files.ts';
 

@@ -4,7 +4,7 @@ import path from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { hasTorch, preparePython } from '../../scripts/python.mjs';
 import { chatEncoder } from '../../src/data/chat/encode-chat.ts';
-import { documentOf } from '../../src/data/records.ts';
+import { documentOf } from '../../src/data/text/records.ts';
 import { idOf, isMasked } from '../../src/data/token-stream.ts';
 import { saveWeights } from '../../src/ml/models/hugging-face.ts';
 import { type LanguageConfig, parametersOf } from '../../src/ml/models/model.ts';

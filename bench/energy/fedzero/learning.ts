@@ -7,7 +7,7 @@ import {
   rowsOfSet,
   splitExamples,
 } from '../../../src/data/examples.ts';
-import { readIdx } from '../../../src/data/idx.ts';
+import { readIdx } from '../../../src/data/images/idx.ts';
 import { fragmentsOf } from '../../../src/island/layout.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { parametersOf } from '../../../src/ml/models/model.ts';

@@ -1,4 +1,4 @@
-"""The cases of `test/ml/data/text-files.test.ts`: both kinds of island read an owner's files alike."""
+"""The cases of `test/data/text-files.test.ts`: both kinds of island read an owner's files alike."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { type ColumnReport, reportTable } from '../../data/column-report.ts';
+import { type ColumnReport, reportTable } from '../../data/tables/column-report.ts';
 import type { Contract } from '../../island/contract.ts';
 import { answeredIn, answeredWords, readAnswered } from '../../island/node/answered-file.ts';
 import type { Preparation } from '../../island/node/job-data.ts';

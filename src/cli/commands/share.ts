@@ -2,7 +2,7 @@ import { constants, copyFileSync, existsSync, readdirSync, realpathSync, renameS
 import path from 'node:path';
 import { keptIdentity } from '../../config/identity-file.ts';
 import { keptJobOf } from '../../config/run-file.ts';
-import type { TableLayout } from '../../data/table.ts';
+import type { TableLayout } from '../../data/tables/layout.ts';
 import { fetchResult } from '../../island/node/fetch-result.ts';
 import { stateFolder } from '../../island/node/state-folder.ts';
 import { readLink, runInvitedTo } from '../../protocol/invitation.ts';

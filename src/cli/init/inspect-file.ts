@@ -3,7 +3,7 @@ import { createReadStream } from 'node:fs';
 import { pipeline, type Readable } from 'node:stream';
 import { createGunzip, createZstdDecompress } from 'node:zlib';
 import { asyncBufferFromFile, parquetMetadataAsync, parquetSchema } from 'hyparquet';
-import { layoutOfColumns } from '../../data/records.ts';
+import { layoutOfColumns } from '../../data/text/records.ts';
 import { foldName } from '../../formats/cells.ts';
 import { readTableFile } from '../../formats/table-file.ts';
 import { HelioError } from '../../util/errors.ts';

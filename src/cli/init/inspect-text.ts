@@ -1,9 +1,9 @@
 /** Tells from the first bytes of a text or JSON file how a run would read it. */
 
-import { MESSAGE_LIST } from '../../data/normalize-file.ts';
 import { ReadingReport } from '../../data/reading-report.ts';
 import { isObject, type JsonObject } from '../../data/record-fields.ts';
-import { documentOf, layoutOfColumns } from '../../data/records.ts';
+import { MESSAGE_LIST } from '../../data/text/normalize-file.ts';
+import { documentOf, layoutOfColumns } from '../../data/text/records.ts';
 import { parseJsonRecord, splitJsonRecords } from '../../formats/json-records.ts';
 import { chunkDecoder, detectEncoding } from '../../formats/text-encoding.ts';
 import { HelioError } from '../../util/errors.ts';

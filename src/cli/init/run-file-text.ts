@@ -2,10 +2,10 @@
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { TABLE_INNER } from '../../config/defaults/table-defaults.ts';
-import { filesOf, GLOB } from '../../data/corpus-files.ts';
 import { encodeTargets } from '../../data/tables/encode-rows.ts';
 import { inferLayout } from '../../data/tables/infer-layout.ts';
 import { listed, openTable } from '../../data/tables/table-parts.ts';
+import { filesOf, GLOB } from '../../data/text/corpus-files.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes, count } from '../../util/format.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';

@@ -1,7 +1,7 @@
 /** Predicts the classes of images: PNG and JPEG files, folders of them, and IDX files. */
 
 import { applyScaling } from '../../data/examples.ts';
-import { readIdxImages } from '../../data/idx.ts';
+import { readIdxImages } from '../../data/images/idx.ts';
 import { isFolder, isImageFile, listImages } from '../../data/images/listing.ts';
 import { loadImage, SKIPPED, writePixels } from '../../data/images/load.ts';
 import { Tally } from '../../data/images/tally.ts';

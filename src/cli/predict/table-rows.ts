@@ -2,10 +2,10 @@
 import { readdirSync } from 'node:fs';
 import path from 'node:path';
 import { compareNames, IMAGE_EXTENSION, isFolder } from '../../data/images/listing.ts';
-import type { TableLayout } from '../../data/table.ts';
 import { inputCount, readCategories } from '../../data/tables/encode-rows.ts';
 import { encodeNewRows, type NewRows } from '../../data/tables/index.ts';
 import { labelText, MISSING, UNKNOWN } from '../../data/tables/labels.ts';
+import type { TableLayout } from '../../data/tables/layout.ts';
 import { readNumberColumn } from '../../data/tables/number-column.ts';
 import { listed } from '../../data/tables/table-parts.ts';
 import { columnFinder } from '../../formats/cells.ts';

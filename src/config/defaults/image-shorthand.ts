@@ -1,7 +1,7 @@
 import path from 'node:path';
-import { filesOf } from '../../data/corpus-files.ts';
 import { isFolder, listImages } from '../../data/images/listing.ts';
 import { Tally } from '../../data/images/tally.ts';
+import { filesOf } from '../../data/text/corpus-files.ts';
 
 /**
  * Reads `data: FOLDER` as `data: { images: FOLDER }` where the folder has images, and either it has no text or the model

@@ -1,7 +1,7 @@
 import { closeSync, existsSync, openSync, readSync, statfsSync } from 'node:fs';
 import path from 'node:path';
-import { countLines } from '../../data/text-file.ts';
-import { keepCached, prepareCache } from '../../data/unpack.ts';
+import { countLines } from '../../data/text/text-file.ts';
+import { keepCached, prepareCache } from '../../data/text/unpack.ts';
 import { counted } from '../../formats/problems.ts';
 import {
   cachedDatasetFiles,

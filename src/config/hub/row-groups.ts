@@ -1,7 +1,7 @@
 import { type AsyncBuffer, type FileMetaData, parquetMetadataAsync, parquetSchema } from 'hyparquet';
 import { checkRowGroup, rowGroupLines } from '../../data/parquet.ts';
 import { shownName } from '../../data/reading-report.ts';
-import { columnsToRead } from '../../data/records.ts';
+import { columnsToRead } from '../../data/text/records.ts';
 import { cacheKeyOf } from '../../island/node/hub-dataset-files.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DatasetFile } from './dataset-client.ts';

@@ -2,8 +2,8 @@ import { isMissing, isMissingNumber } from '../../formats/cells.ts';
 import { isDate } from '../../formats/dates.ts';
 import { numberReadings, type ParsedColumn, symbolOf } from '../../formats/numbers.ts';
 import { quoted } from '../../formats/problems.ts';
-import type { TableFormat } from '../table.ts';
 import { labelText } from './labels.ts';
+import type { TableFormat } from './layout.ts';
 import { type NumberColumn, readNumberColumn, WITH_UNIT } from './number-column.ts';
 import { type TablePart, unusable } from './table-parts.ts';
 

@@ -2,8 +2,8 @@ import { isMissingNumber } from '../../formats/cells.ts';
 import { counted, quoted } from '../../formats/problems.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { ExampleSet } from '../examples.ts';
-import type { Column, TableLayout } from '../table.ts';
 import { labelIndexer, labelText, MISSING, UNKNOWN } from './labels.ts';
+import type { Column, TableLayout } from './layout.ts';
 import { checkNumbers, locate, readNumberColumn } from './number-column.ts';
 import { listed, requireColumn, type TablePart, unusable } from './table-parts.ts';
 

@@ -1,7 +1,8 @@
 import { applyScaling, type ExampleSet, type Scaling } from '../examples.ts';
-import { readRows, type TableLayout, toExamples } from '../table.ts';
 import { encodeFeatures, encodeTargets, inputCount, rowCountOf } from './encode-rows.ts';
 import { type ColumnReading, inferLayout, type TableRequest } from './infer-layout.ts';
+import type { TableLayout } from './layout.ts';
+import { readRows, toExamples } from './reader-v1.ts';
 import { fileNotices, openTable, type TablePart } from './table-parts.ts';
 
 /**

@@ -2,10 +2,10 @@ import { columnFinder } from '../../formats/cells.ts';
 import { counted, quoted } from '../../formats/problems.ts';
 import { HelioError } from '../../util/errors.ts';
 import { isHeldOut } from '../examples.ts';
-import type { Column, TableFormat, TableLayout } from '../table.ts';
 import { type ColumnType, typeColumn } from './column-types.ts';
 import { isNamedId, isPostalCode, numericIdentifier, textIdentifier } from './identifiers.ts';
 import { isMissingLabel, type Label, labelsOf } from './labels.ts';
+import type { Column, TableFormat, TableLayout } from './layout.ts';
 import { checkNumbers } from './number-column.ts';
 import { listed, requireColumn, type TablePart, unusable } from './table-parts.ts';
 

@@ -2,7 +2,7 @@ import { evidentDateOrder, parseDates } from '../../formats/dates.ts';
 import { decimalMarkOf, numberReadings, type ParsedColumn, parseNumbers, symbolOf } from '../../formats/numbers.ts';
 import { counted, quoted } from '../../formats/problems.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { Column, TableFormat } from '../table.ts';
+import type { Column, TableFormat } from './layout.ts';
 import { requireColumn, type TablePart } from './table-parts.ts';
 
 export type NumberColumn = Column & { readonly kind: 'number' };

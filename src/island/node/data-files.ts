@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { filesOf } from '../../data/corpus-files.ts';
+import { filesOf } from '../../data/text/corpus-files.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import { type DataAccess, namedData, withOwnData } from '../own-data.ts';
 import { datasetFiles, isHubDataset } from './hub-dataset-files.ts';

@@ -1,7 +1,7 @@
 /** The images of a job: class folders of PNG and JPEG files, or two IDX files. */
 import { existsSync } from 'node:fs';
 import { type ExampleSet, isHeldOut, type Scaling } from '../../data/examples.ts';
-import { readIdx } from '../../data/idx.ts';
+import { readIdx } from '../../data/images/idx.ts';
 import { type ImageFormat, readImageFolders } from '../../data/images/image-folder.ts';
 import { isFolder } from '../../data/images/listing.ts';
 import { quoted } from '../../formats/problems.ts';

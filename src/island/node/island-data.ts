@@ -10,7 +10,7 @@ import {
   evaluationBatches,
 } from '../../data/batches.ts';
 import { exampleBatchesOf, exampleEvaluationBatches, rowsByNumber, rowsOfSet } from '../../data/examples.ts';
-import type { TokenizedText } from '../../data/tokenized-text.ts';
+import type { TokenizedText } from '../../data/text/tokenized-text.ts';
 import type { DataOffer, WebFile } from '../../protocol/delivery.ts';
 import { holdsOutOwn } from '../../protocol/job.ts';
 import type { Job } from '../../protocol/run-file.ts';

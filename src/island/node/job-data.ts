@@ -4,17 +4,6 @@ import { targetsOfDocuments } from '../../data/batches.ts';
 import { END_OF_TEXT, trainBpe } from '../../data/bpe-training.ts';
 import { withStopTokens } from '../../data/chat/stop-tokens.ts';
 import {
-  type Corpus,
-  type Document,
-  openFiles,
-  openWhole,
-  type Passages,
-  type ReadOptions,
-  readingNotices,
-  TEXT_READER_VERSION,
-} from '../../data/corpus.ts';
-import { filesOf } from '../../data/corpus-files.ts';
-import {
   checkExamples,
   type ExampleSet,
   measureScaling,
@@ -23,15 +12,26 @@ import {
   splitExamples,
 } from '../../data/examples.ts';
 import type { ImageFormat } from '../../data/images/image-folder.ts';
-import type { TableLayout } from '../../data/table.ts';
 import { readTableExamples } from '../../data/tables/index.ts';
 import type { ColumnReading } from '../../data/tables/infer-layout.ts';
-import type { TextFile } from '../../data/text-file.ts';
+import type { TableLayout } from '../../data/tables/layout.ts';
+import {
+  type Corpus,
+  type Document,
+  openFiles,
+  openWhole,
+  type Passages,
+  type ReadOptions,
+  readingNotices,
+  TEXT_READER_VERSION,
+} from '../../data/text/corpus.ts';
+import { filesOf } from '../../data/text/corpus-files.ts';
+import type { TextFile } from '../../data/text/text-file.ts';
+import { type TokenizedText, tokenize } from '../../data/text/tokenized-text.ts';
+import { unpackFiles } from '../../data/text/unpack.ts';
 import { targetsIn } from '../../data/token-stream.ts';
-import { type TokenizedText, tokenize } from '../../data/tokenized-text.ts';
 import type { FilesBeside } from '../../data/tokenizer/special-tokens.ts';
 import { loadTokenizer, type Tokenizer, withEndOfText } from '../../data/tokenizer.ts';
-import { unpackFiles } from '../../data/unpack.ts';
 import { filesBeside } from '../../ml/models/tokenizer-files.ts';
 import { heldOutShare, holdsOutOwn } from '../../protocol/job.ts';
 import type { Job } from '../../protocol/run-file.ts';

@@ -1,7 +1,6 @@
 import { createHash } from 'node:crypto';
 import { statSync } from 'node:fs';
 import path from 'node:path';
-import type { Passages } from '../../data/corpus.ts';
 import {
   applyScaling,
   applyTargetScaling,
@@ -10,7 +9,8 @@ import {
   shardOfRows,
   splitExamples,
 } from '../../data/examples.ts';
-import { type TokenizedText, tokenizePassages } from '../../data/tokenized-text.ts';
+import type { Passages } from '../../data/text/corpus.ts';
+import { type TokenizedText, tokenizePassages } from '../../data/text/tokenized-text.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { heldOutShare } from '../../protocol/job.ts';
 import type { Job } from '../../protocol/run-file.ts';

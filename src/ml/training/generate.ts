@@ -1,5 +1,5 @@
 import { questionOf, turnEndOf } from '../../data/chat/encode-chat.ts';
-import { textStream } from '../../data/text-stream.ts';
+import { textStream } from '../../data/text/text-stream.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { seededRandom } from '../../util/random.ts';
 import {

@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
 import { gzipSync } from 'node:zlib';
 import type { ExampleSet, Scaling } from '../../data/examples.ts';
+import type { TokenizedText } from '../../data/text/tokenized-text.ts';
 import { bytesPerTokenOf, encodeTokens } from '../../data/token-stream.ts';
-import type { TokenizedText } from '../../data/tokenized-text.ts';
 import { BYTES_OF, DATA_PIECE_BYTES, type PieceArray, type ShardIndex } from '../../protocol/delivery.ts';
 
 /**

@@ -6,7 +6,7 @@ import { exampleEvaluationBatches, rowsOfSet, splitExamples } from '../../data/e
 import { encodeTargets } from '../../data/tables/encode-rows.ts';
 import { labelKey, labelText } from '../../data/tables/labels.ts';
 import { listed, openTable, requireColumn } from '../../data/tables/table-parts.ts';
-import type { TokenizedText } from '../../data/tokenized-text.ts';
+import type { TokenizedText } from '../../data/text/tokenized-text.ts';
 import { exampleBatches, heldOutBatches, textBatches } from '../../island/node/island-data.ts';
 import { openRunExamples, openRunText } from '../../island/node/run-data.ts';
 import { heldOutShare } from '../../protocol/job.ts';

@@ -1,4 +1,4 @@
-"""Turns a record into a document, as `src/data/records.ts` does. Conversations need a Node island."""
+"""Turns a record into a document, as `src/data/text/records.ts` does. Conversations need a Node island."""
 
 from __future__ import annotations
 

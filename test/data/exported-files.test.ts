@@ -3,9 +3,9 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parquetWriteBuffer } from 'hyparquet-writer';
 import { afterAll, describe, expect, it } from 'vitest';
-import { openWhole } from '../../../src/data/corpus.ts';
-import { encodeNewRows, readTableExamples } from '../../../src/data/tables/index.ts';
-import { readTable } from '../../../src/energy/sources/table-file.ts';
+import { encodeNewRows, readTableExamples } from '../../src/data/tables/index.ts';
+import { openWhole } from '../../src/data/text/corpus.ts';
+import { readTable } from '../../src/energy/sources/table-file.ts';
 
 /** Files as spreadsheets, databases and R save them. Each must give the examples of its clean twin. */
 

@@ -2,12 +2,12 @@ import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { cutText } from '../../../src/data/text-pieces.ts';
-import { textStream } from '../../../src/data/text-stream.ts';
-import { isMasked } from '../../../src/data/token-stream.ts';
-import { tokenize } from '../../../src/data/tokenized-text.ts';
-import { loadFolderTokenizer } from '../../../src/ml/models/tokenizer-files.ts';
-import { FIXTURES } from '../models/reference.ts';
+import { textStream } from '../../src/data/text/text-stream.ts';
+import { tokenize } from '../../src/data/text/tokenized-text.ts';
+import { cutText } from '../../src/data/text-pieces.ts';
+import { isMasked } from '../../src/data/token-stream.ts';
+import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
+import { FIXTURES } from '../ml/models/reference.ts';
 
 const kinds = readdirSync(`${FIXTURES}/tokenizers`).filter((name) => !name.endsWith('.json'));
 const novel = readFileSync(path.resolve(import.meta.dirname, '../../../data/austen/persuasion.txt'), 'utf8');

@@ -14,10 +14,10 @@ import {
 import { open } from 'node:fs/promises';
 import path from 'node:path';
 import { createGunzip } from 'node:zlib';
-import { explainSystemError, HelioError } from '../util/errors.ts';
-import { makeFolder } from '../util/files.ts';
+import { explainSystemError, HelioError } from '../../util/errors.ts';
+import { makeFolder } from '../../util/files.ts';
+import { parquetLines } from '../parquet.ts';
 import { kindOf, type Packing, packingOf } from './corpus-files.ts';
-import { parquetLines } from './parquet.ts';
 import { columnsToRead, fieldsOf } from './records.ts';
 import type { TextFile } from './text-file.ts';
 import { unpackedBy, unpackZstandard } from './zstd-frames.ts';

@@ -3,10 +3,10 @@ import path from 'node:path';
 import { Tokenizer as HuggingFaceTokenizer } from '@huggingface/tokenizers';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { trainBpe } from '../../../src/data/bpe-training.ts';
-import { tokenize } from '../../../src/data/tokenized-text.ts';
-import { WORDS } from '../../../src/data/tokenizer/unicode.ts';
-import { loadTokenizer } from '../../../src/data/tokenizer.ts';
+import { trainBpe } from '../../src/data/bpe-training.ts';
+import { tokenize } from '../../src/data/text/tokenized-text.ts';
+import { WORDS } from '../../src/data/tokenizer/unicode.ts';
+import { loadTokenizer } from '../../src/data/tokenizer.ts';
 
 const novel = path.resolve(import.meta.dirname, '../../../data/austen/persuasion.txt');
 const corpus = readFileSync(novel, 'utf8').slice(0, 20_000);

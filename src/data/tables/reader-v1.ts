@@ -1,67 +1,11 @@
 import { isUtf8 } from 'node:buffer';
 import { readFileSync } from 'node:fs';
 import { parse } from 'csv-parse/sync';
-import { HelioError } from '../util/errors.ts';
-import { encodingOf } from './encoding.ts';
-import type { ExampleSet } from './examples.ts';
-import { parquetRows } from './parquet.ts';
-
-/**
- * The layout of a table, and the reader of the first release. That reader serves layouts without a `version`, so that a run
- * that began with it resumes bit for bit: do not change what it accepts. New runs use `tables/index.ts`.
- */
-
-/** A column is numeric, or categorical and one-hot encoded. */
-export type Column =
-  | {
-      readonly name: string;
-      readonly kind: 'number';
-      /** Replaces a missing value: the mean of the training rows of the host's table. */
-      readonly fill?: number;
-      /** The cells are dates, and the number is days since 1970. */
-      readonly date?: true;
-      /** Text after the number, such as kg. */
-      readonly unit?: string;
-      /** The host's cells are booleans, read as 0 and 1. */
-      readonly boolean?: true;
-      /** The currency or percent sign in the host's table. */
-      readonly symbol?: string;
-      /** A cell that is not a number counts as missing. */
-      readonly lenient?: true;
-      /** Not in the file: 1 where the column of this name, which it directly follows, has no value. */
-      readonly indicates?: string;
-    }
-  | {
-      readonly name: string;
-      readonly kind: 'category';
-      readonly values: readonly string[];
-      /** Spellings are not merged, and only an empty cell is missing. */
-      readonly exact?: true;
-      /** `values` are only the most frequent ones. */
-      readonly open?: true;
-      /** Classes that are numbers, among which a dash is a missing value. */
-      readonly numbered?: true;
-    };
-
-/** How to read numbers and dates that a file leaves ambiguous. */
-export interface TableFormat {
-  readonly decimal?: '.' | ',' | undefined;
-  /** The mark that the host's table shows, for files that show none, such as a single new row. */
-  readonly hostDecimal?: '.' | ',' | undefined;
-  /** Of the host's table. Both marks apply to files with this separator. */
-  readonly separator?: string | undefined;
-  readonly dateOrder?: 'day-first' | 'month-first' | undefined;
-}
-
-/** How a table is read: decided once for a run, so that every island lays out its features alike. */
-export interface TableLayout {
-  /** Left out by the first release. */
-  readonly version?: 2;
-  readonly format?: TableFormat;
-  readonly features: readonly Column[];
-  /** A category for classes; numbers for a regression. */
-  readonly targets: readonly Column[];
-}
+import { HelioError } from '../../util/errors.ts';
+import { encodingOf } from '../encoding.ts';
+import type { ExampleSet } from '../examples.ts';
+import { parquetRows } from '../parquet.ts';
+import type { Column, TableLayout } from './layout.ts';
 
 export type Row = Readonly<Record<string, unknown>>;
 

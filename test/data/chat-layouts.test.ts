@@ -1,14 +1,14 @@
 import { describe, expect, it } from 'vitest';
-import { chatEncoder } from '../../../src/data/chat/encode-chat.ts';
-import { chatStopIds, withStopTokens } from '../../../src/data/chat/stop-tokens.ts';
-import { ReadingReport } from '../../../src/data/reading-report.ts';
-import { documentOf } from '../../../src/data/records.ts';
-import { documentOfV1 } from '../../../src/data/records-v1.ts';
-import { idOf, isMasked } from '../../../src/data/token-stream.ts';
-import { loadTokenizer, type Tokenizer } from '../../../src/data/tokenizer.ts';
-import { ggufTokenizer } from '../../../src/ml/models/gguf-tokenizer.ts';
-import { loadFolderTokenizer } from '../../../src/ml/models/tokenizer-files.ts';
-import { FIXTURES } from '../models/reference.ts';
+import { chatEncoder } from '../../src/data/chat/encode-chat.ts';
+import { chatStopIds, withStopTokens } from '../../src/data/chat/stop-tokens.ts';
+import { ReadingReport } from '../../src/data/reading-report.ts';
+import { documentOf } from '../../src/data/text/records.ts';
+import { documentOfV1 } from '../../src/data/text/records-v1.ts';
+import { idOf, isMasked } from '../../src/data/token-stream.ts';
+import { loadTokenizer, type Tokenizer } from '../../src/data/tokenizer.ts';
+import { ggufTokenizer } from '../../src/ml/models/gguf-tokenizer.ts';
+import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
+import { FIXTURES } from '../ml/models/reference.ts';
 
 /**
  * Field names are those that OpenAI's fine-tuning guide, Anthropic's and Gemini's message APIs, TRL's "Dataset formats"

@@ -3,14 +3,14 @@ import { mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { readIdx } from '../../../src/data/idx.ts';
-import { decodeImage } from '../../../src/data/images/decode.ts';
-import { readHeader } from '../../../src/data/images/header.ts';
-import { type ImageFolderOptions, readImageFolders } from '../../../src/data/images/image-folder.ts';
-import { findClassRoot } from '../../../src/data/images/listing.ts';
-import { loadImage } from '../../../src/data/images/load.ts';
-import { Tally } from '../../../src/data/images/tally.ts';
-import { folderWith, grayPng, idx, pattern } from '../../fixtures/images/files.ts';
+import { decodeImage } from '../../src/data/images/decode.ts';
+import { readHeader } from '../../src/data/images/header.ts';
+import { readIdx } from '../../src/data/images/idx.ts';
+import { type ImageFolderOptions, readImageFolders } from '../../src/data/images/image-folder.ts';
+import { findClassRoot } from '../../src/data/images/listing.ts';
+import { loadImage } from '../../src/data/images/load.ts';
+import { Tally } from '../../src/data/images/tally.ts';
+import { folderWith, grayPng, idx, pattern } from '../fixtures/images/files.ts';
 
 const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-images-'));
 afterAll(() => rmSync(scratch, { recursive: true, force: true }));
@@ -19,7 +19,7 @@ type Case = Record<'file' | 'full' | 'reduced' | 'grayEnlarged' | 'pixels', stri
   Record<'width' | 'height', number>;
 /** Written by fixtures/images/make.py with Pillow 13. */
 const PILLOW: Record<string, Case> = JSON.parse(
-  readFileSync(path.join(import.meta.dirname, '../../fixtures/images/pillow.json'), 'utf8'),
+  readFileSync(path.join(import.meta.dirname, '../fixtures/images/pillow.json'), 'utf8'),
 );
 const sample = (name: string): Buffer => Buffer.from(PILLOW[name]!.file, 'base64');
 

@@ -1,6 +1,6 @@
 import { closeSync, openSync, readSync, statSync } from 'node:fs';
-import { HelioError } from '../util/errors.ts';
-import { encodingOf, OTHER_ALPHABET } from './encoding.ts';
+import { HelioError } from '../../util/errors.ts';
+import { encodingOf, OTHER_ALPHABET } from '../encoding.ts';
 
 /** A UTF-8 file that is read at any offset and in pieces, so that it may be larger than memory. */
 export interface TextFile {

@@ -5,9 +5,9 @@ import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
-import { openFiles, openWhole, type Passages, readingNotices } from '../../../src/data/corpus.ts';
-import { columnsToRead } from '../../../src/data/records.ts';
-import { splitJsonRecords } from '../../../src/formats/json-records.ts';
+import { openFiles, openWhole, type Passages, readingNotices } from '../../src/data/text/corpus.ts';
+import { columnsToRead } from '../../src/data/text/records.ts';
+import { splitJsonRecords } from '../../src/formats/json-records.ts';
 
 const root = path.resolve(import.meta.dirname, '../../..');
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-text-files-'));
@@ -200,7 +200,7 @@ it('refuses records past the limits with file and line, in a heap of 128 MiB', (
   ];
   for (const file of files.slice(3)) appendFileSync(file, long);
   const script = `
-    import { openWhole } from ${JSON.stringify(pathToFileURL(path.join(root, 'src/data/corpus.ts')).href)};
+    import { openWhole } from ${JSON.stringify(pathToFileURL(path.join(root, 'src/data/text/corpus.ts')).href)};
     for (const file of process.argv.slice(1))
       try { for (const _ of openWhole([file]).documents()); } catch (error) { console.log(error.code, error.message); }`;
   const node = ['--max-old-space-size=128', '--input-type=module', '--eval', script];

@@ -1,13 +1,13 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import type { Conversation, Message } from '../../../src/data/chat/conversation.ts';
-import { chatEncoder, questionOf, turnEndOf } from '../../../src/data/chat/encode-chat.ts';
-import { documentOf } from '../../../src/data/records.ts';
-import { idOf, isMasked } from '../../../src/data/token-stream.ts';
-import { tokenize } from '../../../src/data/tokenized-text.ts';
-import { loadTokenizer } from '../../../src/data/tokenizer.ts';
-import { loadFolderTokenizer } from '../../../src/ml/models/tokenizer-files.ts';
-import { FIXTURES } from '../models/reference.ts';
+import type { Conversation, Message } from '../../src/data/chat/conversation.ts';
+import { chatEncoder, questionOf, turnEndOf } from '../../src/data/chat/encode-chat.ts';
+import { documentOf } from '../../src/data/text/records.ts';
+import { tokenize } from '../../src/data/text/tokenized-text.ts';
+import { idOf, isMasked } from '../../src/data/token-stream.ts';
+import { loadTokenizer } from '../../src/data/tokenizer.ts';
+import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
+import { FIXTURES } from '../ml/models/reference.ts';
 
 /** What `apply_chat_template` of transformers gives, with its mask of the assistant's tokens: see make_tokenizer_reference.py. */
 interface Chat {

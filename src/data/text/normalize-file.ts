@@ -15,17 +15,17 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { COMMENT, splitJsonRecords, WRAPPER } from '../formats/json-records.ts';
-import type { Source } from '../formats/problems.ts';
+import { COMMENT, splitJsonRecords, WRAPPER } from '../../formats/json-records.ts';
+import type { Source } from '../../formats/problems.ts';
 import {
   binaryFormatOf,
   chunkDecoder,
   detectEncoding,
   ENCODING_SAMPLE_BYTES,
   type TextEncoding,
-} from '../formats/text-encoding.ts';
-import { explainSystemError, HelioError } from '../util/errors.ts';
-import { writeWhole } from '../util/files.ts';
+} from '../../formats/text-encoding.ts';
+import { explainSystemError, HelioError } from '../../util/errors.ts';
+import { writeWhole } from '../../util/files.ts';
 import { kindOf } from './corpus-files.ts';
 import { readBytes, type TextFile } from './text-file.ts';
 import { keepCached, prepareCache } from './unpack.ts';

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { gunzipSync } from 'node:zlib';
-import { HelioError } from '../util/errors.ts';
-import type { ExampleSet } from './examples.ts';
+import { HelioError } from '../../util/errors.ts';
+import type { ExampleSet } from '../examples.ts';
 
 /** Images and labels in the IDX format of MNIST (yann.lecun.com/exdb/mnist), plain or gzipped. */
 

@@ -1,8 +1,8 @@
-import { HelioError } from '../util/errors.ts';
+import { HelioError } from '../../util/errors.ts';
+import { heldOutOfFirst, isHeldOut } from '../examples.ts';
+import { ReadingReport } from '../reading-report.ts';
 import { type CorpusKind, filesOf, kindOf } from './corpus-files.ts';
-import { heldOutOfFirst, isHeldOut } from './examples.ts';
 import { type NormalizedFile, normalizeFile } from './normalize-file.ts';
-import { ReadingReport } from './reading-report.ts';
 import { COMMENTS_SKIPPED, type Document, documentOf, type RecordOptions } from './records.ts';
 import { documentOfV1 } from './records-v1.ts';
 import { countLines, cutAt, lineStart, readPieces, sizeOf, type TextFile } from './text-file.ts';

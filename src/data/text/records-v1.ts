@@ -1,6 +1,6 @@
-import { HelioError } from '../util/errors.ts';
-import { conversationOf, textOf } from './chat/conversation.ts';
-import { isObject } from './record-fields.ts';
+import { HelioError } from '../../util/errors.ts';
+import { conversationOf, textOf } from '../chat/conversation.ts';
+import { isObject } from '../record-fields.ts';
 import type { Document } from './records.ts';
 
 /**

@@ -1,13 +1,13 @@
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, renameSync, rmSync, writeSync } from 'node:fs';
 import path from 'node:path';
-import { explainSystemError } from '../util/errors.ts';
-import { makeFolder, writeWhole } from '../util/files.ts';
-import { chatEncoder } from './chat/encode-chat.ts';
+import { explainSystemError } from '../../util/errors.ts';
+import { makeFolder, writeWhole } from '../../util/files.ts';
+import { chatEncoder } from '../chat/encode-chat.ts';
+import { cutText } from '../text-pieces.ts';
+import { TokenFile } from '../token-file.ts';
+import { bytesPerTokenOf, encodeTokens, MASKED, streamOf, type TokenStream } from '../token-stream.ts';
+import type { Tokenizer } from '../tokenizer.ts';
 import type { Document, Passages } from './corpus.ts';
-import { cutText } from './text-pieces.ts';
-import { TokenFile } from './token-file.ts';
-import { bytesPerTokenOf, encodeTokens, MASKED, streamOf, type TokenStream } from './token-stream.ts';
-import type { Tokenizer } from './tokenizer.ts';
 
 /** Documents as token ids end to end, an end of text after each, and where each begins. */
 export interface TokenizedText {

@@ -1,4 +1,4 @@
-import type { Tokenizer } from './tokenizer.ts';
+import type { Tokenizer } from '../tokenizer.ts';
 
 /** Decodes tokens as they come: the pieces together are the text of all tokens together. */
 export interface TextStream {

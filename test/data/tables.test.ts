@@ -3,10 +3,10 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parquetWriteBuffer } from 'hyparquet-writer';
 import { describe, expect, it } from 'vitest';
-import { reportTable } from '../../../src/data/column-report.ts';
-import type { TableLayout } from '../../../src/data/table.ts';
-import { encodeNewRows, readTableExamples } from '../../../src/data/tables/index.ts';
-import type { TableRequest } from '../../../src/data/tables/infer-layout.ts';
+import { reportTable } from '../../src/data/tables/column-report.ts';
+import { encodeNewRows, readTableExamples } from '../../src/data/tables/index.ts';
+import type { TableRequest } from '../../src/data/tables/infer-layout.ts';
+import type { TableLayout } from '../../src/data/tables/layout.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-tables-'));
 let files = 0;

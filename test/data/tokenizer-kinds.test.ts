@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { loadTokenizer } from '../../../src/data/tokenizer.ts';
+import { loadTokenizer } from '../../src/data/tokenizer.ts';
 
 /** Tokenizers of every kind that bases come with, and what Hugging Face's `tokenizers` (Rust) makes of texts: see make_tokenizer_reference.py. */
 const folder = path.resolve(import.meta.dirname, '../../fixtures/tokenizers');

@@ -1,10 +1,10 @@
-import { COMMENT, parseJsonRecord } from '../formats/json-records.ts';
-import { HelioError } from '../util/errors.ts';
-import { ASSISTANT, type Conversation, isTrained, textOf } from './chat/conversation.ts';
-import { CHAT_FIELDS, readConversation } from './chat/read-conversation.ts';
-import { asList, REASONING_FIELDS } from './chat/read-messages.ts';
-import { type ReadingReport, shownName } from './reading-report.ts';
-import { type Field, foldField, isObject, type JsonObject, RecordFields } from './record-fields.ts';
+import { COMMENT, parseJsonRecord } from '../../formats/json-records.ts';
+import { HelioError } from '../../util/errors.ts';
+import { ASSISTANT, type Conversation, isTrained, textOf } from '../chat/conversation.ts';
+import { CHAT_FIELDS, readConversation } from '../chat/read-conversation.ts';
+import { asList, REASONING_FIELDS } from '../chat/read-messages.ts';
+import { type ReadingReport, shownName } from '../reading-report.ts';
+import { type Field, foldField, isObject, type JsonObject, RecordFields } from '../record-fields.ts';
 
 /**
  * Turns one record (a JSON object or a Parquet row) into a document. No I/O. The layouts are those of TRL, OpenAI,

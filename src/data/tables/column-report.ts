@@ -1,9 +1,10 @@
-import type { Scaling } from './examples.ts';
-import { isBlank, numberOf, type Row, readRows, type TableLayout } from './table.ts';
-import { inputCount, readCategories, rowCountOf } from './tables/encode-rows.ts';
-import { MISSING, UNKNOWN } from './tables/labels.ts';
-import { readNumberColumn } from './tables/number-column.ts';
-import { openTable } from './tables/table-parts.ts';
+import type { Scaling } from '../examples.ts';
+import { inputCount, readCategories, rowCountOf } from './encode-rows.ts';
+import { MISSING, UNKNOWN } from './labels.ts';
+import type { TableLayout } from './layout.ts';
+import { readNumberColumn } from './number-column.ts';
+import { isBlank, numberOf, type Row, readRows } from './reader-v1.ts';
+import { openTable } from './table-parts.ts';
 
 /** What a column of somebody's own table holds, beside what a run expects of it. */
 export interface ColumnReport {

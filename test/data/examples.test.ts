@@ -14,9 +14,9 @@ import {
   rowsOfSet,
   shardOfRows,
   splitExamples,
-} from '../../../src/data/examples.ts';
-import { readIdx } from '../../../src/data/idx.ts';
-import { layOut, readRows, toExamples } from '../../../src/data/table.ts';
+} from '../../src/data/examples.ts';
+import { readIdx } from '../../src/data/images/idx.ts';
+import { layOut, readRows, toExamples } from '../../src/data/tables/reader-v1.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-examples-'));
 const file = (name: string, content: string | Uint8Array): string => {

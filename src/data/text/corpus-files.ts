@@ -1,6 +1,6 @@
 import { existsSync, globSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { HelioError } from '../util/errors.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /** Finds the files of a corpus by path, folder or glob, and tells their format by their endings. */
 

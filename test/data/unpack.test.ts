@@ -14,11 +14,11 @@ import path from 'node:path';
 import { constants, gzipSync, zstdCompressSync } from 'node:zlib';
 import { parquetWriteBuffer } from 'hyparquet-writer';
 import { afterAll, describe, expect, it } from 'vitest';
-import { openFiles, openWhole } from '../../../src/data/corpus.ts';
-import { filesOf } from '../../../src/data/corpus-files.ts';
-import { boundedCompressors } from '../../../src/data/parquet.ts';
-import { readRows } from '../../../src/data/table.ts';
-import { unpackFiles } from '../../../src/data/unpack.ts';
+import { boundedCompressors } from '../../src/data/parquet.ts';
+import { readRows } from '../../src/data/tables/reader-v1.ts';
+import { openFiles, openWhole } from '../../src/data/text/corpus.ts';
+import { filesOf } from '../../src/data/text/corpus-files.ts';
+import { unpackFiles } from '../../src/data/text/unpack.ts';
 
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-unpack-'));
 afterAll(() => rmSync(home, { recursive: true }));

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { reportColumns } from '../../../src/data/column-report.ts';
-import { toExamples } from '../../../src/data/table.ts';
+import { reportColumns } from '../../src/data/tables/column-report.ts';
+import { toExamples } from '../../src/data/tables/reader-v1.ts';
 
 const layout = {
   features: [

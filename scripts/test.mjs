@@ -74,8 +74,7 @@ async function checkSource() {
   await check('lint and format (biome)', ['biome', 'check', '--error-on-warnings', '.']);
   await check('types (tsc)', ['tsc', '--noEmit']);
   await check('types of the dashboard (svelte-check)', ['npm', 'run', 'types', '--workspace', 'web']);
-  const rules = ['--config', '.dependency-cruiser.json', '--output-type', 'err'];
-  await check('dependency rule (dependency-cruiser)', ['depcruise', ...rules, 'src']);
+  await check('import rules (dependency-cruiser)', ['node', 'scripts/check-dependencies.mjs']);
   await check('published schemas are current', ['node', 'scripts/write-schema.ts', '--check']);
   await check('compiled kernels are current', ['node', 'scripts/build-kernels.mjs', '--check']);
 }

@@ -1,0 +1,93 @@
+/** Which folder of src/ may import which. `scripts/check-dependencies.mjs` applies these rules and finds folder cycles. */
+
+const BASE = ['util', 'formats', 'protocol'];
+const LIBRARIES = [...BASE, 'data', 'ml', 'outer', 'privacy', 'energy', 'meters', 'plan'];
+const CORE = [...LIBRARIES, 'net', 'coordinator', 'island'];
+const SERVICES = [...CORE, 'simulate', 'config', 'report', 'market', 'relay', 'provider', 'run'];
+
+/** Each top-level folder, with the others that it may import. docs/design/architecture.md describes them. */
+export const ALLOWED_IMPORTS = {
+  util: [],
+  formats: ['util'],
+  protocol: ['util'],
+  data: ['util', 'formats'],
+  ml: ['util', 'formats', 'data'],
+  outer: ['util', 'protocol'],
+  privacy: ['util', 'protocol'],
+  energy: BASE,
+  meters: [...BASE, 'energy'],
+  plan: [...BASE, 'outer'],
+  net: BASE,
+  coordinator: [...BASE, 'outer', 'privacy', 'energy', 'net'],
+  island: [...LIBRARIES, 'net'],
+  simulate: CORE,
+  config: [...CORE, 'simulate'],
+  report: [...CORE, 'simulate', 'config'],
+  market: [...CORE, 'config', 'report'],
+  relay: SERVICES,
+  provider: SERVICES,
+  run: [...CORE, 'simulate', 'config', 'report', 'market', 'provider'],
+  host: SERVICES,
+  api: [...SERVICES, 'host'],
+  cli: [...SERVICES, 'host', 'api'],
+};
+
+const layers = Object.entries(ALLOWED_IMPORTS).map(([folder, allowed]) => ({
+  name: `imports-of-${folder}`,
+  from: { path: `^src/${folder}/` },
+  to: { path: '^(src/[^/]+/|bench/|test/|deprecated/)', pathNot: `^src/(${[folder, ...allowed].join('|')})/` },
+}));
+
+const rules = [
+  { name: 'no-circular', from: {}, to: { circular: true } },
+  { name: 'no-unresolved', from: {}, to: { couldNotResolve: true } },
+  ...layers,
+  {
+    name: 'pure-modules',
+    comment: 'Time, randomness and I/O are passed in as arguments.',
+    from: {
+      path: '^src/(outer|protocol|energy|formats|market/core|privacy|plan|simulate|coordinator/core|island/core)/',
+      pathNot: '^src/energy/sources/|^src/formats/table-file\\.ts$',
+    },
+    to: { dependencyTypes: ['core'], pathNot: '^(node:)?crypto$' },
+  },
+  {
+    name: 'pure-modules-write-no-files',
+    from: {
+      path: '^src/(outer|protocol|energy|formats|market/core|privacy|plan)/',
+      pathNot: '^src/energy/sources/',
+    },
+    to: { path: '^src/util/(files|file-lock|threads|processes)\\.ts$' },
+  },
+  {
+    name: 'market-core-knows-no-training',
+    from: { path: '^src/market/core/' },
+    to: { path: '^src/', pathNot: '^src/(market/core|protocol|util)/' },
+  },
+  {
+    name: 'core-imports-no-feature',
+    comment: 'A plain DiLoCo merge can be read without the optional features.',
+    from: { path: '^src/(coordinator|island)/core/' },
+    to: { path: '^src/[^/]+/features/' },
+  },
+  {
+    name: 'sun-is-standalone',
+    comment: 'heliotrope/sun is imported on its own, without dependencies.',
+    from: { path: '^src/energy/sun/' },
+    to: { pathNot: '^src/(energy/sun/|util/errors\\.ts$)' },
+  },
+];
+
+export default {
+  forbidden: rules.map((rule) => ({ severity: 'error', ...rule })),
+  options: {
+    doNotFollow: { path: 'node_modules' },
+    tsPreCompilationDeps: true,
+    enhancedResolveOptions: {
+      exportsFields: ['exports'],
+      conditionNames: ['import', 'node', 'default', 'types'],
+      extensions: ['.ts', '.js', '.mjs', '.json'],
+    },
+    parser: 'swc',
+  },
+};

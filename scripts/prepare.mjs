@@ -19,6 +19,7 @@ import {
 } from 'node:fs';
 import path from 'node:path';
 import { findNode, installNode, ROOT, runNpm } from '../bin/runtime.mjs';
+import { removeForwarding, writeForwarding } from './forwarding.mjs';
 
 const { env } = process;
 const isRoot = (folder) => folder !== undefined && existsSync(folder) && realpathSync(folder) === realpathSync(ROOT);
@@ -78,8 +79,13 @@ async function build() {
   const node = findNode() ?? process.execPath;
   // Types are checked by `npm test`.
   const compile = ['node_modules/typescript/bin/tsc', '--project', 'tsconfig.build.json', '--noCheck'];
-  check(spawnSync(node, compile, { cwd: ROOT, stdio }), 'compiling src/');
   check(spawnSync(node, ['scripts/build-web.mjs'], { cwd: ROOT, stdio }), 'building the dashboard');
+  writeForwarding(ROOT);
+  const compiled = spawnSync(node, compile, { cwd: ROOT, stdio });
+  // `postpack` cleans up after `npm pack`, and npm deletes its clone of a git URL. A linked clone must stay unchanged.
+  const isPacked = /^(pack|publish)$/.test(env.npm_command ?? '') || path.basename(ROOT).startsWith('git-clone');
+  if (!isPacked || compiled.status !== 0) removeForwarding(ROOT);
+  check(compiled, 'compiling src/');
 }
 
 const isOwnInstall = isRoot(env.npm_config_local_prefix) && /^(ci|install|update|rebuild)/.test(env.npm_command ?? '');

@@ -1,21 +1,39 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, globSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { removeForwarding, writeForwarding } from '../../scripts/forwarding.mjs';
 import { exportedNames, type PublicInterface, publicInterfaceOf, removedFrom } from './public-interface.ts';
 import { fixturesOf, RELEASES, ROOT } from './releases.ts';
 
-const ADVICE = 'Released names must keep working: keep each as a deprecated alias. See docs/compatibility.md';
+const ADVICE = 'Released names must keep working: add each to deprecated/modules.json or keep a deprecated alias';
 
 describe('the public interface', () => {
+  /** The checkout as `npm pack` sees it, with forwarding modules at the released paths. */
+  const packed = mkdtempSync(path.join(tmpdir(), 'heliotrope-packed-'));
   let current: PublicInterface;
   beforeAll(async () => {
-    current = await publicInterfaceOf(ROOT);
+    for (const name of readdirSync(ROOT))
+      if (name === 'src') cpSync(path.join(ROOT, name), path.join(packed, name), { recursive: true });
+      else symlinkSync(path.join(ROOT, name), path.join(packed, name), 'junction');
+    writeForwarding(packed);
+    current = await publicInterfaceOf(packed);
   });
+  afterAll(() => rmSync(packed, { recursive: true }));
 
   it.each(RELEASES)('includes everything that $commit released', ({ commit }) => {
     const released = JSON.parse(readFileSync(path.join(fixturesOf(commit), 'interface.json'), 'utf8'));
     expect(removedFrom(released, current), ADVICE).toEqual([]);
+  });
+
+  it('has forwarding modules that can be removed without a trace', () => {
+    const sources = (root: string) =>
+      globSync('src/**', { cwd: root })
+        .toSorted()
+        .map((file) => [file, file.endsWith('.ts') && readFileSync(path.join(root, file), 'utf8')]);
+    expect(sources(packed).length).toBeGreaterThan(sources(ROOT).length);
+    removeForwarding(packed);
+    expect(sources(packed)).toEqual(sources(ROOT));
   });
 });
 

@@ -1,8 +1,20 @@
-import { globSync, mkdirSync, mkdtempSync, readdirSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  globSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { create } from 'tar';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { exportedNames } from '../compat/public-interface.ts';
+import { fixturesOf } from '../compat/releases.ts';
 import {
   commitSources,
   diskBytes,
@@ -76,12 +88,29 @@ describe('installed into a project from a tarball, on Node 24', { timeout: INSTA
     await expectTraining([heliotrope, 'train', 'run.yaml'], data, env);
   });
 
-  it('keeps the module paths of release 0.1.0', async () => {
+  it('keeps every module path and exported name of release 0.1.0', async () => {
+    const released = JSON.parse(readFileSync(path.join(fixturesOf('6f310474'), 'interface.json'), 'utf8'));
+    const root = path.join(project, 'node_modules/heliotrope');
+    const files = Object.keys(released).flatMap((owner) => /^module: (.*\.ts)$/.exec(owner)?.[1] ?? []);
+    expect(files.length).toBeGreaterThan(900);
+    for (const file of files)
+      expect(exportedNames(path.join(root, file)), file).toEqual(expect.arrayContaining(released[`module: ${file}`]));
+
+    // The release compiled no browser code.
+    const compiled = files
+      .filter((file) => !file.startsWith('src/island/browser/'))
+      .map((file) => file.replace(/^src(.*)\.ts$/, 'dist$1.js'));
+    expect(compiled.filter((file) => !existsSync(path.join(root, file)))).toEqual([]);
+    // Importing an entry point would run it.
+    const importable = compiled.filter((file) => !/-(thread|process)\.js$|cli\/main\.js$/.test(file));
     const script = `
-      for (const name of ['sun', 'dist/errors.js', 'dist/ml/engine/web-runtime.js']) await import('heliotrope/' + name);
-      await import('node:fs').then(({ statSync }) => statSync(new URL(import.meta.resolve('heliotrope/src/errors.ts'))));
-      console.log((await import('heliotrope/dist/ml/engine/node-runtime.js')).nodeRuntime().provider);`;
-    expect(await output([process.execPath, '--input-type=module', '--eval', script], project, env)).toBe('cpu');
+      for (const name of ${JSON.stringify(['sun', ...importable])}) await import('heliotrope/' + name);
+      const { react } = await import('heliotrope/dist/coordinator/run.js');
+      const { nodeRuntime } = await import('heliotrope/dist/ml/engine/node-runtime.js');
+      console.log(react.name, nodeRuntime().provider);`;
+    expect(await output([process.execPath, '--input-type=module', '--eval', script], project, env)).toBe(
+      'transition cpu',
+    );
   });
 
   it('explains a missing ONNX Runtime that it cannot download', async () => {

@@ -4,19 +4,17 @@
  *
  * Usage: node scripts/kubernetes.mjs     exit status 0 when both are there
  */
-import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import path from 'node:path';
+import { condaProgram, installFromConda, succeeds } from './conda.mjs';
 import { preparePython } from './python.mjs';
 
 const SCHEMAS = 'kubernetes-validate==1.37.0';
 const folder = path.resolve(import.meta.dirname, '../.heliotrope');
-const own = path.join(folder, 'kustomize', 'bin', 'kustomize');
+const own = condaProgram('kustomize');
 const validator = path.join(folder, 'python', 'bin', 'kubernetes-validate');
 /** With its Python named: the script itself names one by its path, and folders are moved. */
 const validate = [path.join(folder, 'python', 'bin', 'python'), validator];
-
-const succeeds = (command, ...args) => spawnSync(command, args, { stdio: 'ignore' }).status === 0;
 
 /** @returns {{render: readonly string[], validate: readonly string[]} | undefined} the command that renders a folder, and the one that looks at the result */
 export function findKubernetesTools() {
@@ -31,16 +29,7 @@ export function findKubernetesTools() {
 
 if (import.meta.main ?? process.argv[1] === import.meta.filename) {
   if (!succeeds('kustomize', 'version') && !succeeds('kubectl', 'kustomize', '--help') && !existsSync(own))
-    succeeds(
-      'micromamba',
-      'create',
-      '--yes',
-      '--prefix',
-      path.join(folder, 'kustomize'),
-      '--channel',
-      'conda-forge',
-      'kustomize',
-    );
+    installFromConda('kustomize');
   if (!existsSync(validator)) preparePython('', [SCHEMAS]);
   const found = findKubernetesTools();
   process.stdout.write(

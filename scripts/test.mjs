@@ -57,6 +57,7 @@ async function installPrograms() {
   await run('Servers for the meter tests', ['node', 'scripts/meter-servers.mjs']);
   await run('Prometheus for the metrics test', ['node', 'scripts/prometheus.mjs']);
   await run('kustomize and schemas for the manifest tests', ['node', 'scripts/kubernetes.mjs']);
+  await run('actionlint for the workflow test', ['node', 'scripts/actionlint.mjs']);
   if (suite !== '--real') return;
   await run('Home Assistant', ['node', 'scripts/home-assistant.mjs']);
   await run('pymodbus for the Modbus tests', ['node', 'scripts/modbus-server.mjs']);

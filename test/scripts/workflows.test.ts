@@ -1,0 +1,22 @@
+import { spawnSync } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import path from 'node:path';
+import { expect, it } from 'vitest';
+import { findActionlint } from '../../scripts/actionlint.mjs';
+
+const ROOT = path.resolve(import.meta.dirname, '../..');
+const workflow = readFileSync(path.join(ROOT, '.github/workflows/ci.yml'), 'utf8');
+const actionlint = findActionlint();
+const lint = (input: string) => spawnSync(actionlint!, ['-no-color', '-'], { input, encoding: 'utf8' });
+
+it.skipIf(actionlint === undefined)('the CI workflow passes actionlint, and a misspelled one does not', () => {
+  expect(lint(workflow)).toMatchObject({ status: 0, stdout: '' });
+  expect(lint(workflow.replace('github.ref', 'github.reff')).status).toBe(1);
+});
+
+it('the CI workflow runs scripts of package.json', () => {
+  const { scripts } = JSON.parse(readFileSync(path.join(ROOT, 'package.json'), 'utf8'));
+  const named = [...workflow.matchAll(/"(test[^"]*)"/g)].map(([, name]) => name);
+  expect(named).toContain('test');
+  expect(Object.keys(scripts)).toEqual(expect.arrayContaining(named));
+});

@@ -6,7 +6,7 @@ import { constants } from 'node:os';
  * a service manager or a terminal has sent to both.
  *
  * Where a process cannot be replaced (Windows, Node before 22.15) there are two. Signals are passed on, as they may have been sent to this one alone;
- * the program takes two in quick succession for one (`stopSignal` in src/cli/context.ts).
+ * the program takes two in quick succession for one (`stopSignal` in src/cli/common/context.ts).
  *
  * @param {string} node the executable
  * @param {readonly string[]} args its arguments

@@ -1,7 +1,7 @@
 import path from 'node:path';
-import { routesOf } from '../../src/cli/routes.ts';
 import { FragmentExchange } from '../../src/island/fragment-exchange.ts';
 import { LocalTrainer } from '../../src/island/local-trainer.ts';
+import { routesOf } from '../../src/island/node/routes.ts';
 import { NodeTrainerMachine } from '../../src/island/node/trainer-machine.ts';
 import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
 import { ReconnectingConnection } from '../../src/island/reconnecting-connection.ts';

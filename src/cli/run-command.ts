@@ -4,7 +4,7 @@ import { explainAllocationFailure } from '../ml/engine/machine-memory.ts';
 import { asTyped } from '../util/command-prefix.ts';
 import { explainSystemError, HelioError } from '../util/errors.ts';
 import { json, plain } from '../util/terminal-text.ts';
-import { buildProgram } from './program.ts';
+import { loadCommands, programWith } from './load-program.ts';
 
 /** What is wrong with a file is the same whichever command meets it. */
 const OF_A_FILE = /^(ENOENT|EISDIR|ENOTDIR|EACCES|EPERM|EROFS|ENOSPC|EDQUOT|ELOOP|ENAMETOOLONG)$/;
@@ -52,10 +52,10 @@ function explain(error: unknown, argv: readonly string[]): number {
  */
 export async function runCommand(argv: readonly string[]): Promise<number> {
   let status = 0;
-  const program = buildProgram((result) => {
-    status = result;
-  });
   try {
+    const program = programWith(await loadCommands(argv.slice(2)), (result) => {
+      status = result;
+    });
     await program.parseAsync(argv);
     return status;
   } catch (error) {

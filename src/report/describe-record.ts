@@ -80,3 +80,12 @@ export function describeCode({ outcome, address, invitation, wrong, turnedAway }
     ? `a wrong code from ${from} (${so})`
     : `too many codes from ${from}, or from outside the local network (${so})`;
 }
+
+export interface JoinRequest {
+  readonly island: string;
+  readonly key: string;
+  readonly address: string;
+}
+
+export const describeJoinRequest = ({ island, key, address }: JoinRequest): string =>
+  `${island} (key ${key.slice(0, 8)}…, from ${address.replace(/^::ffff:/, '')}) asks to join`;

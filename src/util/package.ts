@@ -7,3 +7,12 @@ export const PACKAGE_FOLDER = path.resolve(import.meta.dirname, '../..');
 export const VERSION: string = (
   JSON.parse(readFileSync(path.join(PACKAGE_FOLDER, 'package.json'), 'utf8')) as { version: string }
 ).version;
+
+/** One argument of a command that the user can paste into a shell. */
+export function shellWord(word: string): string {
+  if (/^[\w./-]+$/.test(word)) return word;
+  return process.platform === 'win32' ? `"${word}"` : `'${word.replaceAll("'", "'\\''")}'`;
+}
+
+/** Installs the Python package from this copy. It is not on PyPI, where its name may be another project's. */
+export const PIP_INSTALL = `pip install ${shellWord(`${path.join(PACKAGE_FOLDER, 'python')}[torch]`)}`;

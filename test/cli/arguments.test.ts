@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { collectAddress, collectOrigin, linkCap, rate } from '../../src/cli/arguments.ts';
+import { collectAddress, collectOrigin, linkCap, rate } from '../../src/cli/common/arguments.ts';
 
 it('what a host announces is an address, and no link', () => {
   expect(collectAddress('b.example', ['a.example:443'])).toEqual(['a.example:443', 'b.example']);

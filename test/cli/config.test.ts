@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { Command } from 'commander';
 import { describe, expect, it } from 'vitest';
-import { configure } from '../../src/cli/config.ts';
+import { configure } from '../../src/cli/common/config.ts';
 
 /** Options as `serve` has them, after the command line, a file and the environment were read. */
 function optionsOf(

@@ -2,7 +2,7 @@ import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { energyFindings } from '../../src/cli/energy-findings.ts';
+import { energyFindings } from '../../src/cli/doctor/energy-findings.ts';
 import { raplFinding } from '../../src/meters/index.ts';
 import { httpDevice } from '../services/http-device.ts';
 import { localVtn } from '../services/vtn.ts';

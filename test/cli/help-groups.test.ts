@@ -1,3 +1,5 @@
+import { spawnSync } from 'node:child_process';
+import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { HELP_GROUPS } from '../../src/cli/help-groups.ts';
 import { buildProgram } from '../../src/cli/program.ts';
@@ -31,4 +33,29 @@ describe('heliotrope --help', () => {
       'review [options] <link>',
     );
   });
+});
+
+describe('start-up', () => {
+  /** The files of `src/` that a command line loads. */
+  function loadedBy(...args: string[]): string[] {
+    const hook = `import { registerHooks } from 'node:module';
+      registerHooks({ load: (url, context, next) => (console.error(url), next(url, context)) });`;
+    const main = path.resolve(import.meta.dirname, '../../src/cli/main.ts');
+    const { stderr, status } = spawnSync(process.execPath, ['--import', `data:text/javascript,${hook}`, main, ...args]);
+    expect(status).toBe(0);
+    return [...String(stderr).matchAll(/^file:.*\/src\/(\S+\.ts)$/gm)].map(([, file]) => file!);
+  }
+
+  it.each(['--help', '--version'])('%s loads no command and no engine', (flag) => {
+    const loaded = loadedBy(flag);
+    expect(loaded).toContain('cli/load-program.ts');
+    expect(loaded.filter((file) => /^cli\/commands\/|node-runtime/.test(file))).toEqual([]);
+  });
+
+  it.each([[['--runs', 'train', 'path', 'docs']], [['help', 'path']]])(
+    '%j loads only the command that it names',
+    (args) => {
+      expect(loadedBy(...args).filter((file) => file.startsWith('cli/commands/'))).toEqual(['cli/commands/path.ts']);
+    },
+  );
 });

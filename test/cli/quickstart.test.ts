@@ -1,9 +1,9 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { exampleWithSteps } from '../../src/cli/commands/quickstart.ts';
 import { withStages } from '../../src/cli/live/stages.ts';
-import { secondsPerStep, stepsThatFit } from '../../src/cli/quickstart-length.ts';
 import { readRunFile } from '../../src/config/run-file.ts';
 import { openCorpus } from '../../src/data/text/corpus.ts';
+import { secondsPerStep, stepsThatFit } from '../../src/run/estimate/quickstart-length.ts';
 
 describe("the quickstart's length", () => {
   it('fits three minutes on two cores where 400 steps take 728 CPU seconds', () => {

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { placeOf, tlsChoice } from '../../src/cli/commands/serve.ts';
+import { placeOf, tlsChoice } from '../../src/api/host-options.ts';
 
 it('what others can reach is encrypted, unless the host says otherwise or brings a certificate', () => {
   expect(tlsChoice({ host: '0.0.0.0' })).toBe('self-signed');

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
 import { checkBooks } from '../../bench/chaos/books.ts';
 import { CuttableProxy } from '../../bench/chaos/cuttable-proxy.ts';
 import { findPostgres } from '../../scripts/postgres.mjs';
-import { askHost } from '../../src/cli/host-client.ts';
+import { askHost } from '../../src/cli/common/host-client.ts';
 import { PostgresSession } from '../../src/coordinator/store/postgres-session.ts';
 import { runIsland } from '../../src/island/node/run-island.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';

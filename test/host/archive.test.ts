@@ -15,7 +15,7 @@ import { gzipSync } from 'node:zlib';
 import { Header } from 'tar';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { exportRun, importRun } from '../../src/cli/commands/archive.ts';
-import type { CommandContext } from '../../src/cli/context.ts';
+import type { CommandContext } from '../../src/cli/common/context.ts';
 import { keptIdentity } from '../../src/config/identity-file.ts';
 import { recover } from '../../src/coordinator/recovery.ts';
 import { allIslands, islandOf } from '../../src/coordinator/roster.ts';

@@ -8,7 +8,7 @@ import fc from 'fast-check';
 import pc from 'picocolors';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { status } from '../../src/cli/commands/status.ts';
-import { print, printJson, tell } from '../../src/cli/context.ts';
+import { print, printJson, tell } from '../../src/cli/common/context.ts';
 import { NOTHING_YET, ProgressDisplay } from '../../src/cli/live/progress-display.ts';
 import { describeRecord } from '../../src/report/describe-record.ts';
 import type { Summary } from '../../src/report/records.ts';

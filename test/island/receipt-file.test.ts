@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it } from 'vitest';
 import { receipts } from '../../src/cli/commands/receipts.ts';
-import type { CommandContext } from '../../src/cli/context.ts';
+import type { CommandContext } from '../../src/cli/common/context.ts';
 import { keptIdentity } from '../../src/config/identity-file.ts';
 import { ReceiptFile } from '../../src/island/node/receipt-file.ts';
 import { type Receipt, receiptText } from '../../src/protocol/receipts.ts';

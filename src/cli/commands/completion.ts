@@ -1,8 +1,16 @@
 import type { Command } from 'commander';
 import { HelioError } from '../../util/errors.ts';
-import { print } from '../context.ts';
+import { print, type Registrar } from '../common/context.ts';
 
 const SHELLS = ['bash', 'zsh', 'fish', 'powershell'] as const;
+
+export function registerCompletion({ command, finish, program }: Registrar): void {
+  command(
+    'completion <shell>',
+    'print a completion script for bash, zsh, fish or powershell',
+    '  heliotrope completion bash >> ~/.bashrc',
+  ).action((shell: string) => finish(completion(shell, program)));
+}
 
 /** Prints a completion script for a shell, made from the commands and options that there are. */
 export function completion(shell: string, program: Command): number {

@@ -10,8 +10,9 @@ import { EndedRuns } from '../../run/views/ended-runs.ts';
 import { pagesFolder } from '../../run/views/pages-folder.ts';
 import { explainSystemError } from '../../util/errors.ts';
 import { PACKAGE_FOLDER, VERSION } from '../../util/package.ts';
-import { type CommandContext, print, stopSignal, tell, untilAborted } from '../context.ts';
-import { pageOf, showsRuns } from '../host-client.ts';
+import { whole } from '../common/arguments.ts';
+import { type CommandContext, print, type Registrar, stopSignal, tell, untilAborted } from '../common/context.ts';
+import { pageOf, showsRuns } from '../common/host-client.ts';
 
 export interface DashboardOptions {
   readonly port?: number;
@@ -21,6 +22,21 @@ export interface DashboardOptions {
 const USUAL_PORT = 7_430;
 /** The link is opened at once, or a new one is made. */
 const LINK_S = 600;
+
+export function registerDashboard({ command, finish, context }: Registrar): void {
+  command(
+    'dashboard',
+    'show the runs of the runs folder in a browser',
+    '  heliotrope dashboard\n  heliotrope dashboard --port 8080',
+  )
+    .option(
+      '--port <n>',
+      'local port; 0 picks a free one; default: 7430, or the dashboard of a running host',
+      whole(0, 65_535),
+    )
+    .option('--public', 'allow all users of this machine to view the runs without a sign-in link')
+    .action(async (options: DashboardOptions) => finish(await dashboard(options, context())));
+}
 
 /** Shows the runs of a folder in a browser, without hosting any. Where somebody shows them already, it makes a link to there. */
 export async function dashboard(options: DashboardOptions, context: CommandContext): Promise<number> {

@@ -1,6 +1,8 @@
 import { writeFileSync } from 'node:fs';
+import type { Command } from 'commander';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { type CommandContext, printJson, tell } from '../context.ts';
+import { JSON_OPTION, like, number, whole } from '../common/arguments.ts';
+import { type Around, type CommandContext, printJson, type Registrar, tell } from '../common/context.ts';
 import { akashSdl } from '../deploy/akash.ts';
 import { hostScript, slurmScript, stateFolder } from '../deploy/host.ts';
 import type { DeployedIsland } from '../deploy/island.ts';
@@ -28,6 +30,18 @@ export interface DeployOptions {
 
 /** For a rank's own threads, its loader's and its exchange. */
 const CORES_OF_A_RANK = 4;
+
+export function registerDeploy(registrar: Registrar): void {
+  const { command } = registrar;
+  addDeployCommands(
+    command(
+      'deploy',
+      'generate a file that starts a PyTorch island on a GPU host, on Slurm or on Kubernetes',
+      '  heliotrope deploy torchrun --gpus 8 --out island.sh\n  heliotrope deploy slurm --nodes 2 --gpus 8 --script train.py --out island.sbatch -- --epochs 3\n  heliotrope deploy kubernetes --gpus 8 --image registry.example.org/me/island:1 | kubectl apply -f -',
+    ),
+    registrar,
+  );
+}
 
 /** Prints or writes a file that starts a PyTorch island. The invitation is no part of it; how it gets there is told beside it. */
 export function deploy(
@@ -129,4 +143,68 @@ function toClusters(options: DeployOptions): string {
   return `The invitation is no part of this file. Once in each cluster, with the link in a file \`invitation\`:
   tr -d '\\n' < invitation | kubectl create secret generic ${secretOf(name)} --from-file=link=/dev/stdin${namespace === undefined ? '' : ` --namespace ${namespace}`}
 Then: kubectl apply -f ${placeIn(options)}. For another cluster, add --context NAME to both commands.${claim === undefined || nodes === 1 ? '' : shared}`;
+}
+
+/** Adds one subcommand of `heliotrope deploy` for each kind of target. */
+export function addDeployCommands(places: Command, { finish, context, isJson }: Around): void {
+  const deployed = (kind: DeployKind, description: string): Command =>
+    places
+      .command(`${kind} [arguments...]`)
+      .description(`${description}; arguments after -- go to the script or to the built-in training loop`)
+      .option(
+        '--name <name>',
+        "job name, also the prefix of the island's name",
+        // Short enough to remain a DNS label with the suffix that Kubernetes adds for a pod.
+        like(
+          /^[a-z]([a-z0-9-]{0,38}[a-z0-9])?$/,
+          'It must have up to 40 lower-case letters, digits and dashes, and begin with a letter.',
+        ),
+        'island',
+      )
+      .option('--gpus <n>', 'GPUs per node; 0 trains on the CPU', whole(0, 64), 1)
+      .option(
+        '--script <file>',
+        'path of your training script on the island; default: the built-in training loop',
+        like(/^[^-]/, 'It must be a file, as train.py. What follows -- are its arguments.'),
+      )
+      .option('--out <file>', 'file to write; default: stdout')
+      .option(...JSON_OPTION)
+      .hook('preAction', (_, self) => {
+        if (self.opts().json === true) isJson();
+      })
+      .action((args: readonly string[], options: DeployOptions) => finish(deploy(kind, args, options, context())));
+  const withNodes = (kind: DeployKind, description: string): Command =>
+    deployed(kind, description)
+      .option('--nodes <n>', 'number of nodes in the island', whole(1, 1_000), 1)
+      .option('--cpus <n>', 'CPU cores per node; default: 4 per GPU', whole(1, 1_024))
+      .option('--memory <GiB>', "memory per node; default: the cluster's default", whole(1, 65_536));
+  deployed('torchrun', 'a shell script for one host');
+  const image = [
+    '--image <image>',
+    'container image built from deploy/Dockerfile.torch',
+    like(/^[a-z0-9][\w./:@-]*$/, 'It must be like registry.example.org/me/island:1.'),
+  ] as const;
+  deployed('akash', 'an SDL for the Akash compute marketplace')
+    .option(...image)
+    .option('--cpus <n>', 'CPU cores; default: 4 per GPU', whole(1, 1_024))
+    .option('--memory <GiB>', 'memory; default: 16', whole(1, 65_536))
+    .option('--max-price <ACT>', 'maximum price per hour; default: 3 per GPU', number(0.001, 1e6));
+  withNodes('slurm', 'a script for sbatch');
+  for (const [kind, description] of [
+    ['kubernetes', 'a Job for any cluster'],
+    ['jobset', 'a JobSet, for clusters with the JobSet controller'],
+    ['trainjob', 'a TrainJob, for clusters with Kubeflow Trainer'],
+  ] as const)
+    withNodes(kind, description)
+      .option(...image)
+      .option(
+        '--namespace <name>',
+        'namespace in the cluster',
+        like(/^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/, 'It must have lower-case letters, digits and dashes.'),
+      )
+      .option(
+        '--claim <name>',
+        "PersistentVolumeClaim for the island's key and checkpoints; default: they are deleted with the pod",
+        like(/^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$/, 'It must have lower-case letters, digits, dots and dashes.'),
+      );
 }

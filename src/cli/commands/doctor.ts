@@ -7,12 +7,17 @@ import { nodeProviders } from '../../ml/engine/node-runtime.ts';
 import { measureMachine } from '../../run/estimate/benchmark.ts';
 import { ENTRY } from '../../util/cli-entry.ts';
 import { bytes, integer } from '../../util/format.ts';
-import { VERSION } from '../../util/package.ts';
-import { type CommandContext, print, printJson } from '../context.ts';
-import { energyFindings } from '../energy-findings.ts';
-import type { Finding } from '../finding.ts';
-import { linkFinding } from '../link-finding.ts';
-import { PIP_INSTALL } from '../package-files.ts';
+import { PIP_INSTALL, VERSION } from '../../util/package.ts';
+import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';
+import { energyFindings } from '../doctor/energy-findings.ts';
+import type { Finding } from '../doctor/finding.ts';
+import { linkFinding } from '../doctor/link-finding.ts';
+
+export function registerDoctor({ command, finish, context }: Registrar): void {
+  command('doctor', 'check what this machine has for training, and report what is missing', '  heliotrope doctor')
+    .option('--site <file>', "site file to check; default: this provider's")
+    .action(async (options: { readonly site?: string }) => finish(await doctor(options, context())));
+}
 
 /** Says what this machine has for training, what is missing, and the command that brings it. */
 export async function doctor({ site }: { readonly site?: string }, context: CommandContext): Promise<number> {

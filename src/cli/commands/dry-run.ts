@@ -9,8 +9,8 @@ import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeWhole } from '../../util/files.ts';
 import { bytes, count } from '../../util/format.ts';
 import { json, sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, print, printJson, stopSignal } from '../context.ts';
-import { type AtRun, introduced, reaching } from '../introduced.ts';
+import { type CommandContext, print, printJson, stopSignal } from '../common/context.ts';
+import { type AtRun, introduced, reaching } from '../common/introduced.ts';
 
 export interface DryRunOptions extends AtRun {
   readonly data: readonly string[];

@@ -33,7 +33,8 @@ import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
 import { scratchFolder } from '../../util/scratch-folder.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, ENDING, print, printJson, tell } from '../context.ts';
+import { collect, whole } from '../common/arguments.ts';
+import { type CommandContext, ENDING, print, printJson, type Registrar, tell } from '../common/context.ts';
 
 export interface EvalOptions {
   readonly data?: readonly string[];
@@ -45,6 +46,17 @@ interface HeldOut {
   /** Several tables are measured one by one: each may be of others. */
   readonly parts: readonly { readonly file: string | undefined; readonly batches: BatchList }[];
   readonly tokensPerCharacter: number | null;
+}
+
+export function registerEval({ command, finish, context }: Registrar): void {
+  command(
+    'eval <run>',
+    'evaluate a trained model on its held-out data or on other data',
+    '  heliotrope eval quickstart\n  heliotrope eval quickstart --data other.txt\n  heliotrope eval irises --data patients.csv',
+  )
+    .option('--data <path>', "data to evaluate on instead of the run's held-out data; may be repeated", collect)
+    .option('--tokens <n>', 'maximum tokens or examples to evaluate', whole(1, 1e9))
+    .action(async (run: string, options: EvalOptions) => finish(await evaluate(run, options, context())));
 }
 
 /** Measures a trained model on its run's held-out data, or on all of other data. */

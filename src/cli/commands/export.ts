@@ -1,9 +1,10 @@
 import { copyFileSync, existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
+import { Option } from 'commander';
 import { hubNameOf, placeOfModel } from '../../config/hub/model.ts';
 import { keptJobOf } from '../../config/run-file.ts';
 import { loadAdapter, saveAdapter } from '../../ml/models/adapter.ts';
-import { encodeGguf, type GgufType } from '../../ml/models/gguf.ts';
+import { encodeGguf, GGUF_TYPES, type GgufType } from '../../ml/models/gguf.ts';
 import { ggufDifferences } from '../../ml/models/gguf-tokenizer.ts';
 import { openWeights, saveWeights } from '../../ml/models/hugging-face.ts';
 import { isLanguage } from '../../ml/models/model.ts';
@@ -25,8 +26,8 @@ import { isOfModel } from '../../run/folder/model-files.ts';
 import { findRun, readJson } from '../../run/folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writePieces } from '../../util/files.ts';
-import type { EXPORT_FORMATS } from '../choices.ts';
-import { type CommandContext, print, printJson, tell } from '../context.ts';
+import { EXPORT_FORMATS } from '../common/choices.ts';
+import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
 
 export type ExportFormat = (typeof EXPORT_FORMATS)[number];
 
@@ -34,6 +35,18 @@ export interface ExportOptions {
   readonly format: ExportFormat;
   readonly type: GgufType;
   readonly out?: string;
+}
+
+export function registerExport({ command, finish, context }: Registrar): void {
+  command(
+    'export <run>',
+    'export a trained model for transformers, PEFT, ONNX or llama.cpp',
+    '  heliotrope export quickstart --format gguf --type q8_0\n  heliotrope export quickstart --format onnx --out model.onnx\n  heliotrope export my-adapter --format peft --out ./adapter',
+  )
+    .addOption(new Option('--format <name>', 'format to write').choices(EXPORT_FORMATS).default('transformers'))
+    .addOption(new Option('--type <name>', 'weight type in a GGUF file').choices(GGUF_TYPES).default('f16'))
+    .option('--out <path>', 'file or folder to write; default: next to the model')
+    .action(async (run: string, options: ExportOptions) => finish(await exportModel(run, options, context())));
 }
 
 /** Writes a trained model in the layout of another program. */

@@ -1,14 +1,16 @@
 import { existsSync, lstatSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { Option } from 'commander';
 import { resolveRunFile } from '../../config/run-file.ts';
 import { prepareRun } from '../../run/prepare/prepare-run.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes, count } from '../../util/format.ts';
-import type { DataKind } from '../choices.ts';
-import { type CommandContext, print, printJson } from '../context.ts';
+import { shellWord } from '../../util/package.ts';
+import type { DataKind } from '../common/choices.ts';
+import { DATA_KINDS } from '../common/choices.ts';
+import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';
 import { type DataSet, type FoundData, findData } from '../init/find-data.ts';
 import { draftRunFile, quoted } from '../init/run-file-text.ts';
-import { shellWord } from '../package-files.ts';
 
 export interface InitOptions {
   readonly out: string;
@@ -21,6 +23,20 @@ const MAX_CHECKED_TEXT_BYTES = 2 ** 21;
 /** Checking a folder decodes all its images. */
 const MAX_CHECKED_IMAGE_BYTES = 2 ** 25;
 const MAX_SHOWN = 8;
+
+export function registerInit({ command, finish, context }: Registrar): void {
+  command(
+    'init [data]',
+    'write a commented run file for the data in a folder or file; default: the current folder',
+    '  heliotrope init\n  heliotrope init ./patients.csv --target diagnosis --out patients.yaml',
+  )
+    .option('--out <file>', 'run file to write; an existing file is never replaced', 'run.yaml')
+    .addOption(
+      new Option('--kind <kind>', 'kind of data to use in a mixed folder; default: the largest').choices(DATA_KINDS),
+    )
+    .option('--target <column>', 'table column to predict; default: inferred from the table')
+    .action(async (data: string | undefined, options: InitOptions) => finish(await init(data, options, context())));
+}
 
 /**
  * Finds the data in a folder and writes a run file for them. It never replaces a file.

@@ -1,4 +1,5 @@
 import path from 'node:path';
+import { Option } from 'commander';
 import { claimedInvitation, readLink } from '../../protocol/invitation.ts';
 import type { Summary } from '../../report/records.ts';
 import { type Issued, issuedIn, noteIssued } from '../../run/folder/invitations-file.ts';
@@ -8,8 +9,9 @@ import { runKeyOf } from '../../run/folder/run-key.ts';
 import { inviteTo, isOnlyHere, newInvitationId, readServed } from '../../run/network/addresses.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
-import { type CommandContext, print, printJson, tell } from '../context.ts';
-import { askCoordinator, askOtherHost } from '../host-client.ts';
+import { duration, whole } from '../common/arguments.ts';
+import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
+import { askCoordinator, askOtherHost } from '../common/host-client.ts';
 
 export interface InviteOptions {
   readonly role: 'island';
@@ -27,6 +29,21 @@ interface Invited {
   readonly invitation: string;
   readonly islands: number;
   readonly revoked: boolean;
+}
+
+export function registerInvite({ command, finish, context }: Registrar): void {
+  command(
+    'invite <run>',
+    'create an invitation link for a run that is hosted on this machine',
+    '  heliotrope invite my-run --expires 24h --uses 5',
+  )
+    .addOption(new Option('--role <role>', 'role that the invitation grants').choices(['island']).default('island'))
+    .option('--expires <time>', 'how long the invitation is valid: 30m, 24h, 7d; default: 24h', duration)
+    .option('--uses <n>', 'maximum number of islands that may use the invitation', whole(1, 1_000_000), 1)
+    .option('--list', 'list all invitations and how many islands joined with each')
+    .option('--revoke <id>', 'revoke an invitation')
+    .option('--and-islands', 'with --revoke: also remove the islands that joined with it')
+    .action(async (run: string, options: InviteOptions) => finish(await invite(run, options, context())));
 }
 
 /** Makes a link that lets islands into a run, as often and as long as it says. */

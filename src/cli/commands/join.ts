@@ -1,11 +1,15 @@
 import { createHash } from 'node:crypto';
 import { availableParallelism, hostname } from 'node:os';
 import path from 'node:path';
+import { Option } from 'commander';
+import { saveResult } from '../../api/site-result.ts';
 import { keptIdentity } from '../../config/identity-file.ts';
 import { keptJobOf } from '../../config/run-file.ts';
 import { requireApproved, type Terms } from '../../island/contract.ts';
 import { answeredIn } from '../../island/node/answered-file.ts';
 import { AuditFile } from '../../island/node/audit-file.ts';
+import { readContract } from '../../island/node/contract-file.ts';
+import { routesOf } from '../../island/node/routes.ts';
 import { runIsland } from '../../island/node/run-island.ts';
 import { siteFolder, stateFolder } from '../../island/node/state-folder.ts';
 import type { DataAccess } from '../../island/own-data.ts';
@@ -27,10 +31,18 @@ import { readClock } from '../../simulate/site-clock.ts';
 import { HelioError } from '../../util/errors.ts';
 import { VERSION } from '../../util/package.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, onParentGone, print, printJson, stopSignal, tell, untilAborted } from '../context.ts';
-import { routesOf } from '../routes.ts';
-import { saveResult } from '../site-result.ts';
-import { readContract } from './site.ts';
+import { collect, deviceOption, linkCap, number, retryOption, STREAMS_OPTION, whole } from '../common/arguments.ts';
+import { configure } from '../common/config.ts';
+import {
+  type CommandContext,
+  onParentGone,
+  print,
+  printJson,
+  type Registrar,
+  stopSignal,
+  tell,
+  untilAborted,
+} from '../common/context.ts';
 
 export interface JoinOptions extends LinkOptions {
   readonly name?: string;
@@ -61,6 +73,60 @@ export interface JoinOptions extends LinkOptions {
   /** FILE#NAME of a simulated home, and the clock that it lives by; `train --homes` sets them. */
   readonly simulatedHome?: string;
   readonly siteClock?: string;
+}
+
+export function registerJoin({ command, finish, context }: Registrar): void {
+  command(
+    'join [invitation]',
+    'join a run as an island, by invitation link or join code; without either, list the runs on the local network',
+    "  heliotrope join                 # runs on this network\n  heliotrope join amber-fox-42\n  heliotrope join 'https://192.168.1.20:7420/join#fingerprint=…&invitation=…'\n  heliotrope join LINK --name attic --threads 4 --data ./my-texts",
+  )
+    .option('--name <name>', "the island's name; use the same name to rejoin")
+    .option('--threads <n>', 'CPU threads to use; default: all', whole(1, 1_024))
+    .addOption(deviceOption())
+    .option(
+      '--state <folder>',
+      "folder for this island's key and checkpoints; default: in $HELIOTROPE_HOME, or ~/.local/state/heliotrope",
+    )
+    .option('--site <file>', 'site.yaml: train only when its energy policy and owner rules allow')
+    .option(
+      '--contract <file>',
+      'accept only the terms signed with `heliotrope site approve`, and keep an audit log of all uploads',
+    )
+    .addOption(new Option('--simulated-home <file#name>').hideHelp())
+    .addOption(new Option('--site-clock <clock>').hideHelp())
+    .option('--data <path>', "train on these local files instead of the run's data; may be repeated", collect)
+    .option(
+      '--epsilon <ε>',
+      'total differential privacy budget for federated queries on the --data files',
+      number(0, 1e6),
+    )
+    .option('--data-cache <GB>', 'size of the disk cache for data downloaded from the host', number(0, 1e6), 4)
+    .addOption(new Option('--run-folder <folder>').hideHelp())
+    .option(
+      '--at <address>',
+      'HOST:PORT of the host, to use a join code on a network without multicast; may be repeated',
+      collect,
+    )
+    .option(...retryOption(3_600))
+    .option('--no-evaluate', 'do not run validation on this island')
+    .option('--no-fetch', 'do not download the trained model when a run on private data finishes')
+    .option('--parent', 'stop when stdin is closed')
+    .option('--quiet', 'print errors only')
+    .option('--trace <file>', "write a trace of this island's activity, for ui.perfetto.dev")
+    .option('--config <file>', 'YAML file with these options; environment variables (HELIOTROPE_NAME …) override it')
+    .option('--uplink <address>', 'local address to connect from; repeat it to fail over between uplinks', collect)
+    .option(
+      '--listen <port>',
+      'port for connections from other islands when outer.topology is butterfly; default: any free port',
+      whole(1_024, 65_535),
+    )
+    .option('--no-listen', 'open no port; route all traffic through the coordinator')
+    .option('--max-up <rate>', 'upload bandwidth limit: 5Mbit/s; set limits by time of day in site.yaml', linkCap)
+    .option('--max-down <rate>', 'download bandwidth limit: 20Mbit/s', linkCap)
+    .option(...STREAMS_OPTION)
+    .hook('preAction', (_, self) => configure(self, process.env))
+    .action(async (link: string | undefined, options: JoinOptions) => finish(await join(link, options, context())));
 }
 
 /** Takes part in a run as one island, until the run is over. */

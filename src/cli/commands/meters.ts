@@ -12,7 +12,8 @@ import { type Finding, sanityFindings } from '../../meters/sanity.ts';
 import { readSecretFile, withAbsoluteSecretPath } from '../../meters/secret-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, colorful, print, printJson } from '../context.ts';
+import { collect, coordinates, number, whole } from '../common/arguments.ts';
+import { type CommandContext, colorful, print, printJson, type Registrar } from '../common/context.ts';
 
 export interface CheckOptions {
   readonly host?: string;
@@ -20,6 +21,31 @@ export interface CheckOptions {
   readonly set?: readonly string[];
   readonly at?: { readonly latitudeDeg: number; readonly longitudeDeg: number };
   readonly peak?: number;
+}
+
+export function registerMeters({ command, finish, context }: Registrar): void {
+  const meters = command(
+    'meters',
+    'list the meter templates, or test a meter',
+    '  heliotrope meters list\n  heliotrope meters check machine\n  heliotrope meters check shelly-pro-3em --host 192.168.1.20\n  heliotrope meters check home-assistant --set token=@token.txt --at 48.0,7.85\n  heliotrope meters check ./my-inverter.yaml --host 192.168.1.30 --set unit=3',
+  );
+  meters
+    .command('list')
+    .description('list the meter templates')
+    .action(() => finish(listMeters(context())));
+  meters
+    .command('check <template>')
+    .description('read a meter once and show each value with its unit and quality; `machine` reads this computer')
+    .option('--host <address>', 'address of the device')
+    .option('--port <n>', 'port of the device', whole(1, 65_535))
+    .option('--set <key=value>', 'template setting; a value of @FILE is read from that file; may be repeated', collect)
+    .option(
+      '--at <latitude,longitude>',
+      "location of the home, to check solar readings against the sun's position",
+      coordinates,
+    )
+    .option('--peak <watts>', 'total peak power of the panels, to check solar readings', number(1, 1e9))
+    .action(async (template: string, options: CheckOptions) => finish(await checkMeter(template, options, context())));
 }
 
 /** One line for each template. */

@@ -3,12 +3,29 @@ import { siteFolder } from '../../island/node/state-folder.ts';
 import { writeOverride } from '../../provider/node/control-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { nextTime } from '../../util/time-of-day.ts';
-import { type CommandContext, print, printJson } from '../context.ts';
+import { duration } from '../common/arguments.ts';
+import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';
 
 export interface OwnerOptions {
   /** Seconds. */
   readonly for?: number;
   readonly until?: string;
+}
+
+export function registerOwner({ command, finish, context }: Registrar): void {
+  for (const [kind, description] of [
+    ['pause', 'stop training on this machine'],
+    ['resume', 'end a pause; with --for or --until, train for that time regardless of solar power'],
+    ['drain', 'upload the current update, then stop training on this machine'],
+  ] as const)
+    command(
+      kind,
+      description,
+      `  heliotrope ${kind}\n  heliotrope ${kind} --for 2h\n  heliotrope ${kind} --until 18:00`,
+    )
+      .option('--for <time>', 'duration: 30m, 2h, 7d', duration)
+      .option('--until <time>', 'end time, today or tomorrow: 18:00')
+      .action((options: OwnerOptions) => finish(owner(kind, options, context())));
 }
 
 /** `pause`, `resume` and `drain`: what an owner says by hand. It holds until the time that is said, across restarts. */

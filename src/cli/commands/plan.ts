@@ -1,9 +1,11 @@
 import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
+import { Option } from 'commander';
 import { readSource } from '../../config/source-file.ts';
 import { configReader } from '../../ml/models/config-reader.ts';
 import { isLanguage, parametersOf, readModelConfig } from '../../ml/models/model.ts';
 import {
+  DEVICE_NAMES,
   type DescribedIslands,
   findPlan,
   type Goal,
@@ -18,8 +20,8 @@ import {
 } from '../../plan/index.ts';
 import { answerLines, FITTED_RANGE, lossWarning } from '../../report/plan-text.ts';
 import { HelioError } from '../../util/errors.ts';
-import { AMOUNT, amount } from '../arguments.ts';
-import { type CommandContext, print, printJson, tell } from '../context.ts';
+import { AMOUNT, amount, duration, number, rate, whole } from '../common/arguments.ts';
+import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
 
 export interface PlanOptions {
   /** A number, or a file. */
@@ -43,6 +45,49 @@ export interface PlanOptions {
   readonly powerPrice?: number;
   readonly rent?: number;
   readonly hours?: number;
+}
+
+export function registerPlan({ command, finish, context }: Registrar): void {
+  command(
+    'plan <model>',
+    'estimate the feasibility, settings, time and cost of training a model on a set of islands',
+    '  heliotrope plan 107B --islands 20 --up 1Gbit/s\n  heliotrope plan ./my-model/config.json --islands islands.yaml --for carbon --deadline 30d',
+  )
+    .requiredOption('--islands <n>', 'number of islands, or a file that describes them: examples/islands.yaml')
+    .addOption(new Option('--device <name>', 'accelerator type; default: h100').choices(DEVICE_NAMES))
+    .option('--devices <n>', 'devices per island; default: the fewest that hold the model', whole(1, 1e6))
+    .option('--tokens-per-s <n>', 'measured throughput of each island', number(1e-3, 1e12))
+    .option('--up <rate>', 'upload bandwidth of each island; default: 1Gbit/s', rate)
+    .option('--down <rate>', 'download bandwidth of each island; default: the same as --up', rate)
+    .option('--latency <ms>', 'round-trip time to the coordinator; default: 80', number(0, 60_000))
+    .addOption(
+      new Option('--host-link <rate>', "the coordinator's bandwidth in each direction")
+        .argParser(rate)
+        .default(10_000, '10Gbit/s'),
+    )
+    .option(
+      '--host-speed <times>',
+      "the coordinator's merge throughput relative to the two-core reference machine",
+      number(0.01, 1e6),
+      1,
+    )
+    .option('--tokens <n>', 'training tokens; default: 20 per parameter', amount)
+    .option('--loss <nats>', 'target loss, instead of --tokens', number(0, 100))
+    .option('--deadline <duration>', 'maximum training time: 30d', duration)
+    .addOption(new Option('--for <goal>', 'quantity to minimize').choices(['time', 'cost', 'carbon']).default('time'))
+    .option(
+      '--carbon <g/kWh>',
+      'carbon intensity of the electricity; default: 473, the world average',
+      number(0, 10_000),
+    )
+    .option('--power-price <dollars>', 'price per kWh, if the rent does not include electricity', number(0, 1_000))
+    .option(
+      '--rent <dollars>',
+      'price per device-hour; 0 for your own devices; default: a typical price',
+      number(0, 1e6),
+    )
+    .option('--hours <n>', 'hours per day in which energy is available', number(0.01, 24))
+    .action(async (model: string, options: PlanOptions) => finish(await plan(model, options, context())));
 }
 
 /** Says what training a model on such islands would take. Nothing is trained, and nothing is asked of a network. */

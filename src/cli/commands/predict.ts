@@ -16,7 +16,7 @@ import { HelioError } from '../../util/errors.ts';
 import { writePieces } from '../../util/files.ts';
 import { count } from '../../util/format.ts';
 import { json, plain } from '../../util/terminal-text.ts';
-import { type CommandContext, printJson, tell } from '../context.ts';
+import { type CommandContext, printJson, type Registrar, tell } from '../common/context.ts';
 import { imageFiles, predictImages } from '../predict/image-rows.ts';
 import { csvLines, jsonRows, jsonSummary, type Predictions } from '../predict/predictions.ts';
 import { predictRows, tableFiles } from '../predict/table-rows.ts';
@@ -24,6 +24,17 @@ import { predictRows, tableFiles } from '../predict/table-rows.ts';
 export interface PredictOptions {
   readonly data: readonly string[];
   readonly out?: string;
+}
+
+export function registerPredict({ command, finish, context }: Registrar): void {
+  command(
+    'predict <run>',
+    'write a prediction for each new row or image, as CSV or JSON',
+    '  heliotrope predict latest --data new-rows.csv\n  heliotrope predict latest --data photos/ --out predictions.csv',
+  )
+    .requiredOption('--data <path...>', 'tables, PNG or JPEG images, or folders of them')
+    .option('--out <file>', 'a .csv, .tsv or .json file to write; default: stdout')
+    .action(async (run: string, options: PredictOptions) => finish(await predict(run, options, context())));
 }
 
 /** Writes a prediction for each new row or image. Notices go to stderr, so that stdout holds only the result. */

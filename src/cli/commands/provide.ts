@@ -15,7 +15,8 @@ import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeWhole } from '../../util/files.ts';
 import { count } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, colorful, print, printJson, tell } from '../context.ts';
+import { collect, duration, pairs, rate, whole } from '../common/arguments.ts';
+import { type CommandContext, colorful, print, printJson, type Registrar, tell } from '../common/context.ts';
 import { pricesOf } from '../market/prices.ts';
 import { offerWords, type ProvideOnMarket, provideOnMarket } from '../market/provide.ts';
 import { checkMeters, homeAssistantLocation, probeMeters } from '../provide/check-meters.ts';
@@ -57,6 +58,56 @@ const OF_NO_FILE: ReadonlySet<string> = new Set([
 
 const isForRent = ({ price, prices, notice }: ProvideOptions): boolean =>
   [price, prices, notice].some((each) => each !== undefined);
+
+export function registerProvide({ command, finish, context }: Registrar): void {
+  command(
+    'provide [link]',
+    'set up this machine to train on spare energy, and preview when it would train',
+    "  heliotrope provide\n  heliotrope provide --town Berlin --roof 8kW --battery 10kWh --quiet 22:00-06:00\n  heliotrope provide --home-assistant http://homeassistant.local:8123 --token-file token.txt\n  heliotrope provide --market URL --price 0.10\n  heliotrope provide 'https://…' --install    # as a service that starts with this machine",
+  )
+    .option('--name <name>', "the island's name; default: home")
+    .option('--town <name>', 'location of the home: Berlin, "Perth, AU"; default: from Home Assistant or the time zone')
+    .option('--lat <degrees>', 'instead of --town: latitude; north is positive')
+    .option('--lon <degrees>', 'instead of --town: longitude; east is positive')
+    .option('--time-zone <zone>', "time zone, such as Europe/Berlin; default: this machine's")
+    .option('--roof <power>', 'peak power of the solar panels: 8kW, or none')
+    .option('--tilt <degrees>', 'tilt of the panels from horizontal; default: 30')
+    .option('--facing <direction>', 'direction that the panels face: south, east and west, 200')
+    .option('--battery <energy>', 'battery capacity: 10kWh, or none')
+    .option('--reserve <percent>', 'battery charge that training never uses; default: 20')
+    .option('--quiet <hours>', 'quiet hours without training: 22:00-06:00, or none')
+    .option('--power <power>', 'power draw of this machine under full load: 300W')
+    .option('--mode <mode>', 'off, sun, sun-and-battery or always; on its own, updates an existing site file')
+    .option('--idle-only', 'train only while this machine is idle')
+    .option(
+      '--meter <template,key=value>',
+      "meter or inverter that measures the home's power; may be repeated",
+      collect,
+    )
+    .option('--home-assistant <address>', "read grid, solar and battery values from Home Assistant's Energy dashboard")
+    .option('--evcc <address>', "read the home's meters from evcc, and give car charging priority: evcc.local")
+    .option('--token-file <file>', "file with Home Assistant's access token")
+    .option('--market <url>', 'offer this machine for rent on a market')
+    .option('--price <credits>', 'with --market: price per hour of training; default: 0.05')
+    .option('--prices <file>', 'with --market: pricing rules based on electricity, wear, demand or your own program')
+    .option(
+      '--notice <time>',
+      'with --market: how long training continues after you stop the command; default: 60s',
+      duration,
+    )
+    .option('--threads <n>', 'with --market: CPU threads to use; default: all', whole(1, 1_024))
+    .option('--region <name>', "with --market: region of this machine; default: the site's grid zone")
+    .option('--uplink <rate>', 'with --market: upload bandwidth to advertise: 40Mbit/s', rate)
+    .option('--attribute <name=value>', 'with --market: attribute that tenants can filter by; may be repeated', pairs)
+    .option('--yes', 'accept the default answers without prompting')
+    .option('--force', 'start over; the old site.yaml is kept as site.yaml.1')
+    .option('--install', 'install the island as a service of the current user')
+    .option('--uninstall', 'stop the service and delete everything that provide wrote')
+    .option('--keep-key', "with --uninstall: keep the island's key and checkpoints")
+    .action(async (link: string | undefined, options: ProvideOptions) =>
+      finish(await provide(link, options, context())),
+    );
+}
 
 /** Sets a home up: asks, writes site.yaml, shows what it would have done, and what today and tomorrow bring. */
 export async function provide(

@@ -7,6 +7,7 @@ import { qualityOf } from '../../report/quality.ts';
 import type { Summary } from '../../report/records.ts';
 import { reportLines } from '../../report/summary-text.ts';
 import { measureMachine } from '../../run/estimate/benchmark.ts';
+import { secondsPerStep, stepsThatFit } from '../../run/estimate/quickstart-length.ts';
 import { writeReport } from '../../run/views/write-report.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeWhole } from '../../util/files.ts';
@@ -14,9 +15,17 @@ import { count, roughly } from '../../util/format.ts';
 import { byProduct } from '../../util/optional-output.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
 import { scratchFolder } from '../../util/scratch-folder.ts';
-import { type CommandContext, colorful, print, printJson, stopSignal, tell } from '../context.ts';
-import { exitStatusOf, leftPaused } from '../exit-status.ts';
-import { secondsPerStep, stepsThatFit } from '../quickstart-length.ts';
+import { whole } from '../common/arguments.ts';
+import {
+  type CommandContext,
+  colorful,
+  print,
+  printJson,
+  type Registrar,
+  stopSignal,
+  tell,
+} from '../common/context.ts';
+import { exitStatusOf, leftPaused } from '../common/exit-status.ts';
 import { trainLocally } from './train.ts';
 
 /** The baselines of `--compare`. */
@@ -40,6 +49,25 @@ export interface QuickstartOptions {
   readonly sun?: boolean;
   /** A fixed length, for results that can be compared between machines. By default it depends on this machine's speed. */
   readonly steps?: number;
+}
+
+export function registerQuickstart({ command, finish, context }: Registrar): void {
+  command(
+    'quickstart',
+    'train a small model on six novels across four islands on this machine',
+    '  heliotrope quickstart\n  heliotrope quickstart --compare',
+  )
+    .option('--sun', 'train in five simulated solar homes around the globe')
+    .option(
+      '--compare',
+      'also train single-island and synchronous baselines, and compare their loss curves in the report',
+    )
+    .option(
+      '--steps <n>',
+      'steps to train; 400 is the full length (default: as many as fit in about three minutes)',
+      whole(40, 100_000),
+    )
+    .action(async (options: QuickstartOptions) => finish(await quickstart(options, context())));
 }
 
 /** Trains the example model on six novels across four islands; with `compare`, two baselines of the same length too. */

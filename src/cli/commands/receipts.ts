@@ -8,13 +8,24 @@ import { findRun } from '../../run/folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, print, printJson, tell } from '../context.ts';
-import { receiptsOf } from '../run-receipts.ts';
+import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
+import { receiptsOf } from '../common/run-receipts.ts';
 
 export interface ReceiptsOptions {
   readonly island?: string;
   /** The key of the host that is to have signed them; left out: the one that each names. */
   readonly host?: string;
+}
+
+export function registerReceipts({ command, finish, context }: Registrar): void {
+  command(
+    'receipts <run>',
+    "list each island's merged work and verify the host's signatures, from a local run or an island's receipts.jsonl",
+    '  heliotrope receipts my-run --island attic\n  heliotrope receipts ./receipts.jsonl --host KEY',
+  )
+    .option('--island <name>', "show only this island's receipts")
+    .option('--host <key>', 'public key of the host that must have signed the receipts')
+    .action(async (run: string, options: ReceiptsOptions) => finish(await receipts(run, options, context())));
 }
 
 /** What was merged of each island, and whether the host signed it: of a run here, or of an island's own file. */

@@ -1,6 +1,8 @@
 import { hostname } from 'node:os';
 import path from 'node:path';
+import { placeOf, tlsChoice } from '../../api/host-options.ts';
 import { keptIdentity } from '../../config/identity-file.ts';
+import { routesOf } from '../../island/node/routes.ts';
 import { stateFolder } from '../../island/node/state-folder.ts';
 import { isLoopback } from '../../net/address.ts';
 import { CODE_PATTERN } from '../../net/lan/join-code.ts';
@@ -14,9 +16,8 @@ import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { isLocked, lockFile } from '../../util/file-lock.ts';
 import { makeFolder } from '../../util/files.ts';
 import { VERSION } from '../../util/package.ts';
-import { type CommandContext, print, printJson, stopSignal, tell } from '../context.ts';
-import { routesOf } from '../routes.ts';
-import { placeOf, tlsChoice } from './serve.ts';
+import { number, retryOption, STREAMS_OPTION, whole, withAddress } from '../common/arguments.ts';
+import { type CommandContext, print, printJson, type Registrar, stopSignal, tell } from '../common/context.ts';
 
 export interface RelayOptions extends TlsOptions {
   readonly streams?: number;
@@ -29,6 +30,25 @@ export interface RelayOptions extends TlsOptions {
   readonly dataCache: number;
   readonly patience: number;
   readonly merges: number;
+}
+
+export function registerRelay({ command, finish, context }: Registrar): void {
+  const relaying = command(
+    'relay [invitation]',
+    "aggregate the updates of a region's islands, so that only one update crosses the slow link to the host",
+    "  heliotrope relay 'https://…' --host 0.0.0.0\n  heliotrope relay 'https://…' --name lisbon --host 0.0.0.0 --announce relay.example.org",
+  );
+  withAddress(relaying, 7_421)
+    .option('--name <name>', "the relay's name; default: this machine's hostname")
+    .option(
+      '--state <folder>',
+      "folder for the relay's key, certificate and data cache; default: in $HELIOTROPE_HOME, or ~/.local/state/heliotrope",
+    )
+    .option('--merges <n>', 'merges per round within the region, including the global merge', whole(1, 100), 1)
+    .option('--data-cache <GB>', "size of the disk cache for the run's data", number(0, 1e6), 20)
+    .option(...retryOption(3_600))
+    .option(...STREAMS_OPTION)
+    .action(async (link: string | undefined, options: RelayOptions) => finish(await relay(link, options, context())));
 }
 
 /** Stands between a run and the islands of a region, until the run is over. */

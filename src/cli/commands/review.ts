@@ -15,8 +15,8 @@ import { numberLines } from '../../report/question-terms.ts';
 import { writeWhole } from '../../util/files.ts';
 import { count } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, print, printJson, stopSignal } from '../context.ts';
-import { type AtRun, introduced, reaching } from '../introduced.ts';
+import { type CommandContext, print, printJson, stopSignal } from '../common/context.ts';
+import { type AtRun, introduced, reaching } from '../common/introduced.ts';
 
 export interface ReviewOptions extends AtRun {
   readonly data?: readonly string[];

@@ -4,7 +4,7 @@ import { gridPlanSchema } from '../../protocol/forecast.ts';
 import { standingSchema } from '../../protocol/standing.ts';
 import { type OpenHome, openHomeOf } from '../../provider/home.ts';
 import { HelioError } from '../../util/errors.ts';
-import { type CommandContext, stopSignal } from '../context.ts';
+import { type CommandContext, type Registrar, stopSignal } from '../common/context.ts';
 
 /**
  * What an island that is no Node process says of itself, one JSON object a line:
@@ -23,6 +23,14 @@ type Word = z.output<typeof wordSchema>;
 
 /** How often the books are looked at. */
 const BOOKS_MS = 1_000;
+
+export function registerRules({ command, finish, context }: Registrar): void {
+  command(
+    'rules <site.yaml>',
+    "stream the energy policy's decisions, one per line, to another program such as a PyTorch island",
+    '  heliotrope rules site.yaml',
+  ).action(async (site: string) => finish(await rules(site, context())));
+}
 
 /**
  * Keeps another program to the rules of this home, until its input ends. It is told, one JSON object a line,

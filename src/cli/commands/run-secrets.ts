@@ -4,7 +4,7 @@ import { isHosted, lockFolder } from '../../run/folder/run-lock.ts';
 import { findSecrets, missingSecrets, secretsInFolder, separateSecrets } from '../../run/folder/run-secrets.ts';
 import { separateStoreCredentials } from '../../run/folder/stores.ts';
 import { HelioError } from '../../util/errors.ts';
-import { type CommandContext, print, printJson, tell } from '../context.ts';
+import { type CommandContext, print, printJson, tell } from '../common/context.ts';
 
 /** Prints the folder that holds a run's secrets, after moving them out of a run folder of an older version. */
 export async function runSecrets(run: string, context: CommandContext): Promise<number> {

@@ -1,17 +1,53 @@
 import path from 'node:path';
+import type { Command } from 'commander';
 import { readSource } from '../../config/source-file.ts';
 import { stepText } from '../../protocol/endless.ts';
 import type { RunLine } from '../../report/api-schema.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, print, printJson, tell } from '../context.ts';
-import { askHost } from '../host-client.ts';
+import { withJson } from '../common/arguments.ts';
+import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
+import { askHost } from '../common/host-client.ts';
 
 /** Runs of a host that takes many: `heliotrope serve` without a run file. */
 
 export interface RunOptions {
   /** Of another machine; left out, the host of this folder of runs. */
   readonly host?: string;
+}
+
+export function registerRun({ command, finish, context, isJson }: Registrar): void {
+  const run = command(
+    'run',
+    'manage the runs of a multi-run host (`heliotrope serve` without a run file)',
+    '  heliotrope run submit my-run.yaml\n  heliotrope run list\n  heliotrope run stop my-run',
+  );
+  const subcommand = (name: string, description: string): Command =>
+    withJson(
+      run
+        .command(name)
+        .description(description)
+        .option(
+          '--host <url>',
+          'remote host, with its token in HELIOTROPE_TOKEN; default: the host of the runs folder',
+        ),
+      isJson,
+    );
+  subcommand('submit <run.yaml>', "submit a run; its data must be in one of the host's --data-root folders")
+    .option('--name <name>', 'name of the run if the run file sets none; default: the file name')
+    .action(async (file: string, options: RunOptions) => finish(await submit(file, options, context())));
+  subcommand('list', "list the host's runs, newest first").action(async (options: RunOptions) =>
+    finish(await list(options, context())),
+  );
+  for (const [kind, description] of [
+    ['stop', 'end a run with a checkpoint and a report'],
+    ['pause', 'pause a run; its islands wait until it is resumed'],
+    ['resume', 'resume a paused, stopped or failed run'],
+    ['remove', 'delete a run that is not active'],
+  ] as const)
+    subcommand(`${kind} <run>`, description).action(async (name: string, options: RunOptions) =>
+      finish(await change(kind, name, options, context())),
+    );
 }
 
 export async function submit(

@@ -4,7 +4,44 @@ import { simulationOf } from '../../run/folder/folder-simulation.ts';
 import { latestRun, listRuns, readJson } from '../../run/folder/run-folder.ts';
 import { bytes, duration } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, print, printJson } from '../context.ts';
+import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';
+import { late } from '../common/late.ts';
+import type { ExportOptions as ArchiveOptions, ImportOptions } from './archive.ts';
+import type { ShareOptions } from './share.ts';
+
+const { exportRun, importRun } = late(() => import('./archive.ts'));
+const { runSecrets } = late(() => import('./run-secrets.ts'));
+const { shareRun } = late(() => import('./share.ts'));
+
+export function registerRuns({ command, finish, context }: Registrar): void {
+  const list = async (): Promise<void> => finish(await runs(context()));
+  const group = command(
+    'runs',
+    'list the runs in the runs folder; export or import one',
+    '  heliotrope runs --json\n  heliotrope runs export my-run\n  heliotrope runs import my-run.heliotrope.tar.gz',
+  ).action(list);
+  group.command('list').description('list the runs (the default)').action(list);
+  group
+    .command('export <run>')
+    .description('write a run to one archive, to resume it on another machine')
+    .option('--out <file>', 'file to write; default: NAME.heliotrope.tar.gz')
+    .option('--with-keys', "include the host's secret keys, so that invitations stay valid; keep the file secret")
+    .action(async (run: string, options: ArchiveOptions) => finish(await exportRun(run, options, context())));
+  group
+    .command('import <file>')
+    .description('import a run from an archive')
+    .option('--with-keys', "also import the host's keys from the archive; use only for your own runs")
+    .action(async (file: string, options: ImportOptions) => finish(await importRun(file, options, context())));
+  group
+    .command('share <run>')
+    .description('copy the trained model to a folder for sharing, without keys, logs or per-site scores')
+    .option('--out <folder>', 'folder to create; default: NAME-result')
+    .action(async (run: string, options: ShareOptions) => finish(await shareRun(run, options, context())));
+  group
+    .command('secrets <run>')
+    .description("print the folder with a run's keys and token, after moving them out of an older run folder")
+    .action(async (run: string) => finish(await runSecrets(run, context())));
+}
 
 /** Lists the runs of this folder. */
 export async function runs(context: CommandContext): Promise<number> {

@@ -10,7 +10,8 @@ import { Generator, generateText, promptIds, withRoomFor } from '../../ml/traini
 import { openLanguageModel, type TrainedLanguageModel } from '../../run/checkpoints/trained-model.ts';
 import { findModel } from '../../run/folder/find-model.ts';
 import { plain } from '../../util/terminal-text.ts';
-import { type CommandContext, printJson, tell } from '../context.ts';
+import { number, whole } from '../common/arguments.ts';
+import { type CommandContext, printJson, type Registrar, tell } from '../common/context.ts';
 
 export interface SampleCommandOptions {
   /** Left out: what the run's report lets it continue. */
@@ -21,6 +22,22 @@ export interface SampleCommandOptions {
   readonly topP?: number;
   readonly seed: number;
   readonly chat?: boolean;
+}
+
+export function registerSample({ command, finish, context }: Registrar): void {
+  command(
+    'sample <run>',
+    'generate text from a prompt with a trained model',
+    '  heliotrope sample quickstart --prompt "It is a truth"\n  heliotrope sample HuggingFaceTB/SmolLM2-135M-Instruct --chat --prompt "What is the sun?"\n  heliotrope sample latest --temperature 0\n  heliotrope sample latest --top-k 40 --top-p 0.95',
+  )
+    .option('--prompt <text>', "text to continue; default: the run's sample.prompt")
+    .option('--chat', 'apply the chat template and answer the prompt as the assistant')
+    .option('--tokens <n>', 'tokens to generate', whole(1, 100_000), 100)
+    .option('--temperature <t>', 'sampling temperature; 0 selects greedy decoding', number(0, 10), 0.8)
+    .option('--top-k <n>', 'sample from the n most likely tokens only', whole(1, 1_000_000))
+    .option('--top-p <p>', 'sample from the smallest set of tokens with total probability p', number(0, 1))
+    .option('--seed <n>', 'random seed', whole(0, 2 ** 32 - 1), 1)
+    .action(async (run: string, options: SampleCommandOptions) => finish(await sample(run, options, context())));
 }
 
 /** Lets a trained model continue a prompt, or answer it, and prints the text as it comes. */

@@ -1,13 +1,6 @@
+import type { SharedStores } from '../../api/host-options.ts';
 import { Cluster } from '../../host/failover/cluster.ts';
-import { type CommandContext, tell } from '../context.ts';
-
-/** What `serve` is told of the stores that hosts share. */
-export interface SharedStores {
-  readonly store?: string;
-  readonly blobs?: string;
-  readonly mostRuns?: number;
-  readonly reachedAt?: readonly string[];
-}
+import { type CommandContext, tell } from '../common/context.ts';
 
 /** Several hosts that name the same database and the same blobs share their runs. Undefined where this one keeps some of them in its own folder. */
 export async function joinCluster(

@@ -1,64 +1,92 @@
 import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
+import { Option } from 'commander';
+import { hostOptions, placeOf, type ServeOptions, tlsChoice } from '../../api/host-options.ts';
 import { readRunFile } from '../../config/run-file.ts';
 import { RunHost } from '../../host/host.ts';
 import { hostRun } from '../../host/serve-one.ts';
-import { siteFolder } from '../../island/node/state-folder.ts';
-import { marketFolder } from '../../market/server/market-host.ts';
 import { isLoopback } from '../../net/address.ts';
-import { LinkTurns } from '../../net/bandwidth-limiter.ts';
-import { describeCode, describeRecord } from '../../report/describe-record.ts';
+import { describeCode, describeJoinRequest, describeRecord } from '../../report/describe-record.ts';
 import { jsonLog } from '../../report/json-log.ts';
 import type { ServeLine, Summary } from '../../report/records.ts';
 import { reportLines } from '../../report/summary-text.ts';
 import { resumeCommand } from '../../run/folder/resume-command.ts';
 import { findRun, readJson } from '../../run/folder/run-folder.ts';
 import type { RunOrigin } from '../../run/lifecycle/open-run.ts';
-import { lastServed, type Served } from '../../run/network/addresses.ts';
-import { hostFolder, readHostAddress, writeHostAddress } from '../../run/network/host-address.ts';
-import type { TlsOptions } from '../../run/network/tls.ts';
+import { lastServed } from '../../run/network/addresses.ts';
+import { hostFolder, readHostAddress } from '../../run/network/host-address.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer, severalOf } from '../../util/format.ts';
 import { json } from '../../util/terminal-text.ts';
+import { collect, duration, ISLANDS_OPTION, linkCap, number, whole, withAddress } from '../common/arguments.ts';
+import { configure } from '../common/config.ts';
 import {
   type CommandContext,
   colorful,
   onParentGone,
   print,
   printJson,
+  type Registrar,
   stopSignal,
   tell,
   untilAborted,
-} from '../context.ts';
-import { exitStatusOf } from '../exit-status.ts';
+} from '../common/context.ts';
+import { exitStatusOf } from '../common/exit-status.ts';
 import { NOTHING_YET, ProgressDisplay } from '../live/progress-display.ts';
-import { joinCluster, type SharedStores } from './serve-cluster.ts';
+import { openForBusiness } from '../market/serve.ts';
+import { joinCluster } from './serve-cluster.ts';
 import { standBy } from './stand-by.ts';
-import { describeJoinRequest } from './status.ts';
 
-export interface ServeOptions extends TlsOptions, SharedStores {
-  readonly islands?: number;
-  readonly resume?: string;
-  readonly continue?: boolean;
-  readonly standby?: boolean;
-  readonly log?: 'json';
-  readonly host?: string;
-  readonly port?: number;
-  readonly announce?: readonly string[];
-  readonly allowOrigin?: readonly string[];
-  readonly dataRoot?: readonly string[];
-  readonly withMarket?: boolean;
-  readonly lan: boolean;
-  readonly wait: number;
-  readonly lease: number;
-  /** Seconds. */
-  readonly linger?: number;
-  readonly storePatience: number;
-  /** bit/s. */
-  readonly maxUp?: number;
-  readonly jsonl?: boolean;
-  readonly parent?: boolean;
+export function registerServe({ command, finish, context }: Registrar): void {
+  const serving = command(
+    'serve [run.yaml]',
+    'host a run for islands to join; without a run file, host all runs that are submitted',
+    '  heliotrope serve run.yaml\n  heliotrope serve --data-root /srv/texts     # then: heliotrope run submit run.yaml\n  heliotrope serve run.yaml --host 0.0.0.0 --port 7420 --islands 8',
+  );
+  withAddress(serving, 7_420)
+    .option(...ISLANDS_OPTION)
+    .option('--resume <run>', 'resume an interrupted run from its last checkpoint')
+    .option('--wait <seconds>', 'how long to wait while no island is connected', number(1, 1e7), 3_600)
+    .option('--linger <time>', 'keep serving the result and dashboard after the run ends: 30m, 24h', duration)
+    .option('--lease <seconds>', 'heartbeat timeout after which an island is dropped', number(1, 3_600), 15)
+    .option('--no-lan', 'do not announce the run on the local network')
+    .option(
+      '--store <url>',
+      "postgres://USER@HOST:PORT/DATABASE for the run's event log; default: a file in the run folder",
+    )
+    .option('--blobs <url>', 's3://BUCKET/PREFIX for checkpoints and merges; default: files in the run folder')
+    .option(
+      '--store-patience <seconds>',
+      'how long to retry while --store or --blobs is unreachable',
+      number(1, 86_400),
+      86_400,
+    )
+    .option('--max-up <rate>', 'limit on total upload bandwidth to all islands: 100Mbit/s', linkCap)
+    .option('--data-root <folder>', 'folder from which submitted runs may read data; may be repeated', collect)
+    .option(
+      '--most-runs <n>',
+      'maximum runs on this host when several hosts share --store and --blobs',
+      whole(1, 10_000),
+      1_000,
+    )
+    .option(
+      '--reached-at <host:port>',
+      'address at which other hosts with the same --store reach this one; default: its network addresses',
+      collect,
+    )
+    .option('--with-market', 'also host a market for offering and renting islands')
+    .option('--continue', 'resume the unfinished run with this name, if there is one')
+    .option(
+      '--standby',
+      'wait as a standby and take over when the process that hosts the run stops; failover between machines needs --store and --blobs',
+    )
+    .option('--config <file>', 'YAML file with these options; environment variables (HELIOTROPE_PORT …) override it')
+    .addOption(new Option('--log <format>', 'write structured logs to stderr').choices(['json']))
+    .option('--jsonl', 'print every event as a line of JSON on stdout')
+    .option('--parent', 'stop when stdin is closed')
+    .hook('preAction', (_, self) => configure(self, process.env))
+    .action(async (file: string | undefined, options: ServeOptions) => finish(await serve(file, options, context())));
 }
 
 /** Hosts a run: prints the invitation that islands join with, and shows the run as it goes. Without a run, it is a host that takes some. */
@@ -150,35 +178,6 @@ const STILL_ENDING_MS = 4_000;
 const STILL_ENDING =
   'still saving its runs (Ctrl-C again: end at once; they go on from their last merge that is stored)';
 
-/** What a host of one run and one of many are told alike. */
-export const hostOptions = (
-  options: ServeOptions,
-  { host, port, ...at }: Place,
-  { runs, environment }: CommandContext,
-) => ({
-  runs,
-  home: siteFolder(environment),
-  host,
-  port,
-  announced: options.announce ?? [],
-  origins: options.allowOrigin ?? [],
-  lan: options.lan,
-  tls: { ...options, tls: tlsChoice({ host, ...at }) },
-  gatherS: options.wait,
-  leaseS: options.lease,
-  storePatienceS: options.storePatience,
-  up: cappedAt(options.maxUp),
-  store: options.store,
-  blobs: options.blobs,
-});
-
-function cappedAt(bitsPerS: number | undefined): LinkTurns | undefined {
-  if (bitsPerS === undefined) return undefined;
-  const turns = new LinkTurns();
-  turns.share.bitsPerS = bitsPerS;
-  return turns;
-}
-
 /** A host until it is told to end: its runs go on when it begins anew. */
 async function serveMany(options: ServeOptions, context: CommandContext, signal: AbortSignal): Promise<number> {
   const dataRoots = (options.dataRoot ?? []).map(openedFolder);
@@ -230,12 +229,6 @@ function openedFolder(folder: string): string {
   throw new HelioError('HELIO-1006', `--data-root ${folder} is no folder.`, 'Check its name, or make it.');
 }
 
-/** Says where the market is, to people and to commands on this machine. */
-export function openForBusiness(host: RunHost, { runs }: CommandContext): void {
-  writeHostAddress(marketFolder(runs), host.address);
-  tell(`its market, for providers and tenants: --market '${host.marketUrl}'`);
-}
-
 /** What the operator of many runs reads of each; the page shows the rest. */
 function describeLine(line: ServeLine): string | undefined {
   switch (line.kind) {
@@ -262,33 +255,6 @@ function describeLine(line: ServeLine): string | undefined {
 /** An island of this package is a command; one of PyTorch is its owner's own program. */
 const toJoin = (isExternal: boolean, invitation: string): string =>
   isExternal ? `HELIOTROPE_INVITATION='${invitation}' python train.py` : `heliotrope join '${invitation}'`;
-
-interface Place {
-  readonly host: string;
-  readonly port: number;
-  readonly tls?: string | undefined;
-  readonly tlsCert?: string | undefined;
-}
-
-/** Where to listen, and whether encrypted: as it is told, or where a run that goes on was before, as its islands look for it there. */
-export function placeOf(
-  { host, port, tls, tlsCert }: Pick<ServeOptions, 'host' | 'port' | 'tls' | 'tlsCert'>,
-  before: Pick<Served, 'listens' | 'secure'> | undefined,
-): Place {
-  const asBefore = before !== undefined && host === undefined && tls === undefined && tlsCert === undefined;
-  return {
-    host: host ?? before?.listens.host ?? '127.0.0.1',
-    port: port ?? before?.listens.port ?? 7_420,
-    tls: asBefore ? (before.secure ? 'self-signed' : 'none') : tls,
-    tlsCert,
-  };
-}
-
-/** Beyond loopback, connections are encrypted unless the host says otherwise: a proxy may do it. */
-export function tlsChoice({ tls, tlsCert, host }: Omit<Place, 'port'>): 'self-signed' | undefined {
-  if (tls === 'none' || tlsCert !== undefined) return undefined;
-  return tls === 'self-signed' || !isLoopback(host) ? 'self-signed' : undefined;
-}
 
 /** What to begin or go on with. */
 function sourceOf(file: string | undefined, options: ServeOptions, { runs }: CommandContext): RunOrigin | 'finished' {

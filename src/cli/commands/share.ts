@@ -4,6 +4,7 @@ import { keptIdentity } from '../../config/identity-file.ts';
 import { keptJobOf } from '../../config/run-file.ts';
 import type { TableLayout } from '../../data/tables/layout.ts';
 import { fetchResult } from '../../island/node/fetch-result.ts';
+import { routesOf } from '../../island/node/routes.ts';
 import { stateFolder } from '../../island/node/state-folder.ts';
 import { readLink, runInvitedTo } from '../../protocol/invitation.ts';
 import { findRun, readJson } from '../../run/folder/run-folder.ts';
@@ -12,8 +13,7 @@ import { refuseIfHosted } from '../../run/folder/run-lock.ts';
 import { resultFiles, usageOf } from '../../run/result/result-files.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder, writeWhole } from '../../util/files.ts';
-import { type CommandContext, print, printJson, stopSignal } from '../context.ts';
-import { routesOf } from '../routes.ts';
+import { type CommandContext, print, printJson, stopSignal } from '../common/context.ts';
 
 /** The two ways in which a run's result reaches others: the host writes it into a folder, or a site downloads it. */
 

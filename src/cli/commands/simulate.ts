@@ -19,13 +19,26 @@ import { type LearningWorld, membersOf, parseWorld, type WorldFile, worldOf } fr
 import { HelioError } from '../../util/errors.ts';
 import { bytes, duration, integer, percent, roughly } from '../../util/format.ts';
 import { byProduct } from '../../util/optional-output.ts';
-import { type CommandContext, print, printJson, tell } from '../context.ts';
-import { paced } from '../world-pace.ts';
+import { whole } from '../common/arguments.ts';
+import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
+import { paced } from '../live/world-pace.ts';
 
 export interface SimulateOptions {
   readonly out?: string;
   readonly seed?: number;
   readonly speed?: string;
+}
+
+export function registerSimulate({ command, finish, context }: Registrar): void {
+  command(
+    'simulate <file.yaml>',
+    'run the real coordinator and island logic over simulated links and solar power; a run file also trains its model',
+    '  heliotrope simulate examples/worlds/street.yaml\n  heliotrope simulate examples/worlds/around-the-sun.yaml --out ./replay\n  heliotrope simulate examples/worlds/clients.yaml --out ./model',
+  )
+    .option('--out <folder>', 'folder for the replay pages, or for the trained model')
+    .option('--seed <n>', 'random seed for weather, failures and sampling', whole(0, 2 ** 31 - 1))
+    .option('--speed <times>', 'play events at this multiple of real time: 1440x is a day per minute')
+    .action(async (file: string, options: SimulateOptions) => finish(await simulate(file, options, context())));
 }
 
 /** Lets a described run happen with the real coordinator's and islands' decisions, and says what became of it. */
@@ -130,7 +143,7 @@ const MANY = 1_000;
 
 /** Only where something is trained is the engine loaded. */
 async function learn(world: LearningWorld, file: string, options: SimulateOptions, context: CommandContext) {
-  const { learnInWorld } = await import('../learn-in-world.ts');
+  const { learnInWorld } = await import('../live/learn-in-world.ts');
   return learnInWorld(world, file, options.out, context);
 }
 

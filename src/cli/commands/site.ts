@@ -1,17 +1,82 @@
-import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { keptIdentity } from '../../config/identity-file.ts';
-import { type Contract, contractSchema, contractText } from '../../island/contract.ts';
+import { type Contract, contractText } from '../../island/contract.ts';
 import { type AuditEntry, readAudit } from '../../island/node/audit-file.ts';
+import { readContract } from '../../island/node/contract-file.ts';
 import { stateFolder } from '../../island/node/state-folder.ts';
 import { auditHtml } from '../../report/audit-html.ts';
 import { contractLines } from '../../report/contract-text.ts';
 import { csvRow } from '../../util/csv.ts';
-import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { writeWhole } from '../../util/files.ts';
 import { bytes, count } from '../../util/format.ts';
 import { json, sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, print, printJson } from '../context.ts';
+import { collect, number, retryOption, whole } from '../common/arguments.ts';
+import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';
+import { type DryRunOptions, dryRun } from './dry-run.ts';
+import { type ReviewOptions, review } from './review.ts';
+import { type FetchOptions, fetchRun } from './share.ts';
+
+export function registerSite({ command, finish, context }: Registrar): void {
+  const site = command(
+    'site',
+    "for a federation site: review and approve a run's terms, and audit what was uploaded",
+    "  heliotrope site review 'https://…' --name north --data ./records.csv\n  heliotrope site dry-run 'https://…' --name north --data ./records.csv\n  heliotrope site approve contract.json\n  heliotrope join 'https://…' --name north --data ./records.csv --contract contract.json\n  heliotrope site audit ./audit.jsonl --csv",
+  );
+  const keyFolder = ['--state <folder>', "folder with this island's key; default: the same as for `join`"] as const;
+  site
+    .command('review <link>')
+    .description("show a run's terms and save them as a contract; no training data or updates are uploaded")
+    .requiredOption('--name <name>', "the site's name in the run")
+    .option(
+      '--data <path>',
+      'check that these files have the required columns, and preview the answer to a federated query; may be repeated',
+      collect,
+    )
+    .option('--out <file>', 'contract file to write', 'contract.json')
+    .option(...retryOption(60))
+    .option(...keyFolder)
+    .action(async (link: string, options: Omit<ReviewOptions, 'link'>) =>
+      finish(await review({ link, ...options }, context())),
+    );
+  site
+    .command('dry-run <link>')
+    .description('train the first round on your data and save the update locally instead of uploading it')
+    .requiredOption('--name <name>', "the site's name in the run")
+    .requiredOption('--data <path>', 'train on these files; may be repeated', collect)
+    .option('--out <folder>', 'folder for the update', 'dry-run')
+    .option('--threads <n>', 'CPU threads to use; default: all', whole(1, 1_024))
+    .option(...retryOption(60))
+    .option(...keyFolder)
+    .action(async (link: string, options: Omit<DryRunOptions, 'link'>) =>
+      finish(await dryRun({ link, ...options }, context())),
+    );
+  site
+    .command('approve <contract>')
+    .description("sign a contract with this site's key")
+    .option(...keyFolder)
+    .action(async (file: string, options: { readonly state?: string }) =>
+      finish(await approve(file, options, context())),
+    );
+  site
+    .command('revoke <contract>')
+    .description('revoke an approval; an island that uses the contract leaves the run')
+    .action((file: string) => finish(revoke(file, context())));
+  site
+    .command('fetch <link>')
+    .description('download the result of an ended run that this site took part in')
+    .option('--out <folder>', 'folder to create; default: NAME-result')
+    .option('--patience <seconds>', 'how long to wait for a run that has not ended', number(0, 1e7), 10)
+    .option(...keyFolder)
+    .action(async (link: string, options: FetchOptions) => finish(await fetchRun(link, options, context())));
+  site
+    .command('audit <file>')
+    .description('summarize an audit log and verify that it was not modified')
+    .option('--csv', 'print every entry as CSV')
+    .option('--html <file>', 'write every entry to a printable HTML page')
+    .action(async (file: string, options: { readonly csv?: boolean; readonly html?: string }) =>
+      finish(await audit(file, options, context())),
+    );
+}
 
 /** Signs a contract with this site's key: `join --contract` takes part in that run alone. */
 export async function approve(
@@ -40,27 +105,6 @@ export function revoke(file: string, { json: asJson }: CommandContext): number {
   if (asJson) printJson(contract);
   else print('Taken back. What the site handed in before is part of the model, and cannot be taken out of it.');
   return 0;
-}
-
-/** @throws HelioError HELIO-1006 when it is none */
-export function readContract(file: string): Contract {
-  let text: string;
-  try {
-    text = readFileSync(file, 'utf8');
-  } catch (error) {
-    throw explainSystemError(error, `read ${file}`);
-  }
-  const contract = contractSchema.safeParse(parsed(text));
-  if (contract.success) return contract.data;
-  throw new HelioError('HELIO-1006', `${file} is no contract.`, 'Make one: heliotrope site review LINK');
-}
-
-function parsed(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
 }
 
 /** Says what has left this site, and whether its log is as it was written. */

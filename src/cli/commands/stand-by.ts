@@ -1,13 +1,14 @@
 import path from 'node:path';
 import { setTimeout as wait } from 'node:timers/promises';
+import type { SharedStores } from '../../api/host-options.ts';
 import { readRunFile } from '../../config/run-file.ts';
 import type { Cluster } from '../../host/failover/cluster.ts';
 import { standByRun } from '../../host/failover/standby.ts';
 import { findRun } from '../../run/folder/run-folder.ts';
 import { isHosted } from '../../run/folder/run-lock.ts';
 import type { RunOrigin } from '../../run/lifecycle/open-run.ts';
-import { type CommandContext, tell } from '../context.ts';
-import { joinCluster, type SharedStores } from './serve-cluster.ts';
+import { type CommandContext, tell } from '../common/context.ts';
+import { joinCluster } from './serve-cluster.ts';
 
 const LOOK_MS = 500;
 

@@ -1,15 +1,13 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { keptJobOf } from '../../config/run-file.ts';
-import type { IslandShare, RunEnergy } from '../../coordinator/run-energy.ts';
-import type { SiteQuality } from '../../coordinator/site-quality.ts';
+import type { RunEnergy } from '../../coordinator/run-energy.ts';
 import { siteFolder } from '../../island/node/state-folder.ts';
 import { stepText } from '../../protocol/endless.ts';
 import { unitOf } from '../../protocol/job.ts';
-import type { LinkQuality } from '../../protocol/link-quality.ts';
-import type { Standing } from '../../protocol/standing.ts';
 import { readStanding } from '../../provider/node/standing-file.ts';
 import type { Run } from '../../report/api-schema.ts';
+import { describeJoinRequest, type JoinRequest } from '../../report/describe-record.ts';
 import { qualityShares, sourceShares } from '../../report/energy-text.ts';
 import { linkWords } from '../../report/link-text.ts';
 import type { Summary } from '../../report/records.ts';
@@ -23,44 +21,30 @@ import { findRun, listRuns, readJson } from '../../run/folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, duration, gramsCO2e, integer, severalOf, watthours } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, colorful, print, printJson } from '../context.ts';
-import { showHome, showUnstartedHome } from '../home-standing.ts';
-import { askAboutRun, askCoordinator, askHost, askOtherHost } from '../host-client.ts';
-
-export interface Status {
-  readonly phase: string;
-  readonly runStep: number;
-  readonly steps: number;
-  readonly merges: number;
-  readonly mergedTokens: number;
-  readonly validationLoss: number | null;
-  readonly checkpoint: string | null;
-  readonly checkpointMissing: readonly string[];
-  /** Coordinators of earlier versions do not say. */
-  readonly energy?: RunEnergy;
-  readonly relays?: readonly { readonly relay: string; readonly islands: number }[];
-  readonly islands: readonly {
-    readonly island: string;
-    readonly status: string;
-    readonly step: number | null;
-    readonly tokens: number;
-    readonly offences: number;
-    readonly standing: Standing;
-    readonly relay?: string;
-    readonly asleepSinceS?: number | null;
-    readonly energy?: IslandShare;
-    readonly link?: LinkQuality;
-    readonly measured?: SiteQuality;
-  }[];
-}
-interface JoinRequest {
-  readonly island: string;
-  readonly key: string;
-  readonly address: string;
-}
+import { type CommandContext, colorful, print, printJson, type Registrar } from '../common/context.ts';
+import { showHome, showUnstartedHome } from '../common/home-standing.ts';
+import { askAboutRun, askCoordinator, askHost, askOtherHost, type Status } from '../common/host-client.ts';
 
 /** Of what an island says of itself. */
 const MOST_WHAT = 200;
+
+export function registerStatus({ command, finish, context }: Registrar): void {
+  command(
+    'status [run]',
+    'show the status of a run and its islands; without a run, the status of this provider',
+    '  heliotrope status my-run\n  heliotrope status             # in a home',
+  ).action(async (run: string | undefined) => finish(await status(run, context())));
+  command(
+    'admit <run> <island>',
+    "accept an island's request to join a run that is hosted on this machine",
+    '  heliotrope admit my-run attic\n  heliotrope admit my-run stranger --refuse',
+  )
+    .option('--refuse', 'refuse the request')
+    .option('--key <key>', "prefix of the island's key, if several requests have the same name")
+    .action(async (run: string, island: string, options: { refuse?: boolean; key?: string }) =>
+      finish(await admit(run, island, options, context())),
+    );
+}
 
 /** The state of a run that is served on this machine, or its report. */
 export async function status(named: string | undefined, context: CommandContext): Promise<number> {
@@ -202,6 +186,3 @@ export async function admit(
   else print(letIn ? `${island} may join.` : `${island} was declined.`);
   return 0;
 }
-
-export const describeJoinRequest = ({ island, key, address }: JoinRequest): string =>
-  `${island} (key ${key.slice(0, 8)}…, from ${address.replace(/^::ffff:/, '')}) asks to join`;

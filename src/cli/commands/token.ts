@@ -1,8 +1,11 @@
+import { Option } from 'commander';
 import { type Grant, Grants, MAX_NAME_CHARS } from '../../host/auth/grants.ts';
 import type { Role } from '../../report/api-schema.ts';
+import { ROLES } from '../../report/api-schema.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, print, printJson, tell } from '../context.ts';
+import { duration } from '../common/arguments.ts';
+import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
 
 export interface TokenOptions {
   readonly role: Role;
@@ -14,6 +17,31 @@ export interface TokenOptions {
 }
 
 const QUARTER_S = 90 * 86_400;
+
+export function registerToken({ command, finish, context }: Registrar): void {
+  const token = command(
+    'token',
+    'create, list and revoke API tokens',
+    '  heliotrope token make --role viewer --name grafana\n  heliotrope token make --role owner --run my-run --island attic\n  heliotrope token list\n  heliotrope token revoke ID',
+  );
+  token
+    .command('make')
+    .description('create a token and print it once')
+    .addOption(new Option('--role <role>', 'role that the token grants').choices(ROLES).default('viewer'))
+    .option('--name <name>', 'label for the token')
+    .option('--expires <time>', 'how long the token is valid: 24h, 90d; default: 90d', duration)
+    .option('--run <run>', 'restrict the token to this run')
+    .option('--island <name>', 'with --role owner: the island that the token may control')
+    .action((options: TokenOptions) => finish(makeToken(options, context())));
+  token
+    .command('list')
+    .description('list tokens, browser sessions and sign-in links')
+    .action(() => finish(listTokens(context())));
+  token
+    .command('revoke <id>')
+    .description('revoke a token, session or link')
+    .action((id: string) => finish(revokeToken(id, context())));
+}
 
 /** Makes a token for programs that ask this host. */
 export function makeToken(options: TokenOptions, context: CommandContext): number {

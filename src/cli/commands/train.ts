@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
+import { Option } from 'commander';
 import { checkLocalRunMemory } from '../../config/checks/memory-checks.ts';
 import { readRunFile } from '../../config/run-file.ts';
 import { requireProvider } from '../../ml/engine/node-runtime.ts';
@@ -8,20 +9,29 @@ import { isExternal } from '../../protocol/external.ts';
 import { isQuestion } from '../../protocol/question.ts';
 import { reportLines } from '../../report/summary-text.ts';
 import { findRun } from '../../run/folder/run-folder.ts';
+import { findPython } from '../../run/local/find-python.ts';
 import { type LocalRun, runLocally } from '../../run/local/local-run.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, duration, integer } from '../../util/format.ts';
-import { type CommandContext, colorful, print, printJson, stopSignal, tell } from '../context.ts';
-import { exitStatusOf, leftPaused } from '../exit-status.ts';
-import { late } from '../late.ts';
+import { deviceOption, ISLANDS_OPTION, STAND, whole, withAddress, withConditions } from '../common/arguments.ts';
+import {
+  type CommandContext,
+  colorful,
+  print,
+  printJson,
+  type Registrar,
+  stopSignal,
+  tell,
+} from '../common/context.ts';
+import { exitStatusOf, leftPaused } from '../common/exit-status.ts';
+import { late } from '../common/late.ts';
 import { NOTHING_YET, ProgressDisplay } from '../live/progress-display.ts';
 import { withStages } from '../live/stages.ts';
 import type { OnMarket } from '../market/train.ts';
-import { findPython } from '../own-python.ts';
 
 // Most runs need none of these.
 const { trainOnMarket } = late(() => import('../market/train.ts'));
-const { livingHomes } = late(() => import('../living-homes.ts'));
+const { livingHomes } = late(() => import('../live/living-homes.ts'));
 const { planLines, planRun } = late(() => import('../../run/estimate/dry-run.ts'));
 
 export interface TrainOptions extends Omit<OnMarket, 'islands' | 'resume'> {
@@ -37,6 +47,32 @@ export interface TrainOptions extends Omit<OnMarket, 'islands' | 'resume'> {
   readonly speed?: string;
   /** How many of the islands train with PyTorch. */
   readonly torch?: number;
+}
+
+export function registerTrain({ command, finish, context }: Registrar): void {
+  const training = command(
+    'train [run.yaml]',
+    'train with a coordinator and islands on this machine, or on rented islands',
+    '  heliotrope train examples/minimal.yaml\n  heliotrope train run.yaml --islands 2 --dry-run\n  heliotrope train --resume my-run\n  heliotrope train run.yaml --on market --budget 20 --max-carbon 50\n\nA run file needs only this:\n  data: ./texts/*.txt',
+  )
+    .option(...ISLANDS_OPTION)
+    .option('--resume <run>', 'resume an interrupted run from its last checkpoint')
+    .addOption(deviceOption())
+    .option('--homes <file>', 'run each island in a simulated home from this file, under its energy policy')
+    .option('--speed <times>', 'with --homes: speed-up of the simulated clock; default: 1440x, a day per minute')
+    .option(
+      '--torch <n>',
+      'number of islands that train with PyTorch (to install it, see docs/install.md)',
+      whole(1, 1_000),
+    )
+    .option('--dry-run', 'estimate memory, network traffic, time and energy instead of training')
+    .action(async (file: string | undefined, options: TrainOptions) => finish(await train(file, options, context())))
+    .optionsGroup('On rented islands:')
+    .addOption(new Option('--on <where>', 'host the run on this machine and rent its islands').choices(['market']))
+    .option('--budget <credits>', 'maximum cost of the run')
+    .option(...STAND)
+    .option('--market <url>', 'address of the market; default: HELIOTROPE_MARKET');
+  withAddress(withConditions(training), 7_420);
 }
 
 /** Trains a run file on this machine, or goes on with an interrupted run. @returns the exit status */

@@ -3,7 +3,7 @@ import { type Dirent, existsSync, readdirSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { editDistance } from '../../formats/yaml-document.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { DataKind } from '../choices.ts';
+import type { DataKind } from '../common/choices.ts';
 import { findImageFolder } from './image-folder.ts';
 import { type FileContent, inspectFile } from './inspect-file.ts';
 

@@ -7,8 +7,8 @@ import type { Desk } from '../../market/server/schema.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, print, printJson, tell } from '../context.ts';
-import { askMarketHost } from '../host-client.ts';
+import { type CommandContext, print, printJson, tell } from '../common/context.ts';
+import { askMarketHost } from '../common/host-client.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 
 /** Credits: what came in and went out, what an operator confirms, and whether the market's books are whole. */

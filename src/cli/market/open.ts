@@ -6,8 +6,8 @@ import { MarketClient } from '../../market/agents/market-client.ts';
 import { marketFolder } from '../../market/server/market-host.ts';
 import { readHostAddress } from '../../run/network/host-address.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { CommandContext } from '../context.ts';
-import { pageOf } from '../host-client.ts';
+import type { CommandContext } from '../common/context.ts';
+import { pageOf } from '../common/host-client.ts';
 
 export interface MarketOptions {
   /** https://HOST:PORT#fingerprint=… */

@@ -12,7 +12,7 @@ import { LogFile } from '../../report/log-file.ts';
 import { spawnSelf } from '../../run/local/local-run.ts';
 import { makeFolder } from '../../util/files.ts';
 import { integer } from '../../util/format.ts';
-import { type CommandContext, stopSignal, tell } from '../context.ts';
+import { type CommandContext, stopSignal, tell } from '../common/context.ts';
 import { earnings, offerOf } from './machine-offer.ts';
 import { openMarket } from './open.ts';
 import { priceAsker, pricesOf } from './prices.ts';

@@ -3,7 +3,7 @@ import { csvOf } from '../../market/ledger/csv.ts';
 import { formatCredits } from '../../market/ledger/money.ts';
 import type { LeaseView } from '../../market/server/schema.ts';
 import { count, integer } from '../../util/format.ts';
-import { type CommandContext, print, printJson } from '../context.ts';
+import { type CommandContext, print, printJson } from '../common/context.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 import { timeOf } from './windows.ts';
 

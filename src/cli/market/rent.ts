@@ -18,10 +18,10 @@ import { runKeyOf } from '../../run/folder/run-key.ts';
 import { inviteTo, lastServed, newInvitationId, readServed } from '../../run/network/addresses.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
-import type { Status } from '../commands/status.ts';
-import type { CommandContext } from '../context.ts';
-import { askCoordinator } from '../host-client.ts';
-import { receiptsOf } from '../run-receipts.ts';
+import type { CommandContext } from '../common/context.ts';
+import type { Status } from '../common/host-client.ts';
+import { askCoordinator } from '../common/host-client.ts';
+import { receiptsOf } from '../common/run-receipts.ts';
 import { checkNotice, refutedIn } from './checked.ts';
 import { hostedWorkloadOf } from './workload.ts';
 

@@ -1,9 +1,9 @@
+import { hostOptions, placeOf, type ServeOptions } from '../../api/host-options.ts';
 import { RunHost } from '../../host/host.ts';
 import { marketFolder } from '../../market/server/market-host.ts';
-import { readHostAddress } from '../../run/network/host-address.ts';
-import { MARKET_PORT } from '../choices.ts';
-import { hostOptions, openForBusiness, placeOf, type ServeOptions } from '../commands/serve.ts';
-import { type CommandContext, onParentGone, print, stopSignal, tell, untilAborted } from '../context.ts';
+import { readHostAddress, writeHostAddress } from '../../run/network/host-address.ts';
+import { MARKET_PORT } from '../common/choices.ts';
+import { type CommandContext, onParentGone, print, stopSignal, tell, untilAborted } from '../common/context.ts';
 
 export interface MarketServeOptions extends Omit<ServeOptions, 'lan' | 'wait' | 'lease' | 'storePatience'> {
   /** Percent of what is paid for work. */
@@ -44,4 +44,10 @@ export async function serveMarket(options: MarketServeOptions, context: CommandC
   await untilAborted(controller.signal);
   await host.close();
   return 0;
+}
+
+/** Says where the market is, to people and to commands on this machine. */
+export function openForBusiness(host: RunHost, { runs }: CommandContext): void {
+  writeHostAddress(marketFolder(runs), host.address);
+  tell(`its market, for providers and tenants: --market '${host.marketUrl}'`);
 }

@@ -5,7 +5,7 @@ import type { Mine } from '../../market/server/schema.ts';
 import type { Standing } from '../../protocol/standing.ts';
 import { count, duration, integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, print, printJson } from '../context.ts';
+import { type CommandContext, print, printJson } from '../common/context.ts';
 import { done } from './ledger.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 

@@ -1,4 +1,5 @@
 import path from 'node:path';
+import { hostOptions, placeOf, type ServeOptions } from '../../api/host-options.ts';
 import { readRunFile } from '../../config/run-file.ts';
 import { hostRun } from '../../host/serve-one.ts';
 import type { Rented } from '../../market/agents/tenant.ts';
@@ -11,9 +12,8 @@ import { lastServed } from '../../run/network/addresses.ts';
 import { findingsIn } from '../../run/verification/findings-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
-import { hostOptions, placeOf, type ServeOptions } from '../commands/serve.ts';
-import { type CommandContext, colorful, print, printJson, stopSignal, tell } from '../context.ts';
-import { exitStatusOf } from '../exit-status.ts';
+import { type CommandContext, colorful, print, printJson, stopSignal, tell } from '../common/context.ts';
+import { exitStatusOf } from '../common/exit-status.ts';
 import { NOTHING_YET, ProgressDisplay } from '../live/progress-display.ts';
 import { checkedLines } from './checked.ts';
 import { type MarketOptions, openMarket } from './open.ts';

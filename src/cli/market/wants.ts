@@ -9,7 +9,7 @@ import type { Preference } from '../../protocol/run-file-market.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { nextTime } from '../../util/time-of-day.ts';
-import { tell } from '../context.ts';
+import { tell } from '../common/context.ts';
 
 /** What a tenant asks of islands, as options of a command. */
 export interface Conditions {

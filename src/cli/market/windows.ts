@@ -3,7 +3,7 @@ import { formatCredits, parseCredits } from '../../market/ledger/money.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
 import { nextTime } from '../../util/time-of-day.ts';
-import { type CommandContext, print, printJson } from '../context.ts';
+import { type CommandContext, print, printJson } from '../common/context.ts';
 import { done } from './ledger.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 import { folderOfRun, invitationTo } from './rent.ts';

@@ -19,7 +19,7 @@ import { readSecretFile } from '../../meters/secret-file.ts';
 import { HomeAssistantClient, type HomeLocation } from '../../meters/transport/home-assistant-client.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { tell } from '../context.ts';
+import { tell } from '../common/context.ts';
 import type { Metered } from './questions.ts';
 
 export type Readings = Partial<Record<Quantity, number>>;

@@ -2,9 +2,8 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import type { Command } from 'commander';
-import { HelioError } from '../util/errors.ts';
-import { PACKAGE_FOLDER } from '../util/package.ts';
-import { type CommandContext, printJson, tell } from './context.ts';
+import { PACKAGE_FOLDER } from '../../util/package.ts';
+import { tell } from './context.ts';
 
 /** Options whose value is a file that is read. */
 const INPUT_OPTIONS = ['homes', 'islands'];
@@ -28,31 +27,3 @@ export function useIncludedExamples(_: Command, command: Command): void {
     if (included !== undefined) command.setOptionValueWithSource(name, included, 'cli');
   }
 }
-
-/**
- * `heliotrope path`: prints where the package, or one of its files, is.
- *
- * @throws HelioError HELIO-1006 when it has no such file
- */
-export function printPackagePath(name: string | undefined, context: CommandContext): number {
-  const file = path.join(PACKAGE_FOLDER, name ?? '');
-  if (!existsSync(file))
-    throw new HelioError(
-      'HELIO-1006',
-      `${PACKAGE_FOLDER} has no ${name}.`,
-      'Name examples, docs, python, schema or deploy, or a file in one of them.',
-    );
-  if (context.json) printJson({ path: file });
-  // Not `print`, which rewrites "heliotrope run" and the like within the path.
-  else process.stdout.write(`${file}\n`);
-  return 0;
-}
-
-/** One argument of a command that the user can paste into a shell. */
-export function shellWord(word: string): string {
-  if (/^[\w./-]+$/.test(word)) return word;
-  return process.platform === 'win32' ? `"${word}"` : `'${word.replaceAll("'", "'\\''")}'`;
-}
-
-/** Installs the Python package from this copy. It is not on PyPI, where its name may be another project's. */
-export const PIP_INSTALL = `pip install ${shellWord(`${path.join(PACKAGE_FOLDER, 'python')}[torch]`)}`;

@@ -1,6 +1,7 @@
 import { once } from 'node:events';
-import { asTyped } from '../util/command-prefix.ts';
-import { coloured, json, plain } from '../util/terminal-text.ts';
+import type { Command } from 'commander';
+import { asTyped } from '../../util/command-prefix.ts';
+import { coloured, json, plain } from '../../util/terminal-text.ts';
 
 /** What every command is given. */
 export interface CommandContext {
@@ -10,11 +11,20 @@ export interface CommandContext {
   readonly environment: NodeJS.ProcessEnv;
 }
 
-/** What a group of commands is given by the program around it. */
+/** Callbacks that connect a command's action to the program. */
 export interface Around {
+  /** Sets the exit status. */
   readonly finish: (status: number) => void;
   readonly context: () => CommandContext;
+  /** Turns on JSON output. */
   readonly isJson: () => void;
+}
+
+/** Passed to the `register…` function of each file in `commands/`. */
+export interface Registrar extends Around {
+  readonly program: Command;
+  /** Adds a top-level command that has `--json` and shows `examples` in its help. */
+  readonly command: (name: string, description: string, examples: string) => Command;
 }
 
 /** One JSON object on stdout. */

@@ -1,11 +1,11 @@
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { metersOf } from '../energy/site/meters-of.ts';
-import type { Site } from '../energy/site/site-schema.ts';
-import { Evcc } from '../energy/sources/evcc.ts';
-import { GridOperator } from '../energy/sources/grid-operator.ts';
-import type { SourceDeps } from '../energy/sources/index.ts';
+import { metersOf } from '../../energy/site/meters-of.ts';
+import type { Site } from '../../energy/site/site-schema.ts';
+import { Evcc } from '../../energy/sources/evcc.ts';
+import { GridOperator } from '../../energy/sources/grid-operator.ts';
+import type { SourceDeps } from '../../energy/sources/index.ts';
 import {
   MACHINE,
   NEEDED_QUANTITIES,
@@ -13,10 +13,10 @@ import {
   openNamedMeter,
   raplFinding,
   type Settings,
-} from '../meters/index.ts';
-import { readSiteFile } from '../provider/site-file.ts';
-import { HelioError } from '../util/errors.ts';
-import { sanitized } from '../util/terminal-text.ts';
+} from '../../meters/index.ts';
+import { readSiteFile } from '../../provider/site-file.ts';
+import { HelioError } from '../../util/errors.ts';
+import { sanitized } from '../../util/terminal-text.ts';
 import type { Finding } from './finding.ts';
 
 /** What a home has for its energy, as `heliotrope doctor` says it: clock, counters of the processor, site file, and every device and service that the site names. */

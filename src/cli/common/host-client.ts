@@ -1,13 +1,17 @@
 import { randomUUID } from 'node:crypto';
 import path from 'node:path';
-import { Grants } from '../host/auth/grants.ts';
-import { marketFolder } from '../market/server/market-host.ts';
-import { type Address, addressOfUrl, ask as askAt, type Question } from '../net/http-client.ts';
-import { readAdminToken } from '../run/folder/admin-token.ts';
-import { findSecrets, missingSecrets } from '../run/folder/run-secrets.ts';
-import { lastServed, readServed } from '../run/network/addresses.ts';
-import { type HostAddress, hostFolder, readHostAddress } from '../run/network/host-address.ts';
-import { HelioError } from '../util/errors.ts';
+import type { IslandShare, RunEnergy } from '../../coordinator/run-energy.ts';
+import type { SiteQuality } from '../../coordinator/site-quality.ts';
+import { Grants } from '../../host/auth/grants.ts';
+import { marketFolder } from '../../market/server/market-host.ts';
+import { type Address, addressOfUrl, ask as askAt, type Question } from '../../net/http-client.ts';
+import type { LinkQuality } from '../../protocol/link-quality.ts';
+import type { Standing } from '../../protocol/standing.ts';
+import { readAdminToken } from '../../run/folder/admin-token.ts';
+import { findSecrets, missingSecrets } from '../../run/folder/run-secrets.ts';
+import { lastServed, readServed } from '../../run/network/addresses.ts';
+import { type HostAddress, hostFolder, readHostAddress } from '../../run/network/host-address.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { CommandContext } from './context.ts';
 
 /** Whom to ask, and as whom. */
@@ -184,3 +188,30 @@ const ask = <T>(
     authorization: `Bearer ${token}`,
     ...(withinMs === undefined ? {} : { withinMs }),
   });
+
+export interface Status {
+  readonly phase: string;
+  readonly runStep: number;
+  readonly steps: number;
+  readonly merges: number;
+  readonly mergedTokens: number;
+  readonly validationLoss: number | null;
+  readonly checkpoint: string | null;
+  readonly checkpointMissing: readonly string[];
+  /** Coordinators of earlier versions do not say. */
+  readonly energy?: RunEnergy;
+  readonly relays?: readonly { readonly relay: string; readonly islands: number }[];
+  readonly islands: readonly {
+    readonly island: string;
+    readonly status: string;
+    readonly step: number | null;
+    readonly tokens: number;
+    readonly offences: number;
+    readonly standing: Standing;
+    readonly relay?: string;
+    readonly asleepSinceS?: number | null;
+    readonly energy?: IslandShare;
+    readonly link?: LinkQuality;
+    readonly measured?: SiteQuality;
+  }[];
+}

@@ -1,17 +1,17 @@
 import path from 'node:path';
-import { readHomes, totalsOfHomes } from '../config/homes.ts';
-import { totalOf } from '../energy/accounting/index.ts';
-import type { Summary } from '../report/records.ts';
-import { simulatedHomes, simulationNotice } from '../report/simulation.ts';
-import { keepHomes } from '../run/folder/stored-homes.ts';
-import { writeReport } from '../run/views/write-report.ts';
-import type { HomeTotals } from '../simulate/home-records.ts';
-import { parseSpeed, type SiteClock, siteMs, writeClock } from '../simulate/site-clock.ts';
-import { writeWhole } from '../util/files.ts';
-import { watthours } from '../util/format.ts';
-import { byProduct } from '../util/optional-output.ts';
-import { type CommandContext, colorful, tell } from './context.ts';
-import { HomesView } from './live/homes-view.ts';
+import { readHomes, totalsOfHomes } from '../../config/homes.ts';
+import { totalOf } from '../../energy/accounting/index.ts';
+import type { Summary } from '../../report/records.ts';
+import { simulatedHomes, simulationNotice } from '../../report/simulation.ts';
+import { keepHomes } from '../../run/folder/stored-homes.ts';
+import { writeReport } from '../../run/views/write-report.ts';
+import type { HomeTotals } from '../../simulate/home-records.ts';
+import { parseSpeed, type SiteClock, siteMs, writeClock } from '../../simulate/site-clock.ts';
+import { writeWhole } from '../../util/files.ts';
+import { watthours } from '../../util/format.ts';
+import { byProduct } from '../../util/optional-output.ts';
+import { type CommandContext, colorful, tell } from '../common/context.ts';
+import { HomesView } from './homes-view.ts';
 
 /** Homes train one at a time as the sun goes around: each has the whole machine when it is its turn, or shares it with few. */
 const THREADS = 1;

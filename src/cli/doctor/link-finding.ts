@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import { bitRate } from '../protocol/link-quality.ts';
+import { bitRate } from '../../protocol/link-quality.ts';
 import type { Finding } from './finding.ts';
 
 /** Across an ocean and back. */

@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
 import type { Command, Option } from 'commander';
 import { parse } from 'yaml';
-import { decodeYaml } from '../formats/yaml-text.ts';
-import { booleanOf } from '../formats/yaml-values.ts';
-import { explainSystemError, HelioError } from '../util/errors.ts';
+import { decodeYaml } from '../../formats/yaml-text.ts';
+import { booleanOf } from '../../formats/yaml-values.ts';
+import { explainSystemError, HelioError } from '../../util/errors.ts';
 
 /**
  * Options of a command that were not given on the command line: from the environment (`HELIOTROPE_PORT` for `--port`), and then from the file that

@@ -1,8 +1,8 @@
-import { describeRecord } from '../report/describe-record.ts';
-import type { LiveRecord } from '../report/records.ts';
-import type { Witness } from '../simulate/world/observer.ts';
-import { count, duration } from '../util/format.ts';
-import { tell } from './context.ts';
+import { describeRecord } from '../../report/describe-record.ts';
+import type { LiveRecord } from '../../report/records.ts';
+import type { Witness } from '../../simulate/world/observer.ts';
+import { count, duration } from '../../util/format.ts';
+import { tell } from '../common/context.ts';
 
 /** Holds a world back to so many times real time, and says what happens in it as it does. @param next hears all of it, too */
 export function paced(speed: number, next: Witness | undefined): Witness {

@@ -1,13 +1,13 @@
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
-import { keptIdentity } from '../config/identity-file.ts';
-import type { readTerms } from '../island/node/read-terms.ts';
-import { stateFolder } from '../island/node/state-folder.ts';
-import { readLink } from '../protocol/invitation.ts';
-import { VERSION } from '../util/package.ts';
-import { sanitized } from '../util/terminal-text.ts';
+import { keptIdentity } from '../../config/identity-file.ts';
+import type { readTerms } from '../../island/node/read-terms.ts';
+import { routesOf } from '../../island/node/routes.ts';
+import { stateFolder } from '../../island/node/state-folder.ts';
+import { readLink } from '../../protocol/invitation.ts';
+import { VERSION } from '../../util/package.ts';
+import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, tell } from './context.ts';
-import { routesOf } from './routes.ts';
 
 /** A site that looks at a run before it takes part. */
 export interface AtRun {

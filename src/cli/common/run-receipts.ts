@@ -1,11 +1,11 @@
-import { keptJobOf } from '../config/run-file.ts';
-import type { SignedReceipt } from '../coordinator/store/receipts.ts';
-import type { ReceiptOfFile } from '../report/receipt-lines.ts';
-import { runIdentity } from '../run/folder/run-identity.ts';
-import { runPublicKeyOf } from '../run/folder/run-key.ts';
-import { openStores } from '../run/folder/stores.ts';
-import { lastServed } from '../run/network/addresses.ts';
-import { HelioError } from '../util/errors.ts';
+import { keptJobOf } from '../../config/run-file.ts';
+import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
+import type { ReceiptOfFile } from '../../report/receipt-lines.ts';
+import { runIdentity } from '../../run/folder/run-identity.ts';
+import { runPublicKeyOf } from '../../run/folder/run-key.ts';
+import { openStores } from '../../run/folder/stores.ts';
+import { lastServed } from '../../run/network/addresses.ts';
+import { HelioError } from '../../util/errors.ts';
 import { askCoordinator } from './host-client.ts';
 
 /** What the host of a run on this machine has signed, the newest first: asked of it, or read where nobody serves it now. */

@@ -1,5 +1,7 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
-import { PREFERENCES } from '../protocol/run-file-market.ts';
+import { PROVIDERS } from '../../ml/engine/session.ts';
+import { PREFERENCES } from '../../protocol/run-file-market.ts';
+import { MOST_STREAMS } from '../../protocol/streams.ts';
 
 /** How arguments of commands are read. What cannot be is told with the option that it was given for. */
 
@@ -103,13 +105,47 @@ export const pairs = (
   return { ...before, [name]: value! };
 };
 
-/** Where a command listens, and how others reach it. */
+/** `48.0,7.85`: degrees north and east. */
+export const coordinates = (text: string): { readonly latitudeDeg: number; readonly longitudeDeg: number } => {
+  const [latitudeDeg, longitudeDeg, ...more] = text
+    .split(',')
+    .map((part) => (part.trim() === '' ? Number.NaN : Number(part)));
+  if (more.length > 0 || !(Math.abs(latitudeDeg!) <= 90) || !(Math.abs(longitudeDeg!) <= 180))
+    throw new InvalidArgumentError('It must be latitude and longitude in degrees, as 48.0,7.85.');
+  return { latitudeDeg: latitudeDeg!, longitudeDeg: longitudeDeg! };
+};
+
+export const JSON_OPTION = ['--json', 'print the result as one JSON object on stdout'] as const;
+export const ISLANDS_OPTION = [
+  '--islands <n>',
+  'number of islands; overrides `islands` in the run file',
+  whole(1, 1_000),
+] as const;
+export const STREAMS_OPTION = [
+  '--streams <n>',
+  'parallel TCP connections to the host, for fast links with high latency; default: 1',
+  whole(1, MOST_STREAMS),
+] as const;
+export const retryOption = (defaultS: number) =>
+  ['--patience <seconds>', 'how long to retry while the coordinator is unreachable', number(0, 1e7), defaultS] as const;
+export const deviceOption = (): Option =>
+  new Option('--device <name>', 'device to train on; `heliotrope doctor` lists the available ones')
+    .choices(PROVIDERS.filter((provider) => provider !== 'wasm'))
+    .default('cpu');
+
+/** Adds `--json`, and calls `onJson` before the action if it is set. */
+export const withJson = (command: Command, onJson: () => void): Command =>
+  command.option(...JSON_OPTION).hook('preAction', (_, self) => {
+    if (self.opts().json === true) onJson();
+  });
+
+/** Adds the options for the listen address, the public address and TLS. */
 export const withAddress = (command: Command, port: number): Command =>
   command
-    .option('--host <address>', 'address to listen on; default: 127.0.0.1, or the last one')
+    .option('--host <address>', 'address to listen on; default: the previous one, or 127.0.0.1')
     .option(
       '--port <n>',
-      `port to listen on; 0 takes any free one; default: ${port}, or the last one`,
+      `port to listen on; 0 picks a free one; default: the previous one, or ${port}`,
       whole(0, 65_535),
     )
     .option(
@@ -125,28 +161,30 @@ export const withAddress = (command: Command, port: number): Command =>
     .addOption(
       new Option(
         '--tls <kind>',
-        'self-signed: make a certificate, whose fingerprint is in each invitation (default for any address but loopback). none: a proxy encrypts',
+        'self-signed: generate a certificate and pin it in each invitation (default except on loopback). none: a proxy terminates TLS',
       ).choices(['self-signed', 'none']),
     )
-    .option('--tls-cert <file>', 'encrypt with this certificate (PEM)')
+    .option('--tls-cert <file>', 'TLS certificate (PEM)')
     .option('--tls-key <file>', 'private key of --tls-cert (PEM)');
 
-/** Orders are for now or never; some runs have the time to wait for the sun of others. */
-export const STAND = ['--stand', 'wait for islands as long as the run lasts; default: two minutes'] as const;
+/** Keeps an order open, for runs that can wait until providers have solar power. */
+export const STAND = ['--stand', 'keep the order open until the run ends; default: two minutes'] as const;
 
-/** What a tenant asks of the islands that he rents. */
+/** Adds the options for a tenant's requirements on rented islands. */
 export const withConditions = (command: Command): Command =>
   command
-    .option('--max-carbon <g/kWh>', 'the most that their power may emit', number(0, 10_000))
-    .option('--max-price <credits>', 'the most that a million tokens may cost, all in all')
-    .addOption(
-      new Option('--prefer <what>', 'of the islands that fit, which come first; default: price').choices(PREFERENCES),
+    .option('--max-carbon <g/kWh>', "maximum carbon intensity of an island's electricity", number(0, 10_000))
+    .option('--max-price <credits>', 'maximum total price per million tokens')
+    .addOption(new Option('--prefer <what>', 'how to rank matching islands; default: price').choices(PREFERENCES))
+    .option('--min-speed <tokens/s>', 'minimum throughput of each island on this model', number(0, 1e12))
+    .option('--min-uplink <rate>', 'minimum upload bandwidth of each island: 20Mbit/s', rate)
+    .option(
+      '--min-reliability <share>',
+      'minimum share of past leases that a provider has fulfilled: 0.8',
+      number(0, 1),
     )
-    .option('--min-speed <tokens/s>', 'how fast each has to be for this model', number(0, 1e12))
-    .option('--min-uplink <rate>', 'how fast each has to send: 20Mbit/s', rate)
-    .option('--min-reliability <share>', 'of the leases of a provider, how many he has to have kept: 0.8', number(0, 1))
-    .option('--region <name>', 'where they may be; may be repeated', collect)
-    .option('--attribute <name=value>', 'what their providers have to say of them; may be repeated', pairs)
-    .option('--signed-by <key>', 'an auditor who has to have measured them again; may be repeated', collect)
-    .option('--hours <from-until>', 'only then: 22:00-06:00')
-    .option('--sdl <file>', 'machines as a deployment for Akash asks for them: memory, GPU, place, price an hour');
+    .option('--region <name>', 'allowed region; may be repeated', collect)
+    .option('--attribute <name=value>', 'attribute that an offer must have; may be repeated', pairs)
+    .option('--signed-by <key>', "auditor who must have verified the islands' throughput; may be repeated", collect)
+    .option('--hours <from-until>', 'rent only during these hours: 22:00-06:00')
+    .option('--sdl <file>', 'read requirements from an Akash SDL file: memory, GPU, region, hourly price');

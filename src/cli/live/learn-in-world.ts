@@ -1,19 +1,19 @@
 import path from 'node:path';
 import { parseDocument } from 'yaml';
-import { resolveRunFile } from '../config/run-file.ts';
-import { readSource } from '../config/source-file.ts';
-import { unitOf } from '../protocol/job.ts';
-import type { Job } from '../protocol/run-file.ts';
-import { savePreparation, saveTrained } from '../run/checkpoints/trained-model.ts';
-import { withTrained } from '../run/prepare/prepare-run.ts';
-import { openLearning } from '../run/simulated/open-learning.ts';
-import { surroundingsOf } from '../run/simulated/world-surroundings.ts';
-import { seedIn } from '../simulate/seeded.ts';
-import type { CurvePoint, WorldOutcome } from '../simulate/world/description.ts';
-import { trainWorld } from '../simulate/world/world.ts';
-import { type LearningWorld, membersOf } from '../simulate/world-file.ts';
-import { makeFolder } from '../util/files.ts';
-import { type CommandContext, print, stopSignal, tell } from './context.ts';
+import { resolveRunFile } from '../../config/run-file.ts';
+import { readSource } from '../../config/source-file.ts';
+import { unitOf } from '../../protocol/job.ts';
+import type { Job } from '../../protocol/run-file.ts';
+import { savePreparation, saveTrained } from '../../run/checkpoints/trained-model.ts';
+import { withTrained } from '../../run/prepare/prepare-run.ts';
+import { openLearning } from '../../run/simulated/open-learning.ts';
+import { surroundingsOf } from '../../run/simulated/world-surroundings.ts';
+import { seedIn } from '../../simulate/seeded.ts';
+import type { CurvePoint, WorldOutcome } from '../../simulate/world/description.ts';
+import { trainWorld } from '../../simulate/world/world.ts';
+import { type LearningWorld, membersOf } from '../../simulate/world-file.ts';
+import { makeFolder } from '../../util/files.ts';
+import { type CommandContext, print, stopSignal, tell } from '../common/context.ts';
 
 /** As a real run's host waits. */
 const LEASE_MS = 15_000;

@@ -1,9 +1,8 @@
 import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { HelioError } from '../util/errors.ts';
-import { PACKAGE_FOLDER } from '../util/package.ts';
-import { PIP_INSTALL } from './package-files.ts';
+import { HelioError } from '../../util/errors.ts';
+import { PACKAGE_FOLDER, PIP_INSTALL } from '../../util/package.ts';
 
 /**
  * The Python of this machine that can be an island: HELIOTROPE_PYTHON, or what `npm run pytorch` has installed, or `python3`.

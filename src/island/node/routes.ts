@@ -1,6 +1,6 @@
-import type { Route } from '../island/route-search.ts';
-import type { InvitationLink } from '../protocol/invitation.ts';
-import { islandPath } from '../protocol/messages.ts';
+import type { InvitationLink } from '../../protocol/invitation.ts';
+import { islandPath } from '../../protocol/messages.ts';
+import type { Route } from '../route-search.ts';
 
 /** Every address of the coordinator, by each of this machine's uplinks: the first uplink's before the second's. Those of a relay come before those beyond it. */
 export function routesOf(

@@ -1,0 +1,101 @@
+/**
+ * Builds the command-line parser. Each file in `commands/` registers its own options and action. Only the file of the
+ * command that is invoked is loaded, so `--help` and `--version` load none.
+ */
+import path from 'node:path';
+import { parseArgs } from 'node:util';
+import { Command } from 'commander';
+import { asTyped } from '../util/command-prefix.ts';
+import { VERSION } from '../util/package.ts';
+import { JSON_OPTION, withJson } from './common/arguments.ts';
+import type { Registrar } from './common/context.ts';
+import { useIncludedExamples } from './common/package-files.ts';
+import { groupCommands } from './help-groups.ts';
+
+type Register = (registrar: Registrar) => void;
+
+/** Command names and the file that registers them. A new command also needs a line in `help-groups.ts`. */
+const COMMAND_FILES: readonly (readonly [names: readonly string[], load: () => Promise<Register>])[] = [
+  [['quickstart'], async () => (await import('./commands/quickstart.ts')).registerQuickstart],
+  [['init'], async () => (await import('./commands/init.ts')).registerInit],
+  [['train'], async () => (await import('./commands/train.ts')).registerTrain],
+  [['serve'], async () => (await import('./commands/serve.ts')).registerServe],
+  [['run'], async () => (await import('./commands/run.ts')).registerRun],
+  [['join'], async () => (await import('./commands/join.ts')).registerJoin],
+  [['site'], async () => (await import('./commands/site.ts')).registerSite],
+  [['deploy'], async () => (await import('./commands/deploy.ts')).registerDeploy],
+  [['invite'], async () => (await import('./commands/invite.ts')).registerInvite],
+  [['receipts'], async () => (await import('./commands/receipts.ts')).registerReceipts],
+  [['provide'], async () => (await import('./commands/provide.ts')).registerProvide],
+  [['relay'], async () => (await import('./commands/relay.ts')).registerRelay],
+  [['pause', 'resume', 'drain'], async () => (await import('./commands/owner.ts')).registerOwner],
+  [['status', 'admit'], async () => (await import('./commands/status.ts')).registerStatus],
+  [['rules'], async () => (await import('./commands/rules.ts')).registerRules],
+  [['sample'], async () => (await import('./commands/sample.ts')).registerSample],
+  [['export'], async () => (await import('./commands/export.ts')).registerExport],
+  [['simulate'], async () => (await import('./commands/simulate.ts')).registerSimulate],
+  [['plan'], async () => (await import('./commands/plan.ts')).registerPlan],
+  [['eval'], async () => (await import('./commands/eval.ts')).registerEval],
+  [['predict'], async () => (await import('./commands/predict.ts')).registerPredict],
+  [['runs'], async () => (await import('./commands/runs.ts')).registerRuns],
+  [['dashboard'], async () => (await import('./commands/dashboard.ts')).registerDashboard],
+  [['token'], async () => (await import('./commands/token.ts')).registerToken],
+  [['market', 'ledger'], async () => (await import('./commands/market.ts')).registerMarket],
+  [['meters'], async () => (await import('./commands/meters.ts')).registerMeters],
+  [['doctor'], async () => (await import('./commands/doctor.ts')).registerDoctor],
+  [['path'], async () => (await import('./commands/path.ts')).registerPath],
+  [['completion'], async () => (await import('./commands/completion.ts')).registerCompletion],
+];
+
+/** Loads the command that `args` invoke, or all commands without `args`. The others are listed by name only. */
+export function loadCommands(args?: readonly string[]): Promise<readonly Register[]> {
+  const invoked = args === undefined ? undefined : invokedCommand(args);
+  const isAll = args === undefined || invoked === 'completion';
+  return Promise.all(
+    COMMAND_FILES.map(async ([names, load]): Promise<Register> => {
+      if (isAll || names.some((name) => name === invoked)) return load();
+      return ({ program }) => {
+        for (const name of names) program.command(name);
+      };
+    }),
+  );
+}
+
+function invokedCommand(args: readonly string[]): string | undefined {
+  const options = { runs: { type: 'string' } } as const;
+  const [first, second] = parseArgs({ args: [...args], options, strict: false }).positionals;
+  return first === 'help' ? second : first;
+}
+
+/** @param finish receives the exit status of the command */
+export function programWith(commands: readonly Register[], finish: (status: number) => void): Command {
+  const program: Command = new Command('heliotrope')
+    .description('Train AI where the energy is: islands of compute that train one model together.')
+    .version(VERSION)
+    .option(...JSON_OPTION)
+    .option('--runs <folder>', 'folder that stores runs', process.env.HELIOTROPE_RUNS ?? 'runs')
+    .showSuggestionAfterError()
+    .configureHelp({
+      showGlobalOptions: true,
+      // Each command has its own `--json`, which would otherwise be listed twice.
+      visibleGlobalOptions: (self) => (self === program ? [] : program.options.filter(({ long }) => long !== '--json')),
+    })
+    .configureOutput({ writeOut: (text) => process.stdout.write(asTyped(text)) })
+    .hook('preAction', useIncludedExamples)
+    .exitOverride();
+  const isJson = (): void => void program.setOptionValue('json', true);
+  const registrar: Registrar = {
+    program,
+    finish,
+    isJson,
+    context() {
+      const { json, runs } = program.opts<{ json?: boolean; runs: string }>();
+      return { json: json === true, runs: path.resolve(runs), environment: process.env };
+    },
+    command: (name, description, examples) =>
+      withJson(program.command(name).description(description), isJson).addHelpText('after', `\nExamples:\n${examples}`),
+  };
+  for (const register of commands) register(registrar);
+  groupCommands(program);
+  return program;
+}

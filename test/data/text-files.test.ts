@@ -9,7 +9,7 @@ import { openFiles, openWhole, type Passages, readingNotices } from '../../src/d
 import { columnsToRead } from '../../src/data/text/records.ts';
 import { splitJsonRecords } from '../../src/formats/json-records.ts';
 
-const root = path.resolve(import.meta.dirname, '../../..');
+const root = path.resolve(import.meta.dirname, '../..');
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-text-files-'));
 afterAll(() => rmSync(folder, { recursive: true }));
 

@@ -10,7 +10,7 @@ import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
 import { FIXTURES } from '../ml/models/reference.ts';
 
 const kinds = readdirSync(`${FIXTURES}/tokenizers`).filter((name) => !name.endsWith('.json'));
-const novel = readFileSync(path.resolve(import.meta.dirname, '../../../data/austen/persuasion.txt'), 'utf8');
+const novel = readFileSync(path.resolve(import.meta.dirname, '../../data/austen/persuasion.txt'), 'utf8');
 
 describe.each(kinds)('text in pieces, with a tokenizer like that of %s', (kind) => {
   const { tokenizer } = loadFolderTokenizer(`${FIXTURES}/tokenizers/${kind}`);

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest';
 import { loadTokenizer } from '../../src/data/tokenizer.ts';
 
 /** Tokenizers of every kind that bases come with, and what Hugging Face's `tokenizers` (Rust) makes of texts: see make_tokenizer_reference.py. */
-const folder = path.resolve(import.meta.dirname, '../../fixtures/tokenizers');
+const folder = path.resolve(import.meta.dirname, '../fixtures/tokenizers');
 
 interface Reference {
   readonly texts: readonly string[];

@@ -8,7 +8,7 @@ import { tokenize } from '../../src/data/text/tokenized-text.ts';
 import { WORDS } from '../../src/data/tokenizer/unicode.ts';
 import { loadTokenizer } from '../../src/data/tokenizer.ts';
 
-const novel = path.resolve(import.meta.dirname, '../../../data/austen/persuasion.txt');
+const novel = path.resolve(import.meta.dirname, '../../data/austen/persuasion.txt');
 const corpus = readFileSync(novel, 'utf8').slice(0, 20_000);
 const json = JSON.stringify(trainBpe([corpus], 280));
 

@@ -67,8 +67,8 @@ async function measure(folder: string, host: Host, events: number): Promise<read
   let port = '';
   let trained = '';
   const log = (sentence: string): void => {
-    port = /signals are heard at (\S+)/.exec(sentence)?.[1] ?? port;
-    trained = /it trained .* on ([\d,]+) tokens/.exec(sentence)?.[1] ?? trained;
+    port = /power limit signals at (\S+)/.exec(sentence)?.[1] ?? port;
+    trained = /trained .* steps? on ([\d,]+) tokens/.exec(sentence)?.[1] ?? trained;
   };
   const site = await openSite({ site: readSiteFile(siteFile), folder: path.join(folder, 'home'), say: log });
   const happens = new EventEmitter();

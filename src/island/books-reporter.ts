@@ -3,52 +3,51 @@ import type { Standing } from '../protocol/standing.ts';
 import type { EnergyBooks } from './host.ts';
 
 /**
- * Hands in what the owner's books say that the run has used: at a merge, when they say more than was sent last, and on every new connection. The sums only grow, so
- * what was lost on the way is in the next.
+ * Reports the run's energy totals from the owner's energy log: at a merge if they changed, and on every new connection.
+ * Totals are cumulative, so the next report makes up for a lost one.
  */
 export class BooksReporter {
-  readonly #books: EnergyBooks;
+  readonly #log: EnergyBooks;
   readonly #send: (message: IslandMessage & { readonly kind: 'energy' }) => void;
   #sent: EnergyBooks['handIn'];
 
   constructor(books: EnergyBooks, send: (message: IslandMessage & { readonly kind: 'energy' }) => void) {
-    this.#books = books;
+    this.#log = books;
     this.#send = send;
   }
 
-  /** The island knows its run. */
   begin(run: string, island: string): void {
-    this.#books.begin(run, island);
+    this.#log.begin(run, island);
   }
 
   trained(tokens: number): void {
-    this.#books.trained(tokens);
+    this.#log.trained(tokens);
   }
 
-  /** The island is connected, and the coordinator may have nothing of it. */
+  /** Resends the totals, because the coordinator may have lost them. */
   connected(): void {
     this.#sent = undefined;
     this.news();
   }
 
-  /** Says what was not said yet. */
+  /** Sends the totals if they changed since the last report. */
   news(): void {
-    const { handIn } = this.#books;
+    const { handIn } = this.#log;
     if (handIn === undefined || handIn.totals === this.#sent?.totals) return;
     this.#sent = handIn;
     this.#send({ kind: 'energy', ...handIn });
   }
 
-  /** The machine rests from here on. */
+  /** Records and reports the energy used before a pause. */
   rests(rest: Standing): void {
-    this.#books.settle(rest);
+    this.#log.settle(rest);
     this.news();
   }
 
-  /** The island's part in the run is over. */
+  /** Records and reports the final totals when the island leaves the run. */
   leaves(): void {
-    this.#books.settle(null);
+    this.#log.settle(null);
     this.news();
-    this.#books.end();
+    this.#log.end();
   }
 }

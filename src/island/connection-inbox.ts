@@ -1,28 +1,29 @@
 import type { CoordinatorConnection, Incoming } from './host.ts';
 
-/** Work that takes longer than this is interrupted by messages that cannot wait. */
+/** After a task has run this long, handshake messages are handled concurrently with it. */
 const LONG_MS = 500;
-/** Longest single wait for the next message during the work. */
+/** Timeout of each wait for a message during a task. */
 const WAIT_MS = 1_000;
 
-/** The handshake of a connection that broke and was opened again: what comes before anything about the model. */
+/** Whether an item belongs to the reconnection handshake, which precedes any message about the model. */
 const isHandshake = (item: Incoming): boolean =>
   item.kind === 'connected' ||
   item.kind === 'lost' ||
   (item.kind === 'told' && ['challenge', 'admitted', 'standing', 'alive'].includes(item.message.kind));
 
-/** The island has left in the middle of its work: it ends, and nobody waits for the result. */
+/** Thrown when the island leaves during a task. The task's result is discarded. */
 export class LeftAtWork extends Error {}
 
 /**
- * Incoming messages in order, also during long work. A step, reading data or validation may take minutes, but the coordinator waits for a hello only for
- * seconds: so the handshake is answered during the work, and everything else after it.
+ * Delivers incoming messages in order, including during long tasks. A step, data loading or validation can take
+ * minutes, but the coordinator waits only seconds for a `hello`. The handshake is therefore answered during the task,
+ * and all other messages after it.
  */
 export class ConnectionInbox {
   readonly #connection: CoordinatorConnection;
-  #left: { readonly item: Incoming | null } | undefined;
+  #deferred: { readonly item: Incoming | null } | undefined;
   #isLeaving = false;
-  /** Ends the wait for what is under way. */
+  /** Cancels the wait for the current task. */
   #stopWaiting = (): void => {};
 
   constructor(connection: CoordinatorConnection) {
@@ -30,21 +31,21 @@ export class ConnectionInbox {
   }
 
   next(timeoutMs: number): ReturnType<CoordinatorConnection['next']> {
-    if (this.#left === undefined) return this.#connection.next(timeoutMs);
-    const { item } = this.#left;
-    this.#left = undefined;
+    if (this.#deferred === undefined) return this.#connection.next(timeoutMs);
+    const { item } = this.#deferred;
+    this.#deferred = undefined;
     return Promise.resolve(item);
   }
 
-  /** Whatever is under way is not waited for any more: it may wait for data that do not come. */
+  /** Abandons the current task, which may be blocked on data that never arrives. */
   leave(): void {
     this.#isLeaving = true;
     this.#stopWaiting();
   }
 
   /**
-   * @param handle takes what need not wait
-   * @throws LeftAtWork when the island leaves before the work is done; otherwise what the work or `handle` does
+   * Awaits `work`, passing handshake messages to `handle` in the meantime.
+   * @throws LeftAtWork if the island leaves first; otherwise whatever `work` or `handle` throws
    */
   async during<T>(work: Promise<T>, handle: (item: Incoming) => Promise<void>): Promise<T> {
     let isDone = false;
@@ -58,11 +59,11 @@ export class ConnectionInbox {
     };
     work.then(done, done);
     await Promise.race([work.catch(() => {}), new Promise((resolve) => setTimeout(resolve, LONG_MS))]);
-    while (!isDone && !this.#isLeaving && this.#left === undefined) {
+    while (!isDone && !this.#isLeaving && this.#deferred === undefined) {
       const item = await this.#connection.next(WAIT_MS);
       if (item === 'timeout') continue;
       if (item !== null && isHandshake(item)) await handle(item);
-      else this.#left = { item };
+      else this.#deferred = { item };
     }
     if (!isDone && !this.#isLeaving) await waiting;
     if (!isDone) throw new LeftAtWork();

@@ -4,17 +4,17 @@ import { isSignedBy, KEY_PATTERN, SIGNATURE_PATTERN } from '../protocol/identity
 import { HelioError } from '../util/errors.ts';
 
 /**
- * What a site has agreed to, so that a run cannot become another after somebody has approved it: the whole run file, who hosts it, and how its data are read. Signed
- * by the site's own key, it lets the site take part in exactly that.
+ * The terms that a federation site approved: the full run file, the host's key and the data preprocessing. The site
+ * signs them with its own key and joins only a run that matches, so a run cannot change after approval.
  */
 const termsSchema = z.object({
   run: z.string().max(80),
   hostKey: z.string().regex(KEY_PATTERN),
-  /** Parameters that are exchanged. */
+  /** Number of parameters exchanged. */
   parameters: z.int().min(0),
-  /** Of a table, those that are read and those that are predicted; null of other data. */
+  /** Feature and target columns for tabular data; null otherwise. */
   columns: z.object({ features: z.array(z.string()), targets: z.array(z.string()) }).nullable(),
-  /** Of how data become numbers. */
+  /** Hash of the preprocessing (tokenizer or table layout). */
   preparation: z.string().regex(HASH_PATTERN),
   /** The resolved run file. */
   job: z.record(z.string(), z.unknown()),
@@ -26,7 +26,7 @@ export const contractSchema = z.object({
   approval: z
     .object({
       key: z.string().regex(KEY_PATTERN),
-      /** Seconds since 1970. */
+      /** Unix time in seconds. */
       atS: z.int().min(0),
       signature: z.string().regex(SIGNATURE_PATTERN),
     })
@@ -34,11 +34,14 @@ export const contractSchema = z.object({
 });
 export type Contract = z.output<typeof contractSchema>;
 
-/** What is signed. */
+/** The text that the site signs. */
 export const contractText = (terms: Terms, atS: number): string =>
   `heliotrope contract\n${JSON.stringify([atS, terms])}`;
 
-/** @param key of the site that takes part @throws HelioError HELIO-4011 when it has not approved these terms */
+/**
+ * @param key the site's public key
+ * @throws HelioError HELIO-4011 if this site has not approved these terms
+ */
 export async function requireApproved({ terms, approval }: Contract, key: string): Promise<Terms> {
   const isSigned =
     approval?.key === key && (await isSignedBy(key, contractText(terms, approval.atS), approval.signature));
@@ -46,16 +49,15 @@ export async function requireApproved({ terms, approval }: Contract, key: string
   throw new HelioError(
     'HELIO-4011',
     approval === null
-      ? 'Nobody has approved this contract.'
-      : 'The contract was changed after it was approved, or another site has approved it.',
-    'Read it, and approve it on this machine: heliotrope site approve FILE',
+      ? 'This contract has not been approved.'
+      : 'The contract was changed after approval, or was approved by another site.',
+    'Review it and approve it on this machine: heliotrope site approve FILE',
   );
 }
 
 /**
- * The run as it is offered now is the one that was approved. What is not said again is not compared.
- *
- * @throws HelioError HELIO-4011 with the first difference
+ * Checks the offered run against the approved terms. Only the keys present in `offered` are compared.
+ * @throws HelioError HELIO-4011 naming the first difference
  */
 export function requireSameTerms(approved: Terms, offered: Partial<Terms>): void {
   for (const [key, value] of Object.entries(offered)) {
@@ -63,27 +65,27 @@ export function requireSameTerms(approved: Terms, offered: Partial<Terms>): void
     if (difference === undefined) continue;
     throw new HelioError(
       'HELIO-4011',
-      `The run is not the one that this site has approved: ${difference}.`,
-      'Nothing has left this machine. Look at it anew, and approve it if you agree: heliotrope site review LINK',
+      `The run differs from the one that this site approved: ${difference}.`,
+      'No data has left this machine. Review the run again and approve it if you agree: heliotrope site review LINK',
     );
   }
 }
 
-/** As it is after it was in a file. */
+/** Normalizes a value by a JSON round trip, as for the stored contract. */
 const plain = (value: unknown): unknown => JSON.parse(JSON.stringify(value));
 
 const isObject = (value: unknown): value is Readonly<Record<string, unknown>> =>
   typeof value === 'object' && value !== null;
 
-function differenceOf(before: unknown, now: unknown, place: string): string | undefined {
+function differenceOf(before: unknown, now: unknown, keyPath: string): string | undefined {
   if (isObject(before) && isObject(now)) {
     for (const key of new Set([...Object.keys(before), ...Object.keys(now)])) {
-      const difference = differenceOf(before[key], now[key], `${place}.${key}`);
+      const difference = differenceOf(before[key], now[key], `${keyPath}.${key}`);
       if (difference !== undefined) return difference;
     }
     return undefined;
   }
-  return before === now ? undefined : `${place} is ${shown(now)}, and was ${shown(before)}`;
+  return before === now ? undefined : `${keyPath} is ${shown(now)}, but was ${shown(before)}`;
 }
 
-const shown = (value: unknown): string => (value === undefined ? 'left out' : JSON.stringify(value).slice(0, 200));
+const shown = (value: unknown): string => (value === undefined ? 'not set' : JSON.stringify(value).slice(0, 200));

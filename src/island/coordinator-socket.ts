@@ -19,94 +19,97 @@ import type { Incoming } from './host.ts';
 import { mostBytesOf } from './payload-bounds.ts';
 import type { Ended, Route, RouteError } from './route-search.ts';
 
-/** How often the island checks for signs of life; every second time it sends its own heartbeat. */
-const LOOK_MS = 1_000;
-/** From the challenge to the answer whether this island may join: many others may be waiting. */
-const ADMISSION_MS = 30_000;
-/** The other side's time to close as well. */
-const GOODBYE_MS = 1_000;
+/** Interval of the liveness check. The island sends its own heartbeat on every second check. */
+const POLL_MS = 1_000;
+/** Timeout from the challenge to admission. It is long because many islands may be queued. */
+const ADMISSION_TIMEOUT_MS = 30_000;
+/** Time allowed for the peer to complete the close handshake. */
+const CLOSE_TIMEOUT_MS = 1_000;
 const LEASE_MS = { least: 1_000, most: 3_600_000 };
 
-/** What a host gives: a WebSocket of Node or of a browser. */
+/** Platform-neutral interface to a Node or browser WebSocket. */
 export interface Wire extends Socket {
   readonly isOpen: boolean;
   readonly isPaused: boolean;
-  /** Without what TLS and the network add; of messages that came whole, where nothing else can be seen. */
+  /** Byte counts exclude TLS and network overhead. Browsers count complete messages only. */
   readonly bytesRead: number;
   readonly bytesWritten: number;
-  /** Share of its packets that were sent again, where the system tells. */
+  /** Fraction of packets retransmitted, if the operating system reports it. */
   readonly packetLoss?: number | undefined;
-  /** What it carries, where the host can measure that. */
+  /** Bandwidth and latency measurement, if the platform supports it. */
   readonly meter?:
     | Pick<LinkMeter, 'arrived' | 'begins' | 'left' | 'look' | 'inBitsPerS' | 'outBitsPerS' | 'roundTripMs'>
     | undefined;
-  /** Closes cleanly: what was sent before still arrives. */
+  /** Closes gracefully, after flushing pending data. */
   close(code: number): void;
-  /** Ends it at once, or the try to open it; `closed` is called all the same. */
+  /** Aborts the connection or the connection attempt. `closed` is still called. */
   terminate(): void;
 }
 
 export interface WireHandlers {
   opened(): void;
   message(data: string | Uint8Array): void;
-  /** Why there is no connection (any more), where that is known; `closed` follows. */
+  /** Reports why the connection failed, if known. `closed` follows. */
   failed(error: RouteError): void;
-  /** What answered instead, a proxy perhaps, asks not to be asked again for so long. */
+  /** Reports a Retry-After header on a failed upgrade, which may come from a proxy. */
   notBefore(afterS: number): void;
   closed(code: number, reason: string): void;
 }
 
-/** @throws what the address is no address of */
+/** @throws if the URL is invalid */
 export type OpenWire = (route: Route, handlers: WireHandlers) => Wire;
 
 export interface ConnectionOptions {
   readonly openWire: OpenWire;
   readonly route: Route;
-  /** What came of transfers on earlier connections: they go on. */
+  /** Partial downloads from earlier connections, to be resumed. */
   readonly before: readonly Beginning[];
-  /** Where what comes is put together; in memory when left out. */
+  /** Where downloads are assembled. Defaults to memory. */
   readonly sink?: Reception['sink'];
-  /** Where the island can exchange with others directly. */
+  /** Peer-to-peer exchange, if the island supports it. */
   readonly direct?: DirectExchange | undefined;
-  /** Of a link with a cap: when pieces may leave. */
+  /** Upload bandwidth limiter, if there is a cap. */
   readonly up?: Turns | undefined;
-  /** How long the route may take until the coordinator's first message. */
+  /** Timeout for the coordinator's first message. */
   readonly connectMs: number;
-  /** Share of the lease after which a silent coordinator is given up. */
+  /** Fraction of the lease after which a silent coordinator is considered lost. */
   readonly ofLease: number;
-  /** Which refusals are the last word; as for an island when left out. */
+  /** Decides which refusals are not retried. Defaults to the rule for islands. */
   readonly isFinal?: typeof isFinalToIsland | undefined;
-  /** A clock that counts what could be heard (`protocol/listening-clock.ts`). */
+  /** A clock that excludes stalls of this process (`protocol/listening-clock.ts`). */
   readonly nowMs: () => number;
 }
 
 export interface ConnectionHandlers {
-  /** Called before anything else comes. */
+  /** Called before any other handler. */
   opened(): void;
-  /** Takes what comes, in order; where it was opened, last of all `lost`. */
+  /** Receives incoming items in order. If the connection was opened, the last item is `lost`. */
   put(item: Incoming): void;
-  /** Called once, after all else. @param fault what the coordinator did that makes no sense, or what broke on this side */
+  /** Called once, last. @param fault the protocol violation or local error that ended the connection, if any */
   ended(ended: Ended, fault: unknown): void;
 }
 
-/** One WebSocket to the coordinator, from the attempt to open it. It sends heartbeats, and closes when the coordinator is silent for too long. */
+/**
+ * One WebSocket connection to the coordinator, from connect to close. It sends heartbeats, and closes when the
+ * coordinator is silent for too long.
+ */
 export class CoordinatorSocket {
   readonly #options: ConnectionOptions;
   readonly #wire: Wire;
   readonly #channel: Channel<typeof coordinatorMessageSchema, IslandMessage>;
   readonly #link: DirectLink | undefined;
-  /** Of the welcome: how much may come follows from it. */
+  /** From the welcome message. It determines the size limits for downloads. */
   #manifest: Manifest | undefined;
   readonly #connecting: Timer;
   #heartbeat: Timer | undefined;
   #heardBytes = 0;
   #isAnswered = false;
   #greeted = false;
-  /** When it was last heard; whether it has said anything about this island. */
+  /** Time of the coordinator's last message, and whether it has responded to this island's `hello`. */
   #heardMs: number;
   #hasSpoken = false;
   #joinedMs: number | null = null;
-  #leaseMs = ADMISSION_MS;
+  #leaseMs = ADMISSION_TIMEOUT_MS;
   #transferSinceMs: number | undefined;
   #why: string | undefined;
   #remedy: string | undefined;
@@ -146,7 +149,7 @@ export class CoordinatorSocket {
       this.#why ??= fault instanceof Error ? fault.message : String(fault);
       this.#closeCleanly(1008);
     };
-    // What comes after a transfer that was damaged is for whoever has it: an update of the next version, say.
+    // Drop everything after a corrupt transfer: later items, such as the next version's delta, depend on it.
     let isMissing = false;
     const inOrder = new InOrder<Incoming | 'ended'>(
       (item) => {
@@ -167,13 +170,13 @@ export class CoordinatorSocket {
       message: (data) => {
         if (this.#why !== undefined) return;
         try {
-          const item = typeof data === 'string' ? this.#told(data) : this.#transferred(data);
+          const item = typeof data === 'string' ? this.#onMessage(data) : this.#onFrame(data);
           if (item !== undefined) inOrder.put(item);
         } catch (error) {
           failed(error);
         }
       },
-      // A connection that this side ended says its own error of that.
+      // If this side ended the connection, the first reason stands and the resulting socket error is ignored.
       failed: ({ why, remedy }) => {
         if (this.#why === undefined) this.#remedy = remedy;
         this.end(why);
@@ -193,7 +196,7 @@ export class CoordinatorSocket {
     };
   }
 
-  /** Ends the connection at once, or the try to open one. */
+  /** Aborts the connection or the connection attempt. */
   end(why: string): void {
     this.#why ??= why;
     this.#wire.terminate();
@@ -206,13 +209,13 @@ export class CoordinatorSocket {
   }
 
   async transfer(packed: Packed, from: number): Promise<void> {
-    // What has come in part is gone on with.
+    // A partial upload resumes on this connection instead of going peer to peer.
     if (from === 0 && (await this.#link?.offers(packed))) return;
     if (!this.#wire.isOpen) return;
     await transferMetered(this.#channel, this.#wire.meter, packed, from);
   }
 
-  /** Undefined where nobody measures it. */
+  /** Measured link quality; undefined if the platform cannot measure it. */
   get link(): LinkQuality | undefined {
     const { meter, packetLoss } = this.#wire;
     if (meter === undefined) return undefined;
@@ -224,7 +227,7 @@ export class CoordinatorSocket {
     };
   }
 
-  /** Sent and received so far, without what TLS and the network add. */
+  /** Total bytes sent and received, excluding TLS and network overhead. */
   get bytes(): number {
     return this.#wire.bytesRead + this.#wire.bytesWritten;
   }
@@ -241,7 +244,7 @@ export class CoordinatorSocket {
     if (this.#wire.isPaused) this.#wire.resume?.();
   }
 
-  /** Closes cleanly: what was sent before still arrives. */
+  /** Closes gracefully, after flushing pending data. */
   close(): void {
     this.#why ??= 'closed by this side';
     this.#closeCleanly(1000);
@@ -249,8 +252,8 @@ export class CoordinatorSocket {
 
   #closeCleanly(code: number): void {
     this.#wire.close(code);
-    const timer: { unref?: () => void } | number = setTimeout(() => this.#wire.terminate(), GOODBYE_MS);
-    // A process may end before; a browser's timers are numbers.
+    const timer: { unref?: () => void } | number = setTimeout(() => this.#wire.terminate(), CLOSE_TIMEOUT_MS);
+    // Do not keep a Node process alive. Browser timers are plain numbers.
     if (typeof timer === 'object') timer.unref?.();
   }
 
@@ -267,10 +270,10 @@ export class CoordinatorSocket {
     };
   }
 
-  #told(text: string): Incoming | Promise<Incoming> | undefined {
+  #onMessage(text: string): Incoming | Promise<Incoming> | undefined {
     const message = this.#channel.message(text, MAX_WELCOME_BYTES);
     if (message === undefined) return undefined;
-    this.#hear(message);
+    this.#track(message);
     if (message.kind === 'welcome') this.#manifest = message.manifest;
     const sinceMs = performance.now();
     const instead = this.#link?.told(message);
@@ -278,34 +281,36 @@ export class CoordinatorSocket {
     return instead?.then((transfer) => ({ kind: 'received', ...transfer, sinceMs })) ?? { kind: 'told', message };
   }
 
-  #hear(message: CoordinatorMessage): void {
+  #track(message: CoordinatorMessage): void {
     const { nowMs } = this.#options;
     switch (message.kind) {
       case 'challenge':
         this.#isAnswered = true;
         this.#heardMs = nowMs();
-        return this.#listen();
+        return this.#startHeartbeat();
       case 'refused':
         return;
       case 'admitted':
         this.#channel.agree(message.capabilities);
         this.#joinedMs = nowMs();
         this.#leaseMs = Math.min(LEASE_MS.most, Math.max(LEASE_MS.least, 1000 * message.leaseS));
-        this.#speaks();
-        return this.#listen();
+        this.#markHeard();
+        return this.#startHeartbeat();
       case 'standing':
-        return this.#speaks();
+        return this.#markHeard();
       default:
-        if (this.#hasSpoken) this.#speaks();
+        if (this.#hasSpoken) this.#markHeard();
     }
   }
 
-  #speaks(): void {
+  #markHeard(): void {
     this.#hasSpoken = true;
     this.#heardMs = this.#options.nowMs();
   }
 
-  /** The session does not hear of a temporary refusal: the connection is retried when the coordinator allows it. */
+  /**
+   * Filters out items that the session must not see. A temporary refusal ends the connection, which is retried later.
+   */
   #isForSession(item: Incoming): boolean {
     if (item.kind === 'received' && item.content.kind === 'piece') return false;
     if (item.kind !== 'told' || item.message.kind !== 'refused') return true;
@@ -317,37 +322,37 @@ export class CoordinatorSocket {
     return false;
   }
 
-  /** Listens from now on whether the coordinator is there. */
-  #listen(): void {
+  /** Starts heartbeats and the liveness check. */
+  #startHeartbeat(): void {
     clearInterval(this.#heartbeat);
-    let looks = 0;
-    const look = (): void => this.#look(looks++ % 2 === 0);
-    this.#heartbeat = setInterval(() => afterReading(look), Math.min(LOOK_MS, this.#leaseMs / 8));
+    let checks = 0;
+    const check = (): void => this.#checkLiveness(checks++ % 2 === 0);
+    this.#heartbeat = setInterval(() => afterReading(check), Math.min(POLL_MS, this.#leaseMs / 8));
   }
 
-  #look(speaks: boolean): void {
+  #checkLiveness(sendsHeartbeat: boolean): void {
     if (!this.#wire.isOpen) return;
     this.#wire.meter?.look(this.#channel.waitingBytes === 0);
     const { nowMs, ofLease } = this.#options;
     const { bytesRead } = this.#wire;
-    // Bytes of a large piece over a thin link count; while this side does not read, nobody can be heard.
+    // Incoming bytes count as a heartbeat on slow links. Silence does not count while reading is paused.
     if (this.#hasSpoken && (bytesRead !== this.#heardBytes || this.#wire.isPaused)) this.#heardMs = nowMs();
     this.#heardBytes = bytesRead;
     const silentMs = nowMs() - this.#heardMs;
     if (silentMs > this.#leaseMs * (this.#hasSpoken ? ofLease : 1)) {
       this.#isSilent = true;
       this.end(`silent for ${Math.round(silentMs / 1000)} s`);
-    } else if (speaks && this.#greeted) this.#channel.sendAtOnce({ kind: 'alive' });
+    } else if (sendsHeartbeat && this.#greeted) this.#channel.sendAtOnce({ kind: 'alive' });
   }
 
-  #transferred(frame: Uint8Array): Promise<Incoming> | undefined {
+  #onFrame(frame: Uint8Array): Promise<Incoming> | undefined {
     this.#transferSinceMs ??= performance.now();
     const transfer = this.#channel.frame(frame);
     if (transfer === undefined) return undefined;
     this.#wire.meter?.arrived();
     const sinceMs = this.#transferSinceMs;
     this.#transferSinceMs = undefined;
-    // A piece of what is being gathered is needed before its turn.
+    // Deliver all-gather pieces immediately, because an earlier item in the queue is waiting for them.
     return transfer.then((received) => {
       this.#link?.received(received);
       return { kind: 'received', ...received, sinceMs };
@@ -357,7 +362,7 @@ export class CoordinatorSocket {
 
 type Timer = ReturnType<typeof setTimeout>;
 
-/** After a stall of our own, timers run before anything is read: what waits in the socket counts first. */
+/** Defers `then` until pending socket data has been read. After a local stall, timers would otherwise fire first. */
 const afterReading = (then: () => void): void => {
   if (typeof setImmediate === 'function') setImmediate(then);
   else setTimeout(then, 0);

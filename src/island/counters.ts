@@ -3,33 +3,33 @@ import { NO_PROGRESS, type Progress } from '../protocol/messages.ts';
 import type { IslandHost } from './host.ts';
 import type { IslandTrainer } from './trainer-interface.ts';
 
-/** How often the coordinator is told, where there is nothing else to tell. */
-const REPORT_MS = 400;
-/** How often the owner is told. */
-const OWNER_MS = 60_000;
+/** Minimum interval between periodic progress reports to the coordinator. */
+const REPORT_INTERVAL_MS = 400;
+/** Interval between progress lines in the island's log. */
+const LOG_INTERVAL_MS = 60_000;
 
 type Counted = 'computeS' | 'waitS' | 'exchangeS' | 'evaluateS';
 
-/** What its owner may see of it. */
+/** Progress shown to the island's owner. */
 export interface Work extends Pick<Progress, 'tokens' | 'computeS' | 'tokensPerS' | 'loss'> {
   readonly steps: number;
   readonly unit: Unit;
 }
 
-/** What an island has done since it was started, for the coordinator and for its owner. */
+/** Progress counters since the island started, reported to the coordinator and logged. */
 export class Counters {
-  readonly #host: IslandHost;
+  readonly #platform: IslandHost;
   readonly #cpuBeforeS: number;
   #counters = { ...NO_PROGRESS };
   #steps = 0;
   #reportedMs = 0;
-  #toldOwnerMs = 0;
+  #loggedMs = 0;
   #epsilon: number | undefined;
   unit: Unit = 'tokens';
 
-  constructor(host: IslandHost) {
-    this.#host = host;
-    this.#cpuBeforeS = host.cpuS();
+  constructor(platform: IslandHost) {
+    this.#platform = platform;
+    this.#cpuBeforeS = platform.cpuS();
   }
 
   get work(): Work {
@@ -37,7 +37,7 @@ export class Counters {
     return { steps: this.#steps, tokens, unit: this.unit, computeS, tokensPerS, loss };
   }
 
-  /** Of the newest step; 0 before the first. */
+  /** Throughput of the latest step; 0 before the first. */
   get tokensPerS(): number {
     return this.#counters.tokensPerS;
   }
@@ -53,27 +53,27 @@ export class Counters {
     this.#epsilon = result.epsilon ?? this.#epsilon;
     if (result.skipped) this.#counters.skippedSteps++;
     else Object.assign(this.#counters, { loss: result.loss, gradNorm: result.gradNorm });
-    // A clock may be coarse.
+    // A coarse clock can measure zero seconds.
     if (seconds > 0) this.#counters.tokensPerS = result.tokens / seconds;
   }
 
   get isReportDue(): boolean {
-    return this.#host.nowMs() - this.#reportedMs >= REPORT_MS;
+    return this.#platform.nowMs() - this.#reportedMs >= REPORT_INTERVAL_MS;
   }
 
-  /** What the coordinator is told now. */
+  /** Builds a progress report and restarts the report interval. */
   report(step: number): Progress {
-    this.#reportedMs = this.#host.nowMs();
-    const cpuS = this.#host.cpuS() - this.#cpuBeforeS;
+    this.#reportedMs = this.#platform.nowMs();
+    const cpuS = this.#platform.cpuS() - this.#cpuBeforeS;
     const epsilon = this.#epsilon === undefined ? {} : { epsilon: this.#epsilon };
-    return { ...this.#counters, ...epsilon, step, cpuS, peakMemoryBytes: this.#host.peakMemoryBytes() };
+    return { ...this.#counters, ...epsilon, step, cpuS, peakMemoryBytes: this.#platform.peakMemoryBytes() };
   }
 
-  /** Tells the owner now and then that the island is at work. */
+  /** Logs a progress line, at most once per interval. */
   tellOwner({ step, loss, tokensPerS }: Progress): void {
-    if (this.#reportedMs - this.#toldOwnerMs < OWNER_MS || tokensPerS === 0) return;
-    this.#toldOwnerMs = this.#reportedMs;
+    if (this.#reportedMs - this.#loggedMs < LOG_INTERVAL_MS || tokensPerS === 0) return;
+    this.#loggedMs = this.#reportedMs;
     const learned = this.#epsilon === undefined ? `loss ${loss.toFixed(4)}` : `ε ${this.#epsilon.toFixed(2)}`;
-    this.#host.say(`step ${step} · ${learned} · ${tokensPerS.toFixed(0)} ${this.unit}/s`);
+    this.#platform.say(`step ${step} · ${learned} · ${tokensPerS.toFixed(0)} ${this.unit}/s`);
   }
 }

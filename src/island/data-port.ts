@@ -1,63 +1,62 @@
 import { type DataOffer, MAX_INDEX_BYTES, type Part, type ShardIndex, shardIndexSchema } from '../protocol/delivery.ts';
 import { HelioError } from '../util/errors.ts';
 
-/** What an island needs of its surroundings to have data delivered: the standard `fetch` or the like, and a place to keep pieces. */
+/** Platform services needed to download training data: a `fetch`-like function and a piece cache. */
 export interface DataSurroundings {
   /**
-   * One GET of a path at the coordinator, as `fetch` does it. It rejects when the coordinator cannot be reached.
-   *
-   * @param path begins with a slash
+   * Sends one GET request to the coordinator. Like `fetch`, it rejects on network errors.
+   * @param path starts with a slash
    */
   get(path: string, headers: Readonly<Record<string, string>>): Promise<Response>;
   readonly store: PieceStore;
-  /** Tells the island's owner. */
+  /** Logs a line for the island's owner. */
   say(sentence: string): void;
-  /** How long a host that does not answer is asked again. */
+  /** How long to keep retrying an unreachable host. */
   readonly patienceMs: number;
 }
 
 /**
- * Pieces that are kept from one process to the next, within a bound of the store's own: least recently read out first. Whatever it gives is checked
- * again. It may lose pieces at any time, and a `put` that finds no room does nothing.
+ * Persistent, size-limited LRU cache of data pieces. Callers verify what they read. The cache may drop pieces at any
+ * time, and `put` does nothing when there is no space.
  */
 export interface PieceStore {
   get(hash: string): Promise<Uint8Array | undefined>;
   put(hash: string, packed: Uint8Array): Promise<void>;
 }
 
-/** A token may be an earlier host's: the island is told another as soon as it has connected. */
-const DENIED_MS = 60_000;
+/** How long to retry after HTTP 401. After a failover, the island gets a new token once it has reconnected. */
+const UNAUTHORIZED_TIMEOUT_MS = 60_000;
 const FIRST_WAIT_MS = 250;
-const LONGEST_WAIT_MS = 15_000;
-/** A host that says when to come again is not asked later than this. */
+const MAX_WAIT_MS = 15_000;
+/** Upper limit on a Retry-After delay. */
 const MAX_RETRY_AFTER_S = 60;
 
-/** One island's questions for its data. A broken answer goes on from where it broke, and a host that is away is asked again. */
+/** HTTP client for an island's training data. It resumes interrupted downloads and retries with backoff. */
 export class DataPort {
   #offer: DataOffer & { readonly kind: 'delivered' };
-  readonly #around: DataSurroundings;
-  /** What its owner was told last. */
-  #said = '';
+  readonly #platform: DataSurroundings;
+  /** The last failure reason, to avoid logging it twice. */
+  #lastReason = '';
 
-  constructor(offer: DataOffer & { readonly kind: 'delivered' }, around: DataSurroundings) {
+  constructor(offer: DataOffer & { readonly kind: 'delivered' }, platform: DataSurroundings) {
     this.#offer = offer;
-    this.#around = around;
+    this.#platform = platform;
   }
 
-  /** The coordinator said anew where data are: another host may go on with the run. */
+  /** Updates the data path and token, which change when another host takes over the run. */
   renew(offer: DataOffer): void {
     if (offer.kind === 'delivered') this.#offer = offer;
   }
 
   kept(hash: string): Promise<Uint8Array | undefined> {
-    return this.#around.store.get(hash);
+    return this.#platform.store.get(hash);
   }
 
   keep(hash: string, packed: Uint8Array): Promise<void> {
-    return this.#around.store.put(hash, packed);
+    return this.#platform.store.put(hash, packed);
   }
 
-  /** @throws HelioError HELIO-4009 when it makes no sense */
+  /** @throws HelioError HELIO-4009 if the index is invalid */
   async index(part: Part): Promise<ShardIndex> {
     const text = new TextDecoder().decode(await this.ask(part, MAX_INDEX_BYTES));
     let json: unknown;
@@ -71,55 +70,55 @@ export class DataPort {
     const [issue] = error.issues;
     throw new HelioError(
       'HELIO-4009',
-      `What the host says of its ${part} data makes no sense: ${issue!.path.join('.')}: ${issue!.message}.`,
-      'Install the version of Heliotrope that the host has.',
+      `The host's index of the ${part} data is invalid: ${issue!.path.join('.')}: ${issue!.message}.`,
+      'Install the same version of Heliotrope as the host.',
     );
   }
 
   /**
-   * @param what below the offer's path
-   * @throws HelioError HELIO-4009 when the host will not or cannot give it, HELIO-4002 when it stays away
+   * @param what path relative to the data offer's path
+   * @throws HelioError HELIO-4009 if the host refuses or fails, HELIO-4002 if it stays unreachable
    */
-  async ask(what: string, mostBytes: number): Promise<Uint8Array> {
-    const answer = new Answer(mostBytes);
+  async ask(what: string, maxBytes: number): Promise<Uint8Array> {
+    const body = new PartialBody(maxBytes);
     let [waitMs, sinceMs] = [FIRST_WAIT_MS, performance.now()];
     let deniedMs: number | undefined;
     for (;;) {
-      const before = answer.length;
-      const outcome = await this.#once(what, answer);
-      if (outcome === 'whole') return answer.bytes;
-      if (answer.length > before || outcome.isAnswer) sinceMs = performance.now();
-      if (answer.length > before || outcome.isAnswer) waitMs = FIRST_WAIT_MS;
-      if (outcome.isAnswer && outcome.why !== this.#said) this.#around.say(`waiting for data: ${outcome.why}`);
-      this.#said = outcome.why;
+      const before = body.length;
+      const outcome = await this.#once(what, body);
+      if (outcome === 'whole') return body.bytes;
+      if (body.length > before || outcome.isAnswer) sinceMs = performance.now();
+      if (body.length > before || outcome.isAnswer) waitMs = FIRST_WAIT_MS;
+      if (outcome.isAnswer && outcome.why !== this.#lastReason) this.#platform.say(`waiting for data: ${outcome.why}`);
+      this.#lastReason = outcome.why;
       deniedMs = outcome.isDenied ? (deniedMs ?? performance.now()) : undefined;
-      if (deniedMs !== undefined && performance.now() - deniedMs > DENIED_MS) throw refused(outcome.why);
-      if (performance.now() - sinceMs > this.#around.patienceMs)
+      if (deniedMs !== undefined && performance.now() - deniedMs > UNAUTHORIZED_TIMEOUT_MS) throw refused(outcome.why);
+      if (performance.now() - sinceMs > this.#platform.patienceMs)
         throw new HelioError(
           'HELIO-4002',
-          `The host no longer answers when it is asked for data: ${outcome.why}.`,
-          'Check that the run is still hosted there, and join again: what has come is kept.',
+          `The host no longer responds to data requests: ${outcome.why}.`,
+          'Check that the run is still hosted there, then join again. Downloaded data stays cached.',
         );
       const askedMs = 1000 * Math.min(MAX_RETRY_AFTER_S, outcome.afterS);
       await new Promise((resolve) => setTimeout(resolve, Math.max(askedMs, waitMs * (0.5 + 0.5 * Math.random()))));
-      waitMs = Math.min(LONGEST_WAIT_MS, 2 * waitMs);
+      waitMs = Math.min(MAX_WAIT_MS, 2 * waitMs);
     }
   }
 
-  async #once(what: string, answer: Answer): Promise<'whole' | Again> {
+  async #once(what: string, body: PartialBody): Promise<'whole' | Retry> {
     const { path, token } = this.#offer;
     try {
-      const response = await this.#around.get(`${path}/${what}`, {
+      const response = await this.#platform.get(`${path}/${what}`, {
         authorization: `Bearer ${token}`,
-        ...answer.goesOn,
+        ...body.goesOn,
       });
       if (response.ok) {
-        await answer.take(response);
+        await body.take(response);
         return 'whole';
       }
       const why = await problemOf(response);
       const afterS = Number.parseInt(response.headers.get('retry-after') ?? '0', 10) || 0;
-      if (response.status === 416) answer.forget();
+      if (response.status === 416) body.forget();
       else if (![401, 408, 429, 500, 502, 503, 504].includes(response.status)) throw refused(why);
       return {
         why,
@@ -134,24 +133,24 @@ export class DataPort {
   }
 }
 
-interface Again {
+interface Retry {
   readonly why: string;
   readonly afterS: number;
-  /** The host itself asks for patience: it is there. */
+  /** The host is reachable and asked for a retry (HTTP 429 or 503). */
   readonly isAnswer: boolean;
-  /** It does not know this token. */
+  /** The host rejected the token (HTTP 401). */
   readonly isDenied: boolean;
 }
 
-/** What has come of an answer, over as many connections as it takes. */
-class Answer {
-  readonly #most: number;
+/** A response body, accumulated across resumed requests. */
+class PartialBody {
+  readonly #maxBytes: number;
   #pieces: Uint8Array[] = [];
   #tag: string | null = null;
   length = 0;
 
-  constructor(most: number) {
-    this.#most = most;
+  constructor(limit: number) {
+    this.#maxBytes = limit;
   }
 
   get bytes(): Uint8Array {
@@ -164,7 +163,7 @@ class Answer {
     return whole;
   }
 
-  /** RFC 9110, 13.1.5: the rest, if it is still the same; otherwise all. */
+  /** Headers that request the remainder if the resource is unchanged, and otherwise all of it (RFC 9110, 13.1.5). */
   get goesOn(): Readonly<Record<string, string>> {
     if (this.length === 0 || this.#tag === null) return {};
     return { range: `bytes=${this.length}-`, 'if-range': this.#tag };
@@ -183,38 +182,38 @@ class Answer {
     const promised = response.headers.get('content-length');
     const whole = promised === null ? null : this.length + Number(promised);
     for await (const piece of (response.body ?? []) as AsyncIterable<Uint8Array>) {
-      if (this.length + piece.length > this.#most)
+      if (this.length + piece.length > this.#maxBytes)
         throw new HelioError(
           'HELIO-4009',
-          `The host sends more than the ${this.#most} bytes that a part of its data may have.`,
-          'Install the version of Heliotrope that the host has.',
+          `The host sent more than the limit of ${this.#maxBytes} bytes for one data request.`,
+          'Install the same version of Heliotrope as the host.',
         );
       this.#pieces.push(piece);
       this.length += piece.length;
     }
-    if (whole !== null && this.length < whole) throw new Error(`the answer was cut off after ${this.length} bytes`);
+    if (whole !== null && this.length < whole) throw new Error(`the response was cut off after ${this.length} bytes`);
   }
 }
 
 const refused = (why: string): HelioError =>
   new HelioError(
     'HELIO-4009',
-    `The host gives this island no data: ${why}`,
-    'Ask the host, or join with files of your own: --data ./my-texts.',
+    `The host refused this island's data request: ${why}`,
+    'Contact the host, or join with your own files: --data ./my-texts.',
   );
 
-/** The host's own sentence, short and without what would move a cursor. */
+/** The host's error message, truncated and stripped of control characters. */
 async function problemOf(response: Response): Promise<string> {
-  const part = new Answer(2_000);
+  const part = new PartialBody(2_000);
   await part.take(response).catch(() => {});
   const text = new TextDecoder().decode(part.bytes);
-  let said: unknown;
+  let message: unknown;
   try {
-    said = (JSON.parse(text) as { readonly error?: unknown } | null)?.error;
+    message = (JSON.parse(text) as { readonly error?: unknown } | null)?.error;
   } catch {
-    said = undefined;
+    message = undefined;
   }
-  return typeof said === 'string' ? said.replace(/\p{C}/gu, '?').slice(0, 500) : `HTTP ${response.status}`;
+  return typeof message === 'string' ? message.replace(/\p{C}/gu, '?').slice(0, 500) : `HTTP ${response.status}`;
 }
 
 const causeOf = (error: unknown): string =>

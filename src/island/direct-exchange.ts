@@ -1,25 +1,36 @@
 import type { Gather, Listens, Offer, Reduce } from '../protocol/butterfly.ts';
 import type { Packed, Transfer } from '../protocol/frame.ts';
 
-/** An island's part where islands exchange directly (`outer.topology: butterfly`), as its connection to the coordinator needs it. A browser has none. */
+/**
+ * Peer-to-peer exchange between islands (`outer.topology: butterfly`), as used by the coordinator connection. Browser
+ * islands do not support it.
+ */
 export interface DirectExchange {
-  /** Exchanged with other islands so far. */
+  /** Total bytes exchanged with other islands. */
   readonly traffic: { readonly sentBytes: number; readonly receivedBytes: number };
-  /** Begins to answer others. @returns how they reach this island; undefined where it cannot listen */
+  /** Starts serving peers. @returns this island's addresses, or undefined if it cannot listen */
   listen(): Promise<Listens | undefined>;
   /**
-   * Keeps a contribution for others to ask for.
-   *
-   * @param elements numbers of its fragment @param islands how many exchange directly
-   * @returns undefined where it cannot be cut into chunks: then it is sent
+   * Splits an update into chunks for peers to download.
+   * @param elements number of values in the fragment
+   * @param islands number of islands that exchange directly
+   * @returns undefined if the update cannot be split; it is then uploaded to the coordinator
    */
   offer(run: string, contribution: Packed, elements: number, islands: number): Promise<Offer | undefined>;
-  /** Adds up a chunk. @param host where the coordinator is reached @throws what keeps it from that: another island is asked */
+  /**
+   * Reduce-scatter: sums one chunk.
+   * @param host the coordinator's hostname
+   * @throws if the chunk cannot be summed; the coordinator then asks another island
+   */
   reduce(question: Reduce, host: string): Promise<Packed>;
-  /** Puts a payload together. @param fetch asks the coordinator for a piece, which comes by {@link put} @throws where that does not come either */
+  /**
+   * All-gather: assembles a payload from its pieces.
+   * @param fetch requests a piece from the coordinator, which arrives through {@link put}
+   * @throws if neither a peer nor the coordinator supplies a piece
+   */
   gather(question: Gather, host: string, fetch: (hash: string) => void): Promise<Transfer>;
-  /** The coordinator does not have a piece (any more). */
+  /** Reports that the coordinator does not have a requested piece. */
   missing(hash: string): void;
-  /** A piece that the coordinator has sent. */
+  /** Delivers a piece sent by the coordinator. */
   put(piece: Pick<Transfer, 'hash' | 'payload'>): void;
 }

@@ -5,49 +5,52 @@ import type { CoordinatorMessage, IslandMessage } from '../protocol/messages.ts'
 import { HelioError } from '../util/errors.ts';
 import type { DirectExchange } from './direct-exchange.ts';
 
-/** What the link needs of its connection. */
+/** The parts of the coordinator connection that {@link DirectLink} uses. */
 export interface LinkSocket {
   send(message: IslandMessage): void;
   transfer(packed: Packed): Promise<void>;
-  /** Where the coordinator is reached: so are islands on its own machine. */
+  /** The coordinator's hostname, which also reaches islands on the coordinator's machine. */
   readonly host: string;
   mostBytes(content: Content): number;
 }
 
-/** Why something that was being gathered never came, through nobody's fault. */
-export const LINK_OVER = new Error('the connection is over');
+/** Rejects a pending all-gather when the connection closes. It is not a protocol fault. */
+export const LINK_OVER = new Error('the connection is closed');
 
 const notGathered = (why: string): HelioError =>
   new HelioError(
     'HELIO-4004',
-    `What was merged could not be put together: ${why}.`,
-    'The island connects again by itself.',
+    `The merged fragment could not be assembled: ${why}.`,
+    'The island reconnects automatically.',
   );
 
 /**
- * Between one connection and the exchange with other islands. The session notices nothing of it: it hands in its contribution and receives what was merged as always,
- * however the bytes travel.
+ * Handles the butterfly messages of one coordinator connection. It is transparent to the session, which uploads updates
+ * and receives merged fragments as usual.
  */
 export class DirectLink {
   readonly #exchange: DirectExchange;
   readonly #socket: LinkSocket;
-  readonly #over = Promise.withResolvers<never>();
-  /** Exchanged on earlier connections. */
+  readonly #closed = Promise.withResolvers<never>();
+  /** Peer traffic during earlier connections. */
   readonly #before: DirectExchange['traffic'];
   #run = '';
   #fragments: readonly Fragment[] = [];
-  /** Of each fragment: how many islands exchange directly in the merge that this one is asked for. */
+  /** Per fragment, the number of islands that exchange directly in the pending merge. */
   readonly #direct = new Map<number, number>();
 
   constructor(exchange: DirectExchange, socket: LinkSocket) {
     this.#exchange = exchange;
     this.#before = { ...exchange.traffic };
     this.#socket = socket;
-    // Mostly nobody waits.
-    this.#over.promise.catch(() => {});
+    // Usually nothing awaits this promise, so avoid an unhandled rejection.
+    this.#closed.promise.catch(() => {});
   }
 
-  /** @returns what the session is to receive in the message's place, in its turn; undefined where it is for the session as it is; null: it is not for the session */
+  /**
+   * @returns a transfer to deliver to the session instead of the message, undefined to pass the message on, or null to
+   * drop it
+   */
   told(message: CoordinatorMessage): Promise<Transfer> | null | undefined {
     switch (message.kind) {
       case 'welcome': {
@@ -63,14 +66,14 @@ export class DirectLink {
         return undefined;
       case 'reduce':
         if (message.elements > (this.#fragments[message.fragment]?.elements ?? 0)) return null;
-        // Whoever cannot says nothing: after a while another is asked.
+        // On failure, send nothing: the coordinator times out and asks another island.
         this.#exchange
           .reduce(message, this.#socket.host)
           .then((sum) => this.#socket.transfer(sum))
           .catch(() => {});
         return null;
       case 'gather':
-        return Promise.race([this.#gather(message), this.#over.promise]);
+        return Promise.race([this.#gather(message), this.#closed.promise]);
       case 'missing':
         this.#exchange.missing(message.hash);
         return null;
@@ -79,16 +82,16 @@ export class DirectLink {
     }
   }
 
-  /** The connection is over: nobody waits for what was to come on it. */
+  /** Rejects pending all-gathers when the connection closes. */
   close(): void {
-    this.#over.reject(LINK_OVER);
+    this.#closed.reject(LINK_OVER);
   }
 
-  async #gather(question: Gather): Promise<Transfer> {
-    if (question.bytes > this.#socket.mostBytes(question.content))
-      throw notGathered(`${question.bytes} bytes were announced`);
+  async #gather(request: Gather): Promise<Transfer> {
+    if (request.bytes > this.#socket.mostBytes(request.content))
+      throw notGathered(`the announced size of ${request.bytes} bytes exceeds the limit`);
     const fetch = (hash: string): void => this.#socket.send({ kind: 'fetch', hash });
-    const whole = await this.#exchange.gather(question, this.#socket.host, fetch).catch((error: unknown) => {
+    const whole = await this.#exchange.gather(request, this.#socket.host, fetch).catch((error: unknown) => {
       throw notGathered(error instanceof Error ? error.message : String(error));
     });
     const { sentBytes, receivedBytes } = this.#exchange.traffic;
@@ -100,12 +103,12 @@ export class DirectLink {
     return whole;
   }
 
-  /** Looks at what came for a piece of what is being gathered. */
+  /** Passes a received transfer to the pending all-gather if it is a piece. */
   received(transfer: Transfer): void {
     if (transfer.content.kind === 'piece') this.#exchange.put(transfer);
   }
 
-  /** Says where a contribution can be had, in the place of sending it. @returns false where it is to be sent */
+  /** Offers an update to peers instead of uploading it. @returns false if it must be uploaded */
   async offers(packed: Packed): Promise<boolean> {
     if (packed.content.kind !== 'contribution') return false;
     const { fragment } = packed.content;

@@ -4,13 +4,13 @@ import { mergedCodec } from '../outer/settings.ts';
 import { bytesPerRound } from '../outer/shared-momentum.ts';
 import type { Welcome } from './state.ts';
 
-/** What an island sends and is sent while each part of the model is merged once. */
+/** Bytes that an island uploads and downloads while every fragment is merged once. */
 export interface ExchangeBytes {
   readonly upBytes: number;
   readonly downBytes: number;
 }
 
-/** By the codecs of the run that an island is welcomed to; at most, where they save on what a model happens to be. */
+/** Computed from the run's codecs. It is an upper bound for codecs whose output size depends on the values. */
 export function exchangeBytesOf({ manifest, job: { outer } }: Pick<Welcome, 'manifest' | 'job'>): ExchangeBytes {
   const fragments = fragmentsIn(manifest);
   const bytesIn = (codec: typeof outer.upCodec): number =>

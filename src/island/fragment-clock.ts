@@ -1,18 +1,18 @@
 import type { OuterSettings } from '../outer/settings.ts';
 
-/** An island's view of one fragment: what it did since it last received it (Decoupled DiLoCo's counters). */
+/** Per-fragment counters of the work done since the island last received the fragment (as in Decoupled DiLoCo). */
 export interface FragmentClock {
   readonly version: number;
-  /** Number of the round that it counts. */
+  /** The current round number. */
   readonly round: number;
   readonly steps: number;
   readonly tokens: number;
-  /** Steps since receipt at which it reports the fragment due; 0 once the run needs no more of it. */
+  /** Steps after receipt at which the fragment is reported due; 0 once the run needs no more updates of it. */
   readonly stepsUntilDue: number;
   readonly reported: boolean;
-  /** Its counters at its last contribution; null before that, and after a restart, which has no copy. */
+  /** The counters at the last upload; null before the first, and after a restart, which loses the snapshot. */
   readonly handedIn: Work | null;
-  /** When the island began to hold for this fragment; it holds once a version, at most for the grace. */
+  /** When the island started waiting for this fragment. It waits once per version, for at most the grace period. */
   readonly heldSinceMs: number | null;
 }
 
@@ -21,14 +21,14 @@ export interface Work {
   readonly tokens: number;
 }
 
-/** What an island did that is in no merge yet, when it receives one. */
+/** Local work that an arriving merge does not include. */
 export interface Unmerged extends Work {
   readonly since: 'receipt' | 'handing-in';
-  /** Steps of it for which a merge was due before: they make none due again. */
+  /** Steps that already made a merge due. They do not count toward the next one. */
   readonly dueBefore: number;
 }
 
-/** @param carried work that is kept on top of what was received */
+/** A fresh clock for a newly received fragment. @param carried local work kept on top of it */
 export function received(
   version: number,
   round: number,
@@ -60,8 +60,8 @@ export const handedIn = (clock: FragmentClock): FragmentClock => ({
 });
 
 /**
- * What is in no merge when one comes that has the island's rounds up to `merged`: what it did since it handed in, or since it received if that came too
- * late. Null when it does not know.
+ * The work missing from a merge that includes this island's rounds up to `merged`: the steps since the upload, or since
+ * receipt if the upload was too late. Null if unknown.
  */
 export function unmerged(clock: FragmentClock, merged: number): Unmerged | null {
   const { steps, tokens, handedIn: before } = clock;
@@ -70,7 +70,7 @@ export function unmerged(clock: FragmentClock, merged: number): Unmerged | null 
   return { since: 'handing-in', steps: steps - before.steps, tokens: tokens - before.tokens, dueBefore: 0 };
 }
 
-/** Whether what was merged is to be written now: so many steps after the island read the fragment, or when it is to be read again. */
+/** Whether to apply a merged fragment now: `overlapSteps` after the snapshot, or when the next snapshot is due. */
 export const isWritten = (
   { steps, handedIn: read }: FragmentClock,
   { overlapSteps }: Pick<OuterSettings, 'overlapSteps'>,
@@ -80,19 +80,18 @@ export const isWritten = (
 export const isDue = (clock: FragmentClock): boolean =>
   !clock.reported && clock.stepsUntilDue > 0 && clock.steps >= clock.stepsUntilDue;
 
-/** What of a run's settings says how far an island may run ahead of a merge. */
+/** The settings that limit how far an island may train ahead of a merge. */
 export type Holding = Pick<
   OuterSettings,
   'overlapSteps' | 'graceS' | 'carryOver' | 'exactOverlap' | 'localShare' | 'secureAggregation' | 'sampling'
 >;
 
 /**
- * Until when the island has to hold: null when it may train on. It may run `overlapSteps` ahead of a fragment's
- * merge, then waits; after the grace it trains on whether or not the merge came. When the run needs no more of any
- * fragment, it holds for good. Once it has handed in all of them it waits for the first merge, however long that takes: it would take the place of all that was trained
- * meanwhile.
- *
- * @param isJoined whether a merge may come
+ * The time until which the island must wait, or null if it may train.
+ * - It may train `overlapSteps` past a fragment's due step, then waits for the merge for at most the grace period.
+ * - It waits indefinitely when the run needs no more updates.
+ * - It also waits indefinitely once all fragments are uploaded, if the merge would overwrite any further work.
+ * @param isJoined whether the island is connected, so that a merge can arrive
  */
 export function holdsUntilMs(
   clocks: readonly FragmentClock[],
@@ -100,7 +99,7 @@ export function holdsUntilMs(
   nowMs: number,
   isJoined = true,
 ): number | null {
-  // Where too few handed in, as in a secure sum, nothing is merged, and they are asked for more.
+  // With secure aggregation or sampling, a merge without a quorum is aborted and islands are asked for more work.
   const isAskedAgain = outer.secureAggregation !== undefined || outer.sampling !== undefined;
   const isReplaced = (clock: FragmentClock): boolean =>
     clock.handedIn !== null && isAhead(clock, outer) && !keepsWork(outer) && outer.localShare === 0 && !isAskedAgain;
@@ -115,23 +114,23 @@ export function holdsUntilMs(
   return untilMs > nowMs ? untilMs : null;
 }
 
-/** Marks since when the island holds for each fragment that it is ahead of. */
+/** Records when the island started waiting for each fragment that it is ahead of. */
 export const holding = (clocks: readonly FragmentClock[], outer: Holding, nowMs: number): FragmentClock[] =>
   clocks.map((clock) =>
     isAhead(clock, outer) && clock.heldSinceMs === null ? { ...clock, heldSinceMs: nowMs } : clock,
   );
 
-/** Whether what is trained after handing in goes on top of the merge. */
+/** Whether steps taken after the upload are kept on top of the merge. */
 const keepsWork = ({ carryOver, exactOverlap }: Holding): boolean => carryOver || exactOverlap;
 
 const isAhead = (clock: FragmentClock, outer: Holding): boolean =>
-  clock.stepsUntilDue > 0 && clock.steps >= endOfStretch(clock, outer) + outer.overlapSteps;
+  clock.stepsUntilDue > 0 && clock.steps >= endOfRound(clock, outer) + outer.overlapSteps;
 
 /**
- * The step at which its work for a merge ends: where it is due, or where it has handed in before, as one does that rested or was slower than the others. What it
- * trained beyond, the merge would take the place of, unless the run carries it over.
+ * The step at which work for a merge ends: the due step, or an earlier upload by a paused or slow island. The merge
+ * overwrites later steps, unless the run carries them over.
  */
-function endOfStretch({ stepsUntilDue, handedIn: before }: FragmentClock, outer: Holding): number {
+function endOfRound({ stepsUntilDue, handedIn: before }: FragmentClock, outer: Holding): number {
   return keepsWork(outer) || before === null || before.steps === 0
     ? stepsUntilDue
     : Math.min(before.steps, stepsUntilDue);

@@ -10,84 +10,85 @@ import { REGIONAL_CODEC } from '../protocol/relay.ts';
 export type ExchangeSettings = Pick<OuterSettings, 'upCodec' | 'maxStaleness'> &
   Partial<Pick<OuterSettings, 'topology' | 'errorFeedback'>>;
 
-/** What an island's checkpoint keeps of the exchange; one array a fragment. */
+/** Codec state stored in an island's checkpoint, one array per fragment. */
 export interface ExchangeState {
-  /** Residuals of its lossy contributions (error feedback), up to the last merge. */
+  /** Error-feedback residuals of lossy updates, as of the last merge. */
   readonly residuals: readonly Float32Array[];
   readonly memories: readonly Float32Array[];
 }
 
-/** The memory that it is in, to be handed over. */
+/** The underlying buffers, for transfer to another thread. */
 export const buffersOf = ({ residuals, memories }: ExchangeState): readonly ArrayBuffer[] => [
   ...new Set([...residuals, ...memories].map(({ buffer }) => buffer as ArrayBuffer)),
 ];
 
-interface Side {
+interface CodecState {
   readonly residual: Float32Array;
   readonly memory: Float32Array;
 }
 
-const NOTHING = new Float32Array(0);
+const EMPTY = new Float32Array(0);
 
 interface Version {
   readonly version: number;
   readonly parameters: Float32Array;
 }
 
-/** What an island keeps of a fragment for the exchange. */
 interface FragmentState {
   readonly layout: Fragment;
   readonly codec: Codec;
-  /** The global parameters that its next contribution is the difference to. */
+  /** The global parameters that the next update is relative to. */
   readonly base: Float32Array;
-  /** Global parameters that came since, in order: those that it trains from next may be any of them. */
+  /** Later versions of the global parameters, in order. Any of them may become the next base. */
   readonly later: readonly Version[];
-  /** As of the last contribution that was merged; and with the one that is under way, of this round. */
-  readonly settled: Side;
-  readonly pending: (Side & { readonly round: number }) | null;
+  /** Codec state after the last merged update (`settled`), and after the update in flight (`pending`). */
+  readonly settled: CodecState;
+  readonly pending: (CodecState & { readonly round: number }) | null;
 }
 
-/** An island's side of the exchange: encodes contributions and decodes merged fragments. Pure, and separate from training. */
+/** Encodes an island's updates and decodes merged fragments. Pure, and independent of training. */
 export class FragmentExchange {
   readonly #settings: ExchangeSettings;
   readonly #fragments: FragmentState[];
 
-  /** @param parameters the newest global ones, one packed array a fragment */
+  /** @param parameters the latest global parameters, one flat array per fragment */
   constructor(fragments: readonly Fragment[], settings: ExchangeSettings, parameters: readonly Float32Array[]) {
     this.#settings = settings;
     this.#fragments = fragments.map((layout, i) => {
       const codec = codecFor(settings.upCodec, layout);
-      const side = {
-        // An exact codec leaves no residual.
-        residual: this.#sendsWhole ? NOTHING : new Float32Array(layout.elements),
+      const codecState = {
+        // A lossless codec leaves no residual.
+        residual: this.#sendsParameters ? EMPTY : new Float32Array(layout.elements),
         memory: new Float32Array(codec.memoryElements),
       };
-      return { layout, codec, base: parameters[i]!, later: [], settled: side, pending: null };
+      return { layout, codec, base: parameters[i]!, later: [], settled: codecState, pending: null };
     });
   }
 
-  /** In full precision the parameters themselves are sent, which needs no common base; unless bases may differ, or other islands add them up, who look at differences alone. */
-  get #sendsWhole(): boolean {
+  /**
+   * With f32, the island sends its parameters, which needs no shared base. It sends deltas instead if bases may differ
+   * (staleness) or if peers sum the updates (butterfly).
+   */
+  get #sendsParameters(): boolean {
     const { upCodec, maxStaleness, topology } = this.#settings;
     return upCodec === 'f32' && maxStaleness === 0 && topology !== 'butterfly';
   }
 
   /**
-   * Packs where the island is with a fragment. Residual and memory count once the contribution was merged: one that is
-   * asked for again, or was lost, starts from the old ones. What one codec has left over the next one sends, whichever that is.
-   *
-   * @param thrifty what it is packed in where its link is too thin for the run's own codec
+   * Encodes the update for a fragment. The new residual and codec memory take effect only once the update is merged, so
+   * a repeated or lost update starts from the old state. The residual carries over between codecs.
+   * @param fallback the codec to use instead of the run's codec on a slow link
    */
-  contribute(fragment: number, own: Float32Array, round: number, thrifty?: CodecName): EncodedFragment {
+  contribute(fragment: number, own: Float32Array, round: number, fallback?: CodecName): EncodedFragment {
     const state = this.#fragments[fragment]!;
     const { layout, base, settled } = state;
     const left = settled.residual;
-    if (thrifty === undefined && this.#sendsWhole) {
-      // All of it, with what was left over: nothing is from now on.
-      this.#fragments[fragment] = { ...state, pending: { round, residual: NOTHING, memory: settled.memory } };
+    if (fallback === undefined && this.#sendsParameters) {
+      // Send the full parameters including the residual, which then becomes empty.
+      this.#fragments[fragment] = { ...state, pending: { round, residual: EMPTY, memory: settled.memory } };
       return packWhole(left.length === 0 ? own : own.map((value, i) => value - left[i]!));
     }
-    const codec = thrifty === undefined ? state.codec : codecFor(thrifty, layout);
+    const codec = fallback === undefined ? state.codec : codecFor(fallback, layout);
     const update = {
       parameters: own,
       base,
@@ -100,7 +101,10 @@ export class FragmentExchange {
     return encoded;
   }
 
-  /** Packs how far the island has come since its base, for others near it. A byte a number is so fine that nothing is kept for the next time. */
+  /**
+   * Encodes the delta from the base for regional averaging. One byte per value is precise enough to omit error
+   * feedback.
+   */
   meet(fragment: number, own: Float32Array): EncodedFragment {
     const { layout, base } = this.#fragments[fragment]!;
     const codec = codecFor(REGIONAL_CODEC, layout);
@@ -109,16 +113,16 @@ export class FragmentExchange {
     return packUpdate(codec, { parameters: own, base, residual, memory, sign: 1 }).encoded;
   }
 
-  /** Where its region is on average. @throws HelioError HELIO-4004 when it cannot be read */
+  /** Decodes the regional average. @throws HelioError HELIO-4004 if it is malformed */
   met(fragment: number, encoded: EncodedFragment): Float32Array {
     const { layout, base } = this.#fragments[fragment]!;
     return openFragment(encoded, codecFor(encoded.codec, layout), base);
   }
 
-  /** Packs how far the island moved, under masks. Rounding is so fine that nothing is kept for the next one. */
+  /** Encodes and masks the update for secure aggregation. Quantization is fine enough to omit error feedback. */
   contributeMasked(fragment: number, own: Float32Array, hiding: Hiding): MaskedUpdate {
     const { base } = this.#fragments[fragment]!;
-    // Whole numbers stay whole, whatever a coordinator gave to begin with.
+    // Integer statistics ignore the base, so they stay integers whatever the coordinator sent.
     const isWhole = hiding.rule.secureAggregation.whole === true;
     return packMasked(
       own.map((value, i) => (isWhole ? 0 : base[i]!) - value),
@@ -126,7 +130,7 @@ export class FragmentExchange {
     );
   }
 
-  /** Goes on from a version of the global parameters: one that came since, or the one that it went on from before. */
+  /** Makes `version` the base of the next update. The base is unchanged if that version is not among the later ones. */
   rebase(fragment: number, version: number): void {
     const state = this.#fragments[fragment]!;
     const next = state.later.find((each) => each.version === version);
@@ -136,10 +140,9 @@ export class FragmentExchange {
   }
 
   /**
-   * Opens a merged fragment: the version after the one that came last.
-   *
-   * @param round the newest of this island's that was merged
-   * @throws HelioError HELIO-4004 when it cannot be read
+   * Decodes the next version of a merged fragment.
+   * @param round this island's latest round included in a merge
+   * @throws HelioError HELIO-4004 if it is malformed
    */
   receive(fragment: number, version: number, encoded: EncodedFragment, round: number): Float32Array {
     const state = this.#fragments[fragment]!;
@@ -150,14 +153,14 @@ export class FragmentExchange {
     return parameters;
   }
 
-  /** Takes a whole fragment as the newest, in place of all versions since the one that training goes on from. */
+  /** Replaces all versions after the base with a fragment received in full. The base is unchanged. */
   show(fragment: number, version: number, parameters: Float32Array, round: number): void {
     const state = this.#fragments[fragment]!;
     requireSize(state, parameters);
     this.#fragments[fragment] = { ...state, later: [{ version, parameters }], ...settle(state, round) };
   }
 
-  /** Takes a fragment whole, after a reconnection. */
+  /** Replaces the base with a fragment received in full after a reconnection. */
   reset(fragment: number, parameters: Float32Array, round: number): void {
     const state = this.#fragments[fragment]!;
     requireSize(state, parameters);
@@ -173,14 +176,17 @@ export class FragmentExchange {
 
   load({ residuals, memories }: ExchangeState): void {
     for (const [i, state] of this.#fragments.entries()) {
-      const side = { residual: residuals[i] ?? state.settled.residual, memory: memories[i] ?? state.settled.memory };
-      this.#fragments[i] = { ...state, settled: side, pending: null };
+      const codecState = {
+        residual: residuals[i] ?? state.settled.residual,
+        memory: memories[i] ?? state.settled.memory,
+      };
+      this.#fragments[i] = { ...state, settled: codecState, pending: null };
     }
   }
 }
 
 function requireSize({ layout }: FragmentState, { length }: Float32Array): void {
-  if (length !== layout.elements) throw malformed(`it has ${length} numbers instead of ${layout.elements}`);
+  if (length !== layout.elements) throw malformed(`it has ${length} values instead of ${layout.elements}`);
 }
 
 const settle = ({ settled, pending }: FragmentState, round: number): Pick<FragmentState, 'settled' | 'pending'> =>

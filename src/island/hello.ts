@@ -5,7 +5,7 @@ import { CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../protocol/ver
 import { HelioError } from '../util/errors.ts';
 import type { IslandHost } from './host.ts';
 
-/** What an island says of itself. */
+/** The platform fields that go into a `hello`. */
 export type Introduced = Pick<
   IslandHost,
   | 'name'
@@ -24,21 +24,21 @@ export type Introduced = Pick<
 >;
 
 /**
- * An island's hello: its identity, with the challenge signed for this run only.
- *
- * @throws HelioError HELIO-4003 when the invitation is for another run than is hosted there: a host must not get a signature that is good with another one
+ * Builds the `hello` message: the island's identity, capabilities and signature of the challenge for this run.
+ * @throws HelioError HELIO-4003 if the invitation is for a different run, so that a host cannot obtain a signature that
+ * is valid elsewhere
  */
 export async function helloOf(
-  host: Introduced,
+  platform: Introduced,
   nonce: string,
   run: string,
 ): Promise<IslandMessage & { readonly kind: 'hello' }> {
-  const { name, identity, invitation, software, threads, engine, kind } = host;
+  const { name, identity, invitation, software, threads, engine, kind } = platform;
   const invited = invitation === null ? undefined : runInvitedTo(invitation);
   if (invited !== undefined && invited !== run)
     throw new HelioError(
       'HELIO-4003',
-      `The run ${run} is hosted there, and the invitation is for ${invited}.`,
+      `This address hosts run ${run}, but the invitation is for run ${invited}.`,
       'Ask the host for an invitation to this run.',
     );
   return {
@@ -47,9 +47,9 @@ export async function helloOf(
     oldest: OLDEST_PROTOCOL,
     capabilities: CAPABILITIES.filter(
       (name) =>
-        (name !== 'files' || host.data.kind === 'shared') &&
-        (name !== 'gather' || host.exchangesDirectly === true) &&
-        (name !== 'result' || host.fetchesResult === true),
+        (name !== 'files' || platform.data.kind === 'shared') &&
+        (name !== 'gather' || platform.exchangesDirectly === true) &&
+        (name !== 'result' || platform.fetchesResult === true),
     ),
     island: name,
     key: identity.publicKey,
@@ -58,9 +58,9 @@ export async function helloOf(
     software,
     threads,
     host: kind,
-    evaluates: host.evaluates,
-    ...(host.place === undefined ? {} : { place: host.place }),
-    ...(host.upBitsPerS == null ? {} : { upBitsPerS: host.upBitsPerS }),
+    evaluates: platform.evaluates,
+    ...(platform.place === undefined ? {} : { place: platform.place }),
+    ...(platform.upBitsPerS == null ? {} : { upBitsPerS: platform.upBitsPerS }),
     engine: { ...engine, onProcessor: [...engine.onProcessor] },
   };
 }

@@ -11,103 +11,104 @@ import type { Terms } from './contract.ts';
 import type { ExchangeBytes } from './exchange-bytes.ts';
 import type { DataAccess } from './own-data.ts';
 
-/** What a session needs of its surroundings: the machine that it runs on, and the connection to the coordinator. */
+/** Everything that an island session needs from the platform it runs on (Node or a browser). */
 
 export interface IslandHost {
   readonly name: string;
   readonly identity: Identity;
-  /** The invitation; null for an island that asks to join. */
+  /** Null for an island that requests admission without an invitation. */
   readonly invitation: string | null;
   readonly software: string;
   readonly threads: number;
-  /** Where the engine computes, and the operators that it leaves to the processor there. */
+  /** The engine's device, and the operators that fall back to the CPU on it. */
   readonly engine: { readonly device: Provider; readonly onProcessor: readonly string[] };
-  /** Folder for the island's own checkpoints of a run. */
+  /** Folder for the island's checkpoints of a run. */
   stateFolder(run: string): string;
-  /** What its owner lets it train on, by absolute paths. */
+  /** The data that the owner allows training on. Paths are absolute. */
   readonly data: DataAccess;
-  /** Whether it can measure the model on held-out data. */
+  /** Whether the island can evaluate the model on held-out data. */
   readonly evaluates: boolean;
-  /** Whether its connection gets payloads from other islands (`direct-exchange.ts`). */
+  /** Whether the connection supports peer-to-peer exchange (butterfly). */
   readonly exchangesDirectly?: boolean;
-  /** Whether it downloads the result of a finished run, where the host offers it. */
+  /** Whether the island downloads the finished model if the host offers it. */
   readonly fetchesResult?: boolean | undefined;
-  /** Where it is, as its owner lets others know; nothing where he does not. */
+  /** Location, if the owner chooses to share it. */
   readonly place?: Place | undefined;
-  /** The only terms on which it takes part; nothing where nobody has to approve any. */
+  /** Approved terms that the run must match; undefined if no approval is required. */
   readonly contract?: Terms | undefined;
-  /** What its owner allows; nothing where it may always train. */
+  /** The owner's rules for when to train; undefined to train at all times. */
   readonly rules?: OwnerRules | undefined;
-  /** Where the owner keeps energy books of the machine; nothing where nobody does. */
+  /** The owner's energy log, if there is one. */
   readonly books?: EnergyBooks | undefined;
-  /** What it may send now, where that has a cap. */
+  /** Current upload bandwidth cap, if any. */
   readonly upBitsPerS?: number | null;
-  /** Told what each exchange of the model will take of its link, once it knows the run. */
+  /** Called on joining, with the network traffic that each round will cause. */
   welcomed?(bytes: ExchangeBytes): void;
-  /** Absent where the limits are unknown, as in a browser. @throws HelioError HELIO-2003 */
+  /** Absent if memory limits are unknown, as in a browser. @throws HelioError HELIO-2003 */
   requireMemory?(need: MemoryNeed): void;
-  /** What runs it: a hidden tab may keep silent for longer than a process. */
+  /** The coordinator allows a browser tab a longer silence than a process. */
   readonly kind: 'process' | 'tab' | 'cluster';
-  /** Keeps what the host has signed of its merged work. */
+  /** Stores a receipt for merged work, signed by the host. */
   keepReceipt(receipt: Receipt, signature: string, hostKey: string): void;
   nowMs(): number;
   cpuS(): number;
   peakMemoryBytes(): number;
   trace(span: Span): void;
-  /** Tells the island's owner. */
+  /** Logs a line for the island's owner. */
   say(sentence: string): void;
 }
 
-/** What the owner of an island's machine allows now. His rules come before the run: they are looked at before every step. */
+/** What the machine's owner currently allows. The rules override the run and are checked before every step. */
 export interface OwnerRules {
-  /** Why it may not train, and until when; null while it may. Another object whenever anything of it changes. */
+  /** Why training is paused and until when; null while it is allowed. Any change produces a new object. */
   readonly rest: Standing | null;
-  /** Share of the time that it may compute while it trains, in (0, 1]: how power is capped where the device cannot be. */
+  /** Duty cycle while training, in (0, 1]. It limits power on devices without a hardware cap. */
   readonly dutyShare: number;
-  /** What it expects to have for training: another object whenever that has changed. Undefined where it plans with nobody. */
+  /** Forecast of the energy available for training. Any change produces a new object. Undefined if not shared. */
   readonly share?: SiteShare | undefined;
-  /** When the run plans that it takes power from the grid; null: by its own rules alone. */
+  /** Sets the run's schedule for using grid power; null to follow only the site's own rules. */
   planned?(plan: GridPlan | null): void;
-  /** A step was trained. */
+  /** Called after each training step. */
   stepped?(tokens: number, computeMs: number): void;
-  /** @param changed called when what it may do is another */
+  /** @param changed called when the pause status or power budget changes */
   watch(changed: () => void): void;
 }
 
-/** The energy books of the machine's owner, as far as a run goes. */
+/** The part of the owner's energy log that a run uses. */
 export interface EnergyBooks {
-  /** From now on what the machine uses is for this run. */
+  /** Attributes the machine's energy use to this run from now on. */
   begin(run: string, island: string): void;
   trained(tokens: number): void;
-  /** What the host may know by now; undefined before the run began. Its totals are another object when they are others. */
+  /** The report for the host; undefined before the run begins. `totals` is a new object whenever it changes. */
   readonly handIn: EnergyHandIn | undefined;
-  /** Writes down what was used until now. @param rest why the machine rests from now on, and until when; null when its part in the run is over */
+  /** Logs the energy used so far. @param rest the pause that starts now, or null when the island leaves the run */
   settle(rest: Standing | null): void;
-  /** What the machine uses from now on is for no run. */
+  /** Stops attributing energy use to the run. */
   end(): void;
 }
 
-/** The connection to the coordinator. It may break and be opened again; what is sent in between is lost, and is asked for again. */
+/**
+ * The connection to the coordinator. It reconnects when broken. Messages sent in between are lost, and the coordinator
+ * requests them again.
+ */
 export interface CoordinatorConnection {
   send(message: IslandMessage): void;
   /**
-   * Resolves when the last byte has left this process, or the connection is gone.
-   *
-   * @param from how much of it the coordinator has
+   * Resolves when the last byte has left this process or the connection is lost.
+   * @param from number of bytes that the coordinator already has
    */
   transfer(packed: Packed, from: number): Promise<void>;
   /**
-   * What comes next; null once this side has closed it. Waits no longer than `timeoutMs`.
-   *
-   * @throws HelioError when the coordinator stays away for too long, or will not have us
+   * The next incoming item, `'timeout'` after `timeoutMs`, or null once this side has closed the connection.
+   * @throws HelioError if the coordinator stays unreachable or refuses the island
    */
   next(timeoutMs: number): Promise<Incoming | 'timeout' | null>;
-  /** Ends the current wait, as if it had timed out. */
+  /** Makes a pending `next` return `'timeout'`. */
   wake(): void;
-  /** Ends the connection, without a goodbye, until it is awakened: what is unsent is sent first. */
+  /** Flushes pending data and disconnects, without leaving the run, until `awaken` is called. */
   sleep(): void;
   awaken(): void;
-  /** What came of transfers before their connection broke. */
+  /** Downloads that were interrupted by a lost connection. */
   readonly beginnings: Resume['beginnings'];
   close(): void;
 }
@@ -116,10 +117,10 @@ export type Incoming =
   | { readonly kind: 'connected' }
   | { readonly kind: 'lost' }
   | { readonly kind: 'told'; readonly message: CoordinatorMessage }
-  /** @property sinceMs when its first frame was here */
+  /** @property sinceMs arrival time of the first frame */
   | (Transfer & { readonly kind: 'received'; readonly sinceMs: number });
 
-/** A span of time on the island: one bar in its timeline. */
+/** A time span in the island's trace. */
 export interface Span {
   readonly lane: 'training' | 'exchange' | 'upload' | 'download';
   readonly name: string;

@@ -8,39 +8,39 @@ import type { Variates } from './control-variates.ts';
 import type { FragmentClock } from './fragment-clock.ts';
 import type { ExchangeState } from './fragment-exchange.ts';
 
-/** Where an island keeps its files: a folder on a disk, or what a browser gives a page. */
+/** Storage for an island's checkpoints: a folder on disk, or OPFS in a browser. */
 export interface CheckpointPlace {
-  /** Of all files that are there. */
+  /** Lists all file names. */
   names(): Promise<readonly string[]>;
-  /** Whole or not at all, piece by piece. */
+  /** Writes a file atomically, in chunks. */
   write(name: string, file: SafetensorsLayout): Promise<void>;
-  /** @throws HelioError HELIO-3001 when it is damaged */
+  /** @throws HelioError HELIO-3001 if the file is corrupt */
   open(name: string): Promise<Safetensors>;
   remove(name: string): Promise<void>;
 }
 
-/** What an island keeps of itself: parameters, moments, place in schedule and data, and its fragments' clocks. */
+/** An island's checkpoint: parameters, optimizer state, step, fragment clocks and codec state. */
 export interface IslandCheckpoint {
   readonly run: string;
   readonly checkpoint: string;
   readonly trainer: TrainerState;
   readonly clocks: readonly FragmentClock[];
   readonly exchange: ExchangeState;
-  /** Names of parameters that it has promised to keep to itself; left out where there are none. */
+  /** Names of personalized parameters, which must never leave the island. Omitted if there are none. */
   readonly personal?: readonly string[] | undefined;
-  /** With SCAFFOLD alone. */
+  /** SCAFFOLD only. */
   readonly variates?: Variates | undefined;
 }
 
-/** Checkpoints that an island keeps: as many as a run does, and one under way. */
+/** Checkpoints retained per island: as many as the run retains, plus one in progress. */
 export const KEPT_CHECKPOINTS = 3;
 const NAME = /^checkpoint-([a-z0-9-]{1,64})\.safetensors$/;
 
 const fileOf = (checkpoint: string): string => `checkpoint-${checkpoint}.safetensors`;
 
-/** Writes a checkpoint whole, piece by piece from where its arrays are, and forgets the oldest ones. */
+/** Writes a checkpoint atomically, streaming from the source arrays, and deletes the oldest ones. */
 export async function saveIslandCheckpoint(
-  place: CheckpointPlace,
+  store: CheckpointPlace,
   { run, checkpoint, trainer, clocks, exchange, personal = [], variates }: IslandCheckpoint,
 ): Promise<void> {
   const tensors = new Map<string, TensorSource>();
@@ -65,36 +65,35 @@ export async function saveIslandCheckpoint(
     clocks: JSON.stringify(clocks),
     ...(personal.length === 0 ? {} : { personal: JSON.stringify(personal) }),
   };
-  await place.write(fileOf(checkpoint), layOutSafetensors(tensors, metadata));
-  for (const old of (await checkpointsIn(place)).slice(0, -KEPT_CHECKPOINTS)) await place.remove(fileOf(old));
+  await store.write(fileOf(checkpoint), layOutSafetensors(tensors, metadata));
+  for (const old of (await checkpointsIn(store)).slice(0, -KEPT_CHECKPOINTS)) await store.remove(fileOf(old));
 }
 
-/** A checkpoint whose parameters and moments are read from its file when they are asked for. */
+/** A checkpoint whose parameters and optimizer state are read lazily from its file. */
 export interface OpenedCheckpoint extends IslandCheckpoint {
   close(): void;
 }
 
 /**
- * Opens the named checkpoint, or without a name the newest, if there is one of this run.
- *
- * @throws HelioError HELIO-3001 when it is damaged or another run's
+ * Opens the named checkpoint, or the latest if `name` is null. Returns undefined if there is none.
+ * @throws HelioError HELIO-3001 if it is corrupt or belongs to another run
  */
 export async function openIslandCheckpoint(
-  place: CheckpointPlace,
+  store: CheckpointPlace,
   run: string,
   name: string | null,
 ): Promise<OpenedCheckpoint | undefined> {
-  const known = await checkpointsIn(place);
+  const known = await checkpointsIn(store);
   const checkpoint = name === null ? known.at(-1) : known.find((id) => id === name);
   if (checkpoint === undefined) return undefined;
   const file = fileOf(checkpoint);
-  const opened = await open(place, file);
+  const opened = await open(store, file);
   try {
     if (opened.metadata.run === run) return { run, checkpoint, ...contentOf(opened), close: () => opened.close() };
     throw new HelioError(
       'HELIO-3001',
       `${file} belongs to run ${opened.metadata.run ?? 'unknown'}, not to ${run}.`,
-      'Give this run another --state folder.',
+      'Use a different --state folder for this run.',
     );
   } catch (error) {
     opened.close();
@@ -130,17 +129,17 @@ function contentOf({ metadata, tensors }: Safetensors): Omit<IslandCheckpoint, '
   };
 }
 
-async function open(place: CheckpointPlace, file: string): Promise<Safetensors> {
+async function open(store: CheckpointPlace, file: string): Promise<Safetensors> {
   try {
-    return await place.open(file);
+    return await store.open(file);
   } catch (error) {
     const what = error instanceof HelioError ? error.what : `${file} cannot be read.`;
     const remedy =
-      'Restore it from a copy, or delete it: the island then goes on with the run’s model and fresh moments.';
+      'Restore it from a backup, or delete it: the island then continues from the run’s model with a fresh optimizer state.';
     throw new HelioError('HELIO-3001', what, remedy, { cause: error });
   }
 }
 
-/** Ids of the checkpoints that are there, oldest first. */
-const checkpointsIn = async (place: CheckpointPlace): Promise<readonly string[]> =>
-  (await place.names()).flatMap((file) => NAME.exec(file)?.[1] ?? []).sort();
+/** Checkpoint ids, oldest first. */
+const checkpointsIn = async (store: CheckpointPlace): Promise<readonly string[]> =>
+  (await store.names()).flatMap((file) => NAME.exec(file)?.[1] ?? []).sort();

@@ -21,14 +21,17 @@ import type { OuterSettings } from '../outer/settings.ts';
 import type { Job } from '../protocol/run-file.ts';
 import { HelioError } from '../util/errors.ts';
 
-/** Translates a job into the settings of the room `ml`, and its parameters into fragments of `outer`. */
+/**
+ * Translates a job into a model configuration and trainer options (`ml/`), and its parameters into fragments
+ * (`outer/`).
+ */
 
-/** What the data decide about a model: its vocabulary, or the shape of an example and how many outputs it has. */
+/** Model dimensions that depend on the data: the vocabulary size, or the input shape and number of outputs. */
 export type DataSizes =
   | { readonly kind: 'text'; readonly vocabularySize: number }
   | { readonly kind: 'examples'; readonly shape: readonly number[]; readonly outputs: number };
 
-/** @throws HelioError HELIO-1002 when the sizes do not fit together */
+/** @throws HelioError HELIO-1002 if the sizes are inconsistent */
 export function modelOf(job: Job, data: DataSizes): ModelConfig {
   const model = data.kind === 'text' ? languageModelOf(job, data.vocabularySize) : exampleModelOf(job, data);
   checkModel(model);
@@ -40,14 +43,14 @@ function languageModelOf({ model, context }: Job, vocabularySize: number): Langu
   if (bare.vocabularySize < vocabularySize) {
     throw new HelioError(
       'HELIO-1002',
-      `The tokenizer has ${vocabularySize} tokens, and the base's vocabulary ${bare.vocabularySize}.`,
-      'Take the tokenizer that the base was trained with. If tokens were added to it, resize the base: resize_token_embeddings of transformers.',
+      `The tokenizer has ${vocabularySize} tokens, but the base model's vocabulary has only ${bare.vocabularySize}.`,
+      'Use the tokenizer that the base model was trained with. If you added tokens, resize the model with resize_token_embeddings in transformers.',
     );
   }
   if (context > positionsOf(bare)) {
     throw new HelioError(
       'HELIO-1002',
-      `context is ${context}, and the base has ${positionsOf(bare)} positions.`,
+      `context is ${context}, but the base model supports only ${positionsOf(bare)} positions.`,
       `Set context to ${positionsOf(bare)} or less.`,
     );
   }
@@ -56,11 +59,11 @@ function languageModelOf({ model, context }: Job, vocabularySize: number): Langu
   return { ...withContext(bare, context), ...adapter };
 }
 
-/** A base's own architecture and sizes; its vocabulary may be larger than its tokenizer's, to be a round number. */
+/** The base model's configuration. Its vocabulary may be padded beyond the tokenizer's size. */
 function baseModelOf(config: Readonly<Record<string, unknown>>): LanguageConfig {
   const model = readModelConfig(objectReader(config, 'model.config'));
   if (isLanguage(model)) return model;
-  throw new HelioError('HELIO-1002', `model.config is a ${model.architecture}.`, 'Name a language model.');
+  throw new HelioError('HELIO-1002', `model.config is a ${model.architecture}.`, 'Use a language model.');
 }
 
 function freshModelOf(model: Job['model'], contextLength: number, vocabularySize: number): LanguageConfig {
@@ -123,11 +126,11 @@ function scheduleOf({ inner, stop }: Job): Schedule {
   return { shape, warmUpSteps, totalSteps: stop.steps, finalShare, decayShare, holdSteps };
 }
 
-/** How far plain steps along a gradient of one lead: the sum of the rates of those after `from`, up to `to`. */
+/** Sum of the learning rates of the steps in (`from`, `to`]. */
 export const pathOf = (job: Job, from: number, to: number): number =>
   job.inner.rate * summedFactors(scheduleOf(job), from, to);
 
-/** A trainer's options as the job gives them; the machine adds runtime and threads. */
+/** Trainer options from the job. The caller adds the runtime and thread count. */
 export function trainingOf(job: Job, model: ModelConfig): Omit<TrainerOptions, 'runtime' | 'threads'> {
   const { clipNorm, microBatches, recompute, dropout, labelSmoothing, precision } = job.inner;
   return {
@@ -145,14 +148,13 @@ export function trainingOf(job: Job, model: ModelConfig): Omit<TrainerOptions, '
   };
 }
 
-/** Parameters that are trained and never leave their island. */
+/** Personalized parameters: trained locally and never uploaded. */
 export const personalOf = (job: Pick<Job, 'model'>, model: ModelConfig): readonly ParameterSpec[] =>
   job.model.personal === undefined || isLanguage(model) ? [] : headOf(model);
 
 /**
- * The same cut on both sides of the wire: it follows from the model and the settings alone.
- *
- * @param personal what stays on its island
+ * Splits the model into fragments. The result depends only on the model and settings, so all peers agree.
+ * @param personal parameters that stay on the island
  */
 export function fragmentsOf(
   model: ModelConfig,
@@ -165,10 +167,9 @@ export function fragmentsOf(
 }
 
 /**
- * The fragment that follows the model's where islands average their momentum; none where they do not. Of two momenta it is the slow one: the fast one has
- * forgotten an average long before the next.
- *
- * @throws HelioError HELIO-1001 when Muon trains nothing of the model
+ * The extra fragment that holds Muon's momentum if islands average it; otherwise none. With two momenta, the slow one
+ * is shared, because the fast one decays long before the next merge.
+ * @throws HelioError HELIO-1001 if the model has no parameter that Muon trains
  */
 export function momentumFragmentsOf(
   model: ModelConfig,
@@ -181,8 +182,8 @@ export function momentumFragmentsOf(
   if (matrices.length === 0)
     throw new HelioError(
       'HELIO-1001',
-      `outer.shareMomentumEvery is about Muon's momentum, and this ${model.architecture} has no matrix that Muon trains.`,
-      'Leave outer.shareMomentumEvery out.',
+      `outer.shareMomentumEvery averages Muon's momentum, but this ${model.architecture} has no matrix that Muon trains.`,
+      'Remove outer.shareMomentumEvery.',
     );
   const tensors = matrices.map((spec) => ({ ...layoutOf(spec), name: momentName(spec.name, moment) }));
   return [{ index, tensors, elements: countParameters(matrices) }];
@@ -201,7 +202,9 @@ function layoutOf(spec: ParameterSpec): TensorLayout {
   };
 }
 
-/** All models number their layers: `transformer.h.3.`, `model.layers.3.`, `conv.3.`, `3.`. @returns undefined for what is in none */
+/**
+ * The layer index in a name such as `transformer.h.3.`, `model.layers.3.`, `conv.3.` or `3.`; undefined if it has none.
+ */
 export function layerOf(name: string): number | undefined {
   const number = /(?:^|\.)(\d+)\./.exec(name)?.[1];
   return number === undefined ? undefined : Number(number);

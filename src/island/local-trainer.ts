@@ -23,19 +23,19 @@ import { PrivateExamples } from './private-examples.ts';
 import type { Assignment, IslandTrainer, Kept } from './trainer-interface.ts';
 import { WorkRecord } from './work-record.ts';
 
-/** What a trainer needs of the machine that it runs on: Node's or a browser's. */
+/** Platform services that a trainer needs, implemented for Node and for browsers. */
 export interface TrainerMachine {
   runtime(device: Provider, threads: number): Promise<Runtime>;
-  /** @param seed of the island's own order, as {@link seedOf} has it */
+  /** @param seed the island's data-order seed, from {@link seedOf} */
   openData(assignment: Assignment, seed: number): Promise<{ readonly sizes: DataSizes; readonly data: LoadedData }>;
   openBase(base: NonNullable<Assignment['base']>): Safetensors;
-  /** Where checkpoints of this run are kept; undefined where nothing can be. */
+  /** The checkpoint store for this run; undefined if the platform has no storage. */
   checkpoints(assignment: Assignment): Promise<CheckpointPlace | undefined>;
-  /** Tells the island's owner. */
+  /** Logs a line for the island's owner. */
   say(sentence: string): void;
-  /** Writes the island's own whole model. @returns where, if this machine can */
+  /** Saves the island's full personalized model, if the platform can. @returns its folder */
   keepModel?(assignment: Assignment, model: ModelConfig, parameters: ParameterArrays): string;
-  /** The run is over for this trainer. */
+  /** Releases resources at the end of the run. */
   close(): void;
 }
 
@@ -44,28 +44,28 @@ export interface RepeatedRound {
   readonly tokens: number;
 }
 
-/** What an island keeps from turn to turn; without variates it has learned none yet. */
+/** State of one simulated island while another uses the trainer. `variates` is absent before its first turn. */
 export interface OwnState {
   readonly trainer: TrainerState;
   readonly variates?: ControlVariates | undefined;
 }
 
-/** A step of an island that may say no more about its data. */
-const NOTHING_LEARNED: StepResult = { loss: 0, gradNorm: 0, tokens: 0, skipped: false };
+/** Result of a step that is skipped because the privacy budget is exhausted. */
+const SKIPPED_STEP: StepResult = { loss: 0, gradNorm: 0, tokens: 0, skipped: false };
 
-/** How long a step waits for its data before messages are heard. */
-const DATA_MS = 1_000;
+/** How long a step waits for data before yielding to incoming messages. */
+const DATA_WAIT_MS = 1_000;
 
-/** Trains in this thread: drives the engine, draws batches, keeps checkpoints. */
+/** Trains in the current thread: runs the engine, loads batches and saves checkpoints. */
 export class LocalTrainer implements IslandTrainer {
-  readonly #machine: TrainerMachine;
-  /** Batches of the next step, from when it was asked for. */
+  readonly #platform: TrainerMachine;
+  /** Batches being loaded for the next step. */
   #next: { readonly first: number; readonly batches: Promise<readonly Batch[] | null> } | undefined;
   #work:
     | {
         readonly assignment: Assignment;
         readonly model: ModelConfig;
-        /** Names of what never leaves this island. */
+        /** Names of the parameters that never leave this island. */
         readonly personal: readonly string[];
         readonly trainer: Trainer;
         readonly data: LoadedData;
@@ -73,18 +73,18 @@ export class LocalTrainer implements IslandTrainer {
         readonly examples: PrivateExamples | undefined;
       }
     | undefined;
-  /** Where its work is checked: such runs have one fragment, which is taken whole. */
+  /** Set if the run verifies work. Such runs have a single fragment. */
   #record: WorkRecord | undefined;
-  /** With SCAFFOLD, whose runs have one fragment too. */
+  /** Set for SCAFFOLD, which also uses a single fragment. */
   #variates: ControlVariates | undefined;
   #newVariates: (() => ControlVariates) | undefined;
 
-  constructor(machine: TrainerMachine) {
-    this.#machine = machine;
+  constructor(platform: TrainerMachine) {
+    this.#platform = platform;
   }
 
   async prepare(assignment: Assignment, fragments: readonly Float32Array[]): Promise<void> {
-    this.#work = await prepareWork(assignment, fragments, this.#machine);
+    this.#work = await prepareWork(assignment, fragments, this.#platform);
     this.#record = assignment.checked === true ? new WorkRecord(fragments[0]!) : undefined;
     const { job } = assignment;
     if (job.outer.strategy === 'scaffold')
@@ -96,7 +96,7 @@ export class LocalTrainer implements IslandTrainer {
     const { trainer, data, assignment, examples } = this.#ready();
     const { microBatches } = assignment.job.inner;
     const first = trainer.steps * microBatches;
-    // Those of another step were for a place that it has left.
+    // Discard batches that were requested for a different step.
     if (this.#next?.first !== first)
       this.#next = {
         first,
@@ -104,12 +104,12 @@ export class LocalTrainer implements IslandTrainer {
           examples?.draw(trainer.steps) ??
           Promise.all(Array.from({ length: microBatches }, (_, i) => data.batches(first + i))),
       };
-    const batches = await within(DATA_MS, this.#next.batches);
+    const batches = await within(DATA_WAIT_MS, this.#next.batches);
     if (batches === undefined) return null;
     this.#next = undefined;
     if (batches === null) {
       trainer.moveTo(trainer.steps + 1);
-      return { ...NOTHING_LEARNED, epsilon: examples!.epsilon };
+      return { ...SKIPPED_STEP, epsilon: examples!.epsilon };
     }
     await this.#record?.steps(trainer);
     const result = await trainer.step(...batches);
@@ -135,14 +135,14 @@ export class LocalTrainer implements IslandTrainer {
       kept.kind === 'share' ? kept : { kind: 'moved', from: unpack(layout, kept.from) },
     );
     trainer.moveTo(place);
-    // What is only measured changes nothing of the round.
+    // Parameters loaded only for evaluation do not start a new round.
     if (kept.kind === 'share' && kept.share === 1) return;
     this.#record?.beginsFrom(parameters);
     this.#variates?.goOn(parameters, place);
     await this.#correct();
   }
 
-  /** With SCAFFOLD: what is added to gradients until the next merge. */
+  /** SCAFFOLD: sets the gradient correction used until the next merge. */
   async #correct(): Promise<void> {
     const { trainer, assignment } = this.#ready();
     const correction = this.#variates?.correction;
@@ -158,9 +158,9 @@ export class LocalTrainer implements IslandTrainer {
   }
 
   /**
-   * Computes a round again: from these global parameters and the moments that its island says it began with.
-   *
-   * @returns where that leads, packed, and how many tokens its steps have @throws HelioError HELIO-4004 when no training leads to such moments
+   * Recomputes a round for verification, from global parameters and the optimizer state that the island reported.
+   * @returns the resulting flat parameters and the number of tokens trained
+   * @throws HelioError HELIO-4004 if the optimizer state cannot result from training
    */
   async repeat(parameters: Float32Array, moments: Uint8Array, steps: number): Promise<RepeatedRound> {
     const { trainer, assignment } = this.#ready();
@@ -179,10 +179,9 @@ export class LocalTrainer implements IslandTrainer {
   }
 
   /**
-   * Works for another island of the run from now on: simulated ones take turns with one trainer.
-   *
-   * @param seed of its order, as {@link seedOf} has it
-   * @param state as {@link leave} gave it
+   * Switches to another island's state. Simulated islands take turns on one trainer.
+   * @param seed the island's data-order seed, from {@link seedOf}
+   * @param state as returned by {@link leave}
    */
   async become(seed: number, data: LoadedData, { trainer, variates }: OwnState): Promise<void> {
     const work = this.#ready();
@@ -196,7 +195,7 @@ export class LocalTrainer implements IslandTrainer {
     await work.trainer.correct(unpack(layout, this.#variates.correction ?? new Float32Array(layout.elements)));
   }
 
-  /** All that is its island's own; it has to become another one before it goes on. */
+  /** Copies out the current island's state. Call {@link become} before training again. */
   async leave(): Promise<OwnState> {
     const state = await this.#ready().trainer.save();
     const copy = (arrays: ParameterArrays): ParameterArrays =>
@@ -235,15 +234,15 @@ export class LocalTrainer implements IslandTrainer {
       (await openIslandCheckpoint(checkpoints, assignment.run, null));
     if (saved === undefined) return null;
     try {
-      // What was never to leave is not handed to a host that now says nothing of that.
+      // Do not restore personalized parameters into a run that would now upload them.
       if (saved.personal?.some((name) => !personal.includes(name)) === true) return null;
-      // A round that is to be computed again begins with the global parameters.
+      // A verified round must start from the global parameters, so local progress is not restored.
       const unmoved =
         this.#record === undefined &&
         saved.clocks.length === versions.length &&
         saved.clocks.every((c, i) => c.version === versions[i]);
       const own = new Map(personal.map((name) => [name, saved.trainer.parameters.get(name)!]));
-      // Where the run has gone on, the momentum that it was just sent is newer than its own.
+      // If the run has advanced, the shared momentum just received is newer than the checkpoint's.
       const shared = assignment.fragments[assignment.job.outer.fragments];
       const sent = shared === undefined ? new Map() : unpack(shared, await this.snapshot(shared.index));
       const moments = joinArrays(saved.trainer.moments, sent);
@@ -268,7 +267,7 @@ export class LocalTrainer implements IslandTrainer {
   async keep(): Promise<string | null> {
     const { trainer, assignment, model, personal } = this.#ready();
     if (personal.length === 0) return null;
-    return this.#machine.keepModel?.(assignment, model, await trainer.measured()) ?? null;
+    return this.#platform.keepModel?.(assignment, model, await trainer.measured()) ?? null;
   }
 
   async renewData(offer: DataOffer): Promise<void> {
@@ -277,28 +276,28 @@ export class LocalTrainer implements IslandTrainer {
 
   async release(): Promise<void> {
     await this.#work?.examples?.close();
-    this.#machine.close();
+    this.#platform.close();
     await this.#work?.trainer.release();
     this.#work = undefined;
   }
 
   #ready() {
     if (this.#work === undefined)
-      throw new HelioError('HELIO-2001', 'The trainer was asked to work before it was prepared.', 'Report this.');
+      throw new HelioError('HELIO-2001', 'The trainer was used before it was prepared.', 'Report this.');
     return this.#work;
   }
 }
 
-async function prepareWork(assignment: Assignment, packed: readonly Float32Array[], machine: TrainerMachine) {
+async function prepareWork(assignment: Assignment, packed: readonly Float32Array[], platform: TrainerMachine) {
   const { job, island, threads, device, fragments } = assignment;
   const seed = await seedOf(job, island);
-  const { sizes, data } = await machine.openData(assignment, seed);
+  const { sizes, data } = await platform.openData(assignment, seed);
   const model = modelOf(job, sizes);
   const personal = personalOf(job, model).map(({ name }) => name);
   requireSame(fragments, job, model, personal);
   const trained = fragments.flatMap((fragment, i) => [...unpack(fragment, packed[i]!)]);
-  const base = assignment.base === null ? undefined : machine.openBase(assignment.base);
-  // The base's weights are read one by one, as the trainer takes them.
+  const base = assignment.base === null ? undefined : platform.openBase(assignment.base);
+  // Base weights are read lazily, one tensor at a time.
   const parameters = joinArrays(
     new LazyArrays(base?.tensors ?? new Map()),
     new Map([...trained, ...initialOf(personal, job, model)]),
@@ -307,22 +306,22 @@ async function prepareWork(assignment: Assignment, packed: readonly Float32Array
     parameters,
     parametersOf(model).map((spec) => spec.name),
   );
-  const checkpoints = await machine.checkpoints(assignment);
-  const examples = await privateExamples(job, model, data, checkpoints, machine);
+  const checkpoints = await platform.checkpoints(assignment);
+  const examples = await privateExamples(job, model, data, checkpoints, platform);
   const trainer = await Trainer.create(
     {
       ...trainingOf(job, model),
-      // A row's dropout mask would tell the host who else is in its batch, if it knew the seed.
+      // With DP, use a secret seed: a row's dropout mask would otherwise reveal the rest of its batch to the host.
       ...(examples === undefined ? { seed } : { seed: secretSeed(), privacy: examples.gradients }),
-      runtime: await machine.runtime(device, threads),
+      runtime: await platform.runtime(device, threads),
       threads,
     },
     parameters,
   ).finally(() => base?.close());
-  // What came from the coordinator is what it asks to be measured, until the next merge.
+  // Evaluation uses the coordinator's parameters until the next merge.
   await trainer.write(new Map(trained));
   return {
-    // The trainer has the base now; the file that it came in need not be kept.
+    // The trainer now holds the base weights, so drop the reference to their source.
     assignment: { ...assignment, base: null },
     model,
     personal,
@@ -333,7 +332,7 @@ async function prepareWork(assignment: Assignment, packed: readonly Float32Array
   };
 }
 
-/** Of the islands, those that train each round. */
+/** Fraction of the islands sampled in each round. */
 const shareOf = ({ outer: { sampling }, islands }: Job): number =>
   sampling === undefined ? 1 : wantedOf(sampling, islands) / islands;
 
@@ -342,35 +341,36 @@ const secretSeed = (): number => {
   return low! + 2 ** 32 * (high! >>> 12);
 };
 
-/** Of a run whose islands protect each of their examples. */
+/** Sets up DP-SGD if the run uses example-level differential privacy. */
 async function privateExamples(
   job: Job,
   model: ModelConfig,
   { examples }: LoadedData,
   place: CheckpointPlace | undefined,
-  machine: TrainerMachine,
+  platform: TrainerMachine,
 ): Promise<PrivateExamples | undefined> {
   if (job.inner.differentialPrivacy === undefined) return undefined;
   if (examples === undefined)
     throw new HelioError(
       'HELIO-4004',
-      'The run protects each example, and its text is laid end to end, where no example is one.',
-      'The host has to set data.packing to false.',
+      'The run uses example-level differential privacy, but its text is packed, so there are no separate examples.',
+      'The host must set data.packing to false.',
     );
   const trained = countParameters(trainable(parametersOf(model)));
   const random = (into: Uint8Array<ArrayBuffer>): void => void crypto.getRandomValues(into);
-  return PrivateExamples.open({ job, examples, trained, place, random, say: (sentence) => machine.say(sentence) });
+  return PrivateExamples.open({ job, examples, trained, place, random, say: (sentence) => platform.say(sentence) });
 }
 
 /**
- * What an island draws its batches and its dropout masks by: its own, also where several have one shard, and the same whenever it comes back.
+ * The seed for an island's batch order and dropout. It differs between islands that share a shard, and is stable across
+ * restarts.
  */
 export async function seedOf({ seed }: Job, island: string): Promise<number> {
   const hash = await digest(new TextEncoder().encode(`${seed} ${island}`));
   return new DataView(hash.buffer).getUint32(0, true);
 }
 
-/** What never leaves an island begins alike on all of them. */
+/** Initial values of the personalized parameters, identical on all islands. */
 const initialOf = (names: readonly string[], { seed }: Job, model: ModelConfig): ParameterArrays =>
   new Map(
     parametersOf(model).flatMap((spec, index) =>
@@ -378,7 +378,7 @@ const initialOf = (names: readonly string[], { seed }: Job, model: ModelConfig):
     ),
   );
 
-/** What is exchanged has to be what is trained here: names and shapes; in which order is the run's affair. */
+/** Checks that the manifest has the same tensor names and shapes as the local model, in any order. */
 function requireSame(fragments: readonly Fragment[], job: Job, model: ModelConfig, personal: readonly string[]): void {
   const exchanged = trainable(parametersOf(model)).filter(({ name }) => !personal.includes(name));
   const own = new Map(exchanged.map((spec) => [spec.name, spec.shape.join(' × ')]));
@@ -387,11 +387,11 @@ function requireSame(fragments: readonly Fragment[], job: Job, model: ModelConfi
   const given = new Map(fragments.flatMap(({ tensors }) => tensors.map((t) => [t.name, shapeOf(t).join(' × ')])));
   const differing = [...new Set([...own.keys(), ...given.keys()])].find((name) => own.get(name) !== given.get(name));
   if (differing === undefined) return;
-  const of = (shape: string | undefined): string => (shape === undefined ? 'has no such tensor' : `has it as ${shape}`);
+  const of = (shape: string | undefined): string => (shape === undefined ? 'is missing' : `has shape ${shape}`);
   throw new HelioError(
     'HELIO-4006',
-    `Of ${differing} the run's manifest ${of(given.get(differing))}, and the model that this island builds ${of(own.get(differing))}.`,
-    'Install the version of Heliotrope that the host has. A model that is given from outside trains on PyTorch islands alone.',
+    `Tensor ${differing} ${of(given.get(differing))} in the run's manifest, but ${of(own.get(differing))} in this island's model.`,
+    'Install the same version of Heliotrope as the host. External models train only on PyTorch islands.',
   );
 }
 
@@ -405,7 +405,7 @@ function requireAll(parameters: ParameterArrays, names: readonly string[]): void
   );
 }
 
-/** What a promise becomes, if it does so soon; its error is told to whoever asks then. */
+/** Resolves to undefined if `promise` takes longer than `ms`. A later rejection surfaces when it is awaited again. */
 async function within<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
   let timer: NodeJS.Timeout | undefined;
   const late = new Promise<undefined>((resolve) => {

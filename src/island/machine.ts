@@ -13,11 +13,11 @@ import type { Activity, Global, IslandEffect, IslandEvent, IslandState, Place, T
 import { malformedMessage, noSuchFragment, Turn } from './turn.ts';
 
 /**
- * The island's one decision function, as the coordinator's `react`: pure, with time as an argument. What it decides is done by a
- * session (`runtime.ts`), by the seeded world of the tests, or by a benchmark in virtual time.
+ * The island's state machine: pure, with time as an argument. It returns effects, which a session (`runtime.ts`), the
+ * simulator or a benchmark performs.
  */
 
-/** @throws HelioError HELIO-4003 when the coordinator refuses the island, HELIO-4004 when it says what makes no sense */
+/** @throws HelioError HELIO-4003 if the coordinator refuses the island, HELIO-4004 if it violates the protocol */
 export function reactIsland(
   state: IslandState,
   event: IslandEvent,
@@ -27,7 +27,7 @@ export function reactIsland(
   return { state: turn.state, effects: turn.effects };
 }
 
-/** Whether to step or to hold at `nowMs`. The state remembers since when it holds. */
+/** Whether to train a step or wait at `nowMs`. The returned state records when the wait began. */
 export function activity(
   state: IslandState,
   nowMs: number,
@@ -46,7 +46,7 @@ function accept(turn: Turn, event: IslandEvent): void {
     case 'connected':
       return turn.update({ link: 'joining', awaited: null, places: [], regionMerges: 1 });
     case 'lost':
-      // What was asked on the old connection is asked again on the next; that the run is over is final.
+      // Drop queued requests, which the coordinator repeats after reconnecting. Only `stop` is final.
       return turn.update({
         link: 'lost',
         awaited: null,
@@ -55,9 +55,9 @@ function accept(turn: Turn, event: IslandEvent): void {
     case 'ruled':
       return ruled(turn, event.rest);
     case 'told':
-      return told(turn, event.message);
+      return onMessage(turn, event.message);
     case 'received':
-      return receive(turn, event.content);
+      return onTransfer(turn, event.content);
     case 'prepared':
       return prepared(turn, event);
     case 'met':
@@ -76,46 +76,46 @@ function accept(turn: Turn, event: IslandEvent): void {
   }
 }
 
-const OWN = { protocol: PROTOCOL_VERSION, oldest: OLDEST_PROTOCOL };
+const OWN_VERSIONS = { protocol: PROTOCOL_VERSION, oldest: OLDEST_PROTOCOL };
 
-/** An island signs for the run that it is part of, and for no other. */
+/** An island signs only for the run that it joined. */
 function requireSameRun({ work }: IslandState, run: string): void {
   if (work === null || work.run === run) return;
   throw new HelioError(
     'HELIO-4003',
-    `Another run is hosted there now: ${run}, and this island is part of ${work.run}.`,
-    'Join again to take part in that one.',
+    `This address now hosts run ${run}, but this island belongs to run ${work.run}.`,
+    'Join again to take part in the new run.',
   );
 }
 
-function challenged(turn: Turn, message: CoordinatorMessage & { readonly kind: 'challenge' }): void {
+function onChallenge(turn: Turn, message: CoordinatorMessage & { readonly kind: 'challenge' }): void {
   const { protocol, oldest = protocol, nonce, run, model, secure } = message;
-  agreedVersion(OWN, { protocol, oldest }, 'coordinator');
+  agreedVersion(OWN_VERSIONS, { protocol, oldest }, 'coordinator');
   if (model === 'external') throw onlyPyTorch();
   if (run === undefined) throw malformedMessage('did not say which run it hosts');
   requireSameRun(turn.state, run);
   turn.effect({ kind: 'hello', nonce, run, ...(secure === true ? { secure } : {}) });
 }
 
-function admitted(turn: Turn, { run }: CoordinatorMessage & { readonly kind: 'admitted' }): void {
+function onAdmitted(turn: Turn, { run }: CoordinatorMessage & { readonly kind: 'admitted' }): void {
   const { prepared, clocks, newest } = turn.state;
   requireSameRun(turn.state, run);
   const holds = prepared ? clocks.map(({ version, round }, i) => ({ version, round, newest: newest[i]!.version })) : [];
   turn.effect({ kind: 'resume', run: prepared ? run : null, holds });
 }
 
-function told(turn: Turn, message: Told): void {
+function onMessage(turn: Turn, message: Told): void {
   switch (message.kind) {
     case 'challenge':
-      return challenged(turn, message);
+      return onChallenge(turn, message);
     case 'standing':
-      return turn.effect({ kind: 'say', sentence: describeStanding(message) });
+      return turn.effect({ kind: 'say', sentence: describeStatus(message) });
     case 'admitted':
-      return admitted(turn, message);
-    // Its connection has heard that the coordinator is there.
+      return onAdmitted(turn, message);
+    // The connection handles heartbeats.
     case 'alive':
       return;
-    // Its connection asks for payloads by their hash, and exchanges with other islands; and it is no relay.
+    // These messages are for the connection's butterfly exchange, or for relays.
     case 'missing':
     case 'reduce':
     case 'gather':
@@ -138,9 +138,9 @@ function told(turn: Turn, message: Told): void {
       return turn.effect({ kind: 'unmask', message });
     case 'paused':
       turn.update({ training: false });
-      return turn.effect({ kind: 'say', sentence: 'the host has paused the run; it goes on by itself' });
+      return turn.effect({ kind: 'say', sentence: 'the host paused the run; training will resume automatically' });
     case 'welcome':
-      return welcomed(turn, message);
+      return onWelcome(turn, message);
     case 'refused': {
       const { code, what, remedy } = message;
       if (code === MODEL_AWAITED) throw onlyPyTorch();
@@ -154,7 +154,7 @@ function told(turn: Turn, message: Told): void {
   }
 }
 
-/** Handles the queued messages that wait for no fragment (any more). */
+/** Handles queued messages once the fragments that preceded them are decoded. */
 function handleQueued(turn: Turn): void {
   for (
     let next = turn.state.later[0];
@@ -162,11 +162,11 @@ function handleQueued(turn: Turn): void {
     next = turn.state.later[0]
   ) {
     turn.update({ later: turn.state.later.slice(1) });
-    handleMessage(turn, next.word);
+    handleOrdered(turn, next.word);
   }
 }
 
-function handleMessage(turn: Turn, word: Word): void {
+function handleOrdered(turn: Turn, word: Word): void {
   switch (word.kind) {
     case 'pull':
       return contribute(turn, word);
@@ -183,9 +183,9 @@ function handleMessage(turn: Turn, word: Word): void {
   }
 }
 
-function welcomed(turn: Turn, welcome: Welcome): void {
+function onWelcome(turn: Turn, welcome: Welcome): void {
   const { link, prepared } = turn.state;
-  if (link !== 'joining' || turn.state.awaited !== null) throw malformedMessage('welcomed this island twice');
+  if (link !== 'joining' || turn.state.awaited !== null) throw malformedMessage('sent a second welcome message');
   const { outer, model } = welcome.job;
   const withBase = model.lora !== undefined;
   requireAsSecure(turn.state, outer);
@@ -199,7 +199,7 @@ function welcomed(turn: Turn, welcome: Welcome): void {
   finishJoining(turn);
 }
 
-/** What an island has joined under masks, or with noise, it never hands in under fewer, or with less. */
+/** Refuses a reconnection that would weaken secure aggregation or change the differential privacy settings. */
 function requireAsSecure({ work }: IslandState, { secureAggregation, differentialPrivacy }: OuterSettings): void {
   const before = work?.outer;
   const masked = before?.secureAggregation;
@@ -210,18 +210,18 @@ function requireAsSecure({ work }: IslandState, { secureAggregation, differentia
     JSON.stringify(before?.differentialPrivacy ?? differentialPrivacy) === JSON.stringify(differentialPrivacy);
   if (isHidden && isShared && isNoisy) return;
   const now = !isHidden
-    ? `of ${secureAggregation?.minSites ?? 1} islands together, not ${masked.minSites} as`
+    ? `aggregated over at least ${secureAggregation?.minSites ?? 1} islands, not ${masked.minSites} as`
     : isShared
-      ? 'with other noise than'
-      : 'whose masks some islands can take off, and not all together as';
+      ? 'with different privacy noise than'
+      : 'that a subset of the islands can unmask, instead of only all islands together as';
   throw new HelioError(
     'HELIO-4011',
-    `The coordinator wants updates ${now} when this island joined.`,
-    'This island has left, and gave nothing away. Ask the host what it is about.',
+    `The coordinator requested updates ${now} when this island joined.`,
+    'This island left the run without revealing anything. Ask the host for an explanation.',
   );
 }
 
-function receive(turn: Turn, content: Content): void {
+function onTransfer(turn: Turn, content: Content): void {
   const { awaited } = turn.state;
   switch (content.kind) {
     case 'preparation':
@@ -231,9 +231,9 @@ function receive(turn: Turn, content: Content): void {
     case 'global':
       if (!isWanted(turn.state, content)) return;
       if (awaited === null || !awaited.fragments.includes(content.fragment))
-        return shown(turn, { ...content, ...placeFor(turn, content) });
+        return takeForEvaluation(turn, { ...content, ...placeFor(turn, content) });
       turn.update({ awaited: { ...awaited, fragments: awaited.fragments.filter((f) => f !== content.fragment) } });
-      takeWhole(turn, { ...content, ...placeFor(turn, content) });
+      takeFull(turn, { ...content, ...placeFor(turn, content) });
       return finishJoining(turn);
     case 'merged':
       if (turn.state.clocks[content.fragment] === undefined) throw noSuchFragment(content.fragment);
@@ -245,36 +245,33 @@ function receive(turn: Turn, content: Content): void {
       return turn.effect({ kind: 'open', content: { ...content, ...placeFor(turn, content) } });
     case 'contribution':
     case 'sum':
-      throw malformedMessage('sent a contribution');
+      throw malformedMessage('sent an update, which only islands send');
   }
 }
 
-/** Places come before their fragments: of so many versions that are still on their way. */
-const MOST_UNDERWAY = 3;
+/** A `place` message precedes its fragment. This many are buffered per fragment. */
+const MAX_PLACES = 3;
 
 function withPlace(places: IslandState['places'], place: Place): IslandState['places'] {
   const before = places[place.fragment] ?? [];
   const changed = [...places];
-  changed[place.fragment] = [place, ...before.filter(({ version }) => version !== place.version)].slice(
-    0,
-    MOST_UNDERWAY,
-  );
+  changed[place.fragment] = [place, ...before.filter(({ version }) => version !== place.version)].slice(0, MAX_PLACES);
   return changed;
 }
 
-/** A difference is to the version before, and to nothing else. */
+/** A delta applies only to the immediately preceding version. */
 function requireBase({ state }: Turn, { fragment, version, form }: Content & { readonly kind: 'merged' }): void {
   if (form !== 'update' || state.came[fragment] === version - 1) return;
   throw malformedMessage(
-    `sent the difference to version ${version - 1} of fragment ${fragment}, and this island has version ${state.came[fragment]}`,
+    `sent a delta against version ${version - 1} of fragment ${fragment}, but this island has version ${state.came[fragment]}`,
   );
 }
 
 /**
- * A fragment that came whole though nobody waited for it: this island missed its merge, and is to measure it. It is the newest from now on; training
- * goes on from where it is, and so does the stretch of work.
+ * Handles an unrequested full fragment: the island missed its merge and is about to evaluate it. It becomes the latest
+ * version, but training and the current round continue from the local parameters.
  */
-function shown(turn: Turn, content: Global): void {
+function takeForEvaluation(turn: Turn, content: Global): void {
   const { fragment, version } = content;
   const { newest, came, place } = turn.state;
   turn.update({ newest: newest.with(fragment, content), came: came.with(fragment, version) });
@@ -282,28 +279,29 @@ function shown(turn: Turn, content: Global): void {
   turn.effect({ kind: 'take', fragment, keep: EVERYTHING, place });
 }
 
-/** Whether a fragment that came whole is one that it joins with, or newer than what it has. */
+/** Whether a full fragment is needed for joining or is newer than the island's version. */
 export const isWanted = (
   { awaited, came }: Pick<IslandState, 'awaited' | 'came'>,
   { fragment, version }: Pick<Global, 'fragment' | 'version'>,
 ): boolean => awaited?.fragments.includes(fragment) === true || version > (came[fragment] ?? Number.POSITIVE_INFINITY);
 
-/** What was told of a version before it came. */
+/** Looks up the `place` message that announced a version. */
 function placeFor(turn: Turn, { fragment, version }: Pick<Place, 'fragment' | 'version'>) {
-  const place = turn.state.places[fragment]?.find((told) => told.version === version);
-  if (place === undefined) throw malformedMessage(`sent version ${version} of fragment ${fragment} without its place`);
+  const place = turn.state.places[fragment]?.find((onMessage) => onMessage.version === version);
+  if (place === undefined)
+    throw malformedMessage(`sent version ${version} of fragment ${fragment} without its place message`);
   const { stepsUntilDue, round } = place;
   return { stepsUntilDue, round };
 }
 
-/** A host may name a command of ours, and nothing else that its reader might type. */
+/** A host may suggest only a `heliotrope` command, so that it cannot make the owner run anything else. */
 const OUR_COMMAND = /^heliotrope( [\w./:=@-]+)+$/;
 
-const describeStanding = ({ state, reason, next, fix }: CoordinatorMessage & { readonly kind: 'standing' }): string =>
+const describeStatus = ({ state, reason, next, fix }: CoordinatorMessage & { readonly kind: 'standing' }): string =>
   `${state}: ${next?.what ?? reason.replaceAll('-', ' ')}${fix !== null && OUR_COMMAND.test(fix) ? ` · ${fix}` : ''}`;
 
-/** Before everything is prepared, fragments are only noted: they are prepared together. */
-function takeWhole(turn: Turn, content: Global): void {
+/** Accepts a full fragment while joining. Before preparation it is only recorded, and loaded later with the others. */
+function takeFull(turn: Turn, content: Global): void {
   const { fragment, version, round, stepsUntilDue, runStep } = content;
   const clocks = [...turn.state.clocks];
   clocks[fragment] = received(version, round + 1, stepsUntilDue);
@@ -317,7 +315,7 @@ function takeWhole(turn: Turn, content: Global): void {
   turn.effect({ kind: 'take', fragment, keep: NOTHING, place: turn.state.place });
 }
 
-/** Everything is there: a returning island is ready; a new one once it has prepared. */
+/** Once all downloads are complete, a reconnecting island is ready and a new island starts preparing. */
 function finishJoining(turn: Turn): void {
   const { awaited, prepared } = turn.state;
   if (awaited === null || isIncomplete(awaited)) return;
@@ -333,11 +331,11 @@ function prepared(turn: Turn, { restored, clocks, place }: IslandEvent & { reado
   turn.update({
     prepared: true,
     place,
-    // A restored stretch of work goes on, but when it is due is the run's affair.
+    // Restore the round's counters, but keep the due step that the coordinator set.
     clocks: clocks === null ? before : clocks.map((c, i) => ({ ...before[i]!, steps: c.steps, tokens: c.tokens })),
   });
   const { awaited } = turn.state;
-  // A connection that came meanwhile has its own welcome, which is still under way.
+  // If the island reconnected meanwhile, the new welcome's downloads may still be incomplete.
   if (awaited !== null && !isIncomplete(awaited)) becomeReady(turn, restored);
 }
 

@@ -6,20 +6,19 @@ import type { Job } from '../protocol/run-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { type DataSizes, modelOf } from './layout.ts';
 
-/** Lower bounds on the memory of a run, from its parameter counts alone. Activations and buffers come on top. */
+/** Lower bounds on a run's memory use, from parameter counts alone. Activations and buffers are not included. */
 
 export interface ParameterCounts {
   readonly trained: number;
-  /** The base under adapters. */
+  /** Frozen base-model parameters when training adapters. */
   readonly frozen: number;
 }
 
 const FLOAT_BYTES = 4;
 
 /**
- * The counts with the smallest vocabulary or input, which are known before any data are read.
- *
- * @returns undefined if the job does not describe a valid model of our own engine; preparing the run reports why
+ * Parameter counts for the smallest vocabulary or input, available before any data is read.
+ * @returns undefined if the job is not a valid model for the built-in engine; preparing the run reports why
  */
 export function minParameterCounts(job: Job): ParameterCounts | undefined {
   const { architecture, base, config, stages = [], task } = job.model;
@@ -40,18 +39,18 @@ export function minParameterCounts(job: Job): ParameterCounts | undefined {
   }
 }
 
-/** Weights, gradients, optimizer state, and the merged weights that an update is measured from. */
+/** Weights, gradients, optimizer state, and the merged weights that updates are relative to. */
 export const islandBytes = ({ inner }: Job, { trained, frozen }: ParameterCounts): number =>
   FLOAT_BYTES * (frozen + trained * (inner.optimizer === 'adamw' ? 5 : 4));
 
-/** Merged weights and outer momentum. A frozen base is sent from its files. */
+/** Merged weights and outer momentum. A frozen base model is streamed from its files. */
 export const coordinatorBytes = ({ trained }: ParameterCounts): number => FLOAT_BYTES * 2 * trained;
 
-/** What an island needs to train in a run, known as soon as it is welcomed and before the weights arrive. */
+/** The memory that an island needs for a run, known from the welcome message before the weights arrive. */
 export function islandMemoryNeed(job: Job, fragments: readonly Fragment[]): MemoryNeed | undefined {
   const frozen = minParameterCounts(job)?.frozen;
   if (frozen === undefined) return undefined;
-  // Further fragments hold shared momentum.
+  // Any further fragments hold shared momentum.
   const trained = fragments.slice(0, job.outer.fragments).reduce((sum, { elements }) => sum + elements, 0);
   const bytes = islandBytes(job, { trained, frozen });
   return {

@@ -4,55 +4,55 @@ import { type Identity, updateText } from '../protocol/identity.ts';
 import { type Work, workText } from '../protocol/work.ts';
 import type { Welcome } from './state.ts';
 
-/** A contribution that is being sent. */
+/** A signed update that is being uploaded. */
 export type Outgoing = Packed & {
   readonly content: Contribution;
-  /** Of the secure sum that it is for: its masks fit no other. */
+  /** The secure aggregation session. The update's masks are valid only for it. */
   readonly session?: string | undefined;
 };
 type Contribution = Content & { readonly kind: 'contribution' };
 
-/** What is contributed once, however often it is asked for. */
+/** Identifies an update, which is uploaded once even if requested repeatedly. */
 export interface Round extends Pick<Contribution, 'fragment' | 'round'> {
-  /** Of the secure sum that it is for. */
+  /** The secure aggregation session, if any. */
   readonly session: string | undefined;
 }
 
-/** What an island handed in of each fragment, until the next merge: if the connection breaks meanwhile, the transfer goes on. */
+/** Signs updates and holds each fragment's latest until the next merge, so that an interrupted upload can resume. */
 export class Outbox {
   readonly #identity: Identity;
   readonly #outgoing: Outgoing[] = [];
-  /** Contributions are signed one after the other, and so sent in the order in which they were asked for. */
+  /** Serializes signing, so that updates are sent in the order requested. */
   #signing: Promise<void> = Promise.resolve();
-  /** What the coordinator had of its transfers when it welcomed the island. */
-  #known: Welcome['beginnings'] = [];
-  /** Of each fragment the round whose contribution waits for the link, or is on it. */
-  readonly #leaving = new Map<number, Round>();
+  /** Partial uploads that the coordinator listed in its welcome message. */
+  #partialUploads: Welcome['beginnings'] = [];
+  /** Per fragment, the round whose update is queued or being uploaded. */
+  readonly #inFlight = new Map<number, Round>();
 
   constructor(identity: Identity) {
     this.#identity = identity;
   }
 
   welcomed(beginnings: Welcome['beginnings']): void {
-    this.#known = beginnings;
-    this.#leaving.clear();
+    this.#partialUploads = beginnings;
+    this.#inFlight.clear();
   }
 
   /**
-   * Has a contribution leave, unless the same one does already: over a thin link those of other fragments go first, the coordinator asks again meanwhile, and what is sent
-   * twice would keep the next ones waiting.
+   * Marks an update as in flight while `send` runs. On a slow link the coordinator may repeat its request while the
+   * update is queued; callers check {@link isLeaving} to avoid a duplicate upload that would delay the next ones.
    */
   async leave(round: Round, send: () => Promise<void>): Promise<void> {
-    this.#leaving.set(round.fragment, round);
+    this.#inFlight.set(round.fragment, round);
     try {
       await send();
     } finally {
-      if (this.#leaving.get(round.fragment) === round) this.#leaving.delete(round.fragment);
+      if (this.#inFlight.get(round.fragment) === round) this.#inFlight.delete(round.fragment);
     }
   }
 
   isLeaving({ fragment, round, session }: Round): boolean {
-    const leaving = this.#leaving.get(fragment);
+    const leaving = this.#inFlight.get(fragment);
     return leaving?.round === round && leaving.session === session;
   }
 
@@ -60,19 +60,22 @@ export class Outbox {
     delete this.#outgoing[fragment];
   }
 
-  /** A contribution that is asked for again, as it was handed in, with the counters and the place of then; and how much of it the coordinator has. */
+  /** The stored update for a repeated request, and the offset at which to resume its upload. */
   underWay(
     { fragment, round }: Pick<Contribution, 'fragment' | 'round'>,
     session?: string,
   ): { readonly outgoing: Outgoing; readonly from: number } | undefined {
     const outgoing = this.#outgoing[fragment];
-    const there = this.#known.find(({ hash }) => hash === outgoing?.hash);
+    const there = this.#partialUploads.find(({ hash }) => hash === outgoing?.hash);
     if (outgoing?.content.round !== round || outgoing.session !== session || there === undefined) return undefined;
-    this.#known = [];
+    this.#partialUploads = [];
     return { outgoing, from: there.bytes };
   }
 
-  /** @param run what the island signs for @param work what it says of the round, where its work is checked */
+  /**
+   * @param run the run that the signature is bound to
+   * @param work the round's commitment, if the run verifies work
+   */
   sign(
     run: string,
     content: Omit<Contribution, 'form' | 'codec' | 'signature' | 'work'>,
@@ -84,9 +87,9 @@ export class Outbox {
       const update = { ...content, form, codec };
       const hash = await contentHash(payload);
       const signature = await this.#identity.sign(updateText(run, update, hash));
-      const said =
+      const commitment =
         work === null ? {} : { work: { ...work, signature: await this.#identity.sign(workText(hash, work)) } };
-      const outgoing: Outgoing = { content: { ...update, signature, ...said }, payload, hash, session };
+      const outgoing: Outgoing = { content: { ...update, signature, ...commitment }, payload, hash, session };
       this.#outgoing[content.fragment] = outgoing;
       return outgoing;
     });

@@ -2,20 +2,26 @@ import type { Job } from '../protocol/run-file.ts';
 import { HelioError } from '../util/errors.ts';
 
 /**
- * What an island trains on: what the coordinator delivers; all of its owner's own files; or the run's own files, on the disk that it shares with the coordinator
- * (`train` starts such islands, and says itself where they are: no word of a coordinator names a file).
+ * Where an island's training data comes from:
+ * - `delivered`: downloaded from the coordinator.
+ * - `own`: the owner's local files.
+ * - `shared`: the run's files, on a disk shared with the coordinator. `train` passes the paths to the islands that it
+ * starts; a coordinator message never names a file.
  */
 export type DataAccess =
   | { readonly kind: 'delivered' }
   | {
       readonly kind: 'own';
       readonly paths: readonly string[];
-      /** Where its owner writes down which questions about them were answered, and how much he lets them say in all. */
+      /** The log of answered analytics queries, and the owner's total privacy budget. */
       readonly answers?: { readonly file: string; readonly mostEpsilon?: number | undefined };
     }
   | { readonly kind: 'shared'; readonly data: Job['data']; readonly folder: string };
 
-/** The files, folders and globs that a job names; of images a folder, or the images, then their labels. Of a model that only PyTorch knows none. */
+/**
+ * The files, folders and globs in a job. For images: a folder, or the images followed by the labels. Empty for external
+ * models.
+ */
 export function namedData({ data }: Pick<Job, 'data'>): readonly string[] {
   if ('paths' in data) return data.paths;
   if ('table' in data) return data.table;
@@ -23,7 +29,7 @@ export function namedData({ data }: Pick<Job, 'data'>): readonly string[] {
   return data.labels === undefined ? [data.images] : [data.images, data.labels];
 }
 
-/** The job with other files, in the order of {@link namedData}. */
+/** A copy of the job with different files, in the order of {@link namedData}. */
 export function withData(job: Job, files: readonly string[]): Job {
   if ('paths' in job.data) return { ...job, data: { ...job.data, paths: [...files] } };
   if ('table' in job.data) return { ...job, data: { ...job.data, table: [...files] } };
@@ -33,22 +39,22 @@ export function withData(job: Job, files: readonly string[]): Job {
   return { ...job, data: { ...data, images: images!, ...(labels === undefined ? {} : { labels }) } };
 }
 
-/** The job with the files of an island's owner instead of the run's. */
+/** A copy of the job that uses the owner's files instead of the run's. */
 export function withOwnData(job: Job, paths: readonly string[]): Job {
   if ('images' in job.data && (paths.length < 1 || paths.length > 2)) {
     throw new HelioError(
       'HELIO-1006',
-      `The run trains on images, and --data names ${paths.length} paths.`,
-      'Name one folder with a subfolder of PNG or JPEG images for each class. For IDX files, give --data twice: the images, then their labels.',
+      `The run trains on images, but --data lists ${paths.length} paths.`,
+      'Pass one folder with a subfolder of PNG or JPEG images for each class. For IDX files, pass --data twice: the images, then their labels.',
     );
   }
   return withData(job, paths);
 }
 
-/** For an island that has no data of its own, in a run whose data stay with their owners. */
+/** The error for an island without local data in a run that distributes none. */
 export const dataArePrivate = (): HelioError =>
   new HelioError(
     'HELIO-1007',
-    "The run's data stay with their owners: each island trains on its own, and this one has none.",
-    'Join with files of your own: heliotrope join LINK --data ./my-texts',
+    'This run does not distribute data: each island trains on its own files, and this island has none.',
+    'Join with your own files: heliotrope join LINK --data ./my-texts',
   );

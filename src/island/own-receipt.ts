@@ -3,14 +3,14 @@ import type { CoordinatorMessage } from '../protocol/messages.ts';
 import { receiptText } from '../protocol/receipts.ts';
 import type { IslandHost } from './host.ts';
 
-/** Keeps a receipt. One that is not this island's, or that the host has not signed, is worth nothing. */
+/** Stores a receipt if it names this island and has a valid host signature. */
 export async function keepReceipt(
-  host: Pick<IslandHost, 'name' | 'identity' | 'keepReceipt' | 'say'>,
+  platform: Pick<IslandHost, 'name' | 'identity' | 'keepReceipt' | 'say'>,
   hostKey: string,
   { receipt, signature }: CoordinatorMessage & { readonly kind: 'receipt' },
 ): Promise<void> {
-  const isMine = receipt.island === host.name && receipt.key === host.identity.publicKey;
+  const isMine = receipt.island === platform.name && receipt.key === platform.identity.publicKey;
   if (isMine && (await isSignedBy(hostKey, receiptText(receipt), signature)))
-    host.keepReceipt(receipt, signature, hostKey);
-  else host.say('the coordinator sent a receipt that its host has not signed');
+    platform.keepReceipt(receipt, signature, hostKey);
+  else platform.say('ignored a receipt that is for another island or lacks a valid host signature');
 }

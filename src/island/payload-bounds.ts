@@ -2,17 +2,17 @@ import { fragmentsIn } from '../outer/fragments.ts';
 import type { Content } from '../protocol/frame.ts';
 import type { Manifest } from '../protocol/manifest.ts';
 
-/** How large what a coordinator sends may be: an island knows from the welcome's manifest what there is to send. */
+/** Size limits for downloads from the coordinator, derived from the manifest in the welcome message. */
 
-/** A tokenizer, or the layout of a table. */
+/** A tokenizer or table layout. */
 export const MOST_PREPARATION_BYTES = 2 ** 28;
-/** Frozen weights, which go to the disk: four billion in float32. */
+/** Frozen base weights, which are streamed to disk: four billion float32 values. */
 export const MOST_BASE_BYTES = 2 ** 34;
-/** No codec of an update needs more for a number, nor more beside its numbers. */
+/** Upper bounds for every codec: bytes per value, and fixed overhead. */
 const BYTES_PER_ELEMENT = 8;
-const BYTES_BESIDE = 2 ** 20;
+const OVERHEAD_BYTES = 2 ** 20;
 
-/** @param manifest of the welcome; before it nothing of a fragment is expected */
+/** @param manifest undefined before the welcome message, when no fragment is accepted */
 export function mostBytesOf({ kind, ...content }: Content, manifest: Manifest | undefined): number {
   switch (kind) {
     case 'preparation':
@@ -24,12 +24,12 @@ export function mostBytesOf({ kind, ...content }: Content, manifest: Manifest | 
     case 'regional': {
       const { fragment } = content as { readonly fragment: number };
       const elements = (manifest === undefined ? [] : fragmentsIn(manifest))[fragment]?.elements;
-      return elements === undefined ? 0 : BYTES_PER_ELEMENT * elements + BYTES_BESIDE;
+      return elements === undefined ? 0 : BYTES_PER_ELEMENT * elements + OVERHEAD_BYTES;
     }
     case 'piece':
       return manifest === undefined
         ? 0
-        : Math.max(...fragmentsIn(manifest).map(({ elements }) => BYTES_PER_ELEMENT * elements + BYTES_BESIDE));
+        : Math.max(...fragmentsIn(manifest).map(({ elements }) => BYTES_PER_ELEMENT * elements + OVERHEAD_BYTES));
     case 'contribution':
     case 'reduced':
     case 'moments':

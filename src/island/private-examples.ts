@@ -11,17 +11,17 @@ import { HelioError } from '../util/errors.ts';
 import type { LoadedExamples } from './delivered-data.ts';
 import type { CheckpointPlace } from './island-checkpoint.ts';
 
-/** Everything that was said about an island's examples in this run, also before it was restarted. */
+/** Records the privacy budget spent in this run, across restarts. */
 const FILE = 'example-privacy.safetensors';
-/** Share of the run's steps that are written down at once, before they are taken: whoever is killed counts more than it did, never less. */
+/** Fraction of the run's steps recorded in advance. After a crash, the recorded spending is too high, never too low. */
 const WRITTEN_AHEAD = 0.02;
 
 export interface PrivateExamplesOptions {
   readonly job: Job;
   readonly examples: LoadedExamples;
-  /** Numbers that are trained. */
+  /** Number of trainable parameters. */
   readonly trained: number;
-  /** Where what was spent outlives a restart. */
+  /** Persists the spent budget across restarts. */
   readonly place: CheckpointPlace | undefined;
   readonly random: RandomBytes;
   readonly say: (sentence: string) => void;
@@ -32,14 +32,14 @@ interface Plan extends NoisePlan {
 }
 
 /**
- * Training that says little about any one example (DP-SGD): draws each step's examples, makes the noise, and counts ε for this island's own data. It takes no step that would
- * say more.
+ * DP-SGD for one island: samples each step's examples, generates the noise and accounts for ε on the island's data. It
+ * refuses any step that would exceed the budget.
  */
 export class PrivateExamples {
   readonly #options: PrivateExamplesOptions;
   readonly #privacy: NonNullable<Job['inner']['differentialPrivacy']>;
-  readonly #chance: number;
-  /** Before this island was started. */
+  readonly #samplingThreshold: number;
+  /** Steps spent before this process started. */
   readonly #before: readonly NoisySteps[];
   readonly #epsilonBefore: number;
   #plan: Plan | undefined;
@@ -50,7 +50,7 @@ export class PrivateExamples {
   private constructor(options: PrivateExamplesOptions, before: readonly NoisySteps[]) {
     this.#options = options;
     this.#privacy = options.job.inner.differentialPrivacy!;
-    this.#chance = chanceOf(options.job.batch, options.examples.count);
+    this.#samplingThreshold = chanceOf(options.job.batch, options.examples.count);
     this.#before = before;
     this.#epsilonBefore = nearlyExactEpsilon(before, this.#privacy.delta);
   }
@@ -59,7 +59,7 @@ export class PrivateExamples {
     return new PrivateExamples(options, await readSpent(options.place));
   }
 
-  /** What the trainer has to know. */
+  /** Per-example clipping and noise settings for the trainer. */
   get gradients(): NoisyGradients {
     const { job, examples } = this.#options;
     const expected = Math.min(job.batch, examples.count);
@@ -71,23 +71,22 @@ export class PrivateExamples {
     };
   }
 
-  /** Enough for 98 of 100 draws; the others are worked on in two batches. */
+  /** Rows per batch, enough for 98 % of the samples. Larger samples are split into two batches. */
   get #rows(): number {
     const { job, examples } = this.#options;
     const expected = job.batch / job.inner.microBatches;
     return Math.min(examples.count, Math.ceil(expected + 2 * Math.sqrt(expected)));
   }
 
-  /** ε of all that was said so far. */
+  /** ε spent so far. */
   get epsilon(): number {
     return this.#plan?.epsilonAfter(this.#taken) ?? this.#epsilonBefore;
   }
 
   /**
-   * Draws the examples of a step, and counts it.
-   *
-   * @param step the place in the run
-   * @returns null where it would say more than ε
+   * Samples the examples for a step and charges it to the budget.
+   * @param step the step in the run
+   * @returns null if the step would exceed ε
    */
   async draw(step: number): Promise<readonly Batch[] | null> {
     const { examples, random, say } = this.#options;
@@ -96,7 +95,7 @@ export class PrivateExamples {
     if (this.#plan === undefined || this.#taken === this.#plan.steps) {
       this.#isSpent = true;
       say(
-        `${this.#words()}: a further step would say more. Until the run ends, this island trains no more on its data`,
+        `${this.#describeSpent()}; the budget is exhausted, so this island will not train on its data for the rest of the run`,
       );
       return null;
     }
@@ -109,31 +108,31 @@ export class PrivateExamples {
       );
       await writeSpent(this.#options.place, [...this.#before, { noise, rate: this.#rate, steps: this.#written }]);
     }
-    const drawn = poissonSample(examples.count, this.#chance, random);
+    const drawn = poissonSample(examples.count, this.#samplingThreshold, random);
     const batches = Array.from({ length: Math.ceil(drawn.length / this.#rows) }, (_, i) =>
       examples.read(drawn.slice(i * this.#rows, (i + 1) * this.#rows), this.#rows),
     );
     return Promise.all(batches);
   }
 
-  /** Writes down what was really spent, and says it. */
+  /** Records and logs the exact budget spent. */
   async close(): Promise<void> {
     if (this.#plan === undefined || this.#taken === 0) return;
     const { noise } = this.#plan;
     await writeSpent(this.#options.place, [...this.#before, { noise, rate: this.#rate, steps: this.#taken }]);
-    if (!this.#isSpent) this.#options.say(this.#words());
+    if (!this.#isSpent) this.#options.say(this.#describeSpent());
   }
 
   get #rate(): number {
-    return this.#chance / 2 ** 32;
+    return this.#samplingThreshold / 2 ** 32;
   }
 
-  #words(): string {
+  #describeSpent(): string {
     const { epsilon, delta } = this.#privacy;
-    return `each example of this island's data: ε ${this.epsilon.toFixed(2)} of ${epsilon} at δ ${delta} after ${this.#taken} steps`;
+    return `privacy budget spent per example: ε ${this.epsilon.toFixed(2)} of ${epsilon} at δ ${delta} after ${this.#taken} steps`;
   }
 
-  /** Noise that lasts for the rest of the run, unless the run file says how much. */
+  /** Calibrates the noise for the remaining steps, unless the run file fixes the noise multiplier. */
   #planFrom(step: number): Plan | undefined {
     const { job, trained, examples, say } = this.#options;
     const { delta, clip } = this.#privacy;
@@ -141,32 +140,32 @@ export class PrivateExamples {
     const steps = Math.max(1, job.stop.steps - step);
     const plan = planNoise(this.#privacy, { rate, steps }, this.#before);
     if (plan === undefined) return undefined;
-    const share = `a step has ${(100 * rate).toPrecision(2)} % of the ${examples.count} examples`;
-    const doubtful =
+    const share = `each step samples ${(100 * rate).toPrecision(2)} % of the ${examples.count} examples`;
+    const deltaWarning =
       delta * examples.count >= 1
-        ? `. δ ${delta} is no small one for so many: set it well below ${(1 / examples.count).toPrecision(1)}`
+        ? `. δ ${delta} is too large for this many examples: set it well below ${(1 / examples.count).toPrecision(1)}`
         : '';
-    const end = plan.steps < steps ? `; the run has ${steps}, and after those it trains no more` : '';
+    const end = plan.steps < steps ? `; the run has ${steps} steps, so this island will stop training early` : '';
     say(
-      `each example of this island's data has ε ${plan.epsilon.toFixed(2)} at δ ${delta} after ${plan.steps} steps: noise ${plan.noise}, and ${share}${end}${doubtful}`,
+      `planned privacy loss per example: ε ${plan.epsilon.toFixed(2)} at δ ${delta} after ${plan.steps} steps; noise multiplier ${plan.noise}, ${share}${end}${deltaWarning}`,
     );
     return { ...plan, deviation: deviationFor(plan.noise, clip, trained) };
   }
 }
 
-async function readSpent(place: CheckpointPlace | undefined): Promise<readonly NoisySteps[]> {
-  if (place === undefined || !(await place.names()).includes(FILE)) return [];
-  const file = await place.open(FILE);
+async function readSpent(store: CheckpointPlace | undefined): Promise<readonly NoisySteps[]> {
+  if (store === undefined || !(await store.names()).includes(FILE)) return [];
+  const file = await store.open(FILE);
   file.close();
   const spent = JSON.parse(file.metadata.spent ?? 'null') as readonly NoisySteps[] | null;
   if (spent?.every(({ noise, rate, steps }) => noise > 0 && rate >= 0 && rate <= 1 && steps >= 0)) return spent;
   throw new HelioError(
     'HELIO-3001',
-    `${FILE}, where this island counts what it has said about its examples, is damaged.`,
-    'Restore it from a copy. Without it, nobody knows what may still be said.',
+    `${FILE}, the record of this island's spent privacy budget, is corrupt.`,
+    'Restore it from a backup. Without it, the remaining budget is unknown.',
   );
 }
 
-async function writeSpent(place: CheckpointPlace | undefined, spent: readonly NoisySteps[]): Promise<void> {
-  await place?.write(FILE, layOutSafetensors(new Map(), { spent: JSON.stringify(spent) }));
+async function writeSpent(store: CheckpointPlace | undefined, spent: readonly NoisySteps[]): Promise<void> {
+  await store?.write(FILE, layOutSafetensors(new Map(), { spent: JSON.stringify(spent) }));
 }

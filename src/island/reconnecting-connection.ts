@@ -9,60 +9,62 @@ import type { DirectExchange } from './direct-exchange.ts';
 import type { CoordinatorConnection, Incoming } from './host.ts';
 import { describeRoute, type Ended, type Route, RouteSearch } from './route-search.ts';
 
-/** Unread items at which the island stops reading from the socket. */
+/** Number of unread items at which the island stops reading from the socket. */
 const MAX_INBOX = 256;
-/** Share of the lease after which a route is given up: with several routes, early enough for the next before the lease expires. */
+/**
+ * Fraction of the lease after which a silent route is abandoned. With several routes, this leaves time for failover.
+ */
 const OF_LEASE = { alone: 1, ofSeveral: 2 / 3 };
-/** Malformed answers in a row on each route, after which it is another program or version. */
+/** Consecutive protocol errors per route after which the peer is assumed to be another program or version. */
 const MAX_FAULTS = 5;
 const TICK_MS = 500;
-const MOST_TICK_MS = 2_000;
+const MAX_TICK_MS = 2_000;
 
 export interface ReconnectingConnectionOptions {
   readonly openWire: OpenWire;
-  /** Ways to the same coordinator, the best first; the next one takes over when one fails. */
+  /** Routes to the same coordinator, in order of preference, for failover. */
   readonly routes: readonly Route[];
-  /** How long to look for a coordinator that does not answer (any more). */
+  /** How long to keep reconnecting to an unreachable coordinator. */
   readonly patienceS: number;
   readonly log: (sentence: string) => void;
-  /** Where what comes is put together; in memory when left out. */
+  /** Where downloads are assembled. Defaults to memory. */
   readonly sink?: Reception['sink'];
-  /** Where the island can exchange with others directly. */
+  /** Peer-to-peer exchange, if the island supports it. */
   readonly direct?: DirectExchange | undefined;
-  /** Of a link with a cap: when pieces may leave. */
+  /** Upload bandwidth limiter, if there is a cap. */
   readonly up?: Turns | undefined;
   readonly isFinal?: ConnectionOptions['isFinal'];
-  /** Told now and then how many bytes were sent and received since. */
+  /** Called periodically with the bytes sent and received since the last call. */
   readonly onBytes?: ((bytes: number) => void) | undefined;
 }
 
-/** A connection with an inbox. It reconnects until its patience is over. */
+/** A coordinator connection with a message queue. It reconnects with backoff until `patienceS` elapses. */
 export class ReconnectingConnection implements CoordinatorConnection {
   readonly #options: ReconnectingConnectionOptions;
   #search: RouteSearch;
-  readonly #clock = new ListeningClock(MOST_TICK_MS, performance.now());
+  readonly #clock = new ListeningClock(MAX_TICK_MS, performance.now());
   readonly #ticker = setInterval(() => {
     this.#clock.tick(performance.now());
-    this.#tellBytes(this.#connection);
+    this.#reportBytes(this.#connection);
   }, TICK_MS);
   readonly #inbox: { readonly item: Incoming; readonly connection: CoordinatorSocket }[] = [];
   readonly #closing = new AbortController();
-  /** The connection that is open, and the one that the session has been told of: only on that it speaks. */
+  /** The open socket. The session sends only on `#announced`, the one whose `connected` event it has read. */
   #connection: CoordinatorSocket | undefined;
-  /** Of what it has sent and received, how much was told. */
-  #toldBytes = 0;
+  /** Bytes of this socket already reported to `onBytes`. */
+  #reportedBytes = 0;
   #link: LinkQuality | undefined;
-  #known: CoordinatorSocket | undefined;
-  /** What came of transfers before the last connection broke. */
-  #beginnings: readonly Beginning[] = [];
+  #announced: CoordinatorSocket | undefined;
+  /** Downloads that were interrupted when the last socket closed. */
+  #partialDownloads: readonly Beginning[] = [];
   #wake: (() => void) | undefined;
   #fault: { readonly error: unknown } | undefined;
   #faults = 0;
-  /** The coordinator's final refusal or end: nothing comes after it. */
+  /** Set by a final refusal or `stop`, after which the island does not reconnect. */
   #isOver = false;
-  readonly #said = new Map<Route, string>();
+  readonly #loggedErrors = new Map<Route, string>();
   #wasAdmitted = false;
-  /** While its island sleeps: resolved when it is to connect again. */
+  /** Set while the island sleeps; resolves when it should reconnect. */
   #sleep: PromiseWithResolvers<void> | undefined;
 
   constructor(options: ReconnectingConnectionOptions) {
@@ -72,23 +74,23 @@ export class ReconnectingConnection implements CoordinatorConnection {
   }
 
   send(message: IslandMessage): void {
-    this.#known?.send(message);
+    this.#announced?.send(message);
   }
 
   async transfer(packed: Packed, from: number): Promise<void> {
-    await this.#known?.transfer(packed, from);
+    await this.#announced?.transfer(packed, from);
   }
 
-  /** What its link carried, on this connection or the last; undefined where that is not measured. */
+  /** Link quality of the current or last socket; undefined if not measured. */
   get link(): LinkQuality | undefined {
     return this.#connection?.link ?? this.#link;
   }
 
   get beginnings(): CoordinatorConnection['beginnings'] {
-    return this.#beginnings.map(({ hash, received }) => ({ hash, bytes: received }));
+    return this.#partialDownloads.map(({ hash, received }) => ({ hash, bytes: received }));
   }
 
-  /** The way that is taken now, or tried. */
+  /** The route in use or being tried. */
   get route(): Route {
     return this.#search.route;
   }
@@ -99,13 +101,13 @@ export class ReconnectingConnection implements CoordinatorConnection {
 
   async next(timeoutMs: number): Promise<Incoming | 'timeout' | null> {
     const over = (): boolean => this.#closing.signal.aborted || this.#fault !== undefined;
-    // Between two steps nobody waits: the socket delivers while the trainer's thread computes.
+    // A zero timeout, used between steps, only polls. The socket keeps receiving while the trainer thread computes.
     if (this.#inbox.length === 0 && timeoutMs > 0 && !over()) await this.#arrival(timeoutMs);
     const next = this.#inbox.shift();
     if (this.#inbox.length < MAX_INBOX) this.#connection?.resume();
-    // While it was at work one connection may have ended and the next begun: an answer goes where the question came from.
-    if (next?.item.kind === 'connected') this.#known = next.connection;
-    if (next?.item.kind === 'lost') this.#known = undefined;
+    // The socket may have been replaced during a step. Replies must go to the socket that carried the request.
+    if (next?.item.kind === 'connected') this.#announced = next.connection;
+    if (next?.item.kind === 'lost') this.#announced = undefined;
     if (next !== undefined) return next.item;
     if (this.#fault !== undefined) throw this.#fault.error;
     return this.#closing.signal.aborted ? null : 'timeout';
@@ -124,7 +126,7 @@ export class ReconnectingConnection implements CoordinatorConnection {
     this.#connection?.close();
   }
 
-  /** Patience begins anew: nobody was looked for meanwhile. */
+  /** Reconnects after `sleep`, with a fresh reconnect timeout. */
   awaken(): void {
     const { routes, patienceS } = this.#options;
     this.#search = new RouteSearch(routes, patienceS, this.#nowMs());
@@ -132,24 +134,24 @@ export class ReconnectingConnection implements CoordinatorConnection {
     this.#sleep = undefined;
   }
 
-  /** Keeps a connection open for as long as its patience lasts, and it is not asleep. */
+  /** Reconnects until closed or timed out, except while asleep. */
   async #keepConnected(): Promise<void> {
     while (!this.#isClosed) {
       await this.#sleep?.promise;
       const { ended, fault } = await this.#connect().catch(failedToOpen);
       if (this.#isClosed) return;
-      if (fault !== undefined) this.#count(fault);
+      if (fault !== undefined) this.#countFault(fault);
       else if (ended.joinedMs !== null) this.#faults = 0;
       if (this.#sleep !== undefined) continue;
       const { route } = this.#search;
       const waitMs = this.#search.after(ended, this.#nowMs());
       if (waitMs === null) throw this.#search.unreachable;
-      this.#say(route, ended, waitMs);
+      this.#logFailure(route, ended, waitMs);
       await pause(waitMs, this.#closing.signal);
     }
   }
 
-  /** Opens a connection on the present route. Resolves when it is over. */
+  /** Connects on the current route. Resolves when that connection ends. */
   #connect(): Promise<{ readonly ended: Ended; readonly fault: unknown }> {
     const { route, hasOthers, isDetour } = this.#search;
     return new Promise((resolve) => {
@@ -157,7 +159,7 @@ export class ReconnectingConnection implements CoordinatorConnection {
         {
           openWire: this.#options.openWire,
           route,
-          before: this.#beginnings,
+          before: this.#partialDownloads,
           ...(this.#options.sink === undefined ? {} : { sink: this.#options.sink }),
           direct: this.#options.direct,
           up: this.#options.up,
@@ -174,53 +176,53 @@ export class ReconnectingConnection implements CoordinatorConnection {
           put: (item) => {
             if (item.kind === 'told' && ['refused', 'stop'].includes(item.message.kind)) this.#isOver = true;
             if (item.kind === 'told' && item.message.kind === 'admitted') this.#admitted(route, isDetour);
-            if (item.kind === 'lost') this.#beginnings = connection.beginnings;
+            if (item.kind === 'lost') this.#partialDownloads = connection.beginnings;
             this.#deliver(item, connection);
           },
           ended: (ended, fault) => {
-            this.#tellBytes(connection);
-            this.#toldBytes = 0;
+            this.#reportBytes(connection);
+            this.#reportedBytes = 0;
             this.#link = connection.link;
             this.#connection = undefined;
             resolve({ ended, fault });
           },
         },
       );
-      // Before it is open, so that close() ends the attempt.
+      // Set before the socket opens, so that close() can abort the attempt.
       this.#connection = connection;
     });
   }
 
-  #tellBytes(connection: CoordinatorSocket | undefined): void {
+  #reportBytes(connection: CoordinatorSocket | undefined): void {
     const bytes = connection?.bytes ?? 0;
-    if (bytes <= this.#toldBytes) return;
-    this.#options.onBytes?.(bytes - this.#toldBytes);
-    this.#toldBytes = bytes;
+    if (bytes <= this.#reportedBytes) return;
+    this.#options.onBytes?.(bytes - this.#reportedBytes);
+    this.#reportedBytes = bytes;
   }
 
   #admitted(route: Route, isDetour: boolean): void {
-    this.#said.clear();
-    if (isDetour) this.#options.log(`connected by ${describeRoute(route)}`);
-    else if (this.#wasAdmitted) this.#options.log('connected again');
+    this.#loggedErrors.clear();
+    if (isDetour) this.#options.log(`connected via ${describeRoute(route)}`);
+    else if (this.#wasAdmitted) this.#options.log('reconnected');
     this.#wasAdmitted = true;
   }
 
-  /** After a malformed message it is tried again: the connection may have damaged it. */
-  #count(fault: unknown): void {
+  /** Protocol errors are retried up to a limit, because the message may have been corrupted in transit. */
+  #countFault(fault: unknown): void {
     this.#faults++;
     if (!(fault instanceof HelioError) || this.#faults >= MAX_FAULTS * this.#options.routes.length) throw fault;
   }
 
-  /** Reports the error of each route once, until it changes. */
-  #say(route: Route, { why, remedy, joinedMs, retryAfterS, toFirst }: Ended, waitMs: number): void {
+  /** Logs each route's error once, until it changes. */
+  #logFailure(route: Route, { why, remedy, joinedMs, retryAfterS, toFirst }: Ended, waitMs: number): void {
     const { log } = this.#options;
-    if (toFirst === true) return log('its relay is back; going by it again');
-    if (joinedMs !== null) return log(`connection lost (${why}); looking for the coordinator`);
-    if (this.#said.get(route) === why) return;
-    this.#said.set(route, why);
-    if (retryAfterS !== null) log(`${why} Asking again in ${Math.ceil(waitMs / 1000)} s`);
+    if (toFirst === true) return log('the relay is available again; reconnecting through it');
+    if (joinedMs !== null) return log(`connection lost (${why}); reconnecting to the coordinator`);
+    if (this.#loggedErrors.get(route) === why) return;
+    this.#loggedErrors.set(route, why);
+    if (retryAfterS !== null) log(`${why} Retrying in ${Math.ceil(waitMs / 1000)} s`);
     else
-      log(`${describeRoute(route)}: ${why.replace(/\.$/, '')}; trying on.${remedy === undefined ? '' : ` ${remedy}`}`);
+      log(`${describeRoute(route)}: ${why.replace(/\.$/, '')}; retrying.${remedy === undefined ? '' : ` ${remedy}`}`);
   }
 
   get #isClosed(): boolean {
@@ -254,7 +256,7 @@ export class ReconnectingConnection implements CoordinatorConnection {
   }
 }
 
-/** Ends early when it is aborted. */
+/** Sleeps for `ms`, or until aborted. */
 const pause = (ms: number, signal: AbortSignal): Promise<void> =>
   new Promise((resolve) => {
     if (signal.aborted) return resolve();
@@ -267,7 +269,7 @@ const pause = (ms: number, signal: AbortSignal): Promise<void> =>
     signal.addEventListener('abort', done);
   });
 
-/** An address that the host rejects: others may be valid. */
+/** Treats an invalid address as a failed attempt, because other routes may be valid. */
 const failedToOpen = (error: unknown): { readonly ended: Ended; readonly fault: unknown } => {
   const why = error instanceof Error ? error.message : String(error);
   return { ended: { why, heardMs: null, joinedMs: null, silent: false, retryAfterS: null }, fault: undefined };

@@ -11,49 +11,49 @@ interface Average {
   readonly parameters: Float32Array;
 }
 
-/** What a session keeps and does for the averages of its region (`region.ts`): packing, sending and opening go on beside training. */
+/** Encodes and decodes regional averages in the background, and applies them between steps. */
 export class RegionAverages {
   readonly #exchange: IslandExchange;
   readonly #wake: () => void;
-  /** Of each fragment: where the island was when it told its region, and the average that came last. */
-  readonly #told: Float32Array[] = [];
+  /** Per fragment, the parameters last sent to the relay and the latest average received. */
+  readonly #sent: Float32Array[] = [];
   readonly #newest: Average[] = [];
-  readonly #opened: Average[] = [];
+  readonly #decoded: Average[] = [];
 
-  /** @param wake called when an average is open */
+  /** @param wake called when an average has been decoded */
   constructor(exchange: IslandExchange, wake: () => void) {
     this.#exchange = exchange;
     this.#wake = wake;
   }
 
-  /** What tells the region where the island is. @param own is handed over */
+  /** Encodes the local parameters for the relay. @param own ownership is transferred */
   async pack(content: Omit<Regional, 'codec'>, own: Float32Array): Promise<Packed> {
-    this.#told[content.fragment] = own.slice();
+    this.#sent[content.fragment] = own.slice();
     const { codec, payload } = await this.#exchange.meet(content.fragment, own);
     return { content: { ...content, codec }, payload, hash: await contentHash(payload) };
   }
 
-  /** An average came. It is taken between two steps: {@link next}. */
+  /** Decodes an average and queues it for {@link next}. */
   async open({ fragment, version, codec }: Regional, payload: EncodedFragment['payload']): Promise<void> {
     const parameters = await this.#exchange.met(fragment, { form: 'update', codec, payload });
-    this.#opened.push({ fragment, version, parameters });
+    this.#decoded.push({ fragment, version, parameters });
     this.#wake();
   }
 
-  /** An average that is open, if there is one. */
+  /** Dequeues a decoded average, if there is one. */
   next(): Average | undefined {
-    const next = this.#opened.shift();
+    const next = this.#decoded.shift();
     if (next !== undefined) this.#newest[next.fragment] = next;
     return next;
   }
 
-  /** @param global what the model is measured by, before and after */
+  /** Applies the average, keeping the steps taken since. @param global the parameters that evaluation keeps using */
   async take(
     trainer: IslandTrainer,
     { fragment, place }: IslandEffect & { readonly kind: 'average' },
     global: Float32Array,
   ): Promise<void> {
-    const from = this.#told[fragment]!;
+    const from = this.#sent[fragment]!;
     await trainer.take(fragment, this.#newest[fragment]!.parameters, { kind: 'moved', from }, place);
     await trainer.take(fragment, global, { kind: 'share', share: 1 }, place);
   }

@@ -6,7 +6,7 @@ import { answerCalls, type Thread, type ThreadPort } from '../util/remote-calls.
 import { buffersOf, type ExchangeSettings, type ExchangeState, FragmentExchange } from './fragment-exchange.ts';
 import type { IslandExchange } from './trainer-interface.ts';
 
-/** The exchange's arithmetic in a thread of its own: training never waits for a codec. */
+/** Runs the codecs in a separate thread, so that training never waits for them. */
 export class RemoteExchange implements IslandExchange {
   readonly #thread: Thread;
 
@@ -21,8 +21,8 @@ export class RemoteExchange implements IslandExchange {
   ): Promise<void> {
     return this.#thread.call('prepare', [fragments, settings, parameters]);
   }
-  contribute(fragment: number, own: Float32Array, round: number, thrifty?: CodecName): Promise<EncodedFragment> {
-    return this.#thread.call('contribute', [fragment, own, round, thrifty], [own.buffer as ArrayBuffer]);
+  contribute(fragment: number, own: Float32Array, round: number, fallback?: CodecName): Promise<EncodedFragment> {
+    return this.#thread.call('contribute', [fragment, own, round, fallback], [own.buffer as ArrayBuffer]);
   }
   meet(fragment: number, own: Float32Array): Promise<EncodedFragment> {
     return this.#thread.call('meet', [fragment, own], [own.buffer as ArrayBuffer]);
@@ -56,7 +56,7 @@ export class RemoteExchange implements IslandExchange {
   }
 }
 
-/** The thread's side. */
+/** Serves {@link RemoteExchange} calls inside the worker thread. */
 export function answerAsExchange(port: ThreadPort): void {
   let exchange: FragmentExchange | undefined;
 
@@ -64,8 +64,8 @@ export function answerAsExchange(port: ThreadPort): void {
     prepare(fragments: readonly Fragment[], settings: ExchangeSettings, parameters: readonly Float32Array[]): void {
       exchange = new FragmentExchange(fragments, settings, parameters);
     },
-    contribute: (fragment: number, own: Float32Array, round: number, thrifty?: CodecName): EncodedFragment =>
-      exchange!.contribute(fragment, own, round, thrifty),
+    contribute: (fragment: number, own: Float32Array, round: number, fallback?: CodecName): EncodedFragment =>
+      exchange!.contribute(fragment, own, round, fallback),
     meet: (fragment: number, own: Float32Array): EncodedFragment => exchange!.meet(fragment, own),
     met: (fragment: number, encoded: EncodedFragment): Float32Array => exchange!.met(fragment, encoded),
     contributeMasked: (fragment: number, own: Float32Array, hiding: Hiding): MaskedUpdate =>

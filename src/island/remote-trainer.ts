@@ -5,10 +5,10 @@ import type { FragmentClock } from './fragment-clock.ts';
 import { buffersOf, type ExchangeState } from './fragment-exchange.ts';
 import type { Assignment, IslandTrainer, Kept } from './trainer-interface.ts';
 
-/** How long the present step may take when the island ends. */
-const RELEASE_MS = 10_000;
+/** How long to wait for the current step at shutdown. */
+const RELEASE_TIMEOUT_MS = 10_000;
 
-/** A trainer in a thread of its own, so that heartbeats and messages go on while the engine computes. */
+/** Runs a trainer in a separate thread, so that heartbeats and messages continue while the engine computes. */
 export class RemoteTrainer implements IslandTrainer {
   readonly #thread: Thread;
   #isPrepared = false;
@@ -55,19 +55,22 @@ export class RemoteTrainer implements IslandTrainer {
     return this.#thread.call('keep', []);
   }
   async release(): Promise<void> {
-    // It has nothing yet that could be lost, and may wait long for its data.
+    // An unprepared trainer has no state to lose, and may be blocked on its data.
     if (!this.#isPrepared) return this.#thread.end();
-    // A step may wait for data of a host that is gone.
+    // A step may be blocked on data from an unreachable host.
     let timer: ReturnType<typeof setTimeout> | undefined;
     const late = new Promise((resolve) => {
-      timer = setTimeout(resolve, RELEASE_MS);
+      timer = setTimeout(resolve, RELEASE_TIMEOUT_MS);
     });
     await Promise.race([this.#thread.call('release', []), late]).finally(() => clearTimeout(timer));
     await this.#thread.end();
   }
 }
 
-/** The thread's side. Snapshots, and what was read from a file, nobody looks at there again: they are handed over. */
+/**
+ * Serves {@link RemoteTrainer} calls inside the worker thread. Snapshots and restored arrays are transferred, not
+ * copied.
+ */
 export function answerAsTrainer(port: ThreadPort, trainer: IslandTrainer): void {
   answerCalls(port, trainer, (method, result) => {
     if (method === 'snapshot') return [(result as Float32Array<ArrayBuffer>).buffer];

@@ -5,7 +5,10 @@ import { handedIn, isDue, isWritten, received, unmerged } from './fragment-clock
 import type { IslandState, Keep, Merged, Word } from './state.ts';
 import { malformedMessage, noSuchFragment, type Turn } from './turn.ts';
 
-/** The rounds of each fragment: it is due, read, handed in, merged by the coordinator, and written. */
+/**
+ * The round of a fragment: it becomes due (`reportDue`), the coordinator pulls the update (`contribute`), and the
+ * merged fragment arrives (`opened`) and is applied (`write`).
+ */
 
 type Pull = Word & { readonly kind: 'pull' };
 
@@ -16,12 +19,12 @@ export function contribute(turn: Turn, { fragment, version: asked, sum, thin }: 
   const { outer } = turn.state.work!;
   if ((sum === undefined) !== (outer.secureAggregation === undefined))
     throw malformedMessage(
-      `asked for an update ${sum === undefined ? 'in the clear' : 'under masks'}, against the run's own settings`,
+      `requested ${sum === undefined ? 'an unmasked' : 'a masked'} update, contrary to the run's settings`,
     );
   if (turn.state.clocks[fragment] === undefined) throw noSuchFragment(fragment);
   followLink(turn, thin);
   if (outer.exactOverlap) {
-    // Asked for the next merge before it has written the last.
+    // The next pull arrived before the previous merge was applied.
     if (isUnwritten(turn.state, fragment)) write(turn, fragment);
     read(turn, fragment);
   }
@@ -40,22 +43,24 @@ export function contribute(turn: Turn, { fragment, version: asked, sum, thin }: 
   else if (!outer.exactOverlap) turn.clock(fragment, handedIn(clock));
 }
 
-/** Tells its owner what its link allows, whenever that is something else. @throws HelioError HELIO-4004 of a codec that the run does not have */
+/**
+ * Logs changes in how updates are sent over a slow link. @throws HelioError HELIO-4004 for a codec not in the manifest
+ */
 function followLink(turn: Turn, thin: ThinLink | undefined): void {
   const { thin: before, work } = turn.state;
   const { codec, merges = 1 } = thin ?? {};
   if (codec !== undefined && work!.thriftyCodecs?.includes(codec) !== true)
-    throw malformedMessage(`asked for an update in ${codec}, which the run's manifest does not name`);
+    throw malformedMessage(`requested an update in codec ${codec}, which the run's manifest does not list`);
   if (codec === before?.codec && merges === (before?.merges ?? 1)) return;
   turn.update({ thin });
   const sentence =
     thin === undefined
-      ? 'its uplink carries more now: updates are sent as usual'
-      : `its uplink carries ${bitRate(thin.upBitsPerS)}: ${thinWords(thin)}`;
+      ? 'upload bandwidth has recovered: updates are sent as usual'
+      : `upload bandwidth is ${bitRate(thin.upBitsPerS)}: ${thinWords(thin)}`;
   turn.effect({ kind: 'say', sentence });
 }
 
-/** Keeps where it is with a fragment, once a round. */
+/** Snapshots a fragment, once per round. */
 function read(turn: Turn, fragment: number): void {
   const clock = turn.state.clocks[fragment]!;
   if (clock.handedIn !== null) return;
@@ -63,7 +68,7 @@ function read(turn: Turn, fragment: number): void {
   turn.clock(fragment, handedIn(clock));
 }
 
-/** One step of delay: what was merged meanwhile, or the same again, is what the next contribution differs from. */
+/** One-step delay: starts the next round from the latest merged version, which may be unchanged. */
 function nextRound(turn: Turn, fragment: number): void {
   const { version, runStep, stepsUntilDue } = turn.state.newest[fragment]!;
   const clock = turn.state.clocks[fragment]!;
@@ -74,7 +79,7 @@ function nextRound(turn: Turn, fragment: number): void {
   turn.clock(fragment, received(version, clock.round + 1, steps));
 }
 
-/** It trains from now on. Where others have trained rounds meanwhile, what it has done since an older model is worth nothing any more. */
+/** Starts training. With client sampling, the island first applies the latest model, since its older work is stale. */
 export function begin(turn: Turn): void {
   if (turn.state.work?.outer.sampling !== undefined)
     for (const fragment of turn.state.clocks.keys()) if (isUnwritten(turn.state, fragment)) write(turn, fragment);
@@ -92,20 +97,21 @@ export function opened(turn: Turn, content: Merged): void {
     turn.update({ place: Math.max(turn.state.place, runStep) });
     turn.effect({ kind: 'take', fragment, keep: EVERYTHING, place: turn.state.place });
     const clock = turn.state.clocks[fragment]!;
-    // Where an exchange takes longer than a round, its work may be to a model that is too old to be merged: it begins anew, or nobody would ever ask it again.
+    // If an exchange outlasts a round, the base may be too stale to merge. Restart, or the island is never pulled
+    // again.
     if (content.version - clock.version > outer.maxStaleness) nextRound(turn, fragment);
-    // A report that came before this merge was one for it.
+    // An earlier due report applied to this merge, so report again.
     else turn.clock(fragment, { ...clock, reported: false });
   } else if (outer.exactOverlap) {
-    // It is measured at once.
+    // Make the merged parameters available for evaluation immediately.
     turn.effect({ kind: 'take', fragment, keep: EVERYTHING, place: turn.state.place });
     writeAll(turn);
   } else write(turn, fragment);
-  // It may be due again already.
+  // The fragment may already be due again.
   reportDue(turn);
 }
 
-/** Takes the newest global parameters of a fragment in the place of its own, or mixed with them, and goes on from there. */
+/** Applies the latest global parameters of a fragment, replacing or mixing with the local ones, and starts a round. */
 function write(turn: Turn, fragment: number): void {
   const { work, clocks, newest, place } = turn.state;
   const { version, round, runStep, stepsUntilDue } = newest[fragment]!;
@@ -123,7 +129,7 @@ function write(turn: Turn, fragment: number): void {
 const isUnwritten = ({ clocks, newest }: IslandState, fragment: number): boolean =>
   newest[fragment]!.version > clocks[fragment]!.version;
 
-/** With an exact overlap: what has come and is to be written at this step. */
+/** Exact overlap: applies the merged fragments that are scheduled for this step. */
 export function writeAll(turn: Turn): void {
   const { work, clocks, newest } = turn.state;
   if (work?.outer.exactOverlap !== true) return;
@@ -132,18 +138,21 @@ export function writeAll(turn: Turn): void {
       write(turn, fragment);
 }
 
-/** Whether what was unpacked is still news: a newer one may have come whole meanwhile, on another connection. */
+/** Whether a decoded fragment is still the latest. A newer one may have arrived in full after a reconnection. */
 export const isNews = (
   { newest }: Pick<IslandState, 'newest'>,
   { fragment, version }: Pick<Merged, 'fragment' | 'version'>,
 ): boolean => version > newest[fragment]!.version;
 
-/** Where islands are merged one by one, the run's step is the mean of theirs, and says nothing of this one's own. */
+/**
+ * The step to continue from. With asynchronous merges, the run's step is only a mean, so an island keeps its own if
+ * higher.
+ */
 function nextPlace({ work, place, newest, clocks }: IslandState, runStep: number): number {
   if (work!.outer.pull === 'due') return Math.max(place, runStep);
   const places = clocks.map(({ version, steps }, fragment) => {
     const known = newest[fragment]!;
-    // Of one that was only shown it has done its steps since an earlier version.
+    // A fragment received only for evaluation does not count: its steps are relative to an earlier version.
     return known.version === version ? known.runStep + steps : 0;
   });
   return Math.max(...places);
@@ -152,7 +161,7 @@ function nextPlace({ work, place, newest, clocks }: IslandState, runStep: number
 export function reportDue(turn: Turn): void {
   const { link, work, clocks, stepMs, rest } = turn.state;
   if (rest !== null) return;
-  // It is read at its step, whether or not there is somebody to tell.
+  // Take the snapshot at the due step, even while disconnected.
   if (work?.outer.exactOverlap === true)
     for (const [fragment, clock] of clocks.entries()) if (isDue(clock)) read(turn, fragment);
   if (link !== 'joined') return;

@@ -4,15 +4,15 @@ import type { CoordinatorConnection, OwnerRules } from './host.ts';
 import { maySleep } from './rest.ts';
 import type { IslandState } from './state.ts';
 
-/** Keeps an island to its owner's rules: between two steps, so that what it has trained is whole. */
+/** Enforces the owner's rules on an island. They take effect between steps, so no step is left incomplete. */
 export class RuleKeeper {
   readonly #rules: OwnerRules;
   readonly #connection: CoordinatorConnection;
   readonly #nowMs: () => number;
-  #restingSinceMs: number | null = null;
+  #pausedSinceMs: number | null = null;
   #isAsleep = false;
   #nextStepMs = 0;
-  #told: { readonly share: SiteShare; readonly tokensPerWh: number | null } | undefined;
+  #sent: { readonly share: SiteShare; readonly tokensPerWh: number | null } | undefined;
 
   constructor(rules: OwnerRules, connection: CoordinatorConnection, nowMs: () => number) {
     this.#rules = rules;
@@ -21,26 +21,25 @@ export class RuleKeeper {
     rules.watch(() => connection.wake());
   }
 
-  /** What the machine has to be told; undefined while it knows. */
+  /** The new pause status if it differs from the state machine's; otherwise undefined. */
   news({ rest }: IslandState): Standing | null | undefined {
     return this.#rules.rest === rest ? undefined : this.#rules.rest;
   }
 
   /**
-   * What the site expects, where the coordinator does not know it yet.
-   *
-   * @param tokensPerS while it computes; 0 before the first step
+   * The site's energy forecast, if the coordinator does not have it yet.
+   * @param tokensPerS throughput while computing; 0 before the first step
    */
   forecast({ link }: IslandState, tokensPerS: number): IslandForecast | undefined {
     const { share } = this.#rules;
-    // Whoever answers on another connection may be another process, that knows of nothing.
+    // Resend after a reconnection, because the coordinator may have restarted.
     if (link !== 'joined' || share === undefined) {
-      this.#told = undefined;
+      this.#sent = undefined;
       return undefined;
     }
     const tokensPerWh = tokensPerS > 0 && share.mostW > 0 ? (3600 * tokensPerS) / share.mostW : null;
-    if (this.#told?.share === share && isSameSpeed(this.#told.tokensPerWh, tokensPerWh)) return undefined;
-    this.#told = { share, tokensPerWh };
+    if (this.#sent?.share === share && isSameSpeed(this.#sent.tokensPerWh, tokensPerWh)) return undefined;
+    this.#sent = { share, tokensPerWh };
     return { ...share, tokensPerWh };
   }
 
@@ -48,37 +47,37 @@ export class RuleKeeper {
     this.#rules.planned?.(plan);
   }
 
-  /** Ends the connection once everything is handed in, and opens it again when training may go on. */
+  /** Disconnects a paused island once its work is merged, and reconnects when it may train again. */
   keepTo(state: IslandState): void {
     if (state.rest === null) {
-      this.#restingSinceMs = null;
+      this.#pausedSinceMs = null;
       if (!this.#isAsleep) return;
       this.#isAsleep = false;
       return this.#connection.awaken();
     }
-    this.#restingSinceMs ??= this.#nowMs();
-    // Who rests by the run's own plan stays where the run can call it.
+    this.#pausedSinceMs ??= this.#nowMs();
+    // An island paused by the run's energy plan stays connected, so that the run can resume it.
     if (state.rest.reason === 'planned-later') return;
-    if (this.#isAsleep || !maySleep(state, this.#nowMs() - this.#restingSinceMs)) return;
+    if (this.#isAsleep || !maySleep(state, this.#nowMs() - this.#pausedSinceMs)) return;
     this.#isAsleep = true;
     this.#connection.sleep();
   }
 
-  /** A step is done: when the next may begin. */
+  /** Schedules the next step according to the duty cycle. */
   stepped(tokens: number, computeMs: number): void {
     this.#rules.stepped?.(tokens, computeMs);
-    // A step during which training was stopped owes no pause: its share is that of the rest, and not of the training after it.
+    // If a pause began during this step, the duty cycle is the paused one and must not delay the next step.
     if (this.#rules.rest !== null) return;
     this.#nextStepMs = this.#nowMs() + computeMs * (1 / Math.min(1, Math.max(0.01, this.#rules.dutyShare)) - 1);
   }
 
-  /** How long to wait before a step that the machine would take now. */
+  /** The remaining duty-cycle delay before the next step. */
   get pauseMs(): number {
     return this.#rules.rest === null ? Math.max(0, this.#nextStepMs - this.#nowMs()) : 0;
   }
 }
 
-/** Steps are no clockwork: a plan is not made anew for less. */
+/** Step times vary, so efficiency changes below this ratio do not trigger a new forecast. */
 const SAME_SPEED = 1.25;
 
 const isSameSpeed = (before: number | null, now: number | null): boolean =>

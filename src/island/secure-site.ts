@@ -21,31 +21,31 @@ import {
 } from '../protocol/secure-sum.ts';
 import { HelioError } from '../util/errors.ts';
 
-/** What of a contribution its weight is made of. */
-interface Work {
+/** The properties of an update that determine its weight and masks. */
+interface UpdateInfo {
   readonly fragment: number;
   readonly round: number;
   readonly steps: number;
   readonly tokens: number;
-  /** Hashes of all that it was given to train on. */
+  /** Digest of the inputs that the island received from the coordinator. */
   readonly model: string;
 }
 
-/** A sum that this island was asked for: only of such does it sign a list or give shares. */
+/** A secure sum that this island contributed to. It signs contributor lists and reveals shares only for these. */
 interface KnownSum {
   readonly session: string;
-  /** Its hash. */
+  /** Hash of the sum's context. */
   readonly about: string;
   readonly own: MaskingKeys;
   readonly me: number;
   readonly context: SumContext;
-  /** Of a question's numbers, which are the same in every sum. */
+  /** True for an analytics query, whose values are the same in every sum. */
   readonly isWhole: boolean;
-  /** What is added up, once this island has heard of it. */
+  /** The signed contributor list, once received. */
   list?: string;
 }
 
-/** The run as this island has joined it, and who hosts it. */
+/** The run's settings and host key, as received on joining. */
 export interface SecureRun {
   readonly run: string;
   readonly hostKey: string;
@@ -54,39 +54,40 @@ export interface SecureRun {
 
 export interface Masked {
   readonly hiding: Hiding;
-  /** All but the hash of what is handed in. */
+  /** The `shares` message, without the update's hash. */
   readonly shares: Omit<IslandMessage & { readonly kind: 'shares' }, 'hash'>;
 }
 
-type Asked = CoordinatorMessage & { readonly kind: 'witness' | 'unmask' };
+type UnmaskRequest = CoordinatorMessage & { readonly kind: 'witness' | 'unmask' };
 type Answer = IslandMessage & { readonly kind: 'witnessed' | 'unmasked' };
 
-const MOST_GENUINE = 4_096;
+const MAX_VERIFIED = 4_096;
 
-/** How much less than a full round of its own a site may weigh: tokens of prompts and padding do not count. */
-const LEAST_WEIGHT = 1 / 1_024;
+/** Minimum weight of a site relative to a full round. It is low because prompt and padding tokens do not count. */
+const MIN_WEIGHT = 1 / 1_024;
 
 const random = (bytes: number): Uint8Array => crypto.getRandomValues(new Uint8Array(bytes));
 
 /**
- * An island's part in secure sums: it hides what it hands in, and as a witness or a member of a committee helps to take masks off. It trusts the coordinator with
- * neither: it looks at who takes part, and of no round of anybody's work does it help to open a second sum, as the difference of two would show one update.
+ * The client side of secure aggregation. It masks the island's updates and, as a witness or committee member, helps to
+ * unmask sums. It does not trust the coordinator: it verifies the participants, and never helps to unmask two sums that
+ * include the same round of a site, because their difference would reveal an update.
  */
 export class SecureSite {
   readonly #name: string;
   readonly #identity: Identity;
   #keys: MaskingKeys = newMaskingKeys(random);
-  /** Until it was asked with the newest: the coordinator may not have heard of them yet. */
-  #before: MaskingKeys | undefined;
+  /** The previous keys, retained until the coordinator uses the new ones. */
+  #previousKeys: MaskingKeys | undefined;
   readonly #sums = new Map<number, KnownSum>();
-  /** Of each fragment and island the newest round that it helped to open. */
-  readonly #opened = new Map<string, number>();
-  /** Whose numbers were in the sum of a question that it helped to open. */
+  /** Per fragment and island, the latest round that this site helped to unmask. */
+  readonly #unmasked = new Map<string, number>();
+  /** The sites in the analytics sum that this site helped to unmask. */
   #answering: string | undefined;
-  /** That it has handed in since it was started. */
+  /** Rounds uploaded since this process started. */
   readonly #rounds = new Set<number>();
-  /** Signatures that were right, so many at most. */
-  readonly #genuine = new Set<string>();
+  /** Size-limited cache of verified signatures. */
+  readonly #verified = new Set<string>();
 
   constructor(name: string, identity: Identity) {
     this.#name = name;
@@ -98,41 +99,50 @@ export class SecureSite {
     return { masking, signature: await this.#identity.sign(maskingKeyText(run, this.#name, masking)) };
   }
 
-  /** After each sum: whoever gets hold of this island later, or has kept all that was sent, cannot take off the masks of before. */
+  /**
+   * Rotates the masking key after each sum. This gives forward secrecy: a later compromise cannot unmask recorded
+   * updates.
+   */
   renewMaskingKey(run: string): Promise<MaskingKey> {
-    this.#before = this.#keys;
+    this.#previousKeys = this.#keys;
     this.#keys = newMaskingKeys(random);
     this.#sums.clear();
     return this.maskingKey(run);
   }
 
-  /** @throws HelioError HELIO-4011 when fewer take part than the run says, one of them is none, or this island would weigh nothing */
-  async mask(run: string, outer: OuterSettings, version: number, sum: Sum, work: Work): Promise<Masked> {
+  /**
+   * @throws HelioError HELIO-4011 if there are too few sites, one is not authentic, or this island's weight is
+   * negligible
+   */
+  async mask(run: string, outer: OuterSettings, version: number, sum: Sum, work: UpdateInfo): Promise<Masked> {
     const { secureAggregation, differentialPrivacy } = outer;
     const { committee, ...rule } = secureAggregation!;
     const { minSites } = rule;
     await this.#requireSites(run, sum, minSites, committee === 'all' ? MAX_COMPLETE_SITES : Number.POSITIVE_INFINITY);
     const me = sum.sites.findIndex(({ key }) => key === this.#identity.publicKey);
-    const own = [this.#keys, this.#before].find((keys) => keys?.public === sum.sites[me]?.masking);
-    if (own === undefined) throw untrusted('asked for an update under masks without this island among its sites');
+    const own = [this.#keys, this.#previousKeys].find((keys) => keys?.public === sum.sites[me]?.masking);
+    if (own === undefined) throw untrusted('requested a masked update for a sum that does not include this island');
     const { fragment, round, steps, tokens, model } = work;
-    if (round <= this.#openedOf(fragment, this.#identity.publicKey))
-      throw untrusted('asked once more for work that it has added up');
+    if (round <= this.#lastUnmasked(fragment, this.#identity.publicKey))
+      throw untrusted('requested an update that it has already aggregated');
     const weight = weightInMerge(outer, { island: this.#name, tokens, steps });
-    // A smaller weight would be rounded away, and leave those who have more in the open.
-    if (weight > 0 && (weight / steps) * outer.innerSteps < LEAST_WEIGHT * sum.wholeWeight)
-      throw untrusted(`gave a full round the weight ${sum.wholeWeight}, beside which this island's would be nothing`);
-    // Beside those who count for next to nothing, its update would be the mean. With noise all count alike, and so do those who are picked by weight.
-    const least = siteWeight(outer, this.#name) / 8;
-    const hiding = sum.sites.filter(({ island }) => siteWeight(outer, island) >= least).length;
+    // A smaller weight would round to zero and expose the sites with larger weights.
+    if (weight > 0 && (weight / steps) * outer.innerSteps < MIN_WEIGHT * sum.wholeWeight)
+      throw untrusted(
+        `set the weight of a full round to ${sum.wholeWeight}, which makes this island's weight negligible`,
+      );
+    // If the other weights are negligible, the mean reveals this update. With DP or sampling by weight, all weights are
+    // equal.
+    const minWeight = siteWeight(outer, this.#name) / 8;
+    const hiding = sum.sites.filter(({ island }) => siteWeight(outer, island) >= minWeight).length;
     if (hiding < minSites && differentialPrivacy === undefined && outer.sampling?.by !== 'weight')
-      throw untrusted(`lets this island count for so much that ${hiding - 1} others hide its update`);
+      throw untrusted(`gave this island so much weight that only ${hiding - 1} other islands hide its update`);
     if (differentialPrivacy !== undefined) this.#spend(differentialPrivacy, round);
     const context = contextOf(run, fragment, version, sum, committee);
     const { masks, commitments, sealed } = maskingOf(own, me, context, { round, model }, random);
-    if (own === this.#keys) this.#before = undefined;
+    if (own === this.#keys) this.#previousKeys = undefined;
     const { session } = sum;
-    // Asked for once more, it is the same sum, of which it may have heard what is in it.
+    // A repeated request is for the same sum, so keep any contributor list already received.
     const about = base64url(context.hash);
     if (this.#sums.get(fragment)?.about !== about)
       this.#sums.set(fragment, {
@@ -162,64 +172,66 @@ export class SecureSite {
     };
   }
 
-  /** The newest round of an island's work that it helped to open. */
-  #openedOf(fragment: number, key: string): number {
-    return this.#opened.get(`${fragment} ${key}`) ?? 0;
+  /** The latest round of an island that this site helped to unmask. */
+  #lastUnmasked(fragment: number, key: string): number {
+    return this.#unmasked.get(`${fragment} ${key}`) ?? 0;
   }
 
-  /** Each round that it hands in may be opened, and says something of its data. */
+  /** Charges a round to the privacy budget. Every uploaded round counts, because any may be unmasked. */
   #spend(rule: DifferentialPrivacy, round: number): void {
     this.#rounds.add(round);
     if (epsilonOf(rule, this.#rounds.size) <= rule.epsilon) return;
-    throw untrusted(`asked for update ${this.#rounds.size}, with which more than ε ${rule.epsilon} would be spent`);
+    throw untrusted(
+      `requested update ${this.#rounds.size}, which would exceed the privacy budget of ε ${rule.epsilon}`,
+    );
   }
 
-  async #requireSites(run: string, { sites }: Sum, minSites: number, mostSites: number): Promise<void> {
-    // A masking key that comes twice would take off the masks that others have with it.
+  async #requireSites(run: string, { sites }: Sum, minSites: number, maxSites: number): Promise<void> {
+    // A duplicate masking key would cancel the masks that other sites share with it.
     const different = Math.min(...(['key', 'masking'] as const).map((of) => new Set(sites.map((s) => s[of])).size));
     if (different < Math.max(minSites, sites.length))
       throw untrusted(
-        `asked for an update to add it up with those of ${different - 1} other islands, and the run says at least ${minSites - 1}`,
+        `requested an update for a sum with ${different - 1} other islands, but the run requires at least ${minSites - 1}`,
       );
-    if (sites.length > mostSites)
-      throw untrusted(`asked ${sites.length} islands, of which ${mostSites} at most can hold shares, as all are to`);
+    if (sites.length > maxSites)
+      throw untrusted(
+        `selected ${sites.length} islands, but at most ${maxSites} are supported when all of them hold shares`,
+      );
     for (const { island, key, masking, signature } of sites) {
       const known = `${island} ${key} ${masking} ${signature}`;
-      if (this.#genuine.has(known)) continue;
+      if (this.#verified.has(known)) continue;
       if (!(await isSignedBy(key, maskingKeyText(run, island, masking), signature)))
-        throw untrusted(`named a masking key of ${island} that ${island} has not signed`);
-      if (this.#genuine.size >= MOST_GENUINE) this.#genuine.clear();
-      this.#genuine.add(known);
+        throw untrusted(`listed a masking key for ${island} that ${island} has not signed`);
+      if (this.#verified.size >= MAX_VERIFIED) this.#verified.clear();
+      this.#verified.add(known);
     }
   }
 
   /**
-   * As a witness: of what is added up there is one list, and none of the work in it was in another sum.
-   *
-   * @returns undefined for a sum that it does not know, as before it was started anew, and for work that it has helped to open before
-   * @throws HelioError HELIO-4011 when the coordinator asks for what would show a single update
+   * As a witness, attests that the sum has a single contributor list and that none of its updates was in another sum.
+   * @returns undefined for an unknown sum (as after a restart), or for updates that were already unmasked
+   * @throws HelioError HELIO-4011 if the request would reveal an individual update
    */
-  async witness(run: SecureRun, asked: Asked & { readonly kind: 'witness' }): Promise<Answer | undefined> {
-    const { fragment, session, contributors } = asked;
-    if ((await this.#accept(run, asked)) === undefined) return undefined;
+  async witness(run: SecureRun, request: UnmaskRequest & { readonly kind: 'witness' }): Promise<Answer | undefined> {
+    const { fragment, session, contributors } = request;
+    if ((await this.#accept(run, request)) === undefined) return undefined;
     const signature = await this.#identity.sign(witnessText(run.run, fragment, session, contributors));
     return { kind: 'witnessed', fragment, session, signature };
   }
 
   /**
-   * As a member of a committee.
-   *
-   * @returns its answer, in parts; nothing where {@link witness} says nothing either, or where too few others have trained
-   * @throws HelioError HELIO-4011 when the coordinator asks for what would show a single update
+   * As a committee member, reveals this site's shares for a sum.
+   * @returns the response in parts; empty if {@link witness} would decline or too few sites have trained
+   * @throws HelioError HELIO-4011 if the request would reveal an individual update
    */
-  async unmask(run: SecureRun, asked: Asked & { readonly kind: 'unmask' }): Promise<readonly Answer[]> {
-    const { fragment, session, contributors } = asked;
-    const sum = await this.#accept(run, asked);
+  async unmask(run: SecureRun, request: UnmaskRequest & { readonly kind: 'unmask' }): Promise<readonly Answer[]> {
+    const { fragment, session, contributors } = request;
+    const sum = await this.#accept(run, request);
     if (sum === undefined) return [];
     const { context, own, me } = sum;
-    await requireWitnesses(run.run, context, asked);
-    if (!(await hideOneAnother(run, context, asked))) return [];
-    // Once: another question may have come meanwhile.
+    await requireWitnesses(run.run, context, request);
+    if (!(await hideOneAnother(run, context, request))) return [];
+    // Respond only once: another request may have arrived during the awaits.
     if (this.#sums.get(fragment) !== sum) return [];
     this.#sums.delete(fragment);
     const sealed = contributors.map((who) => ({ ...who, sealed: fromBase64(who.sealed) }));
@@ -234,32 +246,34 @@ export class SecureSite {
     }));
   }
 
-  /** Keeps to the first list that it hears of a sum. */
-  async #accept({ run, hostKey, outer }: SecureRun, asked: Asked): Promise<KnownSum | undefined> {
-    const { fragment, session, contributors, signature } = asked;
+  /** Validates a contributor list. Only the first list received for a sum is accepted. */
+  async #accept({ run, hostKey, outer }: SecureRun, request: UnmaskRequest): Promise<KnownSum | undefined> {
+    const { fragment, session, contributors, signature } = request;
     const minSites = outer.secureAggregation?.minSites ?? Number.POSITIVE_INFINITY;
     const list = unmaskText(run, fragment, session, contributors);
     if (!(await isSignedBy(hostKey, list, signature)))
-      throw untrusted('asked for masks without the signature of its host');
+      throw untrusted("requested unmasking without the host's signature");
     const sum = this.#sums.get(fragment);
     if (sum?.session !== session) return undefined;
     if (sum.list === list) return sum;
-    if (sum.list !== undefined) throw untrusted('signed two lists of what is in one sum');
+    if (sum.list !== undefined) throw untrusted('signed two different contributor lists for one sum');
     const { sites, ring } = sum.context;
     const isInOrder = contributors.every(
       ({ site }, i) => site < sites.length && site > (contributors[i - 1]?.site ?? -1),
     );
     if (!isInOrder || contributors.length < minSites)
-      throw untrusted(`asked for the masks of ${contributors.length} updates, and the run says at least ${minSites}`);
-    if (!holdsTogether(contributors, ring)) throw untrusted('left out most neighbours of a site in a sum');
+      throw untrusted(
+        `requested unmasking of ${contributors.length} updates, but the run requires at least ${minSites}`,
+      );
+    if (!holdsTogether(contributors, ring)) throw untrusted("excluded most of one site's neighbors from a sum");
     const keyOf = ({ site }: Contributor): string => sites[site]!.key;
-    // A coordinator that was killed in between may ask so in good faith: it gets no answer, and begins the round anew.
-    if (contributors.some((who) => who.round <= this.#openedOf(fragment, keyOf(who)))) return undefined;
-    // A site's numbers do not change from one sum to the next, as an update does: two sums that differ in one site would show them.
+    // A coordinator that crashed may ask this innocently. It gets no response and restarts the round.
+    if (contributors.some((who) => who.round <= this.#lastUnmasked(fragment, keyOf(who)))) return undefined;
+    // Analytics values do not change between sums, so two sums that differ in one site would reveal its values.
     if (this.#answering !== undefined && this.#answering !== sitesIn(contributors.map(keyOf)))
-      throw untrusted('asked for a second sum of the same numbers, with other sites in it');
+      throw untrusted('requested a second sum of the same values over a different set of sites');
     sum.list = list;
-    for (const who of contributors) this.#opened.set(`${fragment} ${keyOf(who)}`, who.round);
+    for (const who of contributors) this.#unmasked.set(`${fragment} ${keyOf(who)}`, who.round);
     return sum;
   }
 }
@@ -267,7 +281,7 @@ export class SecureSite {
 async function requireWitnesses(
   run: string,
   { sites, witnesses: needed }: SumContext,
-  { fragment, session, contributors, witnesses = [] }: Asked & { readonly kind: 'unmask' },
+  { fragment, session, contributors, witnesses = [] }: UnmaskRequest & { readonly kind: 'unmask' },
 ): Promise<void> {
   if (needed === 0) return;
   const text = witnessText(run, fragment, session, contributors);
@@ -277,14 +291,14 @@ async function requireWitnesses(
   );
   const count = signed.filter(Boolean).length;
   if (count < needed)
-    throw untrusted(`asked for masks with the signatures of ${count} sites, and ${needed} have to know of it`);
+    throw untrusted(`requested unmasking with ${count} witness signatures, but ${needed} are required`);
 }
 
-/** Whether as many have trained in earnest as the run says: a coordinator could let all but one do next to nothing. */
+/** Whether enough sites did substantial work. A coordinator could otherwise let all but one train almost nothing. */
 async function hideOneAnother(
   { run, outer }: SecureRun,
   { sites }: SumContext,
-  { fragment, contributors }: Asked & { readonly kind: 'unmask' },
+  { fragment, contributors }: UnmaskRequest & { readonly kind: 'unmask' },
 ): Promise<boolean> {
   const signed = await Promise.all(
     contributors.map(({ site, round, work: { hash, signature, ...work } }) => {
@@ -292,17 +306,17 @@ async function hideOneAnother(
       return isSignedBy(sites[site]!.key, updateText(run, update, hash), signature);
     }),
   );
-  if (signed.includes(false)) throw untrusted('asked for masks of an update that its site has not signed');
+  if (signed.includes(false)) throw untrusted('requested unmasking of an update that its site has not signed');
   const steps = contributors.map(({ work }) => work.steps);
   return countHiding(steps, outer.innerSteps) >= outer.secureAggregation!.minSites;
 }
 
 const sitesIn = (keys: readonly string[]): string => keys.toSorted().join(' ');
 
-/** The island leaves such a coordinator. */
+/** An error that makes the island leave the run. */
 const untrusted = (did: string): HelioError =>
   new HelioError(
     'HELIO-4011',
     `The coordinator ${did}.`,
-    'This island has left, and gave nothing away. Ask the host what it is about.',
+    'This island left the run without revealing anything. Ask the host for an explanation.',
   );

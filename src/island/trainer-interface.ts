@@ -11,84 +11,92 @@ import type { FragmentClock } from './fragment-clock.ts';
 import type { ExchangeSettings, ExchangeState } from './fragment-exchange.ts';
 import type { DataAccess } from './own-data.ts';
 
-/** The interface to a trainer: a worker thread here, a browser's worker or a cluster elsewhere. */
+/** The interface between a session and its trainer, which runs in a worker thread or a Web Worker. */
 export interface IslandTrainer {
   /**
-   * Reads data, compiles the step, and takes the global parameters, one packed array a fragment.
-   *
-   * @throws HelioError HELIO-4006 when its model is not the one that the assignment's fragments are made of
+   * Opens the data, compiles the training step and loads the global parameters, one flat array per fragment.
+   * @throws HelioError HELIO-4006 if the local model does not match the assignment's fragments
    */
   prepare(assignment: Assignment, fragments: readonly Float32Array[]): Promise<void>;
-  /** One step; null where its data have not come within a second: then it is to be asked again, and messages are heard in between. */
+  /**
+   * Runs one step. Returns null if its data does not arrive within a second, so that the caller can handle messages and
+   * retry.
+   */
   step(): Promise<IslandStep | null>;
-  /** A copy of where it is with a fragment at a step boundary, packed. */
+  /** A flat copy of a fragment's local parameters at a step boundary. */
   snapshot(fragment: number): Promise<Float32Array>;
   /**
-   * Takes global parameters of a fragment, packed; they are what is evaluated from now on.
-   *
-   * @param kept of its own parameters; with a share of 1 it trains on from where it is
-   * @param place in schedule and data to go on from
+   * Loads a fragment's global parameters, which evaluation uses from now on.
+   * @param kept local progress to keep; a share of 1 leaves the training parameters unchanged
+   * @param place the step in the schedule and data to continue from
    */
   take(fragment: number, parameters: Float32Array, kept: Kept, place: number): Promise<void>;
-  /** Summed loss in nats, and tokens, of part `part` of `of` of the held-out text under the global parameters. */
+  /** Evaluates the global parameters on part `part` of `of` of the held-out data: summed loss in nats, and tokens. */
   evaluate(part: number, of: number): Promise<Evaluation>;
-  /** @param exchange is handed over */
+  /** @param exchange ownership is transferred */
   save(checkpoint: string, clocks: readonly FragmentClock[], exchange: ExchangeState): Promise<void>;
   /**
-   * Goes on from the island's own newest checkpoint (or the named one): all of it where the global fragments have
-   * not moved since, otherwise its moments alone, and no clocks. @returns null where there is none
+   * Restores the named or latest local checkpoint: fully if the global fragments are unchanged, otherwise only its
+   * optimizer state, with null clocks.
+   * @returns null if there is no checkpoint
    */
   restore(
     checkpoint: string | null,
     versions: readonly number[],
   ): Promise<{ readonly clocks: readonly FragmentClock[] | null; readonly exchange: ExchangeState } | null>;
-  /** Moves ahead in schedule and data to where the run is. @returns the place now */
+  /** Fast-forwards the schedule and data to the run's step. @returns the current step */
   skipTo(runStep: number): Promise<number>;
-  /** It is told anew where the run's data are, on each new connection. */
+  /** Updates the data path and token after a reconnection. */
   renewData?(offer: DataOffer): Promise<void>;
-  /** Of a checked island: what the round that it hands in now began with, and where it came to. */
+  /** For verification: a commitment to the current round's starting state and result. */
   account?(): Promise<Work | null>;
-  /** The moments that one of its last two rounds began with, by their hash. */
+  /** The optimizer state at the start of one of the last two rounds, looked up by hash. */
   moments?(hash: string): Promise<Uint8Array<ArrayBuffer> | null>;
-  /** Writes the island's own model, where a part of it never left. @returns the folder, or null where there is none */
+  /** Saves the island's personalized model. @returns its folder, or null if the run has no personalized parameters */
   keep?(): Promise<string | null>;
   release(): Promise<void>;
 }
 
 export interface IslandStep extends StepResult {
-  /** Where each example is protected: ε of all that was said about it so far. */
+  /** With DP-SGD, the ε spent so far. */
   readonly epsilon?: number;
 }
 
-/** What a trainer keeps of its own when it takes global parameters: a share α of them, or how far it moved from where it was (packed). */
+/**
+ * The local progress kept when global parameters are loaded: a fraction α, or the change since the flat parameters
+ * `from`.
+ */
 export type Kept =
   | { readonly kind: 'share'; readonly share: number }
   | { readonly kind: 'moved'; readonly from: Float32Array };
 
-/** `FragmentExchange` behind a thread, so that packing and opening go on while the trainer computes. */
+/** Asynchronous interface to `FragmentExchange`, so that encoding and decoding overlap with training. */
 export interface IslandExchange {
   prepare(
     fragments: readonly Fragment[],
     settings: ExchangeSettings,
     parameters: readonly Float32Array[],
   ): Promise<void>;
-  /** @param own is handed over @param thrifty what it is packed in, where that is not the run's own codec */
-  contribute(fragment: number, own: Float32Array, round: number, thrifty?: CodecName): Promise<EncodedFragment>;
-  /** For the average of its region. @param own is handed over */
+  /**
+   * @param own ownership is transferred
+   * @param fallback the codec to use instead of the run's codec on a slow link
+   */
+  contribute(fragment: number, own: Float32Array, round: number, fallback?: CodecName): Promise<EncodedFragment>;
+  /** Encodes parameters for regional averaging. @param own ownership is transferred */
   meet(fragment: number, own: Float32Array): Promise<EncodedFragment>;
-  /** @returns where its region is @throws HelioError HELIO-4004 when it cannot be read */
+  /** Decodes a regional average. @throws HelioError HELIO-4004 if it is malformed */
   met(fragment: number, encoded: EncodedFragment): Promise<Float32Array>;
-  /** For a secure sum. @param own is handed over */
+  /** Encodes and masks an update for secure aggregation. @param own ownership is transferred */
   contributeMasked(fragment: number, own: Float32Array, hiding: Hiding): Promise<MaskedUpdate>;
-  /** @throws HelioError HELIO-4004 when it cannot be read */
+  /** Decodes a merged fragment. @throws HelioError HELIO-4004 if it is malformed */
   receive(fragment: number, version: number, encoded: EncodedFragment, round: number): Promise<Float32Array>;
-  /** One that came whole, to be measured. */
+  /** Accepts a full fragment received for evaluation. */
   show(fragment: number, version: number, parameters: Float32Array, round: number): Promise<void>;
   reset(fragment: number, parameters: Float32Array, round: number): Promise<void>;
   rebase(fragment: number, version: number): Promise<void>;
-  /** A copy. */
+  /** Returns a copy. */
   save(): Promise<ExchangeState>;
-  /** @param state is handed over */
+  /** @param state ownership is transferred */
   load(state: ExchangeState): Promise<void>;
   release(): Promise<void>;
 }
@@ -97,27 +105,27 @@ export interface IslandExchange {
 export interface Assignment {
   readonly run: string;
   readonly job: Job;
-  /** What is exchanged, as the run's manifest has it. */
+  /** The fragment layout from the run's manifest. */
   readonly fragments: readonly Fragment[];
-  /** Its name in the run. */
+  /** The island's name in the run. */
   readonly island: string;
   readonly data: {
-    /** What its owner lets it train on. */
+    /** The data that the owner allows training on. */
     readonly access: DataAccess;
-    /** Where the run's data are, as its welcome says. */
+    /** Where to get the run's data, from the welcome message. */
     readonly offer: DataOffer;
     readonly shard: { readonly index: number; readonly count: number };
-    /** Whether it measures the model on held-out data. */
+    /** Whether the island evaluates the model on held-out data. */
     readonly evaluates: boolean;
   };
-  /** How data become numbers, as JSON (`job-data.ts`). */
+  /** The preprocessing (tokenizer or table layout) as JSON; see `job-data.ts`. */
   readonly preparation: string;
-  /** Frozen weights that adapters are trained on, as a safetensors file, on the disk or in memory; null where everything is trained. */
+  /** Frozen base weights for adapter training, as a safetensors file on disk or in memory; null for full training. */
   readonly base: { readonly file: string } | Uint8Array | null;
   readonly threads: number;
   readonly device: Provider;
-  /** Folder for its own checkpoints. */
+  /** Folder for the island's checkpoints. */
   readonly stateFolder: string;
-  /** Whether its work is computed again now and then. */
+  /** Whether the host verifies this island's work by recomputing some rounds. */
   readonly checked?: boolean;
 }

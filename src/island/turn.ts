@@ -2,7 +2,7 @@ import { HelioError } from '../util/errors.ts';
 import type { FragmentClock } from './fragment-clock.ts';
 import type { IslandEffect, IslandState } from './state.ts';
 
-/** One decision on its way: the state as it is by now, and what is to be done. */
+/** Accumulates the new state and the effects while one event is handled. */
 export class Turn {
   readonly effects: IslandEffect[] = [];
   state: IslandState;
@@ -25,7 +25,7 @@ export class Turn {
 }
 
 export const noSuchFragment = (fragment: number): HelioError =>
-  malformedMessage(`spoke of fragment ${fragment}, which does not exist`);
+  malformedMessage(`referred to fragment ${fragment}, which does not exist`);
 
 export const malformedMessage = (did: string): HelioError =>
   new HelioError('HELIO-4004', `The coordinator ${did}.`, 'Both sides must run the same version of Heliotrope.');

@@ -6,10 +6,9 @@ import { HelioError } from '../util/errors.ts';
 import type { Welcome } from './state.ts';
 
 /**
- * A welcome with its run file read.
- *
- * @returns also the keys of the run file that this version does not know
- * @throws HelioError HELIO-4004 when the manifest makes no sense, HELIO-4006 when the run is of another version
+ * Parses and validates a welcome message.
+ * @returns the parsed message, and the run-file keys that this version does not know
+ * @throws HelioError HELIO-4004 if the manifest is invalid, HELIO-4006 if the run needs another version
  */
 export function readWelcome(message: CoordinatorMessage & { readonly kind: 'welcome' }): {
   readonly welcome: Welcome;
@@ -18,6 +17,6 @@ export function readWelcome(message: CoordinatorMessage & { readonly kind: 'welc
   const { job, unknown } = readJob(message.job);
   const fault = faultOf(message.manifest, countFragments(job.outer));
   if (fault !== undefined)
-    throw new HelioError('HELIO-4004', `The run's manifest is wrong: ${fault}.`, 'Report it to the host of the run.');
+    throw new HelioError('HELIO-4004', `The run's manifest is invalid: ${fault}.`, 'Report it to the host of the run.');
   return { welcome: { ...message, job }, unknown };
 }

@@ -4,43 +4,43 @@ import { contentHash } from '../protocol/hash.ts';
 import type { Work } from '../protocol/work.ts';
 import { packMoments } from './moments.ts';
 
-interface Beginning {
+interface RoundStart {
   readonly place: number;
   readonly moments: Uint8Array<ArrayBuffer>;
   readonly hash: Promise<string>;
 }
 
-/** What an island keeps of its last rounds, where its work is checked: the moments that each began with, and nothing that its host has himself. */
+/** Retains the optimizer state at the start of the last two rounds, which the host needs to verify them. */
 export class WorkRecord {
-  /** Global parameters that it trains from, packed. */
+  /** The flat global parameters that the current round started from. */
   #base: Float32Array;
-  /** The round that is under way, once it has a step. */
-  #open: Beginning | undefined;
-  /** The one that was handed in last. */
-  #last: Beginning | undefined;
+  /** The current round, once it has taken a step. */
+  #open: RoundStart | undefined;
+  /** The last uploaded round. */
+  #last: RoundStart | undefined;
 
   constructor(base: Float32Array) {
     this.#base = base;
   }
 
-  /** It goes on from other global parameters. */
+  /** Starts a new round from these global parameters. */
   beginsFrom(base: Float32Array): void {
     this.#base = base;
     this.#open = undefined;
   }
 
-  /** To be called before each step. */
+  /** Call before each step. */
   async steps(trainer: Trainer): Promise<void> {
     if (this.#open !== undefined) return;
     const state = await trainer.save();
     const moments = packMoments(state);
     const hash = contentHash(moments);
-    // Whoever asks for it hears of a failure.
+    // A failure surfaces when the hash is awaited.
     hash.catch(() => {});
     this.#open = { place: state.step, moments, hash };
   }
 
-  /** @param own where it is now, packed @returns null where it has no step to account for */
+  /** Builds the round's commitment. @param own the current flat parameters @returns null if the round has no steps */
   async account(own: Float32Array): Promise<Work | null> {
     if (this.#open === undefined) return null;
     this.#last = this.#open;
@@ -48,7 +48,7 @@ export class WorkRecord {
     return { place, moments: await hash, sketch: sketchOf(this.#base, own) };
   }
 
-  /** Those with this hash, while they are kept. */
+  /** The optimizer state with this hash, if still retained. */
   async moments(hash: string): Promise<Uint8Array<ArrayBuffer> | null> {
     for (const known of [this.#open, this.#last])
       if (known !== undefined && (await known.hash) === hash) return known.moments;

@@ -5,13 +5,12 @@ import { type OpenSite, openSite } from './node/open-site.ts';
 import { followSiteFile, readSiteFile } from './site-file.ts';
 import { lockSite } from './site-lock.ts';
 
-/** The owner's home on this machine, at work. */
+/** This machine's running site, with its shared location. */
 export type OpenHome = OpenSite & { readonly place: Place | undefined };
 
 /**
- * Opens the home of a site file for one island.
- *
- * @throws HelioError HELIO-1011 when the file is wrong, HELIO-1005 when another island lives by this home
+ * Locks and opens the site described by a site file, for one island.
+ * @throws HelioError HELIO-1011 if the file is invalid, HELIO-1005 if another island is using the site
  */
 export async function openHomeOf(
   siteFile: string,

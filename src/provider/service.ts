@@ -1,7 +1,10 @@
 import { homedir } from 'node:os';
 import path from 'node:path';
 
-/** A home's island as a service of its owner's account: systemd, launchd or Windows' task scheduler. Pure: what to write, and what to run. */
+/**
+ * Generates the files and commands that install an island as a user service: systemd, launchd or Windows Task
+ * Scheduler. Pure.
+ */
 
 export interface ServiceInput {
   readonly platform: NodeJS.Platform;
@@ -9,11 +12,11 @@ export interface ServiceInput {
   readonly program: readonly string[];
   readonly name: string;
   readonly siteFile: string;
-  /** Where the site keeps its files. */
+  /** The site's state folder. */
   readonly folder: string;
-  /** A secret: it stands in a file that only the owner reads, and on no command line. */
+  /** A secret. It is stored in a file that only the owner can read, and never appears on a command line. */
   readonly link: string;
-  /** Of an island that is for rent: the command that offers it, and {@link link} is the market's. */
+  /** For an island offered on a market: the command's arguments. {@link link} is then the market's link. */
   readonly offers?: readonly string[];
   readonly home?: string;
 }
@@ -21,27 +24,27 @@ export interface ServiceInput {
 export interface ServiceFile {
   readonly file: string;
   readonly content: string;
-  /** Of the file: 0o600 where it holds the link. */
+  /** File mode: 0o600 if it contains the link. */
   readonly mode: number;
-  /** UTF-8 if left out. */
+  /** Defaults to UTF-8. */
   readonly encoding?: BufferEncoding;
 }
 
 export interface Service {
   readonly files: readonly ServiceFile[];
-  /** Each a program and its arguments. */
+  /** Commands, each as a program and its arguments. */
   readonly install: readonly (readonly string[])[];
   readonly uninstall: readonly (readonly string[])[];
-  /** How its owner sees what it says. */
+  /** The command that shows the service's logs. */
   readonly logs: string;
-  /** What else its owner may have to do. */
+  /** Any further manual step. */
   readonly note?: string;
 }
 
 const NAME = 'heliotrope-home';
 const LABEL = 'org.heliotrope.home';
 
-/** @returns undefined on a system for which there is none */
+/** @returns undefined on an unsupported platform */
 export function serviceFor(input: ServiceInput): Service | undefined {
   switch (input.platform) {
     case 'linux':
@@ -55,7 +58,7 @@ export function serviceFor(input: ServiceInput): Service | undefined {
   }
 }
 
-const wordsOf = ({ name, siteFile, offers }: ServiceInput): readonly string[] =>
+const argsOf = ({ name, siteFile, offers }: ServiceInput): readonly string[] =>
   offers ?? ['join', '--name', name, '--site', siteFile];
 const variableOf = ({ offers }: ServiceInput): string =>
   offers === undefined ? 'HELIOTROPE_INVITATION' : 'HELIOTROPE_MARKET';
@@ -63,7 +66,7 @@ const variableOf = ({ offers }: ServiceInput): string =>
 function systemd(input: ServiceInput): Service {
   const { program, folder, link, home = homedir() } = input;
   // systemd expands % and $ in ExecStart.
-  const quoted = [...program, ...wordsOf(input)].map(
+  const quoted = [...program, ...argsOf(input)].map(
     (word) => `"${word.replace(/["\\]/g, '\\$&').replaceAll('%', '%%').replaceAll('$', '$$$$')}"`,
   );
   const environment = path.posix.join(folder, 'service.env');
@@ -75,14 +78,14 @@ StartLimitIntervalSec=0
 [Service]
 ExecStart=${quoted.join(' ')}
 EnvironmentFile=${environment.replaceAll('%', '%%')}
-# It leaves the run cleanly, and ends with 130.
+# On SIGTERM the island leaves the run cleanly and exits with 130.
 KillSignal=SIGTERM
 KillMode=mixed
 TimeoutStopSec=30
 SuccessExitStatus=130
 Restart=on-failure
 RestartSec=30
-# 2: a wrong option; 4: the coordinator will not have it.
+# 2: invalid option; 4: refused by the coordinator.
 RestartPreventExitStatus=2 4
 Nice=10
 
@@ -114,7 +117,7 @@ function launchd(input: ServiceInput): Service {
   const { program, folder, link, home = homedir() } = input;
   const file = path.posix.join(home, 'Library/LaunchAgents', `${LABEL}.plist`);
   const log = path.posix.join(folder, 'service.log');
-  const words = [...program, ...wordsOf(input)].map((word) => `    <string>${xml(word)}</string>`);
+  const args = [...program, ...argsOf(input)].map((word) => `    <string>${xml(word)}</string>`);
   const content = `<?xml version="1.0" encoding="UTF-8"?>
 <!DOCTYPE plist PUBLIC "-//Apple//DTD PLIST 1.0//EN" "http://www.apple.com/DTDs/PropertyList-1.0.dtd">
 <plist version="1.0">
@@ -123,7 +126,7 @@ function launchd(input: ServiceInput): Service {
   <string>${LABEL}</string>
   <key>ProgramArguments</key>
   <array>
-${words.join('\n')}
+${args.join('\n')}
   </array>
   <key>EnvironmentVariables</key>
   <dict>
@@ -158,9 +161,9 @@ function windows(input: ServiceInput): Service {
   const { program, folder, link } = input;
   const script = path.win32.join(folder, 'service.cmd');
   const task = path.win32.join(folder, 'service.xml');
-  // In a batch file % begins a variable.
+  // In a batch file, % starts a variable.
   const word = (text: string): string => `"${text.replaceAll('"', '').replaceAll('%', '%%')}"`;
-  const command = `@echo off\r\nset "${variableOf(input)}=${link.replaceAll('%', '%%')}"\r\n${[...program, ...wordsOf(input)].map(word).join(' ')} 2>> ${word(path.win32.join(folder, 'service.log'))}\r\n`;
+  const command = `@echo off\r\nset "${variableOf(input)}=${link.replaceAll('%', '%%')}"\r\n${[...program, ...argsOf(input)].map(word).join(' ')} 2>> ${word(path.win32.join(folder, 'service.log'))}\r\n`;
   const content = `<?xml version="1.0" encoding="UTF-16"?>
 <Task version="1.2" xmlns="http://schemas.microsoft.com/windows/2004/02/mit/task">
   <RegistrationInfo><Description>Heliotrope: this machine trains when its home has power to spare</Description></RegistrationInfo>
@@ -180,7 +183,7 @@ function windows(input: ServiceInput): Service {
   return {
     files: [
       { file: script, content: command, mode: 0o600 },
-      // Task Scheduler reads UTF-16 with its mark.
+      // Task Scheduler requires UTF-16 with a byte order mark.
       { file: task, content: `\ufeff${content}`, mode: 0o600, encoding: 'utf16le' },
     ],
     install: [

@@ -6,7 +6,7 @@ import type { Site } from '../energy/site/site-schema.ts';
 import { withAbsolutePaths } from '../meters/paths.ts';
 import { HelioError } from '../util/errors.ts';
 
-/** @throws HelioError HELIO-1011 with file, line and column, or why it cannot be read */
+/** @throws HelioError HELIO-1011 if the file is unreadable or invalid, with the line and column */
 export function readSiteFile(file: string): Site {
   const source = readSource(file, { code: 'HELIO-1011', what: 'site file', where: '`heliotrope provide` writes one.' });
   const site = parseSite(source, file);
@@ -22,9 +22,8 @@ export function readSiteFile(file: string): Site {
 }
 
 /**
- * A site file that its owner may change while an island runs by it.
- *
- * @returns what to call now and then: the site, where the file has changed since; a file that is wrong is told once, and what was before holds
+ * Watches a site file for edits while an island runs.
+ * @returns a function to poll, which returns the new site after a change. An invalid file is logged once and ignored.
  */
 export function followSiteFile(file: string, say: (sentence: string) => void): () => Site | undefined {
   const changedMs = (): number | undefined => {
@@ -43,7 +42,7 @@ export function followSiteFile(file: string, say: (sentence: string) => void): (
       return readSiteFile(file);
     } catch (error) {
       if (!(error instanceof HelioError)) throw error;
-      say(`its site file has changed, and cannot be followed: ${error.message}`);
+      say(`the site file changed but is invalid, so the previous settings remain: ${error.message}`);
       return undefined;
     }
   };
@@ -57,7 +56,7 @@ function withPaths(operator: NonNullable<Site['gridOperator']>, siteFile: string
 
 type Part = Site['grid']['intensity'] | NonNullable<Site['grid']['tariff']> | Site['weather'];
 
-/** Paths in a site file are relative to it: a service is started in another folder than its owner was in. */
+/** Resolves paths relative to the site file, because a service runs in a different working directory. */
 function resolved<T extends Part>(part: T, folder: string): T {
   const at = (file: string): string => path.resolve(folder, file);
   const files = 'path' in part ? { path: at(part.path) } : {};

@@ -4,14 +4,13 @@ import { isLocked, lockFile } from '../util/file-lock.ts';
 import { makeFolder } from '../util/files.ts';
 
 /**
- * One island lives by a home at a time: two would both count what the machine draws, and write over each other's books.
- *
- * @returns lets it go
- * @throws HelioError HELIO-1005 when another process has it
+ * Allows one island per site. Two would both count the machine's energy and overwrite each other's log.
+ * @returns a function that releases the lock
+ * @throws HelioError HELIO-1005 if another process holds the lock
  */
 export function lockSite(
   folder: string,
-  remedy = 'Stop it first; or join without --site, and its energy is estimated.',
+  remedy = 'Stop it first, or join without --site to have the energy estimated.',
 ): () => void {
   makeFolder(folder);
   try {
@@ -20,7 +19,7 @@ export function lockSite(
     if (!isLocked(error)) throw explainSystemError(error, `lock the home in ${folder}`);
     throw new HelioError(
       'HELIO-1005',
-      `An island lives by the home in ${folder} already: \`heliotrope status\` says what it does.`,
+      `Another island is already using the site in ${folder}. \`heliotrope status\` shows what it is doing.`,
       remedy,
       { cause: error },
     );

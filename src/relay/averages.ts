@@ -7,38 +7,41 @@ import { REGIONAL_CODEC } from '../protocol/relay.ts';
 
 type Regional = Content & { readonly kind: 'regional' };
 
-/** An island that can average with others of its region. */
+/** An island that takes part in regional averaging. */
 export interface Neighbour {
-  /** Whether it trains now: then the others wait for it. */
+  /** An average waits only for islands that are training. */
   readonly isTraining: boolean;
   send(average: Packed): void;
 }
 
-/** How long the others wait for the last where nobody knows yet how long a part of a round takes; then half as long as that. */
+/** Straggler timeout for the first average. Later averages wait half the interval between the last two. */
 const FIRST_WAIT_MS = 10_000;
 
-/** A difference needs no base to be read. */
-const NOTHING = new Float32Array(0);
+/** Decoding a delta needs no base. */
+const EMPTY = new Float32Array(0);
 
-interface Meeting {
+interface AveragingStep {
   readonly version: number;
   readonly part: number;
   readonly sinceMs: number;
   readonly sum: Float32Array;
   tokens: number;
-  /** Who has come and has no average yet. */
+  /** Islands that have contributed and not yet received the average. */
   readonly waiting: Set<Neighbour>;
   readonly timer: NodeJS.Timeout;
   average: Promise<Packed> | undefined;
 }
 
-/** Averages of a region within a round (`island/region.ts`): each is added up as it comes, so memory does not grow with the number of islands. */
+/**
+ * Averages the parameters of a region's islands within a round (see `island/features/relay`). Updates are summed on
+ * arrival, so memory does not grow with the number of islands.
+ */
 export class Averages {
   readonly #fragments: readonly Fragment[];
   readonly #neighbours = new Set<Neighbour>();
   readonly #nowMs: () => number;
-  /** The newest of each fragment, and how long it took from the one before. */
-  readonly #meetings: (Meeting | undefined)[] = [];
+  /** Per fragment, the latest averaging step and the time since the one before. */
+  readonly #steps: (AveragingStep | undefined)[] = [];
   readonly #tookMs: number[] = [];
 
   constructor(fragments: readonly Fragment[], nowMs: () => number) {
@@ -46,41 +49,41 @@ export class Averages {
     this.#nowMs = nowMs;
   }
 
-  /** @returns takes it away again */
+  /** @returns a function that removes the island */
   join(neighbour: Neighbour): () => void {
     this.#neighbours.add(neighbour);
     return () => {
       this.#neighbours.delete(neighbour);
-      for (const [fragment, meeting] of this.#meetings.entries()) {
-        meeting?.waiting.delete(neighbour);
-        this.#look(fragment);
+      for (const [fragment, step] of this.#steps.entries()) {
+        step?.waiting.delete(neighbour);
+        this.#closeIfComplete(fragment);
       }
     };
   }
 
-  /** An island says where it is. @throws HelioError HELIO-4004 when it cannot be read, HELIO-4008 when it is not finite */
+  /** Adds an island's update. @throws HelioError HELIO-4004 if it is malformed, HELIO-4008 if it is not finite */
   take(neighbour: Neighbour, content: Regional, payload: Uint8Array<ArrayBuffer>): void {
     const { fragment, version, part, tokens } = content;
     const layout = this.#fragments[fragment]!;
     const codec = codecFor(REGIONAL_CODEC, layout);
-    // Read through before it is added up with others.
-    const moved = openContribution({ form: 'update', codec: codec.name, payload }, codec, NOTHING);
-    const meeting = this.#meetingOf(content);
-    // It belongs to a round that others have ended.
-    if (meeting === undefined) return;
-    meeting.waiting.add(neighbour);
-    if (meeting.average === undefined) {
+    // Validate the whole update before adding it to the sum.
+    const moved = openContribution({ form: 'update', codec: codec.name, payload }, codec, EMPTY);
+    const step = this.#stepOf(content);
+    // The other islands have already moved past this averaging step.
+    if (step === undefined) return;
+    step.waiting.add(neighbour);
+    if (step.average === undefined) {
       const weight = Math.max(1, tokens);
-      moved.addTo(meeting.sum, weight);
-      meeting.tokens += weight;
-      return this.#look(fragment);
+      moved.addTo(step.sum, weight);
+      step.tokens += weight;
+      return this.#closeIfComplete(fragment);
     }
-    // Whoever comes late takes the average of the others.
-    if (meeting.version === version && meeting.part === part) this.#give(meeting);
+    // A straggler receives the average of the others.
+    if (step.version === version && step.part === part) this.#broadcast(step);
   }
 
-  #meetingOf({ fragment, version, part }: Regional): Meeting | undefined {
-    const before = this.#meetings[fragment];
+  #stepOf({ fragment, version, part }: Regional): AveragingStep | undefined {
+    const before = this.#steps[fragment];
     if (before?.version === version && before.part === part) return before;
     if (before !== undefined && (before.version > version || (before.version === version && before.part > part)))
       return;
@@ -89,48 +92,48 @@ export class Averages {
       this.#tookMs[fragment] = this.#nowMs() - before.sinceMs;
     }
     const waitMs = (this.#tookMs[fragment] ?? 2 * FIRST_WAIT_MS) / 2;
-    const meeting: Meeting = {
+    const step: AveragingStep = {
       version,
       part,
       sinceMs: this.#nowMs(),
       sum: new Float32Array(this.#fragments[fragment]!.elements),
       tokens: 0,
       waiting: new Set(),
-      timer: setTimeout(() => this.#close(fragment, meeting), waitMs).unref(),
+      timer: setTimeout(() => this.#close(fragment, step), waitMs).unref(),
       average: undefined,
     };
-    this.#meetings[fragment] = meeting;
-    return meeting;
+    this.#steps[fragment] = step;
+    return step;
   }
 
-  /** Everybody who trains has come. */
-  #look(fragment: number): void {
-    const meeting = this.#meetings[fragment];
-    if (meeting === undefined || meeting.tokens === 0) return;
-    for (const neighbour of this.#neighbours) if (neighbour.isTraining && !meeting.waiting.has(neighbour)) return;
-    this.#close(fragment, meeting);
+  /** Completes the average once all training islands have contributed. */
+  #closeIfComplete(fragment: number): void {
+    const step = this.#steps[fragment];
+    if (step === undefined || step.tokens === 0) return;
+    for (const neighbour of this.#neighbours) if (neighbour.isTraining && !step.waiting.has(neighbour)) return;
+    this.#close(fragment, step);
   }
 
-  #close(fragment: number, meeting: Meeting): void {
-    clearTimeout(meeting.timer);
-    if (meeting.average !== undefined || meeting.tokens === 0) return;
-    meeting.average = this.#average(fragment, meeting);
-    this.#give(meeting);
+  #close(fragment: number, step: AveragingStep): void {
+    clearTimeout(step.timer);
+    if (step.average !== undefined || step.tokens === 0) return;
+    step.average = this.#average(fragment, step);
+    this.#broadcast(step);
   }
 
-  async #average(fragment: number, { version, part, sum, tokens }: Meeting): Promise<Packed> {
+  async #average(fragment: number, { version, part, sum, tokens }: AveragingStep): Promise<Packed> {
     const layout = this.#fragments[fragment]!;
     const codec = codecFor(REGIONAL_CODEC, layout);
-    const nothing = new Float32Array(layout.elements);
+    const zeros = new Float32Array(layout.elements);
     for (let i = 0; i < sum.length; i++) sum[i] = sum[i]! / tokens;
     const memory = new Float32Array(codec.memoryElements);
-    const update = { parameters: sum, base: nothing, residual: nothing, memory, sign: 1 } as const;
+    const update = { parameters: sum, base: zeros, residual: zeros, memory, sign: 1 } as const;
     const { payload } = packUpdate(codec, update).encoded;
     const content = { kind: 'regional', fragment, version, part, tokens, codec: codec.name } as const;
     return shared({ content, payload, hash: await contentHash(payload) });
   }
 
-  #give({ waiting, average }: Meeting): void {
+  #broadcast({ waiting, average }: AveragingStep): void {
     const all = [...waiting];
     waiting.clear();
     void average!.then((packed) => {
@@ -139,7 +142,7 @@ export class Averages {
   }
 
   close(): void {
-    for (const meeting of this.#meetings) clearTimeout(meeting?.timer);
+    for (const step of this.#steps) clearTimeout(step?.timer);
     this.#neighbours.clear();
   }
 }

@@ -22,33 +22,36 @@ import { LinkReports } from './link-reports.ts';
 import type { Shelf } from './payload-cache.ts';
 import type { Region } from './region.ts';
 
-/** How far an island may be behind in reading: this many times the whole model, and at least so many bytes. */
+/** Limit on data queued for a slow island: this multiple of the model size, plus a fixed number of bytes. */
 const MODELS_BEHIND = 4;
 const BYTES_BEHIND = 64 * 2 ** 20;
-/** An island that sends something large says nothing meanwhile: it is said for it that it is there. */
-const ALIVE_MS = 1_000;
+/** An island sends no heartbeats during a large upload, so the relay sends them on its behalf. */
+const HEARTBEAT_MS = 1_000;
 const CLOSE_MS = 2_000;
 
 export interface PipeOptions {
   readonly socket: WebSocket;
   readonly wire: Socket;
-  /** To the coordinator. */
+  /** The route to the coordinator. */
   readonly route: Route;
   readonly token: string;
   readonly region: Region;
   readonly shelf: Shelf;
-  /** How often the region averages in a round, and where; once is the coordinator's merge alone. */
+  /** Regional merges per round. With 1, only the coordinator merges. */
   readonly merges: number;
   readonly averages: Averages;
-  /** The coordinator has let the island in. */
+  /** Called when the coordinator admits the island. */
   readonly admitted: () => void;
-  /** The token with which it asks for data. */
+  /** Called with the island's data access token. */
   readonly offered: (token: string) => void;
 }
 
 type Message = { readonly kind?: unknown } & Readonly<Record<string, unknown>>;
 
-/** An island of the region, and its own connection to the coordinator: messages pass as they are, tensors do not. */
+/**
+ * Proxies one island's connection to the coordinator. Messages are forwarded; tensors are cached or aggregated at the
+ * relay.
+ */
 export class IslandPipe implements Neighbour {
   readonly #options: PipeOptions;
   readonly #channel: Channel<typeof islandMessageSchema, CoordinatorMessage>;
@@ -57,40 +60,41 @@ export class IslandPipe implements Neighbour {
     (send) => send(),
     (error) => this.close(1011, String(error)),
   );
-  /** Fragments that the island was asked for. */
-  readonly #asked = new Set<number>();
+  /** Fragments with an outstanding pull. */
+  readonly #pulled = new Set<number>();
   readonly #reports: LinkReports;
   readonly #meter: LinkMeter;
-  readonly #mostBehind: number;
+  readonly #maxQueuedBytes: number;
   #name = '';
   #heardBytes = 0;
   #isAdmitted = false;
-  /** Whether it can average with its region; and whether it trains. */
+  /** Whether the island supports regional averaging. */
   #isRegional = false;
   isTraining = false;
-  /** What the island has of payloads that it was sent before. */
-  #beginnings: readonly { readonly hash: string; readonly bytes: number }[] = [];
+  /** Payloads that the island has partially downloaded. */
+  #partialDownloads: readonly { readonly hash: string; readonly bytes: number }[] = [];
 
   constructor(options: PipeOptions) {
     this.#options = options;
     const { socket, wire, route, token, region } = options;
-    this.#mostBehind = BYTES_BEHIND + MODELS_BEHIND * region.mostBytes.reduce((sum, bytes) => sum + bytes, 0);
+    this.#maxQueuedBytes = BYTES_BEHIND + MODELS_BEHIND * region.mostBytes.reduce((sum, bytes) => sum + bytes, 0);
     this.#channel = new Channel(overWebSocket(socket), islandMessageSchema, {
       most: (content) =>
         content.kind === 'contribution' || content.kind === 'regional' ? (region.mostBytes[content.fragment] ?? 0) : 0,
       keeps: (content) =>
         content.kind === 'contribution'
-          ? this.#asked.has(content.fragment)
+          ? this.#pulled.has(content.fragment)
           : content.kind === 'regional' &&
             content.part < options.merges &&
             content.version <= region.version(content.fragment),
     });
     this.#coordinator = openWebSocket(route, {
       opened: () => this.#coordinator.send(JSON.stringify({ kind: 'through', token } satisfies IslandMessage)),
-      message: (data) => (typeof data === 'string' ? this.#fromCoordinator(data) : this.close(1011, 'a frame')),
+      message: (data) =>
+        typeof data === 'string' ? this.#fromCoordinator(data) : this.close(1011, 'unexpected binary frame'),
       failed: ({ why }) => this.close(1013, why),
       notBefore: () => {},
-      closed: (code, reason) => this.#toIsland.put(() => this.close(passedOn(code), reason)),
+      closed: (code, reason) => this.#toIsland.put(() => this.close(forwardableCode(code), reason)),
     });
     socket.on('message', (data: Buffer, isBinary) => {
       try {
@@ -104,8 +108,8 @@ export class IslandPipe implements Neighbour {
     this.#meter = new LinkMeter(socket, wire, () => performance.now());
     this.#reports = new LinkReports(this.#meter);
     const timers = [
-      setInterval(() => this.#sayAlive(wire.bytesRead), ALIVE_MS).unref(),
-      setInterval(() => this.#tellLink(), TELLING_MS).unref(),
+      setInterval(() => this.#sendHeartbeat(wire.bytesRead), HEARTBEAT_MS).unref(),
+      setInterval(() => this.#reportLink(), TELLING_MS).unref(),
     ];
     socket.once('close', () => {
       for (const timer of timers) clearInterval(timer);
@@ -113,21 +117,21 @@ export class IslandPipe implements Neighbour {
     });
   }
 
-  /** Ends both connections. */
+  /** Closes both connections. */
   close(code: number, reason: string): void {
     const { socket } = this.#options;
-    // A reason has 123 bytes at most (RFC 6455, section 5.5).
+    // A close reason is limited to 123 bytes (RFC 6455, section 5.5).
     socket.close(code, Buffer.from(reason).subarray(0, 120).toString().replace(/�+$/, ''));
     setTimeout(() => socket.terminate(), CLOSE_MS).unref();
   }
 
-  #sayAlive(bytesRead: number): void {
+  #sendHeartbeat(bytesRead: number): void {
     if (bytesRead !== this.#heardBytes && this.#isAdmitted && this.#coordinator.isOpen)
       this.#coordinator.send('{"kind":"alive"}');
     this.#heardBytes = bytesRead;
   }
 
-  #tellLink(): void {
+  #reportLink(): void {
     if (!this.#isAdmitted || !this.#coordinator.isOpen) return;
     this.#meter.look(this.#channel.waitingBytes === 0);
     const report = this.#reports.next(this.#channel.underway);
@@ -139,7 +143,7 @@ export class IslandPipe implements Neighbour {
     const message = JSON.parse(text) as CoordinatorMessage;
     const send = (): void => this.#channel.send(message);
     switch (message.kind) {
-      // It depends on nothing before it.
+      // Heartbeats bypass the ordered queue.
       case 'alive':
         return this.#channel.sendAtOnce(message);
       case 'payload':
@@ -151,7 +155,7 @@ export class IslandPipe implements Neighbour {
       case 'welcome':
         if (message.data.kind === 'delivered') this.#options.offered(message.data.token);
         this.#toIsland.put(send);
-        this.#tellLink();
+        this.#reportLink();
         return this.#joinRegion();
       case 'start':
       case 'wait':
@@ -159,7 +163,7 @@ export class IslandPipe implements Neighbour {
         this.isTraining = message.kind === 'start';
         break;
       case 'pull':
-        this.#asked.add(message.fragment);
+        this.#pulled.add(message.fragment);
         break;
       default:
         break;
@@ -167,7 +171,7 @@ export class IslandPipe implements Neighbour {
     this.#toIsland.put(send);
   }
 
-  /** From now on it is asked for where it is within a round as well. */
+  /** Enrolls the island in regional averaging. */
   #joinRegion(): void {
     const { merges, averages, socket } = this.#options;
     if (merges === 1 || !this.#isRegional) return;
@@ -175,7 +179,7 @@ export class IslandPipe implements Neighbour {
     socket.once('close', averages.join(this));
   }
 
-  /** The average of its region. */
+  /** Sends the regional average to the island. */
   send(average: Packed): void {
     this.#channel.transfer(average).catch((error: unknown) => this.close(1011, String(error)));
   }
@@ -185,9 +189,9 @@ export class IslandPipe implements Neighbour {
     const packed = shelf.get(content, hash);
     this.#toIsland.put(
       packed.then((ready) => () => {
-        if (this.#channel.waitingBytes > this.#mostBehind) return socket.terminate();
-        const there = this.#beginnings.find((beginning) => beginning.hash === hash);
-        this.#beginnings = this.#beginnings.filter((beginning) => beginning !== there);
+        if (this.#channel.waitingBytes > this.#maxQueuedBytes) return socket.terminate();
+        const there = this.#partialDownloads.find((beginning) => beginning.hash === hash);
+        this.#partialDownloads = this.#partialDownloads.filter((beginning) => beginning !== there);
         const from = there !== undefined && there.bytes <= ready.payload.length ? there.bytes : 0;
         transferMetered(this.#channel, this.#meter, sharedAs(ready, content), from).catch((error: unknown) =>
           this.close(1011, String(error)),
@@ -198,20 +202,28 @@ export class IslandPipe implements Neighbour {
 
   #fromIsland(text: string): void {
     if (text.length > MAX_MESSAGE_BYTES)
-      throw new HelioError('HELIO-4004', `A message has ${text.length} bytes.`, 'Tensors travel in frames.');
+      throw new HelioError(
+        'HELIO-4004',
+        `A message of ${text.length} bytes exceeds the size limit.`,
+        'Send tensors as binary frames.',
+      );
     const message = parsed(text);
     switch (message.kind) {
       case 'relay':
         throw new HelioError(
           'HELIO-4013',
-          'This is a relay, and relays connect to the coordinator itself: one behind another would only be slower.',
-          "Start it with the link of the run's host, and not with that of a relay.",
+          'This address is a relay. Relays cannot be chained and must connect directly to the coordinator.',
+          "Start the relay with the host's link, not with another relay's link.",
         );
       case 'through':
       case 'handed-in':
       case 'relayed-link':
       case 'unsummed':
-        throw new HelioError('HELIO-4004', `An island said ${message.kind}.`, 'Relays say that.');
+        throw new HelioError(
+          'HELIO-4004',
+          `An island sent a ${message.kind} message.`,
+          'Only relays may send this message.',
+        );
       case 'hello':
         if (typeof message.island === 'string') this.#name = message.island;
         this.#isRegional = Array.isArray(message.capabilities) && message.capabilities.includes('regional');
@@ -220,7 +232,7 @@ export class IslandPipe implements Neighbour {
         if (message.state === 'away') this.isTraining = false;
         break;
       case 'resume':
-        this.#beginnings = (message as IslandMessage & { readonly kind: 'resume' }).beginnings ?? [];
+        this.#partialDownloads = (message as IslandMessage & { readonly kind: 'resume' }).beginnings ?? [];
         break;
       default:
         break;
@@ -232,18 +244,22 @@ export class IslandPipe implements Neighbour {
     const transfer = this.#channel.frame(data);
     if (transfer === undefined) return;
     this.#meter.arrived();
-    transfer.then((whole) => this.#handIn(whole)).catch((error: unknown) => this.#refuse(error));
+    transfer.then((whole) => this.#acceptUpdate(whole)).catch((error: unknown) => this.#refuse(error));
   }
 
-  /** Keeps a contribution, and tells the coordinator so. What cannot be read goes to the coordinator as it came: he counts offences. */
-  #handIn({ content, payload, hash }: Transfer): void {
+  /**
+   * Stores an update and notifies the coordinator. An invalid update is forwarded unchanged, so that the coordinator
+   * records the violation.
+   */
+  #acceptUpdate({ content, payload, hash }: Transfer): void {
     if (content.kind === 'regional') return this.#options.averages.take(this, content, payload);
     if (content.kind !== 'contribution' || !this.#coordinator.isOpen) return;
-    this.#asked.delete(content.fragment);
+    this.#pulled.delete(content.fragment);
     const { kind: _, work: __, form, ...update } = content;
     let length: number;
     try {
-      if (form === 'masked') throw new HelioError('HELIO-4004', 'It is under masks.', 'A relay takes none.');
+      if (form === 'masked')
+        throw new HelioError('HELIO-4004', 'The update is masked.', 'Relays do not accept masked updates.');
       length = this.#options.region.keep(this.#name, content, payload, hash);
     } catch (error) {
       if (!(error instanceof HelioError)) throw error;
@@ -255,10 +271,10 @@ export class IslandPipe implements Neighbour {
   }
 
   #refuse(error: unknown): void {
-    const told =
-      error instanceof HelioError ? error : new HelioError('HELIO-4013', `The relay failed: ${error}`, 'Connect anew.');
-    this.#channel.send(refusal(told));
-    this.close(1008, told.code);
+    const reported =
+      error instanceof HelioError ? error : new HelioError('HELIO-4013', `The relay failed: ${error}`, 'Reconnect.');
+    this.#channel.send(refusal(reported));
+    this.close(1008, reported.code);
   }
 }
 
@@ -266,9 +282,9 @@ function parsed(text: string): Message {
   try {
     return (JSON.parse(text) ?? {}) as Message;
   } catch {
-    throw new HelioError('HELIO-4004', 'A message is no JSON.', 'The island connects again by itself.');
+    throw new HelioError('HELIO-4004', 'A message is not valid JSON.', 'The island reconnects automatically.');
   }
 }
 
-/** Codes that only a library says itself (RFC 6455, section 7.4.1) are sent to nobody. */
-const passedOn = (code: number): number => (code === 1000 || (code > 1006 && code !== 1015) ? code : 1013);
+/** Replaces close codes that must not be sent (RFC 6455, section 7.4.1) with 1013. */
+const forwardableCode = (code: number): number => (code === 1000 || (code > 1006 && code !== 1015) ? code : 1013);

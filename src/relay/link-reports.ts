@@ -2,19 +2,25 @@ import type { LinkMeter } from '../net/bandwidth-meter.ts';
 import type { FrameAssembler } from '../protocol/frame.ts';
 import { type RelayedLink, TELLING_MS } from '../protocol/relay.ts';
 
-/** What a relay tells the coordinator of an island's own link. Of a fast one only once, which shows that this relay can: reports cross the link that the relay is there to spare. */
+/**
+ * Reports an island's bandwidth to the coordinator. A fast link is reported only once, to show that the relay supports
+ * reports, because they use the uplink that the relay is meant to relieve.
+ */
 export class LinkReports {
   readonly #meter: LinkMeter;
   #wasSending = false;
   #wasSlow = false;
-  /** The last report, as it was sent. */
-  #told: string | undefined;
+  /** The last report sent, as JSON. */
+  #lastReport: string | undefined;
 
   constructor(meter: LinkMeter) {
     this.#meter = meter;
   }
 
-  /** To be called every {@link TELLING_MS}. @param underway from the island @returns undefined where there is no news */
+  /**
+   * Call every {@link TELLING_MS}. @param underway the island's upload in progress @returns undefined if no report is
+   * needed
+   */
   next(underway: FrameAssembler['underway']): RelayedLink | undefined {
     const { inBitsPerS, outBitsPerS, receivingMs } = this.#meter;
     const { content, share = 0 } = underway ?? {};
@@ -28,8 +34,8 @@ export class LinkReports {
     this.#wasSending = isSending;
     this.#wasSlow ||= report.receivingMs > 0 || report.arriving !== null;
     const text = JSON.stringify(report);
-    if (this.#told !== undefined && (!this.#wasSlow || text === this.#told)) return undefined;
-    this.#told = text;
+    if (this.#lastReport !== undefined && (!this.#wasSlow || text === this.#lastReport)) return undefined;
+    this.#lastReport = text;
     return report;
   }
 }

@@ -14,54 +14,54 @@ import type { SumRequest } from '../protocol/relay.ts';
 type Contribution = Content & { readonly kind: 'contribution' };
 type Newest = Content & { readonly kind: 'global' | 'merged' };
 
-/** Of all contributions that wait in memory; more wait on the disk. */
+/** Memory budget for buffered updates. Further updates spill to disk. */
 const MEMORY_BYTES = 2 ** 30;
 
-interface Waiting {
+interface BufferedUpdate {
   readonly hash: string;
   readonly form: EncodedFragment['form'];
   readonly codec: Codec;
   readonly payload: () => EncodedFragment['payload'];
   readonly length: number;
-  /** Whether it is in a sum that was handed in. */
+  /** Whether the update is part of an uploaded sum. */
   isSummed: boolean;
 }
 
-/** What a codec has left over of the sums so far: with the last one, and without it, as that may not have been merged. */
-interface Leftover {
+/** Error-feedback state of the codec that encodes the region's sums. */
+interface CodecState {
   readonly residual: Float32Array;
   readonly memory: Float32Array;
 }
 
 interface FragmentState {
   readonly layout: Fragment;
-  /** The run's own first, then those for thin links. */
+  /** The run's codec, followed by the fallback codecs for slow links. */
   readonly codecs: readonly [Codec, ...Codec[]];
   readonly buffer: SpillBuffer;
-  readonly waiting: Map<string, Waiting>;
+  readonly waiting: Map<string, BufferedUpdate>;
   version: number;
   parameters: Float32Array;
-  settled: Leftover;
-  /** Of the sum that was handed in for the next version. */
-  pending: Leftover | undefined;
+  settled: CodecState;
+  /** Codec state after the last uploaded sum. It replaces `settled` once that sum is merged. */
+  pending: CodecState | undefined;
 }
 
-/** The tensors of a region: the model as the coordinator has it, and what its islands have handed in. */
+/** A relay's tensors: a copy of the global model, and the buffered updates of its islands. */
 export class Region {
   readonly #outer: Pick<OuterSettings, 'normBound' | 'errorFeedback'>;
   readonly #fragments: readonly FragmentState[];
-  /** Bytes that a contribution to each fragment may have. */
+  /** Size limit for an update, per fragment. */
   readonly mostBytes: readonly number[];
 
   constructor(fragments: readonly Fragment[], outer: OuterSettings) {
     this.#outer = outer;
     this.mostBytes = fragments.map((layout) => Aggregation.mostBytes(layout, outer));
-    const thrifty = upCodecsOf(outer, fragments).slice(1);
+    const fallbacks = upCodecsOf(outer, fragments).slice(1);
     this.#fragments = fragments.map((layout) => {
       const codec = codecFor(outer.upCodec, layout);
       return {
         layout,
-        codecs: [codec, ...thrifty.map((each) => codecFor(each.codec, layout))],
+        codecs: [codec, ...fallbacks.map((each) => codecFor(each.codec, layout))],
         buffer: new SpillBuffer(MEMORY_BYTES / fragments.length),
         waiting: new Map(),
         version: -1,
@@ -72,21 +72,20 @@ export class Region {
     });
   }
 
-  /** The version of a fragment that is here; −1 before any is. */
+  /** The relay's version of a fragment; −1 before the first arrives. */
   version(fragment: number): number {
     return this.#fragments[fragment]?.version ?? -1;
   }
 
-  /** A fragment as it is now, for an island that comes. */
+  /** The current full fragment, for a joining island. */
   whole(fragment: number): EncodedFragment {
     return packWhole(this.#fragments[fragment]!.parameters);
   }
 
   /**
-   * The coordinator has another version, whole or as the difference to the one before.
-   *
-   * @returns false where that one is not here
-   * @throws HelioError HELIO-4004 when it cannot be read
+   * Applies a new version from the coordinator, in full or as a delta.
+   * @returns false if the delta's base version is missing
+   * @throws HelioError HELIO-4004 if it is malformed
    */
   renew(content: Newest, payload: EncodedFragment['payload']): boolean {
     const state = this.#fragments[content.fragment]!;
@@ -98,14 +97,18 @@ export class Region {
     state.parameters = openFragment(encoded, codecFor(encoded.codec, state.layout), state.parameters);
     if (content.kind === 'merged') {
       state.settled = state.pending ?? state.settled;
-      forgetSummed(state);
+      dropSummed(state);
     }
     state.pending = undefined;
     state.version = content.version;
     return true;
   }
 
-  /** Keeps what an island hands in until its sum is asked for. @returns its length @throws HelioError HELIO-4004 when it cannot be read, HELIO-4008 when it is not finite */
+  /**
+   * Buffers an island's update until the coordinator requests a sum.
+   * @returns the update's norm
+   * @throws HelioError HELIO-4004 if it is malformed, HELIO-4008 if it is not finite
+   */
   keep(
     island: string,
     { fragment, form, codec }: Contribution,
@@ -127,7 +130,9 @@ export class Region {
     return length;
   }
 
-  /** The weighted mean of what these islands handed in, within the run's bound on lengths; undefined where some of it is not here. */
+  /**
+   * The weighted mean of the members' updates, with the run's norm bound applied; undefined if an update is missing.
+   */
   async sum({ fragment, codec, members }: SumRequest): Promise<EncodedFragment | undefined> {
     const state = this.#fragments[fragment]!;
     const { layout, parameters, settled, waiting } = state;
@@ -144,10 +149,10 @@ export class Region {
     const mean = new Float32Array(layout.elements);
     for (const [i, { known }] of asked.entries()) {
       addContribution({ form: known.form, payload: known.payload() }, known.codec, parameters, mean, scales[i]!);
-      // Heartbeats go on.
+      // Yield, so that heartbeats continue.
       await nextTurn();
     }
-    // Statistics travel as values; the codec reads them from `parameters`, which is zero elsewhere.
+    // Statistics are sent as values, not deltas. The codec reads them from `parameters`, which is zero elsewhere.
     const values = new Float32Array(layout.elements);
     values.set(mergedStatistics(layout, parameters, mean), statisticsOffset(layout));
     const update = { parameters: values, base: mean, sign: -1, ...settled } as const;
@@ -156,7 +161,7 @@ export class Region {
     return encoded;
   }
 
-  /** Ends what is kept, on the disk too. */
+  /** Frees all buffered updates, including those on disk. */
   close(): void {
     for (const { buffer, waiting } of this.#fragments) {
       waiting.clear();
@@ -165,12 +170,12 @@ export class Region {
   }
 }
 
-/** The run's own where it has none of that name: what was packed in another cannot be read then. */
+/** Falls back to the run's codec for an unknown name, so that decoding such an update fails. */
 const codecOf = ({ codecs }: FragmentState, wanted: string | undefined): Codec =>
   codecs.find(({ name }) => name === wanted) ?? codecs[0];
 
-/** What is merged is forgotten. Who was quick has handed in for the next merge already. */
-function forgetSummed({ waiting, buffer }: FragmentState): void {
+/** Drops the merged updates. Updates that fast islands already sent for the next merge are retained. */
+function dropSummed({ waiting, buffer }: FragmentState): void {
   const left = [...waiting].flatMap(([island, known]) =>
     known.isSummed ? [] : [{ island, known, payload: known.payload().slice() }],
   );

@@ -33,24 +33,24 @@ export interface RelayOptions
   readonly name: string;
   readonly identity: Identity;
   readonly software: string;
-  /** What lets it in, and its islands as well. */
+  /** Admits both the relay and its islands. */
   readonly invitation: string;
-  /** The run, as links name it. */
+  /** The run's name in links. */
   readonly run: string;
-  /** To the coordinator. */
+  /** Routes to the coordinator. */
   readonly routes: readonly Route[];
   readonly patienceS: number;
-  /** How often its islands average in a round, the merge of all regions included. */
+  /** Merges per round for the relay's islands, including the global merge. */
   readonly merges: number;
-  /** Where its certificate is, and data of the run. */
+  /** Folder for the relay's certificate and cached training data. */
   readonly folder: string;
   readonly cacheBytes: number;
 }
 
-const LOOK_MS = 1_000;
-const LAST_WORDS_MS = 30_000;
+const POLL_MS = 1_000;
+const FINAL_REPORTS_MS = 30_000;
 
-/** What there is while the coordinator is there. */
+/** State that exists only while connected to the coordinator. */
 interface Link {
   readonly token: string;
   readonly region: Region;
@@ -59,8 +59,8 @@ interface Link {
 }
 
 /**
- * The relay of a region: its islands connect here as they would to the coordinator, who knows them all. What is merged comes here once for all of them, and their updates leave as
- * one average.
+ * A regional relay. Islands connect to it as they would to the coordinator, which still tracks each of them. The relay
+ * downloads each merged fragment once for all its islands, and uploads their updates as one average.
  */
 export class Relay {
   readonly #options: RelayOptions;
@@ -71,13 +71,13 @@ export class Relay {
   readonly #bases = new BaseFiles();
   readonly #detach: () => void;
   #region: Region | undefined;
-  #shelf: Shelf | undefined;
+  #cache: Shelf | undefined;
   #averages: Averages | undefined;
   #link: Link | undefined;
   #isClosing = false;
   #isOver = false;
-  /** To be told that the coordinator has let it in, until it was. */
-  #letIn: (() => void) | undefined;
+  /** Called once, when the coordinator first admits the relay. */
+  #onAdmitted: (() => void) | undefined;
 
   private constructor(options: RelayOptions, port: HostPort) {
     this.#options = options;
@@ -86,7 +86,7 @@ export class Relay {
     this.#data = new RelayData({ folder: path.join(folder, 'pieces'), mostBytes: cacheBytes, run, routes, say });
     const sink = ({ kind }: Content, bytes: number): Sink =>
       kind === 'base' ? this.#bases.make(bytes) : new Uint8Array(bytes);
-    // When the run is over the coordinator ends the connection: nobody looks for it then.
+    // The coordinator disconnects at the end of the run, which is not worth logging.
     const log = (sentence: string): void => {
       if (!this.#isOver) say(sentence);
     };
@@ -99,47 +99,47 @@ export class Relay {
     });
   }
 
-  /** @throws HelioError HELIO-4001 when the port is in use */
+  /** @throws HelioError HELIO-4001 if the port is in use */
   static async open(options: RelayOptions): Promise<Relay> {
     const port = await HostPort.open({
       ...options,
       front: async (_, response) => {
         response.writeHead(404, { 'content-type': 'text/plain; charset=utf-8' });
-        response.end('This is a relay of a Heliotrope run. Its pages are at the run’s host.\n');
+        response.end('This is a relay for a Heliotrope run. The run’s web pages are served by its host.\n');
       },
       absent: () => undefined,
     });
     return new Relay(options, port);
   }
 
-  /** Where islands of its region reach it. */
+  /** The addresses at which islands reach this relay. */
   get served(): Served {
     return this.#port.served(this.#options.run, this.#options.run);
   }
 
   /**
-   * Passes on until the run is over, or it is closed.
-   *
-   * @param letIn called once the coordinator has let it in: before, islands would join it in vain
-   * @throws HelioError HELIO-4002 when the coordinator stays away, HELIO-4003 when it takes no relay, HELIO-4006 when it is of an earlier version
+   * Relays until the run ends or the relay is closed.
+   * @param onAdmitted called once the coordinator has admitted the relay; islands cannot join before that
+   * @throws HelioError HELIO-4002 if the coordinator stays unreachable, HELIO-4003 if it refuses the relay, HELIO-4006
+   * if it is too old
    */
-  async run(letIn: () => void = () => {}): Promise<void> {
-    this.#letIn = letIn;
+  async run(onAdmitted: () => void = () => {}): Promise<void> {
+    this.#onAdmitted = onAdmitted;
     for (;;) {
-      const item = await this.#connection.next(LOOK_MS);
+      const item = await this.#connection.next(POLL_MS);
       if (item === null) return;
       if (item !== 'timeout') await this.#handle(item);
-      if (this.#isOver) return this.#lastWords();
+      if (this.#isOver) return this.#awaitFinalReports();
     }
   }
 
-  /** Islands hear from the coordinator that the run is over, and hand in what they still have to say. */
-  async #lastWords(): Promise<void> {
-    const untilMs = performance.now() + LAST_WORDS_MS;
+  /** Gives the islands time to receive `stop` and send their final reports. */
+  async #awaitFinalReports(): Promise<void> {
+    const untilMs = performance.now() + FINAL_REPORTS_MS;
     while (this.#pipes.size > 0 && performance.now() < untilMs) await sleep(50);
   }
 
-  /** Whoever watches over it learns whether it lives, and whether islands may come; its islands get their data. */
+  /** Serves the liveness and readiness probes, and training data for islands. */
   async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const isReady = request.url === '/healthz' || this.#link !== undefined;
     if (request.url !== '/healthz' && request.url !== '/readyz') return this.#data.answer(request, response);
@@ -151,7 +151,7 @@ export class Relay {
     if (this.#isClosing) return;
     this.#isClosing = true;
     this.#connection.send({ kind: 'leaving', reason: 'stopped by its owner' });
-    this.#lost();
+    this.#onLost();
     this.#connection.close();
     this.#detach();
     await this.#port.close();
@@ -164,19 +164,19 @@ export class Relay {
       case 'connected':
         return;
       case 'lost':
-        return this.#lost();
+        return this.#onLost();
       case 'told':
-        return this.#told(item.message);
+        return this.#onMessage(item.message);
       case 'received': {
         const { content, payload, sink, hash } = item;
         if ((content.kind === 'global' || content.kind === 'merged') && !this.#region!.renew(content, payload))
-          return this.#beginAnew();
-        return this.#shelf!.put({ content, payload: sink ?? payload, hash });
+          return this.#resync();
+        return this.#cache!.put({ content, payload: sink ?? payload, hash });
       }
     }
   }
 
-  async #told(message: CoordinatorMessage): Promise<void> {
+  async #onMessage(message: CoordinatorMessage): Promise<void> {
     switch (message.kind) {
       case 'challenge':
         return this.#greet(message);
@@ -186,23 +186,23 @@ export class Relay {
         const fragments = fragmentsIn(message.manifest);
         this.#region = new Region(fragments, outer);
         this.#averages = new Averages(fragments, () => performance.now());
-        this.#shelf = new Shelf(this.#region, (hash) => this.#connection.send({ kind: 'fetch', hash }));
-        this.#letIn?.();
-        this.#letIn = undefined;
+        this.#cache = new Shelf(this.#region, (hash) => this.#connection.send({ kind: 'fetch', hash }));
+        this.#onAdmitted?.();
+        this.#onAdmitted = undefined;
         return;
       }
       case 'relaying':
-        this.#link = { token: message.token, region: this.#region!, shelf: this.#shelf!, averages: this.#averages! };
-        // All that was sent before is here, also over a thin link.
+        this.#link = { token: message.token, region: this.#region!, shelf: this.#cache!, averages: this.#averages! };
+        // Everything sent before this message has arrived, even on a slow link.
         this.#connection.send({ kind: 'ready', restored: null });
-        return this.#options.say('the coordinator knows this relay: islands may come');
+        return this.#options.say('the coordinator accepted this relay: islands can now join');
       case 'sum':
         return this.#sum(message);
       case 'stop':
         this.#isOver = true;
         return;
       case 'missing':
-        return this.#shelf?.missing(message.hash);
+        return this.#cache?.missing(message.hash);
       case 'refused':
         throw new HelioError(
           'HELIO-4003',
@@ -221,8 +221,8 @@ export class Relay {
     if (relays !== true || run === undefined)
       throw new HelioError(
         'HELIO-4006',
-        'The coordinator is of a version that knows no relays.',
-        'Install a newer Heliotrope there; until then islands join it themselves.',
+        "The coordinator's version does not support relays.",
+        'Upgrade Heliotrope on the host. Until then, islands must join it directly.',
       );
     const { name, identity, invitation, software } = this.#options;
     const signature = await identity.sign(helloText(nonce, run, name));
@@ -240,25 +240,25 @@ export class Relay {
       payload,
       hash: await contentHash(payload),
     };
-    // Sending goes on beside what comes next.
+    // Upload in the background while further messages are handled.
     this.#connection.transfer(packed, 0).catch((error: unknown) => this.#options.onFault(error, 'sending a sum'));
   }
 
-  /** A version is missing, and with it what all later ones differ from. */
-  #beginAnew(): void {
-    this.#lost();
+  /** Reconnects to resynchronize, because a missing version makes all later deltas unusable. */
+  #resync(): void {
+    this.#onLost();
     this.#connection.sleep();
     this.#connection.awaken();
   }
 
-  /** Islands of the region go on by another way, until this relay is connected again. */
-  #lost(): void {
+  /** Disconnects the region's islands, which fail over to another route until the relay is back. */
+  #onLost(): void {
     this.#link = undefined;
-    this.#shelf?.close();
+    this.#cache?.close();
     this.#region?.close();
     this.#averages?.close();
     for (const pipe of this.#pipes)
-      pipe.close(1012, this.#isClosing ? 'the relay was stopped' : 'the relay has lost the coordinator');
+      pipe.close(1012, this.#isClosing ? 'the relay was stopped' : 'the relay lost its connection to the coordinator');
   }
 
   #accept(socket: WebSocket, wire: Socket): void {
@@ -266,39 +266,38 @@ export class Relay {
     if (link === undefined || this.#isClosing) {
       socket.on('error', () => socket.terminate());
       const what = 'This relay has no connection to the coordinator.';
-      socket.send(JSON.stringify(refusal(new HelioError('HELIO-4013', what, 'The island tries another way.'))));
+      socket.send(JSON.stringify(refusal(new HelioError('HELIO-4013', what, 'The island will try another route.'))));
       return socket.close(1013, 'no coordinator');
     }
-    const forgets: (() => void)[] = [];
+    const revokes: (() => void)[] = [];
     const pipe = new IslandPipe({
       ...link,
       merges: this.#options.merges,
       socket,
       wire,
-      // Words alone go over it.
+      // This connection carries only control messages.
       route: { ...this.#connection.route, streams: 1 },
       admitted: () => this.#port.listener.guard.letIn(wire),
-      offered: (token) => forgets.push(this.#data.offered(token)),
+      offered: (token) => revokes.push(this.#data.offered(token)),
     });
     this.#pipes.add(pipe);
     socket.once('close', () => {
       this.#pipes.delete(pipe);
-      for (const forget of forgets) forget();
+      for (const revoke of revokes) revoke();
     });
   }
 }
 
 /**
- * Averages within a round change where an island is, and not what its round is.
- *
- * @throws HelioError HELIO-1006 where the run keeps track of that as well
+ * Regional averaging changes an island's parameters in mid-round.
+ * @throws HelioError HELIO-1006 if the run's settings depend on each island's own trajectory
  */
 function requireRegional(merges: number, { strategy, ...outer }: Job['outer']): void {
   const keeps = (['carryOver', 'exactOverlap', 'oneStepDelay'] as const).find((name) => outer[name]);
   if (merges === 1 || (keeps === undefined && strategy !== 'scaffold')) return;
   throw new HelioError(
     'HELIO-1006',
-    `--merges ${merges} does not go with this run's outer.${keeps ?? 'strategy: scaffold'}, which reckons with the way that each island went.`,
-    'Start the relay without --merges: its islands are merged with all others.',
+    `--merges ${merges} is incompatible with this run's outer.${keeps ?? 'strategy: scaffold'}, which depends on each island's own trajectory.`,
+    'Start the relay without --merges: its islands then take part only in the global merge.',
   );
 }

@@ -25,7 +25,7 @@ console.log('locked'); setTimeout(unlock, 60_000);`;
   const ended = new Promise((resolve) => other.once('exit', resolve));
   await new Promise((resolve) => other.stdout.once('data', resolve));
   try {
-    expect(() => lockSite(folder)).toThrow(/An island lives by the home in .* already/);
+    expect(() => lockSite(folder)).toThrow(/Another island is already using the site in /);
   } finally {
     other.kill('SIGKILL');
     await ended;

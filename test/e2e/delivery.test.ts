@@ -55,14 +55,14 @@ describe('a node that joins by link alone', { timeout: 240_000 }, () => {
     expect(existsSync(pieces)).toBe(false);
   });
 
-  it('is told at once what to do where data stay with their owners', async () => {
+  it('is told at once what to do where data does not distribute data', async () => {
     const data = path.resolve(import.meta.dirname, '../../data/austen/persuasion.txt');
     const { link } = await serve({ islands: 1, data: { paths: [data], private: true } });
     const { folder } = machine('attic');
     const { status, stderr } = await run(['join', link, '--name', 'attic', '--threads', '1'], folder);
     expect([status, stderr]).toEqual([
       2,
-      expect.stringMatching(/HELIO-1007.*stay with their owners.*heliotrope join LINK --data \.\/my-texts/s),
+      expect.stringMatching(/HELIO-1007.*does not distribute data.*heliotrope join LINK --data \.\/my-texts/s),
     ]);
   });
 });

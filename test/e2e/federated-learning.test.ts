@@ -47,7 +47,7 @@ describe('sites that do not agree', { timeout: 120_000 }, () => {
     expect([parameters, trainedParameters]).toEqual([3 * 16 + 2 * 17, 3 * 16]);
 
     const said = await Promise.all(sites.map(({ done }) => done));
-    const [east, west] = said.map((site) => /its own model.*?: (\S+)/.exec(site.stderr)![1]!);
+    const [east, west] = said.map((site) => /personalized model.*?: (\S+)/.exec(site.stderr)![1]!);
     const [measured, exported, hosts] = await Promise.all([
       run(['eval', west!, '--json'], folder),
       run(['export', east!, '--format', 'onnx'], folder),

@@ -74,7 +74,7 @@ gridOperator:
 
   const begins = new Date().toISOString();
   vtn.events = [adrEvent({ type: 'SIMPLE', value: 3, start: begins })];
-  await home.said(/does not train: The grid operator \(Flex: evening peak\) allows 0 W until \d\d:\d\d/);
+  await home.said(/not training: The grid operator \(Flex: evening peak\) allows 0 W until \d\d:\d\d/);
   await expect.poll(async () => (await attic()).status, soon).toBe('away');
   const { tokens, standing } = await attic();
   expect(standing.reason).toBe('grid-signal');
@@ -95,7 +95,9 @@ gridOperator:
   await expect.poll(async () => (await attic()).tokens, soon).toBeGreaterThan(tokens);
 
   vtn.events = [adrEvent({ type: 'DISPATCH_SETPOINT', value: 0.15, start: new Date().toISOString() })];
-  await home.said(/trains: It always trains\. The grid operator \(Flex: evening peak\) allows 150 W until \d\d:\d\d\./);
+  await home.said(
+    /training: It always trains\. The grid operator \(Flex: evening peak\) allows 150 W until \d\d:\d\d\./,
+  );
   expect((await attic()).status).toBe('training');
   for (const each of [home, serving]) each.child.kill('SIGINT');
   await Promise.all([home.done, serving.done]);

@@ -102,7 +102,7 @@ it('follows its owner’s mode at once, says where it stands, and computes at th
     });
   await expect.poll(shown, soon).toMatchObject({ mode: 'always', may: ['pause', 'drain', 'mode'] });
   expect((await steer('pause')).status).toBe(204);
-  await home.said('does not train: ');
+  await home.said('not training: ');
   expect((await steer('resume')).status).toBe(204);
   await run(['resume', '--for', '1h'], folder);
 
@@ -112,15 +112,15 @@ it('follows its owner’s mode at once, says where it stands, and computes at th
     expect.stringMatching(/^Its mode is off now\. An island that runs by .*site\.yaml follows at once\./),
   ]);
   expect(readFileSync(site, 'utf8')).toBe(written.replace('mode: always', 'mode: off'));
-  await home.said('its site file has changed: the policy is followed');
-  await home.said('does not train: Its mode is off.');
+  await home.said('the site file changed: the new policy is in effect');
+  await home.said('not training: Its mode is off.');
   await expect
     .poll(async () => (await status()).stdout, soon)
     .toBe('home: away · switched-off\n  Its mode is off.\n  heliotrope provide --mode sun\n');
   const sunless = await run(['provide', '--mode', 'sun-only'], folder);
   expect([sunless.status, sunless.stderr]).toEqual([2, expect.stringContaining('has no solar panels and no meter')]);
   expect((await run(['provide', '--mode', 'always'], folder)).status).toBe(0);
-  await home.said(/mode is off\.[\s\S]*trains: You told it to train/);
+  await home.said(/mode is off\.[\s\S]*training: You told it to train/);
   for (const each of [home, serving]) each.child.kill('SIGINT');
   await Promise.all([home.done, serving.done]);
 });

@@ -83,7 +83,7 @@ describe('an island in a home', { timeout: 180_000 }, () => {
       0,
       expect.stringMatching(/^Paused until \w+ \d\d:\d\d; sooner with heliotrope resume/),
     ]);
-    await home.said('does not train: Paused by you until');
+    await home.said('not training: Paused by you until');
     await expect.poll(async () => (await attic())?.status, { timeout: 20_000, interval: 300 }).toBe('away');
     const away = (await attic())!;
     expect(away.standing).toMatchObject({
@@ -232,8 +232,8 @@ policy: { mode: always }
       ],
       folder,
     );
-    await home.said(/signals are heard at http:\S+/);
-    const url = /signals are heard at (http:\S+)/.exec(home.stderr())![1]!;
+    await home.said(/power limit signals at http:\S+/);
+    const url = /power limit signals at (http:\S+)/.exec(home.stderr())![1]!;
     await serving.said('attic is ready');
     const status = async (): Promise<Status['islands'][number]> =>
       (JSON.parse((await run(['status', 'dimmed', '--json'], folder)).stdout) as Status).islands[0]!;

@@ -62,7 +62,7 @@ describe('a joiner that gave no --data, and a run file that is hostile', { timeo
       const joined = await run(['join', link, '--name', 'attic', '--threads', '1'], folder);
       expect([joined.status, joined.stderr]).toEqual([
         2,
-        expect.stringMatching(/HELIO-1007.*data stay with their owners.*--data \.\/my-texts/s),
+        expect.stringMatching(/HELIO-1007.*does not distribute data.*--data \.\/my-texts/s),
       ]);
       const said = JSON.stringify(host.records.filter((record) => record.kind === 'island'));
       expect(said).toContain('it has no data of its own, and the run sends none (HELIO-1007)');

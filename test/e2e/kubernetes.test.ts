@@ -129,7 +129,7 @@ describe.skipIf(tools === undefined)('the manifests', { timeout: 60_000 }, () =>
     const here = args.map((arg) => (arg === '7421' ? '0' : arg));
     const folder = scratch();
     const relay = start(here, folder, { HELIOTROPE_INVITATION: writeLink(link) });
-    await relay.said('trying on');
+    await relay.said('; retrying.');
     const { listens } = JSON.parse(
       readFileSync(path.join(folder, 'home/relays/far-kubernetes/served.json'), 'utf8'),
     ) as Served;

@@ -34,8 +34,8 @@ describe.skipIf(process.platform !== 'linux')('on a local network', { timeout: 1
       expect.stringContaining('the run is over for this island: finished'),
     ]);
     // Its owner is told what it did, and where that is signed.
-    expect(attic.stderr).toMatch(/it trained \d+ steps on [\d,]+ tokens, in \d+ s of computing/);
-    const [, receipts, file] = /signed ([\d,]+) receipts? for it: (\S+)/.exec(attic.stderr)!;
+    expect(attic.stderr).toMatch(/trained \d+ steps on [\d,]+ tokens, in \d+ s of compute time/);
+    const [, receipts, file] = /signed ([\d,]+) receipts? for this work: (\S+)/.exec(attic.stderr)!;
     expect(readFileSync(file!, 'utf8').trim().split('\n')).toHaveLength(Number(receipts));
     expect((await serving.done).stderr).toMatch(/somebody at 127\.\S+ knew the code and got the invitation [\w-]{12}/);
   });

@@ -38,7 +38,7 @@ describe('over the network', { timeout: 120_000 }, () => {
     const outcome = await join(foreign, folder, {}, '--patience', '3').done;
     expect([outcome.status, outcome.stderr]).toEqual([
       3,
-      expect.stringContaining('is not the one that the invitation names'),
+      expect.stringContaining('does not match the fingerprint in the invitation'),
     ]);
     const attic = await join(both, folder, {}, '--uplink', '::1').done;
     expect([attic.status, attic.stderr]).toEqual([0, expect.stringContaining(`connected by [::1]:${port} from ::1`)]);
@@ -118,7 +118,7 @@ describe('over the network', { timeout: 120_000 }, () => {
     expect([interrupted.status, interrupted.stderr]).toEqual([130, expect.stringContaining('serve --resume asked')]);
     expect(interrupted.stderr).toContain('its islands train on and wait until it is resumed');
     const resumed = start(['serve', '--resume', 'asked'], folder);
-    await attic.said('connected again');
+    await attic.said('reconnected');
     await resumed.said('attic is ready');
     expect((await run(['run', 'stop', 'asked'], folder)).status).toBe(0);
     expect([(await resumed.done).status, (await attic.done).status]).toEqual([130, 0]);

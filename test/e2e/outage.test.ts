@@ -80,11 +80,11 @@ policy: { mode: sun-and-battery, startDelayS: 0, minOffMinutes: 0 }
     );
     ends.push(() => island.child.kill('SIGKILL'));
     // From the battery, until what 10 h without the grid need.
-    await island.said(/trains: From the battery at 80 %; it stops at 42 %\./);
+    await island.said(/training: From the battery at 80 %; it stops at 42 %\./);
     await expect.poll(async () => (await attic()).tokens, soon).toBeGreaterThan(0);
 
     Object.assign(home, { mains: 'off', batteryW: 900, percent: 79 });
-    await island.said("does not train: The grid is down: the battery's 79 % are for the home, about 19 h.");
+    await island.said("not training: The grid is down: the battery's 79 % are for the home, about 19 h.");
     await expect.poll(async () => (await attic()).status, soon).toBe('away');
     const dark = await attic();
     expect(dark.standing.reason).toBe('grid-outage');
@@ -100,7 +100,7 @@ policy: { mode: sun-and-battery, startDelayS: 0, minOffMinutes: 0 }
 
     // The grid is back, and the outage has cost the battery what the next would need.
     Object.assign(home, { mains: 'on', batteryW: 0, percent: 40 });
-    await island.said(/does not train: .* battery at 40 % of 60 %/);
+    await island.said(/not training: .* battery at 40 % of 60 %/);
     // It sleeps without a connection: the coordinator knows what it said last, and does not count it as gone.
     await expect.poll(async () => (await attic()).asleepSinceS, soon).toBeGreaterThan(Date.now() / 1000 - 300);
     expect(await attic()).toMatchObject({ status: 'away', tokens: dark.tokens });
@@ -109,7 +109,7 @@ policy: { mode: sun-and-battery, startDelayS: 0, minOffMinutes: 0 }
     Object.assign(home, { batteryW: 700, percent: 70 });
     await expect.poll(async () => (await attic()).status, soon).toBe('training');
     await expect.poll(async () => (await attic()).tokens, soon).toBeGreaterThan(dark.tokens);
-    await island.said('trains: From the battery at 70 %');
+    await island.said('training: From the battery at 70 %');
     expect(serving.stderr()).not.toContain('attic is gone');
     for (const each of [island, serving]) each.child.kill('SIGINT');
     await Promise.all([island.done, serving.done]);
@@ -173,7 +173,7 @@ describe('an uplink that fails', { timeout: 180_000 }, () => {
     cut('127.0.0.2');
     await serving.said(/attic is gone/);
     const before = (await attic()).tokens;
-    await island.said(`connected by ${address} from 127.0.0.3`);
+    await island.said(`connected via ${address} from 127.0.0.3`);
     await expect.poll(async () => (await attic()).tokens, soon).toBeGreaterThan(before);
     expect((await attic()).status).toBe('training');
 

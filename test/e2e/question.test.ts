@@ -49,7 +49,7 @@ it('three sites answer as their pooled table would, and each sees before what it
   const { status, stderr } = await strange.done;
   expect([status, stderr]).toEqual([
     4,
-    expect.stringMatching(/HELIO-4012.*about petal_length_cm, petal_width_cm, and this site has no such column/),
+    expect.stringMatching(/HELIO-4012.*uses petal_length_cm, petal_width_cm, but this site has no such column/),
   ]);
   await serving.said(/strange is gone: .*about petal_length_cm, petal_width_cm/);
   expect((await careful.done).stderr).toMatch(/HELIO-4012.*answers only with differential privacy/);

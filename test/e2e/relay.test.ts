@@ -14,7 +14,7 @@ async function relayed(link: string, name: string, folder: string): Promise<{ re
   relay.child.stdout!.on('data', (data) => {
     told += data;
   });
-  await relay.said('islands may come');
+  await relay.said('islands can now join');
   await expect.poll(() => told).toMatch(LINK);
   return { relay, link: (JSON.parse(told) as { link: string }).link };
 }

@@ -131,7 +131,7 @@ describe('a federation of sites with data of their own', { timeout: 300_000 }, (
       ['join', link, '--name', 'north', ...data, '--contract', 'contract.json'],
       folderOf('north'),
     );
-    expect(unsigned.stderr).toMatch(/HELIO-4011.*Nobody has approved this contract/);
+    expect(unsigned.stderr).toMatch(/HELIO-4011.*This contract has not been approved/);
     expect((await run(['site', 'approve', 'contract.json'], folderOf('north'))).status).toBe(0);
     const sites = names.map((name) =>
       start(

@@ -155,7 +155,7 @@ describe('a model of the Hub', () => {
     ['sun/nothing', /sun\/nothing is no folder here, and the Hub gives no such model: .*HTTP 404\./],
     ['sun/gated', /HTTP 401/],
     ['sun/pickled', /has no model\.safetensors/],
-    ['sun/damaged', /not what its hash says/],
+    ['sun/damaged', /does not match its hash/],
     ['sun/endless', /GB, and the disk has too little left/],
     ['sun/bert', /model_type is "bert"/],
     ['sun/bare', /has no config\.json/],

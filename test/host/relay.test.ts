@@ -47,7 +47,7 @@ async function relayTo(port: number, invitation: string, change: Partial<RelayOp
 
 async function ready(run: Hosted, change: Partial<RelayOptions> = {}) {
   const made = await relayTo(run.server.port, await run.invite(), change);
-  await expect.poll(() => made.said).toContain('the coordinator knows this relay: islands may come');
+  await expect.poll(() => made.said).toContain('the coordinator accepted this relay: islands can now join');
   return made;
 }
 
@@ -364,7 +364,7 @@ describe('a relay', () => {
     ends.push(() => second.close());
     const over = await first.invite({ expiresAt: 1 });
     const known = await relayTo(second.server.port, over, { identity });
-    await expect.poll(() => known.said).toContain('the coordinator knows this relay: islands may come');
+    await expect.poll(() => known.said).toContain('the coordinator accepted this relay: islands can now join');
     const stranger = await relayTo(second.server.port, over, { name: 'porto' });
     await expect(stranger.over).rejects.toThrow(/HELIO-4003/);
   });
@@ -377,13 +377,13 @@ describe('a relay', () => {
     const late = await hosted({ job: resolveJob(parseRunFile(delayed, 'late.yaml'), 'late') });
     ends.push(() => late.close());
     const often = await relayTo(late.server.port, await late.invite(), { merges: 4 });
-    await expect(often.over).rejects.toThrow(/--merges 4 does not go with this run's outer.oneStepDelay/);
+    await expect(often.over).rejects.toThrow(/--merges 4 is incompatible with this run's outer.oneStepDelay/);
     const run = await coordinator(1);
     const { port } = await ready(run);
     const second = await relayTo(run.server.port, await run.invite());
     await expect(second.over).rejects.toThrow(/name lisbon belongs to another member.*--name.*--state folder/s);
     const behind = await relayTo(port, await run.invite(), { name: 'porto' });
-    await expect(behind.over).rejects.toThrow(/This is a relay, and relays connect to the coordinator itself/);
+    await expect(behind.over).rejects.toThrow(/is a relay. Relays cannot be chained/);
   });
 });
 

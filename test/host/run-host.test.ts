@@ -50,7 +50,7 @@ describe('of two runs on one host, one', { timeout: 300_000 }, () => {
       expect(outcome).toMatchObject({ state: fault === 'pause' ? 'suspended' : 'failed', witnessLost: [] });
       expect(outcome.standing.next.what).toMatch(what);
       expect(outcome.standing.fix).toMatch(fix);
-      expect(outcome.victimHeard).toContain('connected again');
+      expect(outcome.victimHeard).toContain('reconnected');
     },
   );
 });

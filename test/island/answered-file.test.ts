@@ -20,10 +20,12 @@ it('a site remembers what it has answered, and says no more than its owner allow
   const answered = readAnswered(file);
   expect(answered).toEqual([answer(0.5), answer(null), answer(1)]);
   expect(answeredWords(answered)).toMatch(
-    /answered 3 before, the last on 2027-01-15: ε 1.50 in all, and 1 without noise/,
+    /answered by this site: 3, the last on 2027-01-15; total ε 1.50, and 1 without noise/,
   );
   expect(() => requireEpsilon(answered, 1, 2.5)).not.toThrow();
-  expect(() => requireEpsilon(answered, 1.01, 2.5)).toThrow(/says ε 1.01 about a row, .* no more than 1.00/);
+  expect(() => requireEpsilon(answered, 1.01, 2.5)).toThrow(
+    /costs ε 1.01 per row, .* remaining privacy budget is 1.00/,
+  );
   expect(() => requireEpsilon(answered, null, 100)).toThrow(/answers only with differential privacy/);
   expect(() => requireEpsilon(answered, null, undefined)).not.toThrow();
 });

@@ -78,8 +78,8 @@ describe('a base on its way', () => {
     const bases = files();
     const all = Array.from({ length: 5 }, () => bases.make(10));
     expect(all.map(({ file }) => existsSync(file))).toEqual([false, false, false, true, true]);
-    expect(() => all[0]!.set(new Uint8Array(1), 0)).toThrow(/newer bases have come/);
-    expect(() => all[0]!.subarray(0, 1)).toThrow(/newer bases have come/);
+    expect(() => all[0]!.set(new Uint8Array(1), 0)).toThrow(/a newer download has replaced it/);
+    expect(() => all[0]!.subarray(0, 1)).toThrow(/a newer download has replaced it/);
     const folder = path.dirname(all[4]!.file);
     expect(readdirSync(folder)).toHaveLength(2);
     bases.close();

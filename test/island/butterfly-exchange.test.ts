@@ -118,7 +118,7 @@ test('a piece is gone on with where its connection broke, and other bytes than t
   expect(ranges.length).toBeGreaterThan(3);
   expect(ranges.slice(1).every((range) => /^bytes=[1-9]\d*-$/.test(range ?? ''))).toBe(true);
   isFalse = true;
-  await expect(ask()).rejects.toThrow(/its hash is not/);
+  await expect(ask()).rejects.toThrow(/does not match its hash/);
   server.close();
 });
 

@@ -34,7 +34,7 @@ describe('a contract', () => {
     const { secureAggregation } = terms.job.outer as { readonly secureAggregation: object };
     expect(offered({ strategy: 'fedavg', secureAggregation, proximal: undefined })).not.toThrow();
     expect(offered({ strategy: 'fedavg', secureAggregation: { minSites: 2, range: 8 } })).toThrow(
-      /job\.outer\.secureAggregation\.minSites is 2, and was 3/,
+      /job\.outer\.secureAggregation\.minSites is 2, but was 3/,
     );
     expect(offered({ strategy: 'fedavg' })).toThrow(/job\.outer\.secureAggregation is left out, and was \{/);
     expect(() => requireSameTerms(terms, { hostKey: 'X'.repeat(43) })).toThrow(/hostKey is "X/);

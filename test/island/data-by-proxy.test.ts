@@ -30,7 +30,7 @@ it('data come through a proxy from the certificate that the invitation names, an
     onTestFinished(() => requests.close());
     return requests.get('/', {});
   };
-  await expect(get('0'.repeat(64))).rejects.toThrow(/not the one that the invitation names/);
+  await expect(get('0'.repeat(64))).rejects.toThrow(/does not match the fingerprint in the invitation/);
   await (await get(createHash('sha256').update(new X509Certificate(cert).raw).digest('hex'))).text();
   expect(seen).toEqual({ tunnels: 2, requests: 1 });
 });

@@ -85,7 +85,7 @@ describe("an island's side of the exchange", () => {
       exchange.reset(0, at(1), round);
       expect(Buffer.compare(exchange.contribute(0, at(2), 2).payload, once.payload) === 0).toBe(same);
     }
-    expect(() => exchangeOf('int4').reset(0, new Float32Array(3), 0)).toThrow(/3 numbers instead of 600/);
+    expect(() => exchangeOf('int4').reset(0, new Float32Array(3), 0)).toThrow(/3 values instead of 600/);
   });
 
   it('contributes the parameters themselves in full precision, and a difference where bases may lie behind', () => {

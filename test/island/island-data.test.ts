@@ -113,7 +113,7 @@ describe('data of an owner', () => {
   it('of images are a folder or two files', async () => {
     const images = jobOf({ images: 'i', labels: 'l' }, { model: { architecture: 'cnn' } });
     expect(withOwnData(images, ['one']).data).toEqual({ images: 'one', heldOut: 0.1, private: false });
-    expect(() => withOwnData(images, ['one', 'two', 'three'])).toThrow(/give --data twice/);
+    expect(() => withOwnData(images, ['one', 'two', 'three'])).toThrow(/pass --data twice/);
   });
 });
 

@@ -15,7 +15,7 @@ describe('why an island leaves, as its coordinator is told', () => {
   );
 
   it('an error that nobody explained tells nothing but that', () => {
-    expect(leaveReason(new TypeError(private_))).toBe('an unexpected error of its own; its log has the details');
+    expect(leaveReason(new TypeError(private_))).toBe('an unexpected internal error; its log has the details');
     expect(leaveReason(private_)).not.toContain('anna');
   });
 

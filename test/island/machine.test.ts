@@ -77,7 +77,7 @@ it('hands in as it is asked over a thin link, and tells its owner once; what the
   island.steps(10);
   const pull = { kind: 'pull', fragment: 0, version: 0 } as const;
   const thin = { codec: 'int2', merges: 3, upBitsPerS: 50_000 } as const;
-  const sentence = 'its uplink carries 50 kbit/s: updates are sent in int2; one in 3 merges has one';
+  const sentence = 'upload bandwidth is 50 kbit/s: updates are sent in int2; one in 3 merges has one';
   const asked = island.told({ ...pull, thin });
   expect(asked).toEqual([{ kind: 'say', sentence }, expect.objectContaining({ kind: 'contribute', thrifty: 'int2' })]);
   expect(island.told({ ...pull, thin: { ...thin, upBitsPerS: 51_000 } }).map(({ kind }) => kind)).toEqual([
@@ -117,20 +117,20 @@ it('signs for the run that it is part of, and not for another that a host would 
     nonce: 'x'.repeat(32),
     run: 'another',
   }) as Told;
-  expect(() => new Island({}).told(challenge)).toThrow(/Another run is hosted there now: another/);
+  expect(() => new Island({}).told(challenge)).toThrow(/now hosts run another/);
 });
 
 it('never hands in in the clear what it joined to hand in under masks', () => {
   const island = new Island({ secureAggregation: { minSites: 4, range: 8 } });
   island.steps(10);
-  expect(() => island.told({ kind: 'pull', fragment: 0, version: 0 })).toThrow(/asked for an update in the clear/);
+  expect(() => island.told({ kind: 'pull', fragment: 0, version: 0 })).toThrow(/requested an unmasked update/);
   island.happens({ kind: 'lost' });
   island.happens({ kind: 'connected' });
   const { outer } = settingsFor({ secureAggregation: { minSites: 3, range: 8 } });
   expect(() => island.told(welcomeTo(outer))).toThrow(
     expect.objectContaining({
       code: 'HELIO-4011',
-      what: expect.stringMatching(/of 3 islands together, not 4 as/),
+      what: expect.stringMatching(/over at least 3 islands, not 4 as/),
     }),
   );
 });
@@ -140,7 +140,9 @@ it('never goes on where some can take off the masks that all had to together', (
   island.happens({ kind: 'lost' });
   island.happens({ kind: 'connected' });
   const { outer } = settingsFor({ secureAggregation: { minSites: 3, range: 8 } });
-  expect(() => island.told(welcomeTo(outer))).toThrow(/whose masks some islands can take off, and not all together as/);
+  expect(() => island.told(welcomeTo(outer))).toThrow(
+    /a subset of the islands can unmask, instead of only all islands/,
+  );
 });
 
 const take = (effects: readonly IslandEffect[]) => effects.find(({ kind }) => kind === 'take');
@@ -216,7 +218,7 @@ describe('what an island is sent', () => {
       return island.happens({ kind: 'received', content: { ...content, version } });
     };
     expect(merged(1)).toMatchObject([{ kind: 'open' }]);
-    expect(() => merged(3)).toThrow(/sent the difference to version 2 of fragment 0, and this island has version 1/);
+    expect(() => merged(3)).toThrow(/sent a delta against version 2 of fragment 0, but this island has version 1/);
   });
 
   it('is no news when a newer one has come whole while it was unpacked', () => {

@@ -85,7 +85,7 @@ describe('an island that protects its examples', () => {
     expect(examples.epsilon).toBeGreaterThan(2.9);
     expect(said).toHaveLength(1);
     expect(said[0]).toMatch(
-      /ε (2\.9\d|3\.00) at δ 0.00001 after 150 steps: noise \d\.\d+, and a step has 20 % of the 100 examples/,
+      /ε (2\.9\d|3\.00) at δ 0.00001 after 150 steps; noise multiplier \d\.\d+, each step samples 20 % of the 100 examples/,
     );
   });
 
@@ -96,7 +96,7 @@ describe('an island that protects its examples', () => {
     const rate = BATCH / EXAMPLES;
     expect(nearlyExactEpsilon([{ noise: 2, rate, steps }], 1e-5)).toBeLessThanOrEqual(3);
     expect(nearlyExactEpsilon([{ noise: 2, rate, steps: steps + 1 }], 1e-5)).toBeGreaterThan(3);
-    expect(said.at(-1)).toMatch(/trains no more on its data/);
+    expect(said.at(-1)).toMatch(/will not train on its data/);
   });
 
   it('remembers after a restart what it has said, and after a crash rather more', async () => {

@@ -80,8 +80,8 @@ describe('an island that trains with noise', () => {
     expect(await trainer.snapshot(0)).toEqual(after);
     await trainer.release();
     expect(said).toEqual([
-      expect.stringMatching(/ε (4\.9\d|5\.00) at δ 0.00001 after 6 steps: noise/),
-      expect.stringMatching(/trains no more on its data/),
+      expect.stringMatching(/ε (4\.9\d|5\.00) at δ 0.00001 after 6 steps; noise multiplier/),
+      expect.stringMatching(/will not train on its data/),
     ]);
     expect(readdirSync(stateFolder)).toContain('example-privacy.safetensors');
   });

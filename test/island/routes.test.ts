@@ -108,7 +108,7 @@ describe('an island comes by another route', () => {
     expect(sockets.clients.size).toBe(0);
     expect(attic.sentences).toEqual([
       expect.stringMatching(/no answer within 5 s; trying on/),
-      `connected by 127.0.0.1:${server.port}`,
+      `connected via 127.0.0.1:${server.port}`,
     ]);
   });
 
@@ -130,7 +130,7 @@ describe('an island comes by another route', () => {
     await attic.hears('welcome');
     flows = false;
     await attic.hears('welcome', 2);
-    expect(attic.sentences[0]).toMatch(/connection lost \(silent for \d s\); looking for the coordinator/);
+    expect(attic.sentences[0]).toMatch(/connection lost \(silent for \d s\); reconnecting to the coordinator/);
     const reasons = records.flatMap((r) => (r.kind === 'island' && r.status === 'gone' ? [r.reason] : []));
     expect(reasons).toEqual(['the island connected anew']);
   });
@@ -148,7 +148,7 @@ describe('an island comes by another route', () => {
     ];
     const attic = await island(routes, await invite());
     await attic.hears('welcome');
-    expect(attic.sentences.join('\n')).toMatch(/nobody\.invalid.*\n.*ECONNREFUSED.*\n.*nonsense.*\nconnected by/s);
+    expect(attic.sentences.join('\n')).toMatch(/nobody\.invalid.*\n.*ECONNREFUSED.*\n.*nonsense.*\nconnected via/s);
   });
 
   it('when the first has another certificate, to which it says nothing', async () => {
@@ -166,7 +166,7 @@ describe('an island comes by another route', () => {
     );
     const attic = await island([first!, second!], await invite());
     await attic.hears('welcome');
-    expect([messages, attic.sentences[0]]).toEqual([0, expect.stringContaining('not the one that the invitation')]);
+    expect([messages, attic.sentences[0]]).toEqual([0, expect.stringContaining('does not match the fingerprint')]);
   });
 
   it('is looked at over several streams, too', async () => {
@@ -177,7 +177,7 @@ describe('an island comes by another route', () => {
     const routes = ['0'.repeat(64), own].map((fingerprint) => at(server.port, { url, fingerprint, streams: 3 }));
     const attic = await island(routes, await invite());
     await attic.hears('welcome');
-    expect(attic.sentences[0]).toContain('not the one that the invitation');
+    expect(attic.sentences[0]).toContain('does not match the fingerprint');
   });
 });
 
@@ -280,7 +280,7 @@ describe('an island comes again', () => {
     expect(atMs[1]! - atMs[0]!).toBeGreaterThan(1_990);
     expect(atMs[2]! - atMs[1]!).toBeGreaterThan(1_990);
     expect(attic.heard).not.toContain('refused');
-    expect(attic.sentences[0]).toMatch(/The run is full\. Asking again in [23] s/);
+    expect(attic.sentences[0]).toMatch(/The run is full\. Retrying in [23] s/);
   });
 
   it('when its own connection of before, that nobody knows to be gone, still asks to join', async () => {
@@ -337,28 +337,28 @@ describe('an island ends', () => {
       'another certificate',
       true,
       () => ({ fingerprint: 'ab'.repeat(32) }),
-      /not the one that/,
+      /does not match the fingerprint/,
       /its certificate was replaced/,
     ],
     [
       'a certificate that nobody vouches for',
       true,
       () => ({}),
-      /names no fingerprint/,
-      /Copy the invitation link whole/,
+      /contains no fingerprint/,
+      /Copy the entire invitation link/,
     ],
     [
       'a coordinator that encrypts, to whom it speaks plainly',
       true,
       (own) => ({ url: own.replace('wss', 'ws') }),
-      /closed without an answer/,
+      /closed without a response/,
       /may begin with https/,
     ],
     [
       'a coordinator that does not encrypt, to whom it speaks encrypted',
       false,
       (own) => ({ url: own.replace('ws', 'wss'), fingerprint: 'ab'.repeat(32) }),
-      /does not encrypt/,
+      /does not use TLS/,
       /may begin with http:/,
     ],
   ])('with what is to be done, when it finds %s', async (_, secure, change, why, remedy) => {

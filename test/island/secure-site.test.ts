@@ -54,7 +54,7 @@ describe('an island that is asked for an update under masks', () => {
     expect((await mask()).hiding).toMatchObject({ weight: 0.5, sites: 4 });
   });
   it('leaves where fewer take part than the run says', async () => {
-    await expect(mask({ sites: sum.sites.slice(0, 2) })).rejects.toThrow(/with those of 1 other islands.*at least 2/);
+    await expect(mask({ sites: sum.sites.slice(0, 2) })).rejects.toThrow(/for a sum with 1 other islands.*at least 2/);
   });
   it('leaves where one island is counted several times', async () => {
     await expect(mask({ sites: [sum.sites[0]!, sum.sites[1]!, sum.sites[1]!] })).rejects.toMatchObject({
@@ -84,7 +84,7 @@ describe('an island that is asked for an update under masks', () => {
     await expect(mask({ sites: [...sum.sites, twin] })).rejects.toMatchObject({ code: 'HELIO-4011' });
   });
   it('leaves where it would weigh so little that only a larger one is left', async () => {
-    await expect(mask({ wholeWeight: 1e9 })).rejects.toThrow(/the weight 1000000000, beside which .* nothing/);
+    await expect(mask({ wholeWeight: 1e9 })).rejects.toThrow(/a full round to 1000000000, which makes .* negligible/);
   });
   it('has another masking key for each sum, and forgets the one of before', async () => {
     await begin();
@@ -95,11 +95,11 @@ describe('an island that is asked for an update under masks', () => {
     await expect(mask()).resolves.toBeDefined();
     sum = { ...sum, sites: [renewed, ...sum.sites.slice(1)] };
     await expect(mask()).resolves.toBeDefined();
-    await expect(mask(before)).rejects.toThrow(/without this island/);
+    await expect(mask(before)).rejects.toThrow(/does not include this island/);
     await begin();
   });
   it('leaves where it is not among the sites', async () => {
-    await expect(mask({ sites: sum.sites.slice(1) })).rejects.toThrow(/without this island/);
+    await expect(mask({ sites: sum.sites.slice(1) })).rejects.toThrow(/does not include this island/);
   });
 });
 
@@ -109,7 +109,7 @@ it('leaves before more than its ε is spent, also where its coordinator counts o
   const noisy = { ...outer, differentialPrivacy: { epsilon: 5, delta: 1e-5, clip: 1, noise: 2 } };
   const handIn = (round: number) => wards[0]!.site.mask(RUN, noisy, 0, sum, { ...WORK, round });
   for (const round of [1, 2, 2, 3, 4]) await handIn(round);
-  await expect(handIn(5)).rejects.toThrow(/update 5, with which more than ε 5 would be spent/);
+  await expect(handIn(5)).rejects.toThrow(/update 5, which would exceed the privacy budget of ε 5/);
 });
 
 /** What everybody is asked with whose updates these are. */
@@ -155,7 +155,7 @@ describe('a member of the committee', () => {
     expect(await asked(all)).toMatchObject([{ kind: 'unmasked', session: '0-1' }]);
     // The difference of the two sums would be the update of ward 0.
     sum = { ...sum, session: '0-2' };
-    await expect(mask()).rejects.toThrow(/once more for work that it has added up/);
+    await expect(mask()).rejects.toThrow(/an update that it has already aggregated/);
     await mask({}, 2);
     expect(await asked([1, 2, 3].map((site) => ({ site, round: 1 })))).toEqual([]);
     expect(await asked([0, 1, 2].map((site) => ({ site, round: 2 })))).toHaveLength(1);
@@ -172,19 +172,21 @@ describe('a member of the committee', () => {
       );
     };
     expect(await again([0, 1, 2], 2)).toHaveLength(1);
-    await expect(again([0, 1, 2, 3], 3)).rejects.toThrow(/second sum of the same numbers, with other sites/);
+    await expect(again([0, 1, 2, 3], 3)).rejects.toThrow(/second sum of the same values over a different set/);
   });
   it('leaves where the masks of too few are asked for, or of one twice', async () => {
     await begin();
     await mask();
-    await expect(asked(all.slice(1))).rejects.toThrow(/masks of 2 updates, and the run says at least 3/);
+    await expect(asked(all.slice(1))).rejects.toThrow(/unmasking of 2 updates, but the run requires at least 3/);
     await expect(asked([all[0]!, all[1]!, all[1]!])).rejects.toMatchObject({ code: 'HELIO-4011' });
   });
   it('leaves where its host signs two lists for one sum', async () => {
     await begin();
     await mask();
     await wards[0]!.site.witness(joined(), { kind: 'witness', ...(await question(all)) });
-    await expect(asked([1, 2, 3].map((site) => ({ site, round: 1 })))).rejects.toThrow(/signed two lists/);
+    await expect(asked([1, 2, 3].map((site) => ({ site, round: 1 })))).rejects.toThrow(
+      /signed two different contributor lists/,
+    );
   });
   it('says nothing where the others have trained next to nothing', async () => {
     await begin();
@@ -195,7 +197,7 @@ describe('a member of the committee', () => {
   it('answers the host alone', async () => {
     await begin();
     await mask();
-    await expect(asked(all, { signer: wards[3]!.identity })).rejects.toThrow(/without the signature of its host/);
+    await expect(asked(all, { signer: wards[3]!.identity })).rejects.toThrow(/without the host's signature/);
   });
   it('does not know sums that it was not asked for', async () => {
     await begin();
@@ -235,10 +237,12 @@ describe('where only ten of eleven hold shares', () => {
     const handedIn = handedInBy(all);
     await handedIn;
     const six = (await signatures(wards)).slice(0, 6);
-    await expect(asked(all, { witnesses: six }, handedIn)).rejects.toThrow(/of 6 sites, and 7 have to know/);
+    await expect(asked(all, { witnesses: six }, handedIn)).rejects.toThrow(
+      /with 6 witness signatures, but 7 are required/,
+    );
     const forged = { site: 7, signature: six[0]!.signature };
     const more = [...six, six[0]!, forged];
-    await expect(asked(all, { witnesses: more }, handedIn)).rejects.toThrow(/signatures of 6 sites/);
+    await expect(asked(all, { witnesses: more }, handedIn)).rejects.toThrow(/with 6 witness signatures/);
   });
   it('nobody is witness to the same work twice, whoever the members are', async () => {
     await begin(11);

@@ -110,13 +110,13 @@ describe('a file of the web', () => {
 
   it.each<[string, string, object, RegExp]>([
     ['that has no beginning', '/no-range', {}, /HTTP 416/],
-    ['with another content', '/text.txt', {}, /not what its hash says/],
-    ['that is too large', '/text.txt', { mostBytes: 50_000 }, /more than the 50000 bytes/],
+    ['with another content', '/text.txt', {}, /does not match its hash/],
+    ['that is too large', '/text.txt', { mostBytes: 50_000 }, /exceeds the limit of 50000 bytes/],
     ['that is not there', '/none', {}, /HTTP 404/],
-    ['that is redirected for ever', '/round', {}, /redirected too often/],
-    ['that leads into the own network', '/home', {}, /none of the public internet/],
+    ['that is redirected for ever', '/round', {}, /too many redirects/],
+    ['that leads into the own network', '/home', {}, /not on the public internet/],
     ['that leads to http', '/plain', {}, /does not begin with https/],
-    ['at an address of the own network', '/text.txt', { mayReach: isPublic }, /none of the public internet/],
+    ['at an address of the own network', '/text.txt', { mayReach: isPublic }, /not on the public internet/],
   ])('%s is refused, and nothing is kept', async (what, url, change, message) => {
     await expect(fetched(url, change, what.includes('another') ? 'a'.repeat(64) : sha256)).rejects.toThrow(message);
     expect(existsSync(path.join(home, String(number - 1), sha256, 'text.txt'))).toBe(false);
@@ -128,7 +128,7 @@ describe('a file of the web', () => {
       sha256,
     });
     for (const named of ['https://x.org/a.txt', `http://x.org/a.txt#sha256=${sha256}`, 'https://x.org/a.txt#sha256=12'])
-      expect(() => webFileOf(named)).toThrow(/no https:\/\/ or s3:\/\/ address with a hash/);
+      expect(() => webFileOf(named)).toThrow(/not an https:\/\/ or s3:\/\/ URL with a hash/);
     expect(placeOf({ url: 'https://x.org/../..%2Fetc/', sha256 }, '/keep')).toMatch(/^\/keep\/[0-9a-f]{64}\/[\w.-]+$/);
   });
 });

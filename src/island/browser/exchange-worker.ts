@@ -1,5 +1,5 @@
 import { answerAsExchange } from '../remote-exchange.ts';
 import { callerPort } from './worker-thread.ts';
 
-/** The codecs' worker. */
+/** Entry point of the Web Worker that encodes updates and decodes merged fragments. */
 answerAsExchange(callerPort());

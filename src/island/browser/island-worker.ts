@@ -14,15 +14,15 @@ import { openBrowserSocket } from './web-socket-wire.ts';
 import { WorkerThread } from './worker-thread.ts';
 
 /**
- * A page's island: the same session as in Node, in a worker, as a browser slows the timers of a page that nobody looks at. Engine and codecs have
- * workers of their own.
+ * Entry point of the browser island. It runs the same session as Node, in a Web Worker, because browsers throttle the
+ * timers of hidden pages. The engine and the codecs have their own workers.
  */
 
 const page = globalThis as unknown as Worker;
-const tell = (message: FromIsland): void => page.postMessage(message);
-const NEWS_MS = 500;
-/** How long a coordinator that does not answer is looked for. */
-const PATIENCE_S = 3_600;
+const post = (message: FromIsland): void => page.postMessage(message);
+const STATUS_INTERVAL_MS = 500;
+/** How long to keep reconnecting to an unreachable coordinator. */
+const RECONNECT_TIMEOUT_S = 3_600;
 
 let leave: (() => void) | undefined;
 let rules: VisitorRules | undefined;
@@ -30,9 +30,9 @@ let rules: VisitorRules | undefined;
 page.addEventListener('message', ({ data }: MessageEvent<ToIsland>) => {
   switch (data.kind) {
     case 'start':
-      return void alone(() => run(data)).then(
-        (ending) => tell({ kind: 'ended', ending }),
-        (error: unknown) => tell({ kind: 'failed', ...explained(error) }),
+      return void withBrowserLock(() => run(data)).then(
+        (ending) => post({ kind: 'ended', ending }),
+        (error: unknown) => post({ kind: 'failed', ...describeError(error) }),
       );
     case 'wishes':
       return rules?.wish(data.wishes);
@@ -43,22 +43,22 @@ page.addEventListener('message', ({ data }: MessageEvent<ToIsland>) => {
   }
 });
 
-/** A browser is one island: another page of it would have the same key, and take its place. */
-const alone = <T>(work: () => Promise<T>): Promise<T> =>
+/** Allows one island per browser. A second tab would use the same key and replace the first in the run. */
+const withBrowserLock = <T>(work: () => Promise<T>): Promise<T> =>
   navigator.locks.request('heliotrope-island', { ifAvailable: true }, (lock) => {
     if (lock !== null) return work();
     throw new HelioError(
       'HELIO-1005',
-      'Another page of this browser trains already.',
-      'Go on there, or close it first.',
+      'Another tab of this browser is already training.',
+      'Continue in that tab, or close it first.',
     );
   }) as Promise<T>;
 
 async function run(start: IslandStart): Promise<Awaited<ReturnType<IslandSession['run']>>> {
   const { url, name, device, threads } = start;
-  // First: a browser that cannot make a key has nothing to clean up.
+  // Create the key first, so that there is nothing to clean up if the browser cannot.
   const identity = await keptIdentity();
-  const say = (sentence: string): void => tell({ kind: 'said', sentence });
+  const say = (sentence: string): void => post({ kind: 'said', sentence });
   const engine = new WorkerThread(
     new Worker(new URL('./trainer-worker.ts', import.meta.url), { type: 'module' }),
     'training',
@@ -89,7 +89,7 @@ async function run(start: IslandStart): Promise<Awaited<ReturnType<IslandSession
       merged.tokens += tokens;
     },
     nowMs: () => performance.now(),
-    // No browser says what it has used: the time that the engine worked, on all of its threads.
+    // Browsers do not report CPU time. Estimate it as compute time × threads.
     cpuS: () => threads * (session?.work.computeS ?? 0),
     peakMemoryBytes: () => 0,
     trace: () => {},
@@ -98,7 +98,7 @@ async function run(start: IslandStart): Promise<Awaited<ReturnType<IslandSession
   const connection = new ReconnectingConnection({
     openWire: openBrowserSocket,
     routes: [{ url, fingerprint: undefined, localAddress: undefined }],
-    patienceS: PATIENCE_S,
+    patienceS: RECONNECT_TIMEOUT_S,
     log: say,
     onBytes: (bytes) => {
       merged.bytes += bytes;
@@ -108,9 +108,9 @@ async function run(start: IslandStart): Promise<Awaited<ReturnType<IslandSession
   const exchange = new RemoteExchange(codecs);
   const begun = new IslandSession(host, connection, trainer, exchange);
   session = begun;
-  leave = () => begun.leave('its visitor left the page');
-  const news = (): void => tell({ kind: 'news', news: newsOf(begun, own, merged) });
-  const timer = setInterval(news, NEWS_MS);
+  leave = () => begun.leave('the visitor left the page');
+  const news = (): void => post({ kind: 'news', news: statusOf(begun, own, merged) });
+  const timer = setInterval(news, STATUS_INTERVAL_MS);
   try {
     return await begun.run();
   } catch (error) {
@@ -126,7 +126,7 @@ async function run(start: IslandStart): Promise<Awaited<ReturnType<IslandSession
   }
 }
 
-function newsOf(
+function statusOf(
   { work, isPrepared, isTraining }: IslandSession,
   { rest }: VisitorRules,
   { merges, tokens: mergedTokens, bytes }: { merges: number; tokens: number; bytes: number },
@@ -146,7 +146,7 @@ function newsOf(
   };
 }
 
-function explained(error: unknown): { readonly what: string; readonly remedy: string } {
+function describeError(error: unknown): { readonly what: string; readonly remedy: string } {
   if (error instanceof HelioError) return { what: error.what, remedy: error.remedy };
   return {
     what: error instanceof Error ? error.message : String(error),

@@ -1,8 +1,8 @@
 import { base64url, type Identity } from '../../protocol/identity.ts';
 
 /**
- * The key of this browser's islands. It is made where no script can ever read it, and kept in the browser's own database (IndexedDB keeps such keys); a private
- * window has a new one each time.
+ * The browser island's signing key. It is non-extractable, so no script can read it, and is stored in IndexedDB. A
+ * private window gets a new key each time.
  */
 
 const DATABASE = 'heliotrope';
@@ -11,9 +11,9 @@ const NAME = 'island';
 
 export async function keptIdentity(): Promise<Identity> {
   const database = await openDatabase().catch(() => undefined);
-  const kept = database === undefined ? undefined : await read(database).catch(() => undefined);
-  const keys = kept ?? ((await crypto.subtle.generateKey('Ed25519', false, ['sign', 'verify'])) as CryptoKeyPair);
-  if (database !== undefined && kept === undefined) await write(database, keys).catch(() => {});
+  const stored = database === undefined ? undefined : await read(database).catch(() => undefined);
+  const keys = stored ?? ((await crypto.subtle.generateKey('Ed25519', false, ['sign', 'verify'])) as CryptoKeyPair);
+  if (database !== undefined && stored === undefined) await write(database, keys).catch(() => {});
   database?.close();
   return identityOf(keys);
 }
@@ -26,7 +26,7 @@ async function identityOf({ publicKey, privateKey }: CryptoKeyPair): Promise<Ide
   };
 }
 
-const answerOf = <T>(request: IDBRequest<T>): Promise<T> =>
+const resultOf = <T>(request: IDBRequest<T>): Promise<T> =>
   new Promise((resolve, reject) => {
     request.onsuccess = () => resolve(request.result);
     request.onerror = () => reject(request.error);
@@ -35,11 +35,11 @@ const answerOf = <T>(request: IDBRequest<T>): Promise<T> =>
 function openDatabase(): Promise<IDBDatabase> {
   const request = indexedDB.open(DATABASE, 1);
   request.onupgradeneeded = () => request.result.createObjectStore(KEYS);
-  return answerOf(request);
+  return resultOf(request);
 }
 
 const read = (database: IDBDatabase): Promise<CryptoKeyPair | undefined> =>
-  answerOf(database.transaction(KEYS).objectStore(KEYS).get(NAME));
+  resultOf(database.transaction(KEYS).objectStore(KEYS).get(NAME));
 
 const write = (database: IDBDatabase, keys: CryptoKeyPair): Promise<unknown> =>
-  answerOf(database.transaction(KEYS, 'readwrite').objectStore(KEYS).put(keys, NAME));
+  resultOf(database.transaction(KEYS, 'readwrite').objectStore(KEYS).put(keys, NAME));

@@ -3,11 +3,11 @@ import { damaged, openBytes } from '../../ml/tensor/safetensors.ts';
 import type { CheckpointPlace } from '../island-checkpoint.ts';
 
 /**
- * Files that a browser keeps for this site (the origin private file system, WHATWG File System Standard). They are read and written in a worker, piece by piece. A
- * browser may forget them when it runs out of space, and a private window keeps none.
+ * Checkpoint storage in the origin private file system (OPFS, WHATWG File System Standard). A worker reads and writes
+ * the files in chunks. The browser may evict them when space runs out, and a private window persists none.
  */
 
-/** A part of a file, without reading the rest (`FileSystemSyncAccessHandle`). */
+/** Random access to a file (`FileSystemSyncAccessHandle`). */
 interface OpenFile {
   read(into: Uint8Array, options: { readonly at: number }): number;
   write(bytes: Uint8Array, options: { readonly at: number }): number;
@@ -17,7 +17,7 @@ interface OpenFile {
   close(): void;
 }
 
-/** @returns undefined where the browser keeps no files for a page */
+/** @returns undefined if the browser provides no OPFS */
 export async function pageFolder(...names: readonly string[]): Promise<FileSystemDirectoryHandle | undefined> {
   try {
     let folder = await navigator.storage.getDirectory();
@@ -39,7 +39,7 @@ export async function namesIn(folder: FileSystemDirectoryHandle): Promise<readon
   return names;
 }
 
-/** Where an island of a page keeps its checkpoints. A file has its name once it is whole: a page may be closed while it writes. */
+/** Checkpoint store in OPFS. A file is renamed into place once complete, because the tab may close during a write. */
 export const pageCheckpoints = (folder: FileSystemDirectoryHandle): CheckpointPlace => ({
   names: () => namesIn(folder),
   async write(name, file) {

@@ -1,11 +1,11 @@
 import type { Ending } from '../runtime.ts';
 import type { DeviceNow, VisitorWishes } from './visitor-rules.ts';
 
-/** What a page and its island's worker say to each other. */
+/** Messages between the page and the island's Web Worker. */
 
 export interface IslandStart {
   readonly kind: 'start';
-  /** The coordinator's WebSocket. */
+  /** WebSocket URL of the coordinator. */
   readonly url: string;
   readonly name: string;
   readonly invitation: string | null;
@@ -21,20 +21,20 @@ export type ToIsland =
   | IslandStart
   | { readonly kind: 'wishes'; readonly wishes: VisitorWishes }
   | { readonly kind: 'device'; readonly now: DeviceNow }
-  /** Leaves the run in good order. */
+  /** Leaves the run gracefully. */
   | { readonly kind: 'leave' };
 
-/** What the visitor sees of his island. */
+/** Island status shown on the page. */
 export interface IslandNews {
   readonly state: 'joining' | 'waiting' | 'training' | 'away';
-  /** Why it rests, what comes next, and what helps; null while it does not. */
+  /** Why training is paused, and how to resume it; null while not paused. */
   readonly why: string | null;
   readonly fix: string | null;
   readonly steps: number;
   readonly tokens: number;
   readonly tokensPerS: number;
   readonly loss: number | null;
-  /** Merges in which the host has signed that it took part, and tokens of them. */
+  /** Number of merges with a receipt signed by the host, and the tokens they cover. */
   readonly merges: number;
   readonly mergedTokens: number;
   readonly bytes: number;

@@ -1,11 +1,13 @@
 import { MAX_PACKED_BYTES } from '../../protocol/delivery.ts';
 import type { PieceStore } from '../data-port.ts';
 
-/** Pieces of delivered data in the browser's cache. Of one run alone: those of others are forgotten, so that a page never fills a disk. */
-export async function pagePieces(run: string, mostBytes: number): Promise<PieceStore> {
+/**
+ * Caches pieces of training data with the browser's Cache API. Caches of other runs are deleted to limit disk usage.
+ */
+export async function pagePieces(run: string, maxBytes: number): Promise<PieceStore> {
   const prefix = 'heliotrope-pieces-';
   const cache = await openCache(`${prefix}${run}`, prefix).catch(() => undefined);
-  // Of those of earlier visits: no piece has more.
+  // Upper bound on the size of the pieces cached in earlier visits.
   let bytes = ((await cache?.keys().catch(() => [])) ?? []).length * MAX_PACKED_BYTES;
   const at = (hash: string): string => `/pieces/${hash}`;
   return {
@@ -14,9 +16,9 @@ export async function pagePieces(run: string, mostBytes: number): Promise<PieceS
       return found === undefined ? undefined : new Uint8Array(await found.arrayBuffer());
     },
     async put(hash, packed) {
-      if (cache === undefined || bytes + packed.length > mostBytes) return;
+      if (cache === undefined || bytes + packed.length > maxBytes) return;
       bytes += packed.length;
-      // A browser without room keeps none: it is sent again when it is needed.
+      // Ignore quota errors: the piece is downloaded again when needed.
       await cache.put(at(hash), new Response(packed as Uint8Array<ArrayBuffer>)).catch(() => {});
     },
   };

@@ -13,10 +13,10 @@ import { pageCheckpoints, pageFolder } from './page-files.ts';
 import { pagePieces } from './page-pieces.ts';
 import { callerPort } from './worker-thread.ts';
 
-/** The engine's worker: ONNX Runtime Web, data that the coordinator delivers, checkpoints among the page's files. */
+/** Entry point of the training worker: ONNX Runtime Web, data from the coordinator, and checkpoints in OPFS. */
 
 const PIECES_BYTES = 512 * 2 ** 20;
-const PATIENCE_MS = 3_600_000;
+const RETRY_TIMEOUT_MS = 3_600_000;
 /** A stalled download is cut off after this time and retried. */
 const REQUEST_TIMEOUT_MS = 300_000;
 
@@ -33,17 +33,17 @@ const machine: TrainerMachine = {
         fetch(path, { headers, cache: 'no-store', signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) }),
       store: await pagePieces(run, PIECES_BYTES),
       say: (sentence) => notify(port, sentence),
-      patienceMs: PATIENCE_MS,
+      patienceMs: RETRY_TIMEOUT_MS,
     });
   },
   openBase(base: NonNullable<Assignment['base']>): Safetensors {
-    if ('file' in base) throw new TypeError('a page has no files');
-    return readSafetensors(base, 'the base that the coordinator sent');
+    if ('file' in base) throw new TypeError('a browser island cannot open a base model from a file');
+    return readSafetensors(base, 'the base model sent by the coordinator');
   },
   async checkpoints({ stateFolder }): Promise<CheckpointPlace | undefined> {
     const folder = await pageFolder('heliotrope', stateFolder);
     if (folder === undefined)
-      notify(port, 'this browser keeps no files: after a pause the island begins with fresh moments');
+      notify(port, 'this browser cannot store files, so the optimizer state will be reset after a pause');
     return folder === undefined ? undefined : pageCheckpoints(folder);
   },
   say: (sentence) => notify(port, sentence),

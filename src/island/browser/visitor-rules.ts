@@ -6,40 +6,40 @@ import { type Standing, standing } from '../../protocol/standing.ts';
 import { Governor, type SiteView } from '../features/energy/governor.ts';
 import type { OwnerRules } from '../host.ts';
 
-/** What a visitor allows a page to do with his device. */
+/** The visitor's settings for when the page may train. */
 export interface VisitorWishes {
   readonly isPaused: boolean;
-  /** Whether it trains while the device runs on its battery, and while the page is not looked at. */
+  /** Whether to train on battery power, and while the tab is hidden. */
   readonly onBattery: boolean;
   readonly inBackground: boolean;
-  /** Where the device is, for whoever wants to train only while the sun is up there; null: at any hour. */
+  /** Device location, to train only while the sun is up there; null to train at any hour. */
   readonly sunAt: { readonly latitudeDeg: number; readonly longitudeDeg: number } | null;
-  /** Share of the time that it computes, in (0, 1]. */
+  /** Duty cycle: the fraction of time spent computing, in (0, 1]. */
   readonly dutyShare: number;
 }
 
-/** What a page knows of its device. */
+/** Device state that the page can observe. */
 export interface DeviceNow {
   readonly power: 'mains' | 'battery' | 'unknown';
   readonly isHidden: boolean;
 }
 
 const TICK_MS = 1_000;
-/** A device that trains, and a home around it: nobody measures them here. */
+/** Assumed power of the device, household and solar array. A browser cannot measure them. */
 const DEVICE = { idleW: 10, leastW: 30, mostW: 60 };
 const HOUSEHOLD_W = 300;
 const ROOF_W = 5_000;
 
 /**
- * Keeps a page's island to its visitor's wishes. Whether the sun is up decides the same code as for a home with panels (`energy/policy`), for a usual roof under a
- * clear sky: no browser knows of a meter.
+ * Pauses the browser island according to the visitor's settings. The solar setting uses the same policy code as a solar
+ * home (`energy/policy`), with a typical array under a clear sky, because a browser has no meter.
  */
 export class VisitorRules implements OwnerRules {
   readonly #timeZone: string;
   readonly #nowMs: () => number;
   readonly #watchers: (() => void)[] = [];
   readonly #timer: ReturnType<typeof setInterval>;
-  #wishes: VisitorWishes;
+  #settings: VisitorWishes;
   #device: DeviceNow;
   #sun: Governor | undefined;
   #rest: Standing | null;
@@ -48,13 +48,13 @@ export class VisitorRules implements OwnerRules {
   constructor(wishes: VisitorWishes, device: DeviceNow, timeZone: string, nowMs: () => number) {
     this.#timeZone = timeZone;
     this.#nowMs = nowMs;
-    this.#wishes = wishes;
+    this.#settings = wishes;
     this.#device = device;
     this.#sun = this.#governor();
     this.#rest = this.#decide();
     this.#timer = setInterval(() => {
       this.#sun?.tick();
-      this.#look();
+      this.#update();
     }, TICK_MS);
   }
 
@@ -63,7 +63,7 @@ export class VisitorRules implements OwnerRules {
   }
 
   get dutyShare(): number {
-    return this.#wishes.dutyShare;
+    return this.#settings.dutyShare;
   }
 
   watch(changed: () => void): void {
@@ -71,22 +71,22 @@ export class VisitorRules implements OwnerRules {
   }
 
   wish(wishes: VisitorWishes): void {
-    const before = this.#wishes.sunAt;
-    this.#wishes = wishes;
+    const before = this.#settings.sunAt;
+    this.#settings = wishes;
     if (JSON.stringify(before) !== JSON.stringify(wishes.sunAt)) this.#sun = this.#governor();
-    this.#look();
+    this.#update();
   }
 
   see(device: DeviceNow): void {
     this.#device = device;
-    this.#look();
+    this.#update();
   }
 
   close(): void {
     clearInterval(this.#timer);
   }
 
-  #look(): void {
+  #update(): void {
     const rest = this.#decide();
     if (JSON.stringify(rest) === JSON.stringify(this.#rest)) return;
     this.#rest = rest;
@@ -94,26 +94,36 @@ export class VisitorRules implements OwnerRules {
   }
 
   #decide(): Standing | null {
-    const { isPaused, onBattery, inBackground } = this.#wishes;
+    const { isPaused, onBattery, inBackground } = this.#settings;
     const { power, isHidden } = this.#device;
     if (isPaused) return standing('away', 'paused-by-owner', 'Paused by you until you resume it.', 'Press Resume.');
     if (power === 'battery' && !onBattery)
-      return standing('away', 'on-battery', 'Your device runs on its battery.', 'Plug it in, or allow the battery.');
+      return standing(
+        'away',
+        'on-battery',
+        'Your device is running on battery power.',
+        'Plug it in, or allow training on battery.',
+      );
     if (isHidden && !inBackground)
-      return standing('away', 'in-background', 'You look at another page.', 'Come back, or allow the background.');
+      return standing(
+        'away',
+        'in-background',
+        'This tab is in the background.',
+        'Return to it, or allow background training.',
+      );
     return this.#sun?.rest ?? null;
   }
 
   #governor(): Governor | undefined {
-    const { sunAt } = this.#wishes;
+    const { sunAt } = this.#settings;
     if (sunAt === null) return undefined;
-    // The visitor waits for an answer, and no panel of his is switched: nothing is delayed.
+    // Use no start delay or minimum on/off time: the visitor expects an immediate response.
     const policy = policySchema.parse({ mode: 'sun', startDelayS: 0, minOnMinutes: 0, minOffMinutes: 0 });
-    return new Governor({ view: usualHome(sunAt), policy, timeZone: this.#timeZone, nowMs: this.#nowMs });
+    return new Governor({ view: typicalHome(sunAt), policy, timeZone: this.#timeZone, nowMs: this.#nowMs });
   }
 }
 
-function usualHome(sunAt: NonNullable<VisitorWishes['sunAt']>): SiteView {
+function typicalHome(sunAt: NonNullable<VisitorWishes['sunAt']>): SiteView {
   const place = { ...sunAt, altitudeM: 0 };
   const plant: SolarPlant = solarPlant(place, {
     arrays: [{ peakW: ROOF_W, tiltDeg: 25, azimuthDeg: place.latitudeDeg < 0 ? 0 : 180, mounting: 'roof' }],
@@ -136,7 +146,10 @@ function usualHome(sunAt: NonNullable<VisitorWishes['sunAt']>): SiteView {
         forecast = {
           atMs: nowMs,
           is: {
-            pvW: pvForecast(plant, weatherAt, nowMs, 36, { quality: 'assumed', method: 'a usual roof, a clear sky' }),
+            pvW: pvForecast(plant, weatherAt, nowMs, 36, {
+              quality: 'assumed',
+              method: 'typical rooftop array, clear sky',
+            }),
           },
         };
       return forecast.is;

@@ -1,26 +1,29 @@
 import type { OpenWire, Wire } from '../coordinator-socket.ts';
 
-/** How often the browser is asked how much it has sent. */
-const LOOK_MS = 20;
+/** Polling interval for `bufferedAmount`. */
+const POLL_MS = 20;
 
-/** A browser's WebSocket. It says neither why it failed nor when a message has left: the first nobody can know, the second follows from its buffer. */
+/**
+ * Adapts the browser's WebSocket, which reports neither the cause of a failure nor when a message has been sent. Send
+ * completion is inferred from `bufferedAmount`.
+ */
 export const openBrowserSocket: OpenWire = ({ url }, handlers): Wire => {
   const socket = new WebSocket(url);
   socket.binaryType = 'arraybuffer';
   let [bytesRead, bytesWritten, isOver] = [0, 0, false];
-  const underWay: { readonly until: number; readonly sent: () => void }[] = [];
-  let looking: ReturnType<typeof setTimeout> | undefined;
-  const look = (): void => {
-    looking = undefined;
+  const pending: { readonly until: number; readonly sent: () => void }[] = [];
+  let pollTimer: ReturnType<typeof setTimeout> | undefined;
+  const poll = (): void => {
+    pollTimer = undefined;
     const left = isOver ? Number.POSITIVE_INFINITY : bytesWritten - socket.bufferedAmount;
-    while (underWay[0] !== undefined && underWay[0].until <= left) underWay.shift()!.sent();
-    if (underWay.length > 0) looking = setTimeout(look, LOOK_MS);
+    while (pending[0] !== undefined && pending[0].until <= left) pending.shift()!.sent();
+    if (pending.length > 0) pollTimer = setTimeout(poll, POLL_MS);
   };
   const over = (code: number, reason: string): void => {
     if (isOver) return;
     isOver = true;
-    clearTimeout(looking);
-    look();
+    clearTimeout(pollTimer);
+    poll();
     handlers.closed(code, reason);
   };
   const write = (data: string | Uint8Array<ArrayBuffer>): void => {
@@ -50,13 +53,13 @@ export const openBrowserSocket: OpenWire = ({ url }, handlers): Wire => {
   return {
     send: write,
     sendFrame({ head, piece }, sent) {
-      // A browser sends a message from one array.
+      // The browser API needs each message in a single buffer.
       const whole = new Uint8Array(head.length + piece.length);
       whole.set(head);
       whole.set(piece, head.length);
       write(whole);
-      underWay.push({ until: bytesWritten, sent });
-      looking ??= setTimeout(look, 0);
+      pending.push({ until: bytesWritten, sent });
+      pollTimer ??= setTimeout(poll, 0);
     },
     get isOpen() {
       return !isOver && socket.readyState === WebSocket.OPEN;
@@ -68,10 +71,10 @@ export const openBrowserSocket: OpenWire = ({ url }, handlers): Wire => {
     get bytesWritten() {
       return bytesWritten;
     },
-    // Pages may close with 1000 or a code of their own (RFC 6455, 7.4.2).
+    // Scripts may close only with 1000 or an application code (RFC 6455, 7.4.2).
     close: (code) => socket.close(code === 1000 ? 1000 : 3000 + (code % 1000)),
     terminate() {
-      // What the other side still says is heard by nobody.
+      // Report the close immediately and ignore any further messages.
       socket.close();
       queueMicrotask(() => over(1006, ''));
     },

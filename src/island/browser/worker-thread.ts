@@ -1,19 +1,21 @@
 import { RemoteCalls, type Thread, type ThreadPort } from '../../util/remote-calls.ts';
 
-/** A Web Worker, as a thread with one object to call. */
+/** Remote procedure calls to a Web Worker. */
 export class WorkerThread implements Thread {
   readonly #worker: Worker;
   readonly #calls: RemoteCalls;
 
-  /** @param what it is, for messages */
+  /** @param what the worker's name in error messages */
   constructor(worker: Worker, what: string, onNotice: (notice: unknown) => void = () => {}) {
     this.#worker = worker;
     this.#calls = new RemoteCalls(portOf(worker), what, onNotice);
-    worker.addEventListener('error', ({ message }) => this.#calls.failAll(new Error(message || 'it could not begin')));
+    worker.addEventListener('error', ({ message }) =>
+      this.#calls.failAll(new Error(message || 'the worker failed to start')),
+    );
   }
 
-  call<T>(method: string, args: readonly unknown[], handOver: readonly ArrayBuffer[] = []): Promise<T> {
-    return this.#calls.call(method, args, handOver);
+  call<T>(method: string, args: readonly unknown[], transfer: readonly ArrayBuffer[] = []): Promise<T> {
+    return this.#calls.call(method, args, transfer);
   }
 
   async end(): Promise<void> {
@@ -21,10 +23,10 @@ export class WorkerThread implements Thread {
   }
 }
 
-/** From inside a worker: the way to whoever started it. */
+/** Inside a worker: the message port to its parent. */
 export const callerPort = (): ThreadPort => portOf(globalThis as unknown as Worker);
 
 const portOf = (port: Pick<Worker, 'postMessage' | 'addEventListener'>): ThreadPort => ({
-  postMessage: (message, handOver) => port.postMessage(message, [...handOver]),
+  postMessage: (message, transfer) => port.postMessage(message, [...transfer]),
   listen: (take) => port.addEventListener('message', ({ data }) => take(data)),
 });

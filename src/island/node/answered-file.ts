@@ -3,20 +3,20 @@ import path from 'node:path';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 
-/** A question that a site has answered. What several say of one row adds up: so they are written down, one a line. */
+/** A federated analytics query that this site answered. Privacy loss accumulates, so each is logged on one line. */
 export interface Answered {
-  /** Seconds since 1970. */
+  /** Unix time in seconds. */
   readonly atS: number;
   readonly run: string;
   readonly columns: readonly string[];
-  /** What the answer says about any one row at most; null where it had no noise. */
+  /** Privacy loss per row; null if the answer had no noise. */
   readonly epsilon: number | null;
 }
 
-/** In the folder where a site keeps its key. */
+/** The log's path in the folder that holds the site's key. */
 export const answeredIn = (folder: string): string => path.join(folder, 'answered.jsonl');
 
-/** @throws HelioError HELIO-3001 when it is damaged: then nobody knows what was said */
+/** @throws HelioError HELIO-3001 if the log is corrupt, which leaves the spent budget unknown */
 export function readAnswered(file: string): readonly Answered[] {
   if (!existsSync(file)) return [];
   try {
@@ -25,36 +25,39 @@ export function readAnswered(file: string): readonly Answered[] {
   } catch {
     throw new HelioError(
       'HELIO-3001',
-      `${file}, where this site writes down which questions it has answered, cannot be read.`,
-      'Restore it from a copy, or correct its last line.',
+      `${file}, the log of questions that this site has answered, cannot be read.`,
+      'Restore it from a backup, or repair its last line.',
     );
   }
 }
 
-/** The simple sum, which is never too low. */
+/** Total ε by basic composition, which is an upper bound. */
 export const epsilonIn = (answered: readonly Answered[]): number =>
   answered.reduce((sum, { epsilon }) => sum + (epsilon ?? 0), 0);
 
 /**
- * Before a question is answered.
- *
- * @param most that all answers of this site may say about any one row
- * @throws HelioError HELIO-4012 when this one would say more
+ * Checks the site's privacy budget before it answers a query.
+ * @param maxEpsilon the budget per row, over all answers
+ * @throws HelioError HELIO-4012 if this query would exceed it
  */
-export function requireEpsilon(answered: readonly Answered[], epsilon: number | null, most: number | undefined): void {
-  if (most === undefined) return;
+export function requireEpsilon(
+  answered: readonly Answered[],
+  epsilon: number | null,
+  maxEpsilon: number | undefined,
+): void {
+  if (maxEpsilon === undefined) return;
   const spent = epsilonIn(answered);
-  if (epsilon !== null && spent + epsilon <= most) return;
+  if (epsilon !== null && spent + epsilon <= maxEpsilon) return;
   throw new HelioError(
     'HELIO-4012',
     epsilon === null
-      ? 'The question is asked without noise, and this site answers only with differential privacy.'
-      : `The question says ε ${epsilon.toFixed(2)} about a row, and this site lets it say no more than ${Math.max(0, most - spent).toFixed(2)}.`,
-    epsilon === null ? 'Add question.differentialPrivacy.' : 'Ask with a smaller ε, or ask the site.',
+      ? 'The question is asked without noise, but this site answers only with differential privacy.'
+      : `The question costs ε ${epsilon.toFixed(2)} per row, but this site's remaining privacy budget is ${Math.max(0, maxEpsilon - spent).toFixed(2)}.`,
+    epsilon === null ? 'Add question.differentialPrivacy.' : 'Use a smaller ε, or ask the site to raise its budget.',
   );
 }
 
-/** @throws HelioError HELIO-3002 to 3004 when it cannot be written: then nothing is handed in */
+/** @throws HelioError HELIO-3002 to 3004 if the log cannot be written; the answer is then not sent */
 export function addAnswered(file: string, answered: Answered): void {
   try {
     makeFolder(path.dirname(file));
@@ -64,10 +67,10 @@ export function addAnswered(file: string, answered: Answered): void {
   }
 }
 
-/** For its owner. */
+/** A summary for the site's owner. */
 export function answeredWords(answered: readonly Answered[]): string {
-  if (answered.length === 0) return 'this site has answered no question before';
+  if (answered.length === 0) return 'this site has not answered any question yet';
   const plain = answered.filter(({ epsilon }) => epsilon === null).length;
   const last = new Date(1000 * answered.at(-1)!.atS).toISOString().slice(0, 10);
-  return `this site has answered ${answered.length} before, the last on ${last}: ε ${epsilonIn(answered).toFixed(2)} in all${plain === 0 ? '' : `, and ${plain} without noise`}`;
+  return `questions answered by this site: ${answered.length}, the last on ${last}; total ε ${epsilonIn(answered).toFixed(2)}${plain === 0 ? '' : `, and ${plain} without noise`}`;
 }

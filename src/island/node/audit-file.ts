@@ -7,16 +7,16 @@ import { makeFolder } from '../../util/files.ts';
 import type { CoordinatorConnection } from '../host.ts';
 
 /**
- * All that an island has sent, one entry a line. Each has the hash of the one before it in its own, so that none can be changed or taken out later without all
- * after it being others.
+ * Audit log of everything an island sent, one entry per line. Entries form a hash chain, so changing or removing one
+ * invalidates all later hashes.
  */
 export interface AuditEntry {
-  /** Seconds since 1970. */
+  /** Unix time in seconds. */
   readonly atS: number;
-  /** A message as it was sent, or what is said of a transfer. */
+  /** The message as sent, or a transfer's header. */
   readonly sent: Readonly<Record<string, unknown>> & { readonly kind: string };
   readonly bytes: number;
-  /** Of a transfer: of its payload (docs/protocol.md, frames). */
+  /** For a transfer, the hash of its payload (see frames in docs/protocol.md). */
   readonly sha256?: string;
 }
 type Line = AuditEntry & { readonly hash: string };
@@ -33,7 +33,7 @@ export class AuditFile {
   readonly #nowS: () => number;
   #last: string;
 
-  /** Goes on with one that is there. */
+  /** Appends to the log if it exists. */
   constructor(file: string, nowS: () => number) {
     this.#file = file;
     this.#nowS = nowS;
@@ -42,7 +42,7 @@ export class AuditFile {
     this.#last = lines.length === 0 ? START : (JSON.parse(lines.at(-1)!) as Line).hash;
   }
 
-  /** Written before it is sent. @throws HelioError HELIO-3002 to 3004 when it cannot be: then nothing leaves */
+  /** Call before sending. @throws HelioError HELIO-3002 to 3004 if the write fails; nothing is then sent */
   add(sent: AuditEntry['sent'], bytes: number, sha256?: string): void {
     const entry = { atS: Math.floor(this.#nowS()), sent, bytes, ...(sha256 === undefined ? {} : { sha256 }) };
     const hash = hashOf(this.#last, entry);
@@ -54,7 +54,7 @@ export class AuditFile {
     this.#last = hash;
   }
 
-  /** A connection whose every word is written down. */
+  /** Wraps a connection so that every outgoing message and transfer is logged. */
   over(inner: CoordinatorConnection): CoordinatorConnection {
     return {
       send: (message) => {
@@ -77,13 +77,13 @@ export class AuditFile {
   }
 }
 
-/** The log is printed and filed: whoever has an invitation can join with it. */
+/** Replaces the invitation with its hash: the log is shared, and an invitation grants access to the run. */
 function withoutSecrets<T extends { readonly kind: string }>(message: T): T {
   if (!('invitation' in message) || typeof message.invitation !== 'string') return message;
   return { ...message, invitation: `SHA-256 ${createHash('sha256').update(message.invitation).digest('hex')}` };
 }
 
-/** Entries in order, each with whether it and all before it are as they were written. */
+/** Yields the entries in order. `isGenuine` is true while the hash chain is intact. */
 export async function* readAudit(file: string): AsyncGenerator<Line & { readonly isGenuine: boolean }> {
   let before = START;
   let isGenuine = true;
@@ -101,8 +101,8 @@ function lineOf(text: string, file: string): Line {
   } catch (error) {
     throw new HelioError(
       'HELIO-3001',
-      `${file} is no record of what a site has sent: ${text.slice(0, 40)} is not JSON.`,
-      'Name its audit.jsonl: `heliotrope join … --contract` says where it is.',
+      `${file} is not a site's audit log: ${text.slice(0, 40)} is not JSON.`,
+      "Pass the site's audit.jsonl. `heliotrope join … --contract` prints its path.",
       { cause: error },
     );
   }

@@ -4,7 +4,7 @@ import path from 'node:path';
 import type { Sink } from '../../protocol/frame.ts';
 import { explainSystemError } from '../../util/errors.ts';
 
-/** Writes frozen weights into a file as they arrive: they may be larger than memory, and the trainer reads them tensor by tensor. */
+/** Streams frozen base weights to a file. They may exceed memory, and the trainer reads them one tensor at a time. */
 export class BaseFile implements Sink {
   readonly file: string;
   readonly length: number;
@@ -23,7 +23,7 @@ export class BaseFile implements Sink {
       for (let at = 0; at < piece.length; )
         at += writeSync(this.#descriptor, piece, at, piece.length - at, offset + at);
     } catch (error) {
-      throw explainSystemError(error, `keep the base in ${this.file}`);
+      throw explainSystemError(error, `store the base model in ${this.file}`);
     }
   }
 
@@ -32,15 +32,15 @@ export class BaseFile implements Sink {
     const bytes = new Uint8Array(Math.min(end, this.length) - begin);
     for (let at = 0; at < bytes.length; ) {
       const got = readSync(this.#descriptor, bytes, at, bytes.length - at, begin + at);
-      if (got === 0) throw explainSystemError(new Error('it is shorter than it was'), `read ${this.file}`);
+      if (got === 0) throw explainSystemError(new Error('the file was truncated'), `read ${this.file}`);
       at += got;
     }
     return bytes;
   }
 
-  /** The number of a descriptor that was closed may be another file's. */
+  /** A closed file descriptor may have been reused for another file. */
   #requireOpen(): void {
-    if (!this.#isOpen) throw explainSystemError(new Error('newer bases have come since'), `use ${this.file}`);
+    if (!this.#isOpen) throw explainSystemError(new Error('a newer download has replaced it'), `use ${this.file}`);
   }
 
   close(): void {
@@ -50,13 +50,13 @@ export class BaseFile implements Sink {
   }
 }
 
-/** The bases that an island is sent in a run: files of a temporary folder, until it ends. */
+/** The base models downloaded during a run, in a temporary folder that is deleted on close. */
 export class BaseFiles {
   #folder: string | undefined;
   #newest: readonly BaseFile[] = [];
   #count = 0;
 
-  /** A file for another one. The newest two are kept: what was begun on the connection before may go on. */
+  /** Creates a file for a new download. The previous one is retained, because it may resume after a reconnection. */
   make(bytes: number): BaseFile {
     try {
       this.#folder ??= mkdtempSync(path.join(tmpdir(), 'heliotrope-base-'));
@@ -65,7 +65,7 @@ export class BaseFiles {
       this.#newest = [made, ...this.#newest.slice(0, 1)];
       return made;
     } catch (error) {
-      throw explainSystemError(error, 'keep the base in the temporary folder');
+      throw explainSystemError(error, 'store the base model in the temporary folder');
     }
   }
 

@@ -4,7 +4,7 @@ import { openSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import { writePieces } from '../../util/files.ts';
 import type { CheckpointPlace } from '../island-checkpoint.ts';
 
-/** A folder for an island's checkpoints; it need not be there yet. */
+/** Checkpoint store in a folder, which need not exist yet. */
 export const checkpointFolder = (folder: string): CheckpointPlace => ({
   async names() {
     try {

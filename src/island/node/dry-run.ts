@@ -11,28 +11,27 @@ import { type Masked, SecureSite } from '../secure-site.ts';
 import type { WholeOffer } from './read-terms.ts';
 import { NodeTrainerMachine } from './trainer-machine.ts';
 
-/** What a site would hand in for its first round. */
+/** What a federation site would upload for its first round. */
 export interface FirstRound {
   readonly steps: number;
   readonly tokens: number;
-  /** Before the round, and after it. */
+  /** Training loss at the first and last step. */
   readonly loss: readonly [first: number, last: number];
-  /** By the name of a tensor, how far training has moved it. Under masks this never leaves. */
+  /** Parameter change per tensor name. With secure aggregation, this is never sent unmasked. */
   readonly update: ReadonlyMap<string, TensorSource>;
-  /** One for each fragment, as it would be sent; with the hash by which a site's log names it. */
+  /** One upload per fragment, with the hash that identifies it in the site's audit log. */
   readonly sent: readonly {
     readonly content: Readonly<Record<string, unknown>>;
     readonly payload: Uint8Array;
-    /** What is sent beside it under masks. */
+    /** The secret shares that accompany a masked update. */
     readonly shares?: IslandMessage & { readonly kind: 'shares' };
   }[];
 }
 
 /**
- * Trains a site's first round on its own data, and packs it as it would be handed in. Nothing is sent. Where updates are added up under masks, the other sites are made up here: masks are
- * others each time anyway.
- *
- * @param folder where training may keep files meanwhile
+ * Trains a site's first round on its own data and encodes the update, without sending anything. With secure
+ * aggregation, the other sites are simulated, since masks are random anyway.
+ * @param folder scratch folder for training
  */
 export async function trainFirstRound(
   { terms, job, preparation, model }: WholeOffer,
@@ -77,7 +76,7 @@ export async function trainFirstRound(
     const masks =
       job.outer.secureAggregation === undefined
         ? undefined
-        : await madeUpSum(job.outer.secureAggregation.minSites, terms.run, island);
+        : await simulatedSum(job.outer.secureAggregation.minSites, terms.run, island);
     const update = new Map<string, TensorSource>();
     const sent: FirstRound['sent'][number][] = [];
     for (const [fragment, layout] of fragments.entries()) {
@@ -111,8 +110,8 @@ export async function trainFirstRound(
   }
 }
 
-/** A sum of this site and others that are made up, as many as there are at least. */
-async function madeUpSum(
+/** A secure sum over this site and simulated ones, `count` in total. */
+async function simulatedSum(
   count: number,
   run: string,
   island: string,

@@ -1,5 +1,5 @@
 import { callerPort } from '../../util/threads.ts';
 import { answerAsExchange } from '../remote-exchange.ts';
 
-/** The codecs' thread. */
+/** Entry point of the thread that encodes updates and decodes merged fragments. */
 answerAsExchange(callerPort());

@@ -14,33 +14,32 @@ import { DataRequests } from './data-requests.ts';
 
 export interface FetchResultOptions {
   readonly routes: readonly Route[];
-  /** The run's identity, and the name that paths call it by. */
+  /** The run's id, and its name in URL paths. */
   readonly run: string;
   readonly name: string;
   readonly identity: Identity;
-  /** The folder to create. One that exists is replaced when the download is complete. */
+  /** The folder to create. An existing one is replaced once the download is complete. */
   readonly out: string;
-  /** How long to wait while the host answers that the run has not ended. */
+  /** How long to retry while the host responds that the run has not ended. */
   readonly patienceS: number;
   readonly signal: AbortSignal;
-  /** The cap of the downlink, if any. */
+  /** Download bandwidth limiter, if there is a cap. */
   readonly down?: LinkTurns | undefined;
   /** Called before each request is sent, for the audit log. */
   readonly onRequest?: ((path: string, authorization: string) => void) | undefined;
 }
 
 const RETRY_MS = 500;
-/** Attempts over all routes, when connections fail or break. */
+/** Attempts per route when connections fail. */
 const ATTEMPTS = 3;
 const MAX_JSON_BYTES = 2 ** 21;
 const problemSchema = z.object({ detail: z.string().max(500), remedy: z.string().max(500) });
 
 /**
- * Downloads the result of an ended run, completely or not at all.
- *
- * @returns the names of its files
- * @throws HelioError HELIO-4002 when no host answers, HELIO-4003 when it refuses, HELIO-4004 when its list is
- * invalid, HELIO-3002 to 3004 when the files cannot be written
+ * Downloads the result of a finished run, atomically.
+ * @returns the file names
+ * @throws HelioError HELIO-4002 if the host is unreachable, HELIO-4003 if it refuses, HELIO-4004 if its file list is
+ * invalid, HELIO-3002 to 3004 if the files cannot be written
  */
 export async function fetchResult(options: FetchResultOptions): Promise<readonly string[]> {
   let failure: unknown;
@@ -95,7 +94,7 @@ function onDisk<T>(place: string, work: () => T): T {
   }
 }
 
-/** A temporary folder beside `out`, on a disk that has room. */
+/** Creates a temporary folder beside `out`, after checking the free space. */
 function createPart(out: string, { files }: ResultList): string {
   const parent = path.dirname(path.resolve(out));
   makeFolder(parent);
@@ -104,7 +103,7 @@ function createPart(out: string, { files }: ResultList): string {
   if (bytes > bavail * bsize)
     throw new HelioError(
       'HELIO-3002',
-      `The result has ${bytes} bytes, and ${parent} has room for ${bavail * bsize}.`,
+      `The result needs ${bytes} bytes, but ${parent} has only ${bavail * bsize} free.`,
       'Free some space, then: `heliotrope site fetch LINK`.',
     );
   const part = `${path.resolve(out)}.${process.pid}.tmp`;
@@ -123,7 +122,7 @@ async function get(requests: DataRequests, options: FetchResultOptions, file?: s
     const { data: problem } = problemSchema.safeParse(await readJson(response));
     if ([429, 503].includes(response.status) && performance.now() < untilMs)
       await sleep(RETRY_MS, undefined, { signal: options.signal });
-    // A relay or a proxy answers in other words: the next route may reach the host.
+    // An error in another format comes from a relay or proxy, so the next route may reach the host.
     else if (problem === undefined) throw new Error(`HTTP ${response.status}`);
     else throw new HelioError('HELIO-4003', `The host answers: ${problem.detail}`, problem.remedy);
   }
@@ -133,7 +132,7 @@ async function* limited(response: Response, maxBytes: number): AsyncGenerator<Ui
   let bytes = 0;
   for await (const chunk of response.body ?? []) {
     bytes += chunk.length;
-    if (bytes > maxBytes) throw new Error('the answer is longer than announced');
+    if (bytes > maxBytes) throw new Error('the response is longer than announced');
     yield chunk;
   }
 }

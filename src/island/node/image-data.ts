@@ -1,4 +1,4 @@
-/** The images of a job: class folders of PNG and JPEG files, or two IDX files. */
+/** Loads a job's images: class folders of PNG and JPEG files, or a pair of IDX files. */
 import { existsSync } from 'node:fs';
 import { type ExampleSet, isHeldOut, type Scaling } from '../../data/examples.ts';
 import { readIdx } from '../../data/images/idx.ts';
@@ -9,10 +9,10 @@ import { heldOutShare } from '../../protocol/job.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 
-/** How a run's images become numbers. */
+/** A run's image preprocessing. */
 export interface ImagePreparation {
   readonly kind: 'images';
-  /** Of each channel. */
+  /** Per-channel mean and standard deviation. */
   readonly scaling: Scaling;
   /** [channels, height, width]; their product for an MLP. */
   readonly shape: readonly number[];
@@ -29,13 +29,13 @@ export interface JobImages {
   readonly notices: readonly string[];
 }
 
-/** The stages of a CNN whose run file names none. */
+/** Number of CNN stages if the run file does not set them. */
 const DEFAULT_STAGES = 2;
 
 /**
- * @param files folders, or an IDX file of images and one of labels
- * @param given the preparation of an existing run
- * @throws HelioError HELIO-1003 when the images cannot be read, or do not fit the run
+ * @param files folders, or an IDX image file and an IDX label file
+ * @param given the preprocessing of an existing run
+ * @throws HelioError HELIO-1003 if the images cannot be read or do not match the run
  */
 export async function readImages(job: Job, files: readonly string[], given?: ImagePreparation): Promise<JobImages> {
   const { model, data } = job;
@@ -44,7 +44,7 @@ export async function readImages(job: Job, files: readonly string[], given?: Ima
     ? await readImageFolders(files, {
         format: given && imageFormatOf(given),
         size: typeof size === 'number' ? { height: size, width: size } : size,
-        // Each stage of a CNN halves the sides.
+        // Each CNN stage halves the height and width.
         sideMultiple: model.architecture === 'cnn' ? 2 ** (model.stages?.length ?? DEFAULT_STAGES) : 1,
       })
     : readIdxPair(files, given, size !== undefined);
@@ -77,8 +77,8 @@ export function imageFormatOf({ format, shape, scaling, outputs }: ImagePreparat
   if (Number.isInteger(height)) return { channels, height: height!, width: width!, classes: numbered(outputs) };
   throw new HelioError(
     'HELIO-1003',
-    `The run reads images of ${area} pixels, and has not stored their height and width.`,
-    'Give the images as an IDX file, or train the run again with this version.',
+    `The run uses images of ${area} pixels, but did not store their height and width.`,
+    'Provide the images as an IDX file, or train the run again with this version.',
   );
 }
 
@@ -91,18 +91,18 @@ function readIdxPair(files: readonly string[], given: ImagePreparation | undefin
       missing === undefined
         ? `${files.join(' with ')} is neither a folder of images nor a pair of IDX files.`
         : `${missing} does not exist.`,
-      'Name a folder with one subfolder of PNG or JPEG images for each class, or two IDX files: the images, then their labels.',
+      'Pass a folder with one subfolder of PNG or JPEG images for each class, or two IDX files: the images, then their labels.',
     );
   }
   if (hasSize && given === undefined)
-    throw new HelioError('HELIO-1003', 'data.size is set, and IDX images are not resized.', 'Remove data.size.');
+    throw new HelioError('HELIO-1003', 'data.size is set, but IDX images cannot be resized.', 'Remove data.size.');
   const set = readIdx(images!, labels);
   if (given !== undefined) {
     if (set.outputs > given.outputs)
       throw new HelioError(
         'HELIO-1003',
-        `${labels} has the label ${set.outputs - 1}, and the run knows ${given.outputs} classes, 0 to ${given.outputs - 1}.`,
-        "Remove those images, or add some to the coordinator's own.",
+        `${labels} has the label ${set.outputs - 1}, but the run has ${given.outputs} classes, 0 to ${given.outputs - 1}.`,
+        "Remove those images, or add that class to the coordinator's data.",
       );
     checkIdxShape(images!, set.shape, given);
   }
@@ -110,12 +110,12 @@ function readIdxPair(files: readonly string[], given: ImagePreparation | undefin
   const classes = given?.format?.classes ?? numbered(set.outputs);
   const meanings = classes.slice(0, 10).map((name, label) => `${label} is ${quoted(name)}`);
   const notices = classes.some((name, label) => name !== String(label))
-    ? [`IDX labels count the run's classes from 0: ${meanings.join(', ')}${classes.length > 10 ? ', …' : '.'}`]
+    ? [`IDX labels index the run's classes from 0: ${meanings.join(', ')}${classes.length > 10 ? ', …' : '.'}`]
     : [];
   return { set, format: { channels, height, width, classes }, notices };
 }
 
-/** @throws HelioError HELIO-1003 when IDX images have another shape than the run's */
+/** @throws HelioError HELIO-1003 if the IDX images differ in shape from the run's */
 export function checkIdxShape(
   file: string,
   shape: readonly number[],
@@ -125,12 +125,12 @@ export function checkIdxShape(
   if (wanted.length === 1 ? productOf(shape) === wanted[0] : shape.join() === wanted.join()) return;
   throw new HelioError(
     'HELIO-1003',
-    `${file} has images of ${shape.join(' × ')} (channels × height × width), and the run reads ${wanted.join(' × ')}.`,
-    'Give IDX images of that shape, or PNG or JPEG files, which are resized.',
+    `${file} has images of ${shape.join(' × ')} (channels × height × width), but the run expects ${wanted.join(' × ')}.`,
+    'Provide IDX images of that shape, or PNG or JPEG files, which are resized.',
   );
 }
 
-/** Every n-th image is held out, which takes whole classes where the files alternate between classes. */
+/** Warns about a degenerate split. Every n-th image is held out, which removes whole classes if the files alternate. */
 function splitNotices(job: Job, { targets }: ExampleSet, { classes }: ImageFormat): readonly string[] {
   const share = heldOutShare(job);
   const [trained, heldOut] = [new Set<number>(), new Set<number>()];

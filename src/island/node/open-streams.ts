@@ -5,7 +5,7 @@ import type { Socket } from 'node:net';
 import { StreamBundle } from '../../net/stream-bundle.ts';
 import { STREAMS, writeStreamPlace } from '../../protocol/streams.ts';
 
-/** Somebody answered, and not with the upgrade. */
+/** The server responded, but did not accept the upgrade. */
 export class StreamsRefused extends Error {
   readonly answer: IncomingMessage;
 
@@ -16,9 +16,8 @@ export class StreamsRefused extends Error {
 }
 
 /**
- * Opens several connections to the address of a WebSocket, over which it then runs as over one.
- *
- * @param signal ends them all, also those that are open while another has failed
+ * Opens parallel TCP connections to a WebSocket address and bundles them into one stream.
+ * @param signal closes all of them, including those that opened before another failed
  */
 export async function openStreams(
   url: string,
@@ -36,7 +35,7 @@ export async function openStreams(
         upgrade: STREAMS,
         [STREAMS]: writeStreamPlace({ bundle, index, count }),
       };
-      // No common agent: it would resume TLS sessions, which show no certificate.
+      // Use no shared agent: a resumed TLS session presents no certificate.
       const asking = request(url.replace(/^ws/, 'http'), { agent: false, ...options, headers });
       asking.on('upgrade', (_, socket) => opened(socket.on('error', failed)));
       asking.on('response', (answer) => failed(new StreamsRefused(answer)));

@@ -12,9 +12,8 @@ import type { Preparation } from './job-data.ts';
 import { isWebFile } from './web-files.ts';
 
 /**
- * Writes a site's own model as a run's end does: `eval` and `export` open the folder. Its run file names the site's own data, and nothing is personal in it any
- * more: the model is whole.
- *
+ * Saves a site's personalized model in the layout of a finished run, which `eval` and `export` can open. Its run file
+ * points to the site's own data and omits `model.personal`, because the model is complete.
  * @returns the folder
  */
 export function saveOwnModel(
@@ -33,7 +32,7 @@ export function saveOwnModel(
   return folder;
 }
 
-/** The job with the files that this site trained on, wherever its folder is. */
+/** The job with absolute paths to the files that this site trained on. */
 function withFiles(job: Job, access: Assignment['data']['access']): Job {
   if (access.kind === 'delivered') return job;
   const [named, from] =

@@ -1,39 +1,39 @@
 import { execFile } from 'node:child_process';
 import type { Socket } from 'node:net';
 
-/** Of fewer, one that is lost says little. */
-const LEAST_SEGMENTS = 500;
-const LEAST_BYTES = 1e6;
-const LOOK_MS = 10_000;
+/** Below this many segments, the loss rate is too noisy to report. */
+const MIN_SEGMENTS = 500;
+const MIN_BYTES = 1e6;
+const POLL_MS = 10_000;
 
-/** How many of a connection's packets had to be sent again. Only the system knows, and Node does not ask it: on Linux `ss` does. */
+/** Measures a connection's TCP retransmission rate by running `ss`, because Node does not expose it. Linux only. */
 export class PacketLoss {
-  /** Undefined while too little was sent, and where nobody tells. */
+  /** Undefined until enough data was sent, or if `ss` is unavailable. */
   share: number | undefined;
 
   constructor(socket: Socket) {
     if (process.platform !== 'linux' || socket.localAddress === socket.remoteAddress) return;
-    const words = ['-tinH', `sport = :${socket.localPort} and dport = :${socket.remotePort}`];
-    let nextBytes = LEAST_BYTES;
+    const args = ['-tinH', `sport = :${socket.localPort} and dport = :${socket.remotePort}`];
+    let nextBytes = MIN_BYTES;
     const timer = setInterval(() => {
       if (socket.bytesWritten < nextBytes) return;
-      // A large process takes long to start another: ever more seldom.
+      // Spawning is slow from a large process, so sample at growing intervals.
       nextBytes = 1.5 * socket.bytesWritten;
       try {
-        execFile('ss', words, { timeout: LOOK_MS }, (_, said) => {
-          this.share = lossIn(said) ?? this.share;
+        execFile('ss', args, { timeout: POLL_MS }, (_, output) => {
+          this.share = lossIn(output) ?? this.share;
         });
       } catch {
-        // No memory for another process: training matters more than this figure.
+        // There is not enough memory to spawn a process. Stop measuring rather than disturb training.
         clearInterval(timer);
       }
-    }, LOOK_MS).unref();
+    }, POLL_MS).unref();
     socket.once('close', () => clearInterval(timer));
   }
 }
 
-/** @param said by `ss -ti` of one connection; it leaves `retrans` out while there was none */
-export function lossIn(said: string): number | undefined {
-  const sent = Number(/\bdata_segs_out:(\d+)/.exec(said)?.[1] ?? 0);
-  return sent < LEAST_SEGMENTS ? undefined : Number(/\bretrans:\d+\/(\d+)/.exec(said)?.[1] ?? 0) / sent;
+/** @param output of `ss -ti` for one connection, which omits `retrans` if there were no retransmissions */
+export function lossIn(output: string): number | undefined {
+  const sent = Number(/\bdata_segs_out:(\d+)/.exec(output)?.[1] ?? 0);
+  return sent < MIN_SEGMENTS ? undefined : Number(/\bretrans:\d+\/(\d+)/.exec(output)?.[1] ?? 0) / sent;
 }

@@ -1,6 +1,6 @@
 import { BlockList, isIP, isIPv6 } from 'node:net';
 
-/** Addresses that are no public machine (IANA's special-purpose registries): this machine, its network, or nothing. */
+/** Non-public IPv4 ranges (IANA special-purpose registry): loopback, private, link-local and reserved. */
 const SPECIAL = new BlockList();
 for (const [net, prefix] of [
   ['0.0.0.0', 8],
@@ -16,14 +16,14 @@ for (const [net, prefix] of [
 ] as const)
   SPECIAL.addSubnet(net, prefix, 'ipv4');
 
-/** Of IPv6 only what is global unicast is public, but for 6to4 and Teredo, which may lead to any address of IPv4. */
+/** In IPv6, only global unicast is public, except 6to4 and Teredo, which can tunnel to any IPv4 address. */
 const GLOBAL = new BlockList();
 GLOBAL.addSubnet('2000::', 3, 'ipv6');
 const TUNNELS = new BlockList();
 TUNNELS.addSubnet('2002::', 16, 'ipv6');
 TUNNELS.addSubnet('2001::', 32, 'ipv6');
 
-/** Whether a numeric address is one of the internet's, and none of a machine's own network. */
+/** Whether an IP address is on the public internet. */
 export const isPublic = (address: string): boolean =>
   isIP(address) !== 0 &&
   (isIPv6(address)

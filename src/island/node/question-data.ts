@@ -7,19 +7,18 @@ import { tally, type Values } from '../../privacy/federated-analytics/tally.ts';
 import { isNumbers, type Question } from '../../protocol/run-file-question.ts';
 import { HelioError } from '../../util/errors.ts';
 
-/** What a site's own rows say to a question, before noise and masks. */
+/** A site's local statistics for a federated analytics query, before noise and masking. */
 export interface OwnNumbers {
   readonly rows: number;
-  /** As `privacy/question/measures.ts` has them. */
+  /** In the layout defined by the query's measures. */
   readonly numbers: Float64Array<ArrayBuffer>;
-  /** What its owner should know of his data: what could not be read, or fits no category. */
+  /** Warnings for the site's owner about values that are unreadable or match no category. */
   readonly notes: readonly string[];
 }
 
 /**
- * Reads the columns that a question is about, and no other value.
- *
- * @throws HelioError HELIO-1003 when a table cannot be read or used, HELIO-4012 when it lacks a column
+ * Reads only the columns that the query names, and computes their statistics.
+ * @throws HelioError HELIO-1003 if a table cannot be read or used, HELIO-4012 if a column is missing
  */
 export async function ownNumbers(
   question: Question,
@@ -57,7 +56,7 @@ function numbersOf(part: TablePart, name: string, notes: string[]): Values {
   return Array.from(values, (value, row) => (Number.isNaN(value) && !unreadable.has(row) ? null : value));
 }
 
-/** Any spelling of a category becomes the question's own. */
+/** Normalizes each category to the query's spelling. */
 function categoriesOf(part: TablePart, name: string, categories: readonly string[]): Values {
   const indexOf = labelIndexer(categories);
   return part
@@ -65,7 +64,10 @@ function categoriesOf(part: TablePart, name: string, categories: readonly string
     .map((cell) => (indexOf(cell) === MISSING ? null : (categories[indexOf(cell)] ?? labelText(cell))));
 }
 
-/** @throws HelioError HELIO-1003 when most of a column of numbers is none: it is another column, or written in another way */
+/**
+ * @throws HelioError HELIO-1003 if most values of a numeric column are not numbers, which suggests a wrong column or
+ * format
+ */
 function noteOn({ columns }: Question, name: string, values: Values): readonly string[] {
   const column = columns[name]!;
   const given = values.filter((value) => value !== null);
@@ -74,32 +76,32 @@ function noteOn({ columns }: Question, name: string, values: Values): readonly s
     if (unreadable > given.length / 2)
       throw new HelioError(
         'HELIO-1003',
-        `Column ${name} is to be numbers, and ${unreadable} of its ${given.length} values are none.`,
+        `Column ${name} must be numeric, but ${unreadable} of its ${given.length} values are not numbers.`,
         'Write numbers like 1234.5, without units.',
       );
     return unreadable === 0
       ? []
-      : [`${name}: ${unreadable} of ${given.length} values are no numbers, and count as such`];
+      : [`${name}: ${unreadable} of ${given.length} values are not numbers, and are counted as invalid`];
   }
   const others = given.filter((value) => !column.categories.includes(value as string));
   return others.length === 0
     ? []
     : [
-        `${name}: ${others.length} of ${given.length} values are none of ${column.categories.join(', ')}, and count as others`,
+        `${name}: ${others.length} of ${given.length} values are not among ${column.categories.join(', ')}, and are counted as other`,
       ];
 }
 
-/** It names only what the question names: the host is told. */
+/** This error is sent to the host, so it names only columns from the query. */
 const lacks = (columns: readonly string[]): HelioError =>
   new HelioError(
     'HELIO-4012',
-    `The question is about ${columns.join(', ')}, and this site has no such column.`,
-    'Rename the column in the table, or ask without it.',
+    `The question uses ${columns.join(', ')}, but this site has no such column.`,
+    'Rename the column in the table, or remove it from the question.',
   );
 
 const tooMany = (rows: number): HelioError =>
   new HelioError(
     'HELIO-1003',
     `The tables have more than ${MOST_ROWS} rows: ${rows} so far.`,
-    'Take part as several sites, each with a part of them.',
+    'Split the data and join as several sites.',
   );

@@ -12,20 +12,20 @@ import { ownNumbers } from './question-data.ts';
 const random = (bytes: number): Uint8Array => crypto.getRandomValues(new Uint8Array(bytes));
 
 /**
- * A site's part in a question. Its one step is to answer: what it then "has of the model" are its own numbers, with its part of the noise. How many rows it has it tells
- * nobody, so a step counts as one.
+ * Answers a federated analytics query through the trainer interface. It takes a single step, and its "parameters" are
+ * the site's statistics plus its share of the noise. The step reports one token, to keep the row count private.
  */
 export class QuestionTrainer implements IslandTrainer {
   readonly #say: (sentence: string) => void;
   #pairs: Float32Array<ArrayBuffer> | undefined;
-  #writeDown = (): void => {};
+  #recordAnswer = (): void => {};
 
   constructor(say: (sentence: string) => void) {
     this.#say = say;
   }
 
   async prepare({ run, job, data, fragments }: Assignment): Promise<void> {
-    if (!isQuestion(job)) throw new TypeError('a run without a question');
+    if (!isQuestion(job)) throw new TypeError('the run has no question');
     if (data.access.kind !== 'own') throw dataArePrivate();
     const { paths, answers } = data.access;
     const { question } = job;
@@ -35,8 +35,8 @@ export class QuestionTrainer implements IslandTrainer {
       this.#say(answeredWords(answered));
       requireEpsilon(answered, epsilon, answers.mostEpsilon);
       const columns = Object.keys(question.columns);
-      this.#writeDown = () => {
-        // Another question may have been answered since.
+      this.#recordAnswer = () => {
+        // Check the budget again: another query may have been answered meanwhile.
         requireEpsilon(readAnswered(answers.file), epsilon, answers.mostEpsilon);
         addAnswered(answers.file, { atS: Math.floor(Date.now() / 1000), run, columns, epsilon });
       };
@@ -47,16 +47,16 @@ export class QuestionTrainer implements IslandTrainer {
     if (fragments.length !== 1 || fragments[0]!.elements !== this.#pairs.length)
       throw new HelioError(
         'HELIO-4006',
-        'The coordinator expects other numbers than follow from its question.',
-        'Install the version of Heliotrope that the host has.',
+        'The coordinator expects a different number of values than its question produces.',
+        'Install the same version of Heliotrope as the host.',
       );
-    this.#say(`it answers with the numbers of ${rows} rows, added to those of the other sites`);
+    this.#say(`answering with statistics of ${rows} rows, which are summed with those of the other sites`);
   }
 
   async step(): Promise<StepResult> {
-    // Before anything of it can leave.
-    this.#writeDown();
-    this.#writeDown = () => {};
+    // Log the privacy loss before any data can be sent.
+    this.#recordAnswer();
+    this.#recordAnswer = () => {};
     return { loss: 0, gradNorm: 0, tokens: 1, skipped: false };
   }
 

@@ -15,35 +15,35 @@ import type { Welcome } from '../state.ts';
 import { readWelcome } from '../welcome.ts';
 import { openWebSocket } from './web-socket-wire.ts';
 
-/** A run as it is offered: what a site would agree to, and how its data would be read. */
+/** A run as offered to a site: the terms to approve, and the data preprocessing. */
 export interface Offer {
   readonly terms: Terms;
   readonly job: Job;
-  /** As JSON (`job-data.ts`). */
+  /** JSON; see `job-data.ts`. */
   readonly preparation: string;
 }
 
-/** With what training begins with. */
+/** An offer that includes the initial model. */
 export interface WholeOffer extends Offer {
   readonly model: {
     readonly fragments: readonly Fragment[];
-    /** One packed array a fragment. */
+    /** One flat array per fragment. */
     readonly parameters: readonly Float32Array[];
-    /** Frozen weights beside them; null where everything is trained. */
+    /** Frozen base weights; null for full training. */
     readonly base: Uint8Array | null;
   };
 }
 
-/** What of a preparation a contract names; it may be of text, which has no columns. */
+/** The part of the preprocessing that a contract lists. Text data has no columns. */
 interface Table {
   readonly layout?: Record<'features' | 'targets', readonly { readonly name: string }[]>;
 }
 
 /**
- * Joins a run to read what it wants, and leaves before the model comes: it hands in nothing, and is the same island when it joins later.
- *
- * @returns undefined when it was stopped
- * @throws HelioError HELIO-4002 when no coordinator answers, HELIO-4003 when it refuses
+ * Joins a run to read its terms, and leaves before the model is sent. It uploads nothing, and can join later with the
+ * same identity.
+ * @returns undefined if aborted
+ * @throws HelioError HELIO-4002 if the coordinator is unreachable, HELIO-4003 if it refuses
  */
 export async function readTerms(
   host: Introduced & Pick<IslandHost, 'say'>,
@@ -53,7 +53,7 @@ export async function readTerms(
   return read(host, options, signal, ({ preparation }) => preparation !== undefined);
 }
 
-/** The same, and waits for the model as well. */
+/** Like {@link readTerms}, but also downloads the model. */
 export async function readModel(
   host: Introduced & Pick<IslandHost, 'say'>,
   options: Omit<ReconnectingConnectionOptions, 'openWire'>,
@@ -70,8 +70,8 @@ export async function readModel(
   return offer as WholeOffer | undefined;
 }
 
-/** What has come so far. */
-interface Came {
+/** The downloads received so far. */
+interface Received {
   welcome: Welcome | undefined;
   preparation: Uint8Array | undefined;
   base: Uint8Array | null;
@@ -82,14 +82,14 @@ async function read(
   host: Introduced & Pick<IslandHost, 'say'>,
   options: Omit<ReconnectingConnectionOptions, 'openWire'>,
   signal: AbortSignal,
-  isEnough: (came: Came) => boolean,
+  isEnough: (received: Received) => boolean,
 ): Promise<Offer | undefined> {
   let hasRead = false;
-  // That the connection ends then is no loss.
+  // The disconnect after reading is expected, so do not log it.
   const log = (sentence: string): void => (hasRead ? undefined : options.log(sentence));
   const connection = new ReconnectingConnection({ ...options, log, openWire: openWebSocket });
   signal.addEventListener('abort', () => connection.close());
-  const came: Came = { welcome: undefined, preparation: undefined, base: null, parameters: [] };
+  const received: Received = { welcome: undefined, preparation: undefined, base: null, parameters: [] };
   try {
     for (;;) {
       const item = await connection.next(1_000);
@@ -97,14 +97,17 @@ async function read(
       if (item === 'timeout' || item.kind === 'connected' || item.kind === 'lost') continue;
       if (item.kind === 'received') {
         const { content, payload } = item;
-        if (content.kind === 'preparation' || content.kind === 'base') came[content.kind] = payload;
-        if (content.kind === 'global') came.parameters[content.fragment] = decodeFloats(payload);
-        if (came.welcome === undefined || !isEnough(came)) continue;
+        if (content.kind === 'preparation' || content.kind === 'base') received[content.kind] = payload;
+        if (content.kind === 'global') received.parameters[content.fragment] = decodeFloats(payload);
+        if (received.welcome === undefined || !isEnough(received)) continue;
         hasRead = true;
         connection.send({ kind: 'leaving', reason: LEFT_AFTER_REVIEW });
-        const { base, parameters } = came;
-        const model = { fragments: fragmentsIn(came.welcome.manifest), parameters, base };
-        return { ...(await offerOf(came.welcome, came.preparation!)), ...(parameters.length > 0 ? { model } : {}) };
+        const { base, parameters } = received;
+        const model = { fragments: fragmentsIn(received.welcome.manifest), parameters, base };
+        return {
+          ...(await offerOf(received.welcome, received.preparation!)),
+          ...(parameters.length > 0 ? { model } : {}),
+        };
       }
       const { message } = item;
       if (message.kind === 'challenge') {
@@ -113,7 +116,7 @@ async function read(
         const masking = message.secure && (await new SecureSite(host.name, host.identity).maskingKey(run));
         connection.send(masking ? { ...hello, masking } : hello);
       } else if (message.kind === 'admitted') connection.send({ kind: 'resume', run: null, holds: [], beginnings: [] });
-      else if (message.kind === 'welcome') came.welcome = readWelcome(message).welcome;
+      else if (message.kind === 'welcome') received.welcome = readWelcome(message).welcome;
       else if (message.kind === 'standing' && message.next !== null) host.say(message.next.what);
       else if (message.kind === 'refused') throw new HelioError('HELIO-4003', message.what, message.remedy);
     }
@@ -134,6 +137,6 @@ async function offerOf({ run, hostKey, job, manifest }: Welcome, payload: Uint8A
     preparation: await contentHash(payload),
     job,
   };
-  // As it is in a file: what is compared later has no keys without a value.
+  // Round-trip through JSON to drop undefined keys, as in the stored contract.
   return { terms: JSON.parse(JSON.stringify(terms)) as Terms, job, preparation };
 }

@@ -4,16 +4,16 @@ import type { Receipt } from '../../protocol/receipts.ts';
 import { explainSystemError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 
-/** A receipt as files have it: with the host's signature, and the key of the host that it was checked against. */
+/** A stored receipt, with the host's signature and the key that it was verified against. */
 export interface ReceiptLine extends Receipt {
   readonly signature: string;
   readonly host: string;
 }
 
-/** Bytes of a file of receipts; then it is kept once more under another name, and the one before that goes. */
-const MOST_BYTES = 16 * 2 ** 20;
+/** Size at which the receipt file is rotated. One older file is retained. */
+const MAX_BYTES = 16 * 2 ** 20;
 
-/** An island's own account: what the host has signed of its work, one a line, in its state folder. */
+/** Appends the host's signed receipts to a JSON Lines file in the island's state folder. */
 export class ReceiptFile {
   readonly #folderOf: (run: string) => string;
   #bytes: number | undefined;
@@ -24,19 +24,19 @@ export class ReceiptFile {
     this.#folderOf = folderOf;
   }
 
-  /** Receipts that this process was given, and where they are; undefined before the first one. */
+  /** Number of receipts stored by this process, and their file; undefined before the first. */
   get account(): { readonly count: number; readonly file: string } | undefined {
     return this.#file === undefined ? undefined : { count: this.#count, file: this.#file };
   }
 
-  /** @throws HelioError HELIO-3002 to 3004 when it cannot be written */
+  /** @throws HelioError HELIO-3002 to 3004 if the file cannot be written */
   add(receipt: ReceiptLine): void {
     const file = path.join(this.#folderOf(receipt.run), 'receipts.jsonl');
     const line = `${JSON.stringify(receipt)}\n`;
     try {
       makeFolder(path.dirname(file));
       this.#bytes ??= endWithLine(file);
-      if (this.#bytes > MOST_BYTES) {
+      if (this.#bytes > MAX_BYTES) {
         renameSync(file, `${file}.1`);
         this.#bytes = 0;
       }
@@ -50,7 +50,9 @@ export class ReceiptFile {
   }
 }
 
-/** A line that was cut off, as its process was killed or its disk full, must not spoil the next one. @returns the file's size */
+/**
+ * Terminates a line truncated by a crash or a full disk, so that it does not corrupt the next. @returns the file size
+ */
 function endWithLine(file: string): number {
   const size = statSync(file, { throwIfNoEntry: false })?.size ?? 0;
   if (size === 0) return 0;

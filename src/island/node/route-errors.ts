@@ -1,12 +1,12 @@
 import type { Route, RouteError } from '../route-search.ts';
 
 export const OTHER_CERTIFICATE: RouteError = {
-  why: 'its certificate is not the one that the invitation names: somebody may be listening in between',
+  why: 'its certificate does not match the fingerprint in the invitation: the connection may be intercepted',
   remedy:
-    'Ask the host whether its certificate was replaced. If so, take a new invitation link; if not, somebody is in between.',
+    'Ask the host whether its certificate was replaced. If so, get a new invitation link; if not, the connection is being intercepted.',
 };
 
-/** What OpenSSL says of a certificate that no authority vouches for. */
+/** OpenSSL error codes for a certificate that no trusted CA has signed. */
 const UNKNOWN_AUTHORITY = new Set([
   'DEPTH_ZERO_SELF_SIGNED_CERT',
   'SELF_SIGNED_CERT_IN_CHAIN',
@@ -14,26 +14,26 @@ const UNKNOWN_AUTHORITY = new Set([
   'UNABLE_TO_GET_ISSUER_CERT_LOCALLY',
 ]);
 
-/** What stands behind an error of the socket. */
+/** Explains a socket error and suggests a fix. */
 export function routeErrorOf(error: Error & { readonly code?: string }, { url }: Pick<Route, 'url'>): RouteError {
   const { code = '', message } = error;
   const isSecure = url.startsWith('wss:');
   if (UNKNOWN_AUTHORITY.has(code))
     return {
-      why: 'no authority vouches for its certificate, and the link names no fingerprint of it',
-      remedy: 'Copy the invitation link whole, in quotes: the fingerprint is a part of it.',
+      why: 'its certificate is not signed by a trusted CA, and the link contains no fingerprint',
+      remedy: 'Copy the entire invitation link, in quotes: it includes the fingerprint.',
     };
   if (code === 'CERT_HAS_EXPIRED' || code === 'ERR_TLS_CERT_ALTNAME_INVALID')
     return { why: message, remedy: 'Ask the host to renew its certificate for the name in the link.' };
   if (isSecure && /wrong version number|packet length too long|unexpected message/i.test(message))
     return {
-      why: 'what answers there does not encrypt',
-      remedy: 'Copy the invitation link as the host printed it: it may begin with http:// and not https://.',
+      why: 'the server does not use TLS',
+      remedy: 'Copy the invitation link as the host printed it: it may begin with http:// instead of https://.',
     };
   if (!isSecure && (code === 'ECONNRESET' || message === 'socket hang up'))
     return {
-      why: 'the connection was closed without an answer',
-      remedy: 'Copy the invitation link as the host printed it: it may begin with https:// and not http://.',
+      why: 'the connection was closed without a response',
+      remedy: 'Copy the invitation link as the host printed it: it may begin with https:// instead of http://.',
     };
   return { why: message === '' ? code : message, remedy: undefined };
 }

@@ -35,70 +35,69 @@ export interface NodeIslandOptions {
   readonly threads: number;
   readonly device: Provider;
   readonly stateFolder: (run: string) => string;
-  /** What its owner lets it train on, by absolute paths. */
+  /** The data that the owner allows training on. Paths are absolute. */
   readonly data: DataAccess;
-  /** How much of delivered data it keeps on its disk. */
+  /** Disk cache size for data downloaded from the coordinator. */
   readonly cacheBytes: number;
-  /** Whether it measures the model on held-out data for the run. */
+  /** Whether the island evaluates the model on held-out data. */
   readonly evaluates: boolean;
-  /** How long to look for a coordinator that does not answer (any more). */
+  /** How long to keep reconnecting to an unreachable coordinator. */
   readonly patienceS: number;
   readonly log: (sentence: string) => void;
-  /** Where the island's timeline goes, if anywhere. */
+  /** File for the island's trace, if any. */
   readonly traceFile: string | undefined;
-  /** Where it is, as its owner lets others know. */
+  /** Location, if the owner chooses to share it. */
   readonly place?: Place | undefined;
-  /** What its owner allows; nothing where it may always train. */
+  /** The owner's rules for when to train; undefined to train at all times. */
   readonly rules?: OwnerRules | undefined;
-  /** Where its owner keeps energy books. */
+  /** The owner's energy log. */
   readonly books?: EnergyBooks | undefined;
-  /** Told now and then how many bytes it has sent and received since. */
+  /** Called periodically with the bytes sent and received since the last call. */
   readonly onBytes?: ((bytes: number) => void) | undefined;
-  /** The port at which it answers other islands, where a run has them exchange directly; 0: any; undefined: all goes by the coordinator. */
+  /** Port for butterfly exchange with other islands; 0 for any, undefined to go through the coordinator only. */
   readonly listen?: number | undefined;
-  /** What it may use of its link, where that has a cap. */
+  /** Bandwidth limits, if any. */
   readonly link?: IslandLink | undefined;
-  /** When aborted, the island leaves the run and ends. */
+  /** When aborted, the island leaves the run and exits. */
   readonly signal: AbortSignal;
-  /** The only terms on which it takes part. */
+  /** Approved terms that the run must match. */
   readonly contract?: Terms | undefined;
   /** Downloads the result of a finished run. Called only when the host offers it. */
   readonly fetchResult?: ((run: string) => Promise<void>) | undefined;
-  /** Wraps the connection to the coordinator: to write down what is sent, or for tests. */
+  /** Wraps the coordinator connection, for the audit log or for tests. */
   readonly over?: (connection: CoordinatorConnection) => CoordinatorConnection;
 }
 
-/** Both directions of an island's link. */
+/** Upload and download bandwidth limiters. */
 export interface IslandLink {
   readonly up: LinkTurns;
   readonly down: LinkTurns;
-  /** Told what each exchange of the model will take of it. */
+  /** Called on joining, with the network traffic that each round will cause. */
   welcomed(bytes: ExchangeBytes): void;
-  /** Told in the end what it carried. */
+  /** Called at exit with the measured link quality. */
   carried(quality: LinkQuality): void;
 }
 
 /**
- * Runs an island on Node until its run is over. It trains on while the connection is lost.
- *
- * @throws HelioError HELIO-4002 when the coordinator stays away, or whatever made the island unable to go on
+ * Runs an island on Node until the run ends. Training continues while the connection is lost.
+ * @throws HelioError HELIO-4002 if the coordinator stays unreachable, or any other fatal error
  */
 export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
   const trace = options.traceFile === undefined ? undefined : new TraceFile(options.traceFile, options.name);
-  const engine = new ThreadClient(new URL('./trainer-thread', import.meta.url), 'training', hear(options.log));
+  const engine = new ThreadClient(new URL('./trainer-thread', import.meta.url), 'training', noticeLogger(options.log));
   const delivery: Delivery = {
     routes: options.routes,
     patienceMs: 1000 * options.patienceS,
     cacheBytes: options.cacheBytes,
     down: options.link?.down.share.memory,
   };
-  // Whatever may go wrong with it goes wrong with what is asked next, too.
+  // If the thread has failed, the next call reports it.
   engine.call('useDelivery', [delivery]).catch(() => {});
   const trainer = new RemoteTrainer(engine);
   const exchange = new RemoteExchange(new ThreadClient(new URL('./exchange-thread', import.meta.url), 'exchange'));
   const receipts = new ReceiptFile(options.stateFolder);
   let folder: string | undefined;
-  // Who works on data of his own shows his updates to the host alone.
+  // An island with private data reveals its updates only to the host.
   const exchangesDirectly = options.listen !== undefined && options.data.kind !== 'own';
   const host: IslandHost = {
     name: options.name,
@@ -145,7 +144,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
         log: options.log,
         onBytes: (bytes) => options.onBytes?.(bytes),
         link,
-        // Nobody asks before the session has begun.
+        // Not called before the session exists.
         globalOf: (fragment, version) => session.globalOf(fragment, version),
       });
   const openWire: OpenWire = (route, handlers) => openWebSocket(route, handlers, link?.down);
@@ -161,10 +160,10 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     const own = ending === 'finished' ? await trainer.keep() : null;
     if (own !== null)
       options.log(
-        `its own model, whose last layer never left this machine: ${own} · heliotrope eval ${own} · heliotrope predict ${own} --data NEW_DATA`,
+        `personalized model (its last layer never left this machine): ${own} · heliotrope eval ${own} · heliotrope predict ${own} --data NEW_DATA`,
       );
     if (ending === 'finished' && session.resultOf !== undefined) {
-      // The host writes the result after islands have disconnected, and must not be dialled again meanwhile.
+      // The host writes the result after the islands disconnect, so do not reconnect meanwhile.
       connection.close();
       await options.fetchResult?.(session.resultOf);
     }
@@ -186,7 +185,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
   }
 }
 
-/** Tells the owner what the island did, and where its receipts are. */
+/** Logs the work done and the location of the receipts. */
 function reportWork(
   { steps, tokens, unit, computeS }: IslandSession['work'],
   receipts: ReceiptFile['account'],
@@ -195,23 +194,23 @@ function reportWork(
   if (steps === 0) return;
   const number = (value: number): string => Math.round(value).toLocaleString('en-US');
   log(
-    `it trained ${number(steps)} step${steps === 1 ? '' : 's'} on ${number(tokens)} ${unit}, in ${number(computeS)} s of computing`,
+    `trained ${number(steps)} step${steps === 1 ? '' : 's'} on ${number(tokens)} ${unit}, in ${number(computeS)} s of compute time`,
   );
   if (receipts !== undefined)
     log(
-      `the host has signed ${number(receipts.count)} receipt${receipts.count === 1 ? '' : 's'} for it: ${receipts.file}`,
+      `the host signed ${number(receipts.count)} receipt${receipts.count === 1 ? '' : 's'} for this work: ${receipts.file}`,
     );
 }
 
-/** What the engine's thread tells: sentences, and how much of a text is tokenized, of which every tenth of the way is said. */
-function hear(log: (sentence: string) => void): (news: unknown) => void {
-  let said = 0;
-  return (news) => {
-    if (typeof news === 'string') return log(news);
-    const share = news as number;
-    if (share < said) said = 0;
-    if (share - said < 0.1 && (share < 1 || said === 1)) return;
-    said = share;
+/** Logs notices from the trainer thread: text lines, and tokenization progress in steps of 10 %. */
+function noticeLogger(log: (sentence: string) => void): (notice: unknown) => void {
+  let logged = 0;
+  return (notice) => {
+    if (typeof notice === 'string') return log(notice);
+    const share = notice as number;
+    if (share < logged) logged = 0;
+    if (share - logged < 0.1 && (share < 1 || logged === 1)) return;
+    logged = share;
     log(`tokenizing: ${Math.round(share * 100)} %`);
   };
 }

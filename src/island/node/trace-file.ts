@@ -4,16 +4,16 @@ import { writePieces, writeWhole } from '../../util/files.ts';
 import type { Span } from '../host.ts';
 
 /**
- * An island's timeline in the Trace Event Format, which ui.perfetto.dev opens: one process an island, one thread a lane. The
- * format lets the closing bracket be missing, so a file is whole at any moment.
+ * An island's timeline in the Trace Event Format, for ui.perfetto.dev: one process per island, one thread per lane. The
+ * format allows a missing closing bracket, so the file is valid at all times.
  */
 
 const LANES: readonly Span['lane'][] = ['training', 'exchange', 'upload', 'download'];
-/** Spans that a process adds, some 30 MB, and bytes from which on a file gets no more of any: what comes later is not traced. */
+/** Tracing stops after this many spans per process (about 30 MB), and does not start if the file has this size. */
 const MAX_SPANS = 250_000;
 const MAX_BYTES = 64 * 2 ** 20;
 const FLUSH_SPANS = 500;
-/** Shorter spans are left out. */
+/** Shorter wait spans are omitted. */
 const SHORTEST_WAIT_MS = 0.2;
 
 export class TraceFile {
@@ -22,7 +22,7 @@ export class TraceFile {
   #lines: string[];
   #spans = 0;
 
-  /** @param island its name, on the timeline @throws HelioError when the file cannot be written */
+  /** @param island its label in the timeline @throws HelioError if the file cannot be written */
   constructor(file: string, island: string) {
     this.#file = file;
     this.#pid = pidOf(island);
@@ -56,7 +56,7 @@ export class TraceFile {
 
 const OPENING = '[\n';
 
-/** Puts the islands' timelines into one file, piece by piece. */
+/** Concatenates the islands' traces into one file, streaming. */
 export function joinTraces(files: readonly string[], into: string): void {
   const there = files.filter((file) => existsSync(file));
   if (there.length > 0) writePieces(into, joined(there));
@@ -83,6 +83,6 @@ function* piecesAfter(file: string, from: number): Generator<Uint8Array> {
   }
 }
 
-/** A number for an island's name: the traces of several islands are shown together. */
+/** Hashes an island's name to a process id, so that several traces can be shown together. */
 const pidOf = (island: string): number =>
   [...island].reduce((hash, character) => (Math.imul(hash, 31) + character.charCodeAt(0)) & 0x7fff_ffff, 7);

@@ -19,29 +19,29 @@ import { type Preparation, tokenizerOf } from './job-data.ts';
 import { saveOwnModel } from './own-model.ts';
 import { PieceFiles, piecesIn } from './piece-files.ts';
 
-/** How delivered data reach this machine, and how much of them it keeps. */
+/** Settings for downloading and caching training data from the coordinator. */
 export interface Delivery {
   readonly routes: readonly Route[];
   readonly patienceMs: number;
   readonly cacheBytes: number;
-  /** The process's share of its link, where that has a cap. */
+  /** Shared state of the process's download bandwidth limiter, if there is a cap. */
   readonly down?: SharedArrayBuffer | undefined;
 }
 
-/** A machine with Node: files on a disk, and ONNX Runtime's own libraries. */
+/** Trainer platform for Node: the file system and native ONNX Runtime. */
 export class NodeTrainerMachine implements TrainerMachine {
   readonly #onProgress: (share: number) => void;
   readonly #say: (sentence: string) => void;
   #delivery: Delivery = { routes: [], patienceMs: 0, cacheBytes: 0 };
   #requests: DataRequests | undefined;
 
-  /** @param onProgress told how much of a large text is tokenized */
+  /** @param onProgress called with the fraction of a large text that has been tokenized */
   constructor(onProgress: (share: number) => void = () => {}, say: (sentence: string) => void = () => {}) {
     this.#onProgress = onProgress;
     this.#say = say;
   }
 
-  /** To be told before data are opened, where they are delivered. */
+  /** Call before opening data that the coordinator delivers. */
   useDelivery(delivery: Delivery): void {
     this.#delivery = delivery;
   }
@@ -80,7 +80,9 @@ export class NodeTrainerMachine implements TrainerMachine {
   }
 
   openBase(base: NonNullable<Assignment['base']>): Safetensors {
-    return 'file' in base ? openSafetensors(base.file) : readSafetensors(base, 'the base that the coordinator sent');
+    return 'file' in base
+      ? openSafetensors(base.file)
+      : readSafetensors(base, 'the base model sent by the coordinator');
   }
 
   async checkpoints({ stateFolder }: Assignment): Promise<CheckpointPlace> {

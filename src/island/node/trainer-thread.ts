@@ -6,15 +6,15 @@ import type { IslandTrainer } from '../trainer-interface.ts';
 import { QuestionTrainer } from './question-trainer.ts';
 import { type Delivery, NodeTrainerMachine } from './trainer-machine.ts';
 
-/** The engine's thread. */
+/** Entry point of the training thread. */
 const port = callerPort();
-const tell = (news: number | string): void => notify(port, news);
-const machine = new NodeTrainerMachine(tell, tell);
-/** What a run wants is known when it is prepared: training, or an answer. */
-let trainer: IslandTrainer = new LocalTrainer(machine);
+const post = (notice: number | string): void => notify(port, notice);
+const platform = new NodeTrainerMachine(post, post);
+/** `prepare` replaces this with a `QuestionTrainer` if the run is an analytics query. */
+let trainer: IslandTrainer = new LocalTrainer(platform);
 const chosen: Required<IslandTrainer> = {
   prepare(assignment, fragments) {
-    if (assignment.job.question !== undefined) trainer = new QuestionTrainer(tell);
+    if (assignment.job.question !== undefined) trainer = new QuestionTrainer(post);
     return trainer.prepare(assignment, fragments);
   },
   step: () => trainer.step(),
@@ -30,4 +30,4 @@ const chosen: Required<IslandTrainer> = {
   keep: async () => (await trainer.keep?.()) ?? null,
   release: () => trainer.release(),
 };
-answerAsTrainer(port, Object.assign(chosen, { useDelivery: (delivery: Delivery) => machine.useDelivery(delivery) }));
+answerAsTrainer(port, Object.assign(chosen, { useDelivery: (delivery: Delivery) => platform.useDelivery(delivery) }));

@@ -15,25 +15,26 @@ import { isPublic } from './public-address.ts';
 import { stateFolder } from './state-folder.ts';
 
 /**
- * Data that a run file names by URL and hash: `https://HOST/FILE#sha256=…`, or `s3://BUCKET/KEY#sha256=…` of a public bucket. Whoever wrote the run file says where
- * to: so only public addresses are asked, also after a redirect, and no more is read than there may be.
+ * Downloads data that a run file references by URL and hash: `https://HOST/FILE#sha256=…`, or
+ * `s3://BUCKET/KEY#sha256=…` in a public bucket. The URL is untrusted, so only public addresses are contacted,
+ * including after redirects, and the size is limited.
  */
 
 const NAMED = /^(?:https|s3):\/\/[^#\s]+#sha256=[0-9a-f]{64}$/;
 const MAX_REDIRECTS = 5;
-const SILENCE_MS = 30_000;
+const STALL_TIMEOUT_MS = 30_000;
 const TRIES = 5;
-/** Between two words about how much has come. */
-const TELL_MS = 15_000;
+/** Interval between progress messages. */
+const LOG_INTERVAL_MS = 15_000;
 
 export const isWebFile = (named: string): boolean => /^(https?|s3):\/\//i.test(named);
 
-/** @throws HelioError HELIO-1001 when it has no hash */
+/** @throws HelioError HELIO-1001 if the URL has no hash */
 export function webFileOf(named: string): WebFile {
   if (!NAMED.test(named))
     throw new HelioError(
       'HELIO-1001',
-      `data ${named} is no https:// or s3:// address with a hash.`,
+      `data ${named} is not an https:// or s3:// URL with a hash.`,
       'Write https://HOST/FILE#sha256=HASH; `sha256sum FILE` prints the hash.',
     );
   const [url, hash] = named.split('#sha256=') as [string, string];
@@ -41,10 +42,10 @@ export function webFileOf(named: string): WebFile {
   return { url: bucket === undefined ? url : `https://${bucket}.s3.amazonaws.com/${key}`, sha256: hash };
 }
 
-/** Where this machine keeps what its own run files name. */
+/** The download cache for this machine's own run files. */
 export const ownDownloads = (): string => path.join(stateFolder(process.env), 'downloads');
 
-/** The file's name tells how it is read. */
+/** The cache path of a file. It retains the file name, which determines the format. */
 export const placeOf = ({ url, sha256 }: WebFile, folder: string): string =>
   path.join(folder, sha256, path.posix.basename(new URL(url).pathname).replace(/[^A-Za-z0-9._-]/g, '_') || 'data');
 
@@ -52,26 +53,25 @@ export interface DownloadOptions {
   readonly folder: string;
   readonly mostBytes: number;
   readonly say: (sentence: string) => void;
-  /** What may come, where that has a cap. */
+  /** Download bandwidth limiter, if there is a cap. */
   readonly down?: LinkTurns | undefined;
-  /** Which addresses may be asked, and by which certificates servers are known; for tests. */
+  /** For tests: overrides the allowed addresses and the trusted CA. */
   readonly mayReach?: (address: string) => boolean;
   readonly ca?: string;
-  /** For the first host that is asked, and for none that it redirects to. */
+  /** Sent to the original host only, not to redirect targets. */
   readonly headers?: Readonly<Record<string, string>>;
-  /** Turns a refusal by the first host into an error of the caller's own, which is not retried. */
+  /** Maps a refusal by the original host to the caller's own error, which is not retried. */
   readonly explain?: ((status: number, headers: IncomingHttpHeaders) => HelioError | undefined) | undefined;
-  /** How often it is tried while nobody answers. */
+  /** Attempts while the server is unreachable. */
   readonly tries?: number;
-  /** What to do where a file cannot be had. */
+  /** The remedy to show if a download fails. */
   readonly remedy?: string;
 }
 
 /**
- * Fetches files that are not there yet; one that broke off goes on.
- *
- * @returns their places, in order
- * @throws HelioError HELIO-4009 when one cannot be had, is too large, or is another than its hash says
+ * Downloads the files that are not cached yet, resuming partial downloads.
+ * @returns their paths, in order
+ * @throws HelioError HELIO-4009 if a file is unavailable, too large or does not match its hash
  */
 export async function fetchWebFiles(files: readonly WebFile[], options: DownloadOptions): Promise<readonly string[]> {
   const places: string[] = [];
@@ -87,9 +87,8 @@ export async function fetchWebFiles(files: readonly WebFile[], options: Download
 }
 
 /**
- * One file, in its place once it is whole and right.
- *
- * @param isRight whether the file that came is the one that was meant
+ * Downloads one file and renames it into place once verified.
+ * @param isRight verifies the downloaded content
  * @throws HelioError HELIO-4009
  */
 export async function fetchFile(
@@ -106,13 +105,13 @@ export async function fetchFile(
     await receiveAll(url, part, options);
     if (!(await isRight(part))) {
       rmSync(part, { force: true });
-      // What was there before may be the beginning of another version.
+      // The partial file may have been from another version, so start over.
       if (isBegun) return await fetchFile(url, place, isRight, options);
-      throw failed(url, 'its content is not what its hash says', options.remedy);
+      throw failed(url, 'its content does not match its hash', options.remedy);
     }
     renameSync(part, place);
   } catch (error) {
-    throw explainSystemError(error, `keep ${place}`);
+    throw explainSystemError(error, `write ${place}`);
   }
 }
 
@@ -129,9 +128,8 @@ export interface FetchedBytes {
 }
 
 /**
- * A response, or a byte range of one, in memory. A broken connection or a server error is retried.
- *
- * @throws HelioError HELIO-4009, also when the server sends another range than was requested
+ * Reads a response, or a byte range of it, into memory. Connection and server errors are retried.
+ * @throws HelioError HELIO-4009, including when the server returns a different range
  */
 export async function fetchBytes(url: string, options: Options): Promise<FetchedBytes> {
   for (let tries = 1; ; tries++) {
@@ -147,12 +145,12 @@ export async function fetchBytes(url: string, options: Options): Promise<Fetched
 
 async function receiveBytes(url: string, options: Options): Promise<FetchedBytes> {
   const { range, mostBytes, remedy } = options;
-  // From byte 0 there is always a response.
-  const answer = (await ask(new URL(url), 0, options, 0))!;
+  // A request from byte 0 always yields a response.
+  const response = (await get(new URL(url), 0, options, 0))!;
   try {
-    const isWhole = answer.statusCode === 200 && range?.start === 0 && range.end === range.size;
+    const isWhole = response.statusCode === 200 && range?.start === 0 && range.end === range.size;
     const expected = range && `bytes ${range.start}-${range.end - 1}/${range.size}`;
-    if (expected !== undefined && !isWhole && answer.headers['content-range'] !== expected)
+    if (expected !== undefined && !isWhole && response.headers['content-range'] !== expected)
       throw failed(
         url,
         `the server does not return the requested ${expected}`,
@@ -160,19 +158,19 @@ async function receiveBytes(url: string, options: Options): Promise<FetchedBytes
       );
     const pieces: Buffer[] = [];
     let length = 0;
-    for await (const piece of answer as AsyncIterable<Buffer>) {
+    for await (const piece of response as AsyncIterable<Buffer>) {
       length += piece.length;
       if (length > mostBytes) throw failed(url, `the response has more than ${mostBytes} bytes`, remedy);
       pieces.push(piece);
     }
     if (range !== undefined && length !== range.end - range.start) throw new Error('the response ends early');
-    return { bytes: Buffer.concat(pieces), headers: answer.headers };
+    return { bytes: Buffer.concat(pieces), headers: response.headers };
   } finally {
-    answer.destroy();
+    response.destroy();
   }
 }
 
-/** Goes on where the connection breaks; gives up where nothing more comes. */
+/** Resumes after broken connections, and gives up after repeated attempts without progress. */
 async function receiveAll(url: string, part: string, options: Options): Promise<void> {
   for (let tries = 1; ; tries++) {
     const before = bytesOf(part);
@@ -186,66 +184,67 @@ async function receiveAll(url: string, part: string, options: Options): Promise<
     }
   }
 }
-/** Less than that is no progress: a server could send a byte at a time. */
+/** Less than this does not count as progress, since a server could trickle single bytes. */
 const PROGRESS_BYTES = 2 ** 20;
 
 const isDisk = (error: unknown): boolean =>
   ['ENOSPC', 'EACCES', 'EROFS', 'EDQUOT'].includes((error as NodeJS.ErrnoException).code ?? '');
 
-/** Takes the rest of a file, from where the part that is there ends. */
+/** Downloads the remainder of a partial file. */
 async function receive(url: string, part: string, options: Options): Promise<void> {
   const have = bytesOf(part);
-  const answer = await ask(new URL(url), have, options, 0);
-  // Nothing is behind the part: it is whole, or of another version, which its hash will tell.
-  if (answer === undefined) return;
-  const goesOn = answer.statusCode === 206 && answer.headers['content-range']?.startsWith(`bytes ${have}-`) === true;
-  let at = goesOn ? have : 0;
-  const total = at + Number(answer.headers['content-length'] ?? 0);
-  let toldMs = performance.now();
-  const descriptor = openSync(part, goesOn ? 'a' : 'w', 0o600);
+  const response = await get(new URL(url), have, options, 0);
+  // Nothing follows the partial file: it is complete or from another version, which the hash will show.
+  if (response === undefined) return;
+  const isResumed =
+    response.statusCode === 206 && response.headers['content-range']?.startsWith(`bytes ${have}-`) === true;
+  let at = isResumed ? have : 0;
+  const total = at + Number(response.headers['content-length'] ?? 0);
+  let loggedMs = performance.now();
+  const descriptor = openSync(part, isResumed ? 'a' : 'w', 0o600);
   try {
-    for await (const piece of answer as AsyncIterable<Buffer>) {
+    for await (const piece of response as AsyncIterable<Buffer>) {
       at += piece.length;
       if (at > options.mostBytes)
-        throw failed(url, `it has more than the ${options.mostBytes} bytes that may be kept`, options.remedy);
+        throw failed(url, `it exceeds the limit of ${options.mostBytes} bytes`, options.remedy);
       for (let done = 0; done < piece.length; ) done += writeSync(descriptor, piece, done);
       await options.down?.turn(piece.length);
-      if (performance.now() - toldMs < TELL_MS) continue;
-      toldMs = performance.now();
+      if (performance.now() - loggedMs < LOG_INTERVAL_MS) continue;
+      loggedMs = performance.now();
       options.say(`fetched ${(at / 1e9).toFixed(2)}${total > at ? ` of ${(total / 1e9).toFixed(2)}` : ''} GB`);
     }
   } finally {
     closeSync(descriptor);
-    answer.destroy();
+    response.destroy();
   }
 }
 
-/** @returns undefined where the file has nothing from there on */
-async function ask(url: URL, from: number, options: Options, redirects: number): Promise<IncomingMessage | undefined> {
+/** @returns undefined if the file has no bytes at or after `from` */
+async function get(url: URL, from: number, options: Options, redirects: number): Promise<IncomingMessage | undefined> {
   const { mayReach = isPublic, ca, headers: own, remedy, range } = options;
   const span = range === undefined ? (from === 0 ? undefined : `${from}-`) : `${range.start}-${range.end - 1}`;
   if (url.protocol !== 'https:') throw failed(url.href, 'it does not begin with https://', remedy);
   const name = url.hostname.replace(/^\[|\]$/g, '');
-  // An address that is written as such is not looked up.
+  // IP literals skip the DNS lookup, so check them here.
   if (isIP(name) !== 0 && !mayReach(name)) throw notPublic(url);
   const proxy = getProxyForUrl(url.href);
   if (proxy !== '') await refuseOwnNetwork(url, name, mayReach);
-  const answer = await new Promise<IncomingMessage>((resolve, reject) => {
-    const asked = request(url, {
+  const response = await new Promise<IncomingMessage>((resolve, reject) => {
+    const pending = request(url, {
       headers: { ...own, ...(span === undefined ? {} : { range: `bytes=${span}` }) },
-      timeout: SILENCE_MS,
+      timeout: STALL_TIMEOUT_MS,
       ...(ca === undefined ? {} : { ca }),
       ...(proxy === '' ? { lookup: guarded(url, mayReach), agent: false } : { agent: new HttpsProxyAgent(proxy) }),
     });
-    asked.on('response', resolve).on('error', reject).end();
-    asked.on('timeout', () => asked.destroy(new Error(`no answer within ${SILENCE_MS / 1000} s`)));
+    pending.on('response', resolve).on('error', reject).end();
+    pending.on('timeout', () => pending.destroy(new Error(`no response within ${STALL_TIMEOUT_MS / 1000} s`)));
   });
-  const { statusCode = 0, headers } = answer;
-  if (statusCode === 200 || statusCode === 206) return answer;
-  answer.destroy();
+  const { statusCode = 0, headers } = response;
+  if (statusCode === 200 || statusCode === 206) return response;
+  response.destroy();
   if ([301, 302, 303, 307, 308].includes(statusCode) && headers.location !== undefined && redirects < MAX_REDIRECTS) {
     const to = new URL(headers.location, url);
-    return ask(
+    return get(
       to,
       from,
       to.origin === url.origin ? options : { ...options, headers: {}, explain: undefined },
@@ -256,10 +255,10 @@ async function ask(url: URL, from: number, options: Options, redirects: number):
   const explained = options.explain?.(statusCode, headers);
   if (explained !== undefined) throw explained;
   if (statusCode >= 500 || statusCode === 429) throw new Error(`HTTP ${statusCode}`);
-  throw failed(url.href, redirects === MAX_REDIRECTS ? 'it is redirected too often' : `HTTP ${statusCode}`, remedy);
+  throw failed(url.href, redirects === MAX_REDIRECTS ? 'too many redirects' : `HTTP ${statusCode}`, remedy);
 }
 
-/** The address that is checked is the one that is connected to: a name may have another the next time. */
+/** Checks the same addresses that the socket connects to, which defeats DNS rebinding. */
 const guarded =
   (url: URL, mayReach: (address: string) => boolean): LookupFunction =>
   (name, options, callback) =>
@@ -271,7 +270,7 @@ const guarded =
       callback(null, addresses[0]!.address, addresses[0]!.family);
     });
 
-/** A proxy looks names up itself; one that means this network here is not asked for. */
+/** A proxy resolves names itself, so reject names that resolve to a private address locally. */
 const refuseOwnNetwork = (url: URL, name: string, mayReach: (address: string) => boolean): Promise<void> =>
   new Promise((resolve, reject) =>
     resolveName(name, { all: true }, (error, addresses) =>
@@ -285,11 +284,11 @@ async function hashOf(file: string): Promise<string> {
   return hash.digest('hex');
 }
 
-const notPublic = (url: URL): HelioError => failed(url.href, 'its address is none of the public internet');
+const notPublic = (url: URL): HelioError => failed(url.href, 'its address is not on the public internet');
 
 const failed = (
   url: string,
   why: string,
-  remedy = 'Correct data in the run file: an https:// address that anybody can reach, and the hash of what is there.',
+  remedy = 'Correct data in the run file: use a publicly reachable https:// URL and the hash of its content.',
 ): HelioError =>
   new HelioError('HELIO-4009', `${url.slice(0, 300).replace(/\p{C}/gu, '?')} cannot be used: ${why}.`, remedy);

@@ -16,28 +16,27 @@ import { PacketLoss } from './packet-loss.ts';
 import { OTHER_CERTIFICATE, routeErrorOf } from './route-errors.ts';
 
 /**
- * A WebSocket of Node: from an uplink of choice, through a proxy, to a certificate that the invitation names.
- *
- * @param down what may come, where that has a cap: what is not read fills a buffer of the system, and then the sender waits
+ * Opens a Node WebSocket, with optional local address, proxy and certificate pinned by the invitation.
+ * @param down download bandwidth limiter. It pauses reading, so TCP backpressure slows the sender.
  */
 export const openWebSocket = (route: Route, handlers: WireHandlers, down?: LinkTurns): Wire => {
   const { url, fingerprint, localAddress, streams = 1 } = route;
-  /** Of a proxy that does not answer. */
-  const giveUp = new AbortController();
-  const way = {
+  /** Aborts the wait for an unresponsive proxy. */
+  const abort = new AbortController();
+  const connectOptions = {
     ...(localAddress === undefined ? {} : { localAddress }),
-    ...proxyFor(url, localAddress, giveUp.signal),
-    // The invitation has this certificate's fingerprint, so no authority is needed.
+    ...proxyFor(url, localAddress, abort.signal),
+    // The invitation pins the certificate's fingerprint, so no CA is needed.
     ...(fingerprint === undefined ? {} : { rejectUnauthorized: false }),
   };
   const createConnection = (_: unknown, made: (error: unknown, bundle?: StreamBundle) => void): void =>
-    void openStreams(url, streams, way, giveUp.signal).then((bundle) => made(null, bundle), made);
+    void openStreams(url, streams, connectOptions, abort.signal).then((bundle) => made(null, bundle), made);
   const socket = new WebSocket(url, {
     perMessageDeflate: false,
     maxPayload: MAX_WELCOME_BYTES,
-    // Masks guard caches against scripts in a browser (RFC 6455, section 10.3). Of our own tensors a mask of zeros saves two passes over them.
+    // Masking protects caches from browser scripts (RFC 6455, 10.3). A zero mask saves two passes over each tensor.
     generateMask: (mask) => void mask.fill(0),
-    ...(streams === 1 ? way : ({ createConnection } as object)),
+    ...(streams === 1 ? connectOptions : ({ createConnection } as object)),
   });
   let opened: Socket | undefined;
   let meter: LinkMeter | undefined;
@@ -52,33 +51,33 @@ export const openWebSocket = (route: Route, handlers: WireHandlers, down?: LinkT
   const refused = ({ statusCode = 0, headers }: IncomingMessage): void => {
     const afterS = Number(headers['retry-after']);
     if (afterS > 0) handlers.notBefore(afterS);
-    // So answer older hosts, and what stands in front of one and knows WebSockets alone.
-    const knowsNoStreams = streams > 1 && [400, 404, 426].includes(statusCode);
-    handlers.failed({ why: `HTTP ${statusCode}`, remedy: knowsNoStreams ? 'Try without --streams.' : undefined });
+    // Older hosts, and proxies that support only WebSockets, reject parallel streams with these codes.
+    const rejectsStreams = streams > 1 && [400, 404, 426].includes(statusCode);
+    handlers.failed({ why: `HTTP ${statusCode}`, remedy: rejectsStreams ? 'Try without --streams.' : undefined });
   };
   socket.once('unexpected-response', (_, answer) => refused(answer));
   socket.on('error', (error) => {
     if (error instanceof StreamsRefused) return refused(error.answer);
     handlers.failed(isAnswered ? { why: error.message, remedy: undefined } : routeErrorOf(error, route));
   });
-  /** Who wants nothing to be read now. */
+  /** Reasons for which reading is currently paused. */
   const holds = new Set<'reader' | 'cap'>();
   const hold = (who: 'reader' | 'cap'): void => {
     holds.add(who);
     socket.pause();
   };
-  const goOn = (who: 'reader' | 'cap'): void => {
+  const release = (who: 'reader' | 'cap'): void => {
     holds.delete(who);
     if (holds.size === 0) socket.resume();
   };
-  const came = ({ length }: Buffer): void => {
+  const onData = ({ length }: Buffer): void => {
     const waitMs = down!.spend(length);
     if (waitMs < 1 || holds.has('cap')) return;
     hold('cap');
-    setTimeout(() => goOn('cap'), waitMs);
+    setTimeout(() => release('cap'), waitMs);
   };
   socket.once('open', () => {
-    if (down !== undefined) opened?.on('data', came);
+    if (down !== undefined) opened?.on('data', onData);
     if (opened !== undefined) meter = new LinkMeter(socket, opened, () => performance.now());
     handlers.opened();
   });
@@ -87,13 +86,13 @@ export const openWebSocket = (route: Route, handlers: WireHandlers, down?: LinkT
     handlers.message(isBinary ? data : data.toString());
   });
   socket.once('close', (code, reason) => {
-    giveUp.abort();
+    abort.abort();
     handlers.closed(code, reason.toString());
   });
   return {
     ...overWebSocket(socket),
     pause: () => hold('reader'),
-    resume: () => goOn('reader'),
+    resume: () => release('reader'),
     get isOpen() {
       return socket.readyState === WebSocket.OPEN;
     },
@@ -117,7 +116,7 @@ export const openWebSocket = (route: Route, handlers: WireHandlers, down?: LinkT
   };
 };
 
-/** HTTPS_PROXY, HTTP_PROXY and NO_PROXY have their usual meaning. */
+/** Honors HTTPS_PROXY, HTTP_PROXY and NO_PROXY. */
 function proxyFor(
   url: string,
   localAddress: string | undefined,

@@ -15,16 +15,16 @@ import type { SiteView } from '../../island/features/energy/governor.ts';
 import { combined, countedParts, NEEDED_QUANTITIES, silentParts } from '../../meters/combine.ts';
 import type { Held, MeterSet, Quantity } from '../../meters/index.ts';
 
-/** What is known of a site from elsewhere than its meters. */
+/** Inputs about a site that do not come from its meters. */
 export interface Surroundings {
-  /** What the panels should give now, W, by sun and weather: used where no meter says it. */
+  /** Modelled solar output from sun position and weather, W. Used if no meter measures it. */
   pvW(nowMs: number): number | undefined;
   forecast(nowMs: number): SiteForecast;
   intensityGPerKWh(nowMs: number): number | undefined;
   pricePerKWh(nowMs: number): number | undefined;
-  /** What evcc says; undefined without evcc, `heardMs` when it was last heard. */
+  /** evcc's state and the time of its last response; undefined without evcc. */
   evcc?(nowMs: number): { readonly state: EvccState | undefined; readonly heardMs: number };
-  /** Since when nobody has used this machine. */
+  /** When the machine was last used. */
   idleSinceMs(): number | undefined;
   idleProblem?(): string | undefined;
   signals(nowMs: number, machine: SiteNow['machine'], drawsW: number): readonly Signal[];
@@ -32,32 +32,35 @@ export interface Surroundings {
   dataThisMonthBytes(): number;
 }
 
-/** An inverter holds its export limit about so closely, W. */
+/** Tolerance within which an inverter holds its export limit, W. */
 const AT_LIMIT_W = 50;
 
-/** Inverters switch off before sunset and start after sunrise. Below this elevation panels give next to nothing. */
+/** Inverters switch off before sunset and start after sunrise. Below this solar elevation, output is negligible. */
 const SUN_DOWN_DEG = 5;
 
-/** A real site: what its meters measure, and what sun, weather and an average household make of the rest. */
+/**
+ * The policy's view of a real site: meter readings, with gaps filled from the solar model and the average household
+ * load.
+ */
 export class MeasuredSite implements SiteView {
   readonly #site: Site;
   readonly #meters: MeterSet;
-  readonly #around: Surroundings;
+  readonly #inputs: Surroundings;
   readonly #home: Home;
   readonly #silentSinceMs = new Map<string, number>();
-  /** As the mains meter last said: one that falls silent in an outage ends no outage. */
+  /** The last reported grid state. A meter that goes silent during an outage does not end the outage. */
   #isGridConnected = true;
 
-  constructor(site: Site, meters: MeterSet, around: Surroundings) {
+  constructor(site: Site, meters: MeterSet, inputs: Surroundings) {
     this.#site = site;
     this.#meters = meters;
-    this.#around = around;
+    this.#inputs = inputs;
     this.#home = homeOf(site);
   }
 
   now(nowMs: number, computeW: number): SiteNow {
     const { machine, household } = this.#site;
-    const held = this.#held(nowMs);
+    const held = this.#readings(nowMs);
     const measured = (quantity: Quantity): number | undefined => combined(held, quantity)?.value;
     const has = (quantity: Quantity): boolean => countedParts(held, quantity).length > 0;
     const bounds = { idleW: machine.idleW, leastW: leastTrainW(machine), mostW: machine.trainW };
@@ -66,9 +69,9 @@ export class MeasuredSite implements SiteView {
     const totalW = measured('load-power');
     const mains = measured('mains');
     if (mains !== undefined) this.#isGridConnected = mains !== 0;
-    const evcc = this.#around.evcc?.(nowMs);
+    const evcc = this.#inputs.evcc?.(nowMs);
     const batteryPercent = measured('battery-charge');
-    const pvW = measured('pv-power') ?? (has('pv-power') ? undefined : this.#around.pvW(nowMs));
+    const pvW = measured('pv-power') ?? (has('pv-power') ? undefined : this.#inputs.pvW(nowMs));
     const gridW = measured('grid-power');
     // A battery whose power is not reported hides its discharge from the grid meter, so the balance estimates it.
     const isOverlooked = this.#site.battery !== undefined && held.some(({ quantity }) => quantity === 'battery-power');
@@ -82,28 +85,28 @@ export class MeasuredSite implements SiteView {
         pvW,
         gridW,
         batteryW,
-        // The device counts this machine as part of the home.
+        // The load meter includes this machine, so subtract it.
         loadW: totalW === undefined ? (hasGridMeter ? undefined : household.averageW) : Math.max(0, totalW - ownW),
         computeW: ownW,
         curtailedW: this.#curtailedW(nowMs, measured),
       },
       batteryPercent,
-      // In an outage all of it is the home's.
+      // During an outage, the entire battery is reserved for the household.
       reservePercent: this.#isGridConnected ? reservePercentOf(this.#home) : 100,
       batteryLastsHours: this.#batteryLastsHours(batteryPercent),
       isGridConnected: this.#isGridConnected,
       home: this.#home,
       machine: bounds,
       temperatureC: measured('temperature'),
-      idleSinceMs: this.#around.idleSinceMs(),
-      idleProblem: this.#around.idleProblem?.(),
-      intensityGPerKWh: this.#around.intensityGPerKWh(nowMs),
-      pricePerKWh: this.#around.pricePerKWh(nowMs),
+      idleSinceMs: this.#inputs.idleSinceMs(),
+      idleProblem: this.#inputs.idleProblem?.(),
+      intensityGPerKWh: this.#inputs.intensityGPerKWh(nowMs),
+      pricePerKWh: this.#inputs.pricePerKWh(nowMs),
       vehicles: this.#site.evcc?.vehiclesFirst === true ? (evcc?.state?.vehicles ?? []) : undefined,
       isCheapNow: this.#site.evcc?.cheapHours === true && evcc?.state?.isCheap === true,
-      dataThisMonthBytes: this.#around.dataThisMonthBytes(),
-      signals: this.#around.signals(nowMs, bounds, ownW),
-      override: this.#around.override(nowMs),
+      dataThisMonthBytes: this.#inputs.dataThisMonthBytes(),
+      signals: this.#inputs.signals(nowMs, bounds, ownW),
+      override: this.#inputs.override(nowMs),
       silentMeter:
         this.#silentMeter(held, nowMs) ??
         (evcc !== undefined && evcc.state === undefined ? { name: 'evcc', sinceMs: evcc.heardMs } : undefined),
@@ -111,12 +114,13 @@ export class MeasuredSite implements SiteView {
   }
 
   forecast(nowMs: number): SiteForecast {
-    return this.#around.forecast(nowMs);
+    return this.#inputs.forecast(nowMs);
   }
 
   /**
-   * What the inverter throws away, W. No device measures it: it is what the panels should give beyond what they do, while export is at its limit, or in an outage
-   * with a full battery. Where training takes it and more, export leaves its limit, and this is 0.
+   * Estimates curtailed solar power, W, which no device measures: modelled minus measured output, while export is at
+   * its limit or the battery is full during an outage. It is 0 once training consumes enough to pull export off the
+   * limit.
    */
   #curtailedW(nowMs: number, measured: (quantity: Quantity) => number | undefined): number | undefined {
     const [measuredW, gridW, batteryPercent] = [
@@ -124,7 +128,7 @@ export class MeasuredSite implements SiteView {
       measured('grid-power'),
       measured('battery-charge'),
     ];
-    const expectedW = this.#around.pvW(nowMs);
+    const expectedW = this.#inputs.pvW(nowMs);
     if (measuredW === undefined || expectedW === undefined) return undefined;
     const { exportLimitW } = this.#home;
     const isAtLimit = this.#isGridConnected
@@ -140,15 +144,15 @@ export class MeasuredSite implements SiteView {
   }
 
   /**
-   * The meters' values. Many inverters switch their network interface off at night: while the sun is down, an inverter
-   * without a value produces 0 W, and the grid meter behind it is not missed. A battery is still missed.
+   * The current meter readings. Many inverters go offline at night, so while the sun is down a silent inverter counts
+   * as 0 W and its grid meter as absent. A silent battery meter still counts as missing.
    */
-  #held(nowMs: number): readonly Held[] {
+  #readings(nowMs: number): readonly Held[] {
     const held = this.#meters.held();
     const hasBattery = combined(held, 'battery-charge') !== undefined;
     const asleep = held.filter(({ quantity, state, reading, problem }) => {
       if (quantity !== 'pv-power' || state === 'absent') return false;
-      // Some inverters keep answering with 0 W, and only their grid meter sleeps.
+      // Some inverters keep reporting 0 W while only their grid meter sleeps.
       if (state === 'fresh') return reading!.value === 0 && !hasBattery;
       // A device that rejects the password is awake.
       return problem?.code !== 'HELIO-6104';

@@ -25,35 +25,35 @@ import type { Site } from '../../energy/site/site-schema.ts';
 import type { GovernedSpan } from '../../island/features/energy/governor.ts';
 import type { Quantity } from '../../meters/index.ts';
 
-/** What the books need beside the governor's spans. */
+/** Inputs that energy accounting needs in addition to the governor's intervals. */
 export interface Known {
-  /** Of a fresh meter; undefined where none measures it. */
+  /** Origin of a fresh meter reading; undefined if the quantity is not measured. */
   measured(quantity: Quantity): Origin | undefined;
   average(atMs: number): AverageIntensity;
   marginal(atMs: number): MarginalIntensity | undefined;
   tariff(atMs: number): Tariff | undefined;
-  /** How the sun is known where no meter says it. */
+  /** Origin of the solar estimate used when no meter measures it. */
   sun(): Origin;
 }
 
-/** Of a machine that slept, or a clock that was put forward, nothing is known. */
-const LONGEST_MS = 60_000;
+/** A longer interval means that the machine slept or the clock jumped, so it is not counted. */
+const MAX_INTERVAL_MS = 60_000;
 
-/** The energy books of a real site: what its machine drew while it trained, from where, and what that emitted. */
+/** Energy accounting for a real site: the energy used for training, its sources and its emissions. */
 export class SiteBooks {
   readonly #site: Site;
-  readonly #known: Known;
+  readonly #inputs: Known;
   readonly #home: Home;
   readonly #emit: (record: EnergyInterval) => void;
   #account: HomeAccount | undefined;
   #recorder: IntervalRecorder | undefined;
   #quarter = Number.NaN;
-  /** Trained since the last stretch of time. */
+  /** Tokens trained since the last interval. */
   #tokens = 0;
 
-  constructor(site: Site, known: Known, emit: (record: EnergyInterval) => void) {
+  constructor(site: Site, inputs: Known, emit: (record: EnergyInterval) => void) {
     this.#site = site;
-    this.#known = known;
+    this.#inputs = inputs;
     this.#home = homeOf(site);
     this.#emit = emit;
   }
@@ -64,20 +64,20 @@ export class SiteBooks {
 
   add({ fromMs, toMs, site, decision }: GovernedSpan): void {
     if (toMs === fromMs) return;
-    if (!(toMs > fromMs && toMs - fromMs <= LONGEST_MS)) return this.flush();
-    const average = this.#known.average(fromMs);
+    if (!(toMs > fromMs && toMs - fromMs <= MAX_INTERVAL_MS)) return this.flush();
+    const average = this.#inputs.average(fromMs);
     this.#anchor(fromMs, site, average);
     const account = this.#account!;
-    // A machine that does not train is its owner's.
+    // Power drawn while not training is the owner's own use.
     const computeW = decision.powerW > 0 ? site.power.computeW : 0;
     const { flows, splitOrigin, isKnown } = this.#flowsOf(account, site, computeW, (toMs - fromMs) / 3_600_000);
-    const marginal = this.#known.marginal(fromMs);
-    const tariff = this.#known.tariff(fromMs);
+    const marginal = this.#inputs.marginal(fromMs);
+    const tariff = this.#inputs.tariff(fromMs);
     const about: Omit<About, 'startMs' | 'endMs'> = {
       part: 'island',
       name: this.#site.name,
       tokens: this.#tokens,
-      energyOrigin: this.#known.measured('compute-power') ?? BY_RATING,
+      energyOrigin: this.#inputs.measured('compute-power') ?? BY_RATING,
       splitOrigin,
       average,
       ...(marginal === undefined ? {} : { marginal }),
@@ -88,17 +88,17 @@ export class SiteBooks {
     if (isKnown) this.#account = accountAfter(flows, account.stored);
   }
 
-  /** The record under way, as it is so far. */
+  /** The record in progress. */
   get open(): EnergyInterval | undefined {
     return this.#recorder?.open;
   }
 
-  /** The record under way ends. */
+  /** Completes the record in progress. */
   flush(): void {
     this.#recorder?.flush();
   }
 
-  /** Once a quarter the battery is what its meter says. */
+  /** Resynchronizes the battery's charge with its meter every 15 minutes. */
   #anchor(atMs: number, { batteryPercent }: SiteNow, average: AverageIntensity): void {
     const { battery } = this.#home;
     const quarter = Math.floor(atMs / INTERVAL_MS);
@@ -139,19 +139,21 @@ export class SiteBooks {
         flows: flowsOf(this.#home, account, { step }),
         splitOrigin: {
           quality: 'assumed',
-          method: `${(this.#known.measured('pv-power') ?? this.#known.sun()).method}, household on average`,
+          method: `${(this.#inputs.measured('pv-power') ?? this.#inputs.sun()).method}, household on average`,
         },
         isKnown: true,
       };
     return { flows: unknownFlows(computeW * hours), splitOrigin: UNKNOWN, isKnown: false };
   }
 
-  /** All of a home's wires, or nothing: a part of them divides nothing. */
+  /**
+   * Measured energy flows, only if all of the home's flows are metered. A subset cannot attribute energy to sources.
+   */
   #measured({ power: { pvW, gridW, batteryW } }: SiteNow, hours: number): MeasuredHome | undefined {
-    const has = (quantity: Quantity): boolean => this.#known.measured(quantity) !== undefined;
+    const has = (quantity: Quantity): boolean => this.#inputs.measured(quantity) !== undefined;
     const { solar, battery } = this.#site;
     if (gridW === undefined || !has('grid-power')) return undefined;
-    // An inverter that is asleep measures nothing, and its 0 W leaves the split to the other meters.
+    // A sleeping inverter measures nothing, but at 0 W the other meters determine the split.
     if (solar !== undefined && pvW !== 0 && (pvW === undefined || !has('pv-power'))) return undefined;
     if (battery !== undefined && (batteryW === undefined || !has('battery-power'))) return undefined;
     if ((batteryW ?? 0) !== 0 && !has('battery-power')) return undefined;
@@ -170,7 +172,7 @@ const BY_RATING: Origin = { quality: 'assumed', method: 'power of the machine in
 const BY_METERS: Origin = { quality: 'measured', method: 'meters of grid, panels and battery' };
 const UNKNOWN: Origin = { quality: 'assumed', method: 'neither sun nor household known: as if from the grid' };
 
-/** Drawn, and nobody knows from where: `unallocated`. The battery is left as it is. */
+/** Energy from an unknown source (`unallocated`). The battery account is unchanged. */
 function unknownFlows(wh: number): Flows {
   const actual = { ...emptyFlows(), unservedComputeWh: wh };
   return { actual, shadow: emptyFlows(), sources: sourcesOf(actual) };

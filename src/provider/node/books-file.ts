@@ -15,7 +15,7 @@ import { type EnergyHandIn, energyTotalsSchema, handInSchema } from '../../proto
 import type { Standing } from '../../protocol/standing.ts';
 import { makeFolder, writeWhole } from '../../util/files.ts';
 
-/** What an island has used for one run; what of it the run's host may know, and since when; and which record was counted last. */
+/** An island's energy totals for one run, the totals released to the host and when, and the last record counted. */
 const accountSchema = z.strictObject({
   version: z.literal(1),
   ...handInSchema.shape,
@@ -28,59 +28,60 @@ type RunAccount = z.output<typeof accountSchema>;
 const openSchema = z.strictObject({ account: z.string().max(200).nullable(), record: z.unknown() });
 
 /**
- * What is between two sums that a host is told. From those of each quarter of an hour he could tell when people are at home: where a machine has what a household leaves
- * of the sun, its part says what the household took.
+ * Minimum interval between totals released to a host. Training uses the household's solar surplus, so 15-minute figures
+ * would reveal when people are at home.
  */
-const APART_MS = 6 * 3_600_000;
+const RELEASE_INTERVAL_MS = 6 * 3_600_000;
 
 /**
- * The energy books of a site on disk, below `energy/`:
- * - `2026-11.jsonl`: the records of a month. The owner deletes what he does not want to keep.
- * - `runs/RUN-ISLAND.json`: their sums for a run, as they are handed in to its host.
- * - `open.json`: the record under way, as it was a minute ago. A process that is killed loses no more than that minute: the next one closes it.
+ * A site's energy log on disk, under `energy/`:
+ * - `2026-11.jsonl`: one month's records. The owner may delete them.
+ * - `runs/RUN-ISLAND.json`: the totals for a run, as reported to its host.
+ * - `open.json`: the record in progress, saved every minute. After a crash, the next process completes it.
  *
- * A record is in `open.json` before it is counted and written, so that whoever comes after a crash knows what is still to be done, and does nothing twice.
+ * `open.json` acts as a write-ahead log: a record is stored there before it is counted and appended, so recovery
+ * neither loses nor repeats it.
  */
 export class BooksFile {
   readonly #folder: string;
   readonly #made: MachineMade | undefined;
-  /** Of the run that the island takes part in now. */
+  /** The account of the island's current run. */
   #account: { readonly name: string; held: RunAccount } | undefined;
 
-  /** @throws what the file system does */
+  /** @throws file system errors */
   constructor(siteFolder: string, made?: MachineMade) {
     this.#folder = path.join(siteFolder, 'energy');
     this.#made = made;
     makeFolder(this.#folder);
-    this.#finish();
+    this.#recover();
   }
 
-  /** What is handed in; undefined while the island is part of no run. */
+  /** The report for the host; undefined while the island is not in a run. */
   get handIn(): EnergyHandIn | undefined {
     if (this.#account === undefined) return undefined;
     const { account, released } = this.#account.held;
     return { account, totals: released };
   }
 
-  /** From the next record on the books are for this run: for the island's account in it, if it was there before. */
+  /** Attributes subsequent records to this run, continuing the island's existing account if there is one. */
   begin(run: string, island: string, nowMs: number): void {
     const name = `${run}-${island}`;
     this.#account = { name, held: this.#read(name) ?? newAccount(nowMs) };
     this.#write(this.#account.name, this.#account.held);
   }
 
-  /** The next records are for no run. */
+  /** Stops attributing records to a run. */
   end(): void {
     this.#account = undefined;
   }
 
-  /** Remembers the record under way. */
+  /** Saves the record in progress. */
   remember(record: EnergyInterval | undefined): void {
     if (record === undefined) return;
     writeWhole(this.#openFile, JSON.stringify({ account: this.#account?.name ?? null, record }));
   }
 
-  /** Keeps a record that has ended. */
+  /** Counts a completed record and appends it to the log. */
   keep(record: EnergyInterval): void {
     this.remember(record);
     if (this.#account !== undefined) this.#account.held = this.#counted(this.#account.name, this.#account.held, record);
@@ -90,20 +91,20 @@ export class BooksFile {
   }
 
   /**
-   * The host may know what was used until now, unless he was told something a short time ago: when that is so, only if the machine rests for long, or its part in the run
-   * is over (null).
+   * Releases the current totals to the host, at most once per `RELEASE_INTERVAL_MS`. They are released earlier if a
+   * long pause begins or the island leaves the run (`rest` is null).
    */
   release(nowMs: number, rest: Standing | null | undefined): void {
     if (this.#account === undefined) return;
     const { name, held } = this.#account;
-    const isLong = rest === null || (rest?.next?.atS ?? 0) * 1000 - nowMs >= APART_MS;
-    if (held.released === held.totals || !(isLong || Math.abs(nowMs - held.releasedMs) >= APART_MS)) return;
+    const isLong = rest === null || (rest?.next?.atS ?? 0) * 1000 - nowMs >= RELEASE_INTERVAL_MS;
+    if (held.released === held.totals || !(isLong || Math.abs(nowMs - held.releasedMs) >= RELEASE_INTERVAL_MS)) return;
     this.#account.held = { ...held, released: held.totals, releasedMs: nowMs };
     this.#write(name, this.#account.held);
   }
 
-  /** Does what a process that was killed had still to do. */
-  #finish(): void {
+  /** Completes the record left by a crashed process. */
+  #recover(): void {
     const open = this.#readOpen();
     if (open === undefined) return;
     const { account: name, record } = open;
@@ -129,7 +130,9 @@ export class BooksFile {
     }
   }
 
-  /** Whether it is the last of its month. A line that was cut off is ended first, so that it spoils no other. */
+  /**
+   * Whether the record is already the last line of its month. First terminates a truncated line, to protect the next.
+   */
   #isWritten(record: EnergyInterval): boolean {
     const file = this.#monthOf(record);
     const text = readText(file);
@@ -143,7 +146,7 @@ export class BooksFile {
     }
   }
 
-  /** One that cannot be read is begun anew under another number: the host keeps what it has of the old one. */
+  /** An unreadable account restarts under a new id, so that the host retains the totals of the old one. */
   #read(name: string): RunAccount | undefined {
     try {
       return accountSchema.parse(JSON.parse(readFileSync(this.#accountFile(name), 'utf8')));

@@ -4,7 +4,9 @@ import { z } from 'zod';
 import type { Override } from '../../energy/policy/index.ts';
 import { makeFolder, writeWhole } from '../../util/files.ts';
 
-/** What the owner last said by hand: a file, so that it outlives the island and every restart, and any program of the owner's may write it. */
+/**
+ * The owner's manual override. It is a file, so that it survives restarts and the owner's other programs can write it.
+ */
 
 const overrideSchema = z.strictObject({
   kind: z.enum(['pause', 'resume', 'drain']),
@@ -13,7 +15,7 @@ const overrideSchema = z.strictObject({
 
 const fileIn = (folder: string): string => path.join(folder, 'control.json');
 
-/** @returns null where there is none, or none that can be read */
+/** @returns null if there is no valid override */
 export function readOverride(folder: string): Override | null {
   try {
     const result = overrideSchema.safeParse(JSON.parse(readFileSync(fileIn(folder), 'utf8')));
@@ -23,7 +25,7 @@ export function readOverride(folder: string): Override | null {
   }
 }
 
-/** @param override null takes back what was said */
+/** @param override null clears the override */
 export function writeOverride(folder: string, override: Override | null): void {
   makeFolder(folder);
   if (override === null) rmSync(fileIn(folder), { force: true });

@@ -3,16 +3,16 @@ import path from 'node:path';
 import { z } from 'zod';
 import { writeWhole } from '../../util/files.ts';
 
-const keptSchema = z.strictObject({
-  /** Like 2026-06, UTC. */
+const storedSchema = z.strictObject({
+  /** UTC month, such as 2026-06. */
   month: z.string().regex(/^\d{4}-\d\d$/),
   bytes: z.number().min(0).max(1e18),
 });
 
-/** What a process that is killed may forget. */
+/** A crash loses at most this much of the count. */
 const SAVE_MS = 60_000;
 
-/** Counts what a site's islands send and receive in a month (UTC), over restarts: for who pays by the gigabyte. */
+/** Counts a site's network traffic per UTC month, across restarts, for metered connections. */
 export class DataMeter {
   readonly #file: string;
   readonly #nowMs: () => number;
@@ -23,30 +23,30 @@ export class DataMeter {
   #savedBytes = 0;
   #isFailing = false;
 
-  /** @param say told once that the count begins anew, or cannot be kept */
+  /** @param say logs once if the count is reset or cannot be saved */
   constructor(folder: string, nowMs: () => number, say: (sentence: string) => void) {
     this.#file = path.join(folder, 'data.json');
     this.#nowMs = nowMs;
     this.#say = say;
     this.#month = monthOf(nowMs());
     this.#savedMs = nowMs();
-    const kept = this.#read();
-    if (kept?.month === this.#month) this.#bytes = this.#savedBytes = kept.bytes;
+    const stored = this.#read();
+    if (stored?.month === this.#month) this.#bytes = this.#savedBytes = stored.bytes;
   }
 
   add(bytes: number): void {
-    this.#turn();
+    this.#rollOver();
     this.#bytes += bytes;
-    // A clock that was set back: the file is as old as nobody knows.
+    // Use the absolute difference, because the clock may have been set back.
     if (Math.abs(this.#nowMs() - this.#savedMs) >= SAVE_MS) this.save();
   }
 
   get thisMonthBytes(): number {
-    this.#turn();
+    this.#rollOver();
     return this.#bytes;
   }
 
-  /** A disk that takes nothing stops no island: the count goes on in memory. */
+  /** A write error does not stop the island: counting continues in memory. */
   save(): void {
     this.#savedMs = this.#nowMs();
     if (this.#bytes === this.#savedBytes) return;
@@ -55,13 +55,12 @@ export class DataMeter {
       this.#savedBytes = this.#bytes;
       this.#isFailing = false;
     } catch (error) {
-      if (!this.#isFailing)
-        this.#say(`What was sent and received this month could not be written down: ${String(error)}`);
+      if (!this.#isFailing) this.#say(`This month's data usage could not be saved: ${String(error)}`);
       this.#isFailing = true;
     }
   }
 
-  #turn(): void {
+  #rollOver(): void {
     const month = monthOf(this.#nowMs());
     if (month === this.#month) return;
     this.#month = month;
@@ -69,19 +68,19 @@ export class DataMeter {
     this.#savedBytes = Number.NaN;
   }
 
-  #read(): z.output<typeof keptSchema> | undefined {
+  #read(): z.output<typeof storedSchema> | undefined {
     let text: string;
     try {
       text = readFileSync(this.#file, 'utf8');
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'ENOENT')
-        this.#say(`${this.#file} cannot be read (${String(error)}): this month's data are counted anew.`);
+        this.#say(`${this.#file} cannot be read (${String(error)}): this month's data usage restarts from zero.`);
       return undefined;
     }
     try {
-      return keptSchema.parse(JSON.parse(text));
+      return storedSchema.parse(JSON.parse(text));
     } catch {
-      this.#say(`${this.#file} is damaged: this month's data are counted anew.`);
+      this.#say(`${this.#file} is corrupt: this month's data usage restarts from zero.`);
       return undefined;
     }
   }

@@ -15,8 +15,8 @@ export interface DesktopSystem {
 }
 
 /**
- * @returns ms since the last input; Infinity when no desktop is in use, as on a server or behind a locked screen
- * @throws Error with the reason and the remedy, when a desktop may be in use and does not tell
+ * @returns ms since the last input; Infinity if no desktop is in use, as on a server or with a locked screen
+ * @throws Error with the reason and remedy, if a desktop may be in use but does not report its idle time
  */
 export async function desktopIdleMs(system: DesktopSystem = thisDesktop): Promise<number> {
   switch (system.platform) {
@@ -53,7 +53,7 @@ async function linuxIdleMs(system: DesktopSystem): Promise<number> {
   const { env, uid } = system;
   const graphical = (await activeSessions(system)).filter(({ Type }) => Type === 'wayland' || Type === 'x11');
   const sessions = graphical.filter(({ Class }) => Class?.startsWith('user'));
-  // A service keeps the variables of a desktop that was logged out of. The login screen is then in front.
+  // A service retains the environment of a desktop after logout. The login screen is then the active session.
   if (sessions.length === 0 && graphical.length > 0) return Number.POSITIVE_INFINITY;
   const own = sessions.find(({ User }) => User === String(uid));
   const isWayland = own ? own.Type === 'wayland' : env.XDG_SESSION_TYPE === 'wayland' || !!env.WAYLAND_DISPLAY;

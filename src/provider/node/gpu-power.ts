@@ -6,26 +6,26 @@ import { writeWhole } from '../../util/files.ts';
 import { drawnWith, type GpuRange, limitsFor, PowerCurve } from '../control/gpu-limits.ts';
 
 /**
- * Caps NVIDIA GPUs by their power limits (`nvidia-smi --power-limit`), while the machine trains. Otherwise they are their owner's: each limit is put back when training
- * stops, and after a process that was killed, by the next.
+ * Caps NVIDIA GPUs with `nvidia-smi --power-limit` during training. The original limits are restored when training
+ * stops or, after a crash, by the next process.
  */
 
 const QUERY = [
   '--query-gpu=index,power.min_limit,power.max_limit,power.limit',
   '--format=csv,noheader,nounits',
 ] as const;
-/** Limits are lowered no more often, and moved for no less than this share of the usual. */
-const PEACE_MS = 30_000;
-const LEAST_MOVE = 0.05;
-const MOST_GPUS = 64;
+/** Minimum interval between reductions of a limit, and minimum change as a fraction of the original limit. */
+const COOLDOWN_MS = 30_000;
+const MIN_CHANGE = 0.05;
+const MAX_GPUS = 64;
 
-/** Limits as they were before the first was changed, by the GPU's index. */
-const keptSchema = z.record(z.string().regex(/^\d+$/), z.number().positive().max(1e5));
+/** The original limits, by GPU index. */
+const savedSchema = z.record(z.string().regex(/^\d+$/), z.number().positive().max(1e5));
 
 export interface GpuPowerOptions {
-  /** Where the limits of before are kept. */
+  /** Folder in which the original limits are saved. */
   readonly folder: string;
-  /** What the whole machine draws at work without a cap, W. */
+  /** Uncapped power of the whole machine under load, W. */
   readonly machineW: number;
   readonly say: (sentence: string) => void;
   readonly system?: System;
@@ -39,7 +39,7 @@ export class GpuPower {
   #wantedW: readonly number[];
   #loweredMs = Number.NEGATIVE_INFINITY;
   #setting: Promise<void> | undefined;
-  #isRefused = false;
+  #isDisabled = false;
 
   private constructor(options: Required<GpuPowerOptions>, gpus: readonly GpuRange[], limitsW: readonly number[]) {
     this.#options = options;
@@ -48,15 +48,15 @@ export class GpuPower {
     this.#wantedW = limitsW;
   }
 
-  /** @returns undefined where no GPU tells its limits: pauses between steps cap the machine */
+  /** @returns undefined if no GPU reports power limits; power is then limited by pausing between steps */
   static async open(given: GpuPowerOptions): Promise<GpuPower | undefined> {
     const options = { system: thisSystem, ...given };
     const found = await query(options.system);
     if (found.length === 0) {
-      options.say('nvidia-smi names no GPU with a power limit: pauses between steps cap the machine');
+      options.say('nvidia-smi reports no GPU with a power limit: power is limited by pausing between steps');
       return undefined;
     }
-    const before = readKept(options.folder);
+    const before = readSaved(options.folder);
     const gpus = found.map((gpu) => ({ ...gpu, usualW: before[gpu.index] ?? gpu.limitW }));
     const power = new GpuPower(
       options,
@@ -67,14 +67,14 @@ export class GpuPower {
     return power;
   }
 
-  /** What the machine draws at work now, W. */
+  /** The machine's power under load with the current limits, W. */
   get drawsW(): number {
     return drawnWith(this.#gpus, this.#options.machineW, this.#limitsW);
   }
 
-  /** The machine may draw so much from now on; 0 gives the GPUs back. It returns at once, and settles by itself. */
+  /** Sets the machine's power budget; 0 restores the original limits. The change is applied in the background. */
   aim(powerW: number): void {
-    if (this.#isRefused) return;
+    if (this.#isDisabled) return;
     const { machineW, system } = this.#options;
     const usual = this.#gpus.map(({ usualW }) => usualW);
     const floor = this.#curve.floor((share) =>
@@ -88,10 +88,10 @@ export class GpuPower {
     const moves = wanted.map((w, i) => (w - this.#wantedW[i]!) / usual[i]!);
     const nowMs = system.monotonicMs();
     const isLower = moves.some((move) => move < 0);
-    const isSmall = moves.every((move) => Math.abs(move) < LEAST_MOVE);
+    const isSmall = moves.every((move) => Math.abs(move) < MIN_CHANGE);
     if (
       moves.every((move) => move === 0) ||
-      (powerW > 0 && (isSmall || (isLower && nowMs - this.#loweredMs < PEACE_MS)))
+      (powerW > 0 && (isSmall || (isLower && nowMs - this.#loweredMs < COOLDOWN_MS)))
     )
       return;
     if (isLower) this.#loweredMs = nowMs;
@@ -101,13 +101,13 @@ export class GpuPower {
     });
   }
 
-  /** A step was trained: so fast is the machine at its limits of now. */
+  /** Records the throughput of a step at the current limits. */
   trained(tokens: number, computeMs: number): void {
     const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0);
     this.#curve.add(sum(this.#limitsW) / sum(this.#gpus.map(({ usualW }) => usualW)), tokens, computeMs);
   }
 
-  /** All GPUs as they were. */
+  /** Restores the original limits. */
   async release(): Promise<void> {
     this.aim(0);
     await this.#setting;
@@ -117,9 +117,9 @@ export class GpuPower {
     await this.#options.system.run('nvidia-smi', [`--id=${index}`, `--power-limit=${limitW}`]);
   }
 
-  /** No limit is set from now on, and none stays that was. */
-  async #refuse(sentence: string): Promise<void> {
-    this.#isRefused = true;
+  /** Restores the original limits and disables capping. */
+  async #disable(sentence: string): Promise<void> {
+    this.#isDisabled = true;
     for (const { index, usualW } of this.#gpus) await this.#limit(index, usualW);
     this.#limitsW = this.#gpus.map(({ usualW }) => usualW);
     this.#options.say(sentence);
@@ -127,51 +127,51 @@ export class GpuPower {
 
   async #settle(): Promise<void> {
     const { system, folder } = this.#options;
-    while (!this.#isRefused && this.#wantedW.some((w, i) => w !== this.#limitsW[i])) {
+    while (!this.#isDisabled && this.#wantedW.some((w, i) => w !== this.#limitsW[i])) {
       const wanted = this.#wantedW;
       const usual = this.#gpus.map(({ index, usualW }) => [index, usualW] as const);
       try {
-        writeWhole(keptFile(folder), JSON.stringify(Object.fromEntries(usual)));
+        writeWhole(savedFile(folder), JSON.stringify(Object.fromEntries(usual)));
       } catch (error) {
-        // A limit that nobody would put back is not set.
-        return this.#refuse(`GPUs are not capped, as their limits of now cannot be written down: ${String(error)}`);
+        // Do not set a limit that could not be restored after a crash.
+        return this.#disable(`GPU power is not capped, because the current limits cannot be saved: ${String(error)}`);
       }
       for (const [i, { index }] of this.#gpus.entries())
         if (wanted[i] !== this.#limitsW[i]) await this.#limit(index, wanted[i]!);
-      // It also ends well where a GPU does not allow it ("Treating as warning and moving on").
+      // Read the limits back: nvidia-smi exits with 0 even if a GPU refuses ("Treating as warning and moving on").
       const now = await query(system);
       const isSet = this.#gpus.every(({ index }, i) => {
         const limitW = now.find((gpu) => gpu.index === index)?.limitW;
         return limitW !== undefined && Math.abs(limitW - wanted[i]!) <= 1;
       });
       if (!isSet)
-        return this.#refuse(
-          'nvidia-smi does not set power limits here: that needs root, and a GPU that allows it. Pauses between steps cap the machine',
+        return this.#disable(
+          'nvidia-smi cannot set power limits here, which needs root and a GPU that supports it. Power is limited by pausing between steps',
         );
       this.#limitsW = wanted;
-      if (usual.every(([, usualW], i) => usualW === wanted[i])) rmSync(keptFile(folder), { force: true });
+      if (usual.every(([, usualW], i) => usualW === wanted[i])) rmSync(savedFile(folder), { force: true });
     }
   }
 }
 
-const keptFile = (folder: string): string => path.join(folder, 'gpu-limits.json');
+const savedFile = (folder: string): string => path.join(folder, 'gpu-limits.json');
 
-function readKept(folder: string): Readonly<Record<string, number>> {
-  const file = keptFile(folder);
+function readSaved(folder: string): Readonly<Record<string, number>> {
+  const file = savedFile(folder);
   if (!existsSync(file)) return {};
   try {
-    return keptSchema.parse(JSON.parse(readFileSync(file, 'utf8')));
+    return savedSchema.parse(JSON.parse(readFileSync(file, 'utf8')));
   } catch {
     return {};
   }
 }
 
-/** Lines as `0, 100.00, 350.00, 280.00`; a GPU that does not tell its limits is left out. */
+/** Parses lines such as `0, 100.00, 350.00, 280.00`. GPUs that do not report limits are skipped. */
 async function query(system: System): Promise<readonly (Omit<GpuRange, 'usualW'> & { readonly limitW: number })[]> {
   const output = (await system.run('nvidia-smi', QUERY)) ?? '';
   return output
     .split('\n')
-    .slice(0, MOST_GPUS)
+    .slice(0, MAX_GPUS)
     .flatMap((line) => {
       const numbers = line.split(',').map((each) => Number(each.trim() || Number.NaN));
       const [index, leastW, mostW, limitW] = numbers;

@@ -12,16 +12,16 @@ import {
 } from '../../energy/sources/index.ts';
 import { standInNotice } from './stand-in-notice.ts';
 
-/** What is known of a site's grid and weather, refreshed beside the policy, which never waits for a service. */
+/** A site's grid and weather data, refreshed in the background so that the policy never waits for a web service. */
 export interface GridNow {
-  /** Average where it is known, else marginal; undefined where nobody knows. */
+  /** Average carbon intensity if known, otherwise marginal; undefined if neither is known. */
   intensityGPerKWh(atMs: number): number | undefined;
   pricePerKWh(atMs: number): number | undefined;
-  /** The two kinds apart, for the books; the average is the world's where nobody knows it, and says so. */
+  /** Both intensities, for the energy log. The average falls back to the world average, marked as assumed. */
   average(atMs: number): AverageIntensity;
   marginal(atMs: number): MarginalIntensity | undefined;
   tariff(atMs: number): Tariff | undefined;
-  /** What comes; absent where nobody knows. */
+  /** Forecasts; undefined if unavailable. */
   intensity(): Series | undefined;
   price(): Series | undefined;
   weather(): WeatherFigures;
@@ -51,7 +51,7 @@ function known(series: Series | undefined, atMs: number): number | undefined {
 const originNow = (series: Series | undefined): Origin | undefined =>
   known(series, Date.now()) === undefined ? undefined : series?.origin;
 
-/** @throws HelioError HELIO-6203 for a file or zone of the site that is wrong */
+/** @throws HelioError HELIO-6203 if a data file or zone in the site file is invalid */
 export async function watchGrid(site: Site, folder: string, say: (sentence: string) => void): Promise<GridNow> {
   const { grid, location, weather } = site;
   const zone = grid.zone ?? 'unnamed';
@@ -77,7 +77,7 @@ export async function watchGrid(site: Site, folder: string, say: (sentence: stri
   let sky: WeatherFigures = { at: () => undefined, origin: { quality: 'assumed', method: 'no weather known' } };
   const notices = {
     intensity: standInNotice('carbon intensity', say),
-    price: standInNotice('the price of power', say),
+    price: standInNotice('electricity price', say),
     weather: standInNotice('weather', say),
   };
   const held = (): Series | undefined => intensity.averageG ?? intensity.marginalG;
@@ -95,7 +95,7 @@ export async function watchGrid(site: Site, folder: string, say: (sentence: stri
   };
   await refresh();
   const timer = setInterval(() => {
-    refresh().catch((error: unknown) => say(`Grid and weather were not refreshed: ${String(error)}`));
+    refresh().catch((error: unknown) => say(`Grid and weather data could not be refreshed: ${String(error)}`));
   }, REFRESH_MS);
   timer.unref();
   return {

@@ -3,22 +3,22 @@ import path from 'node:path';
 import { desktopIdleMs } from './desktop-idle.ts';
 
 /**
- * When this machine was last used: the latest input at a terminal or on the desktop, or CPU load from another
- * program. While the desktop does not tell its idle time, the owner counts as present.
+ * Detects when the machine was last used: terminal input, desktop input or CPU load from another program. While the
+ * desktop's idle time is unknown, the machine counts as in use.
  */
 
 export interface IdleSources {
-  /** Folders of terminals: the time of last access of each is that of its last key. */
+  /** Folders of terminal devices. A terminal's access time is the time of its last keystroke. */
   readonly terminals: readonly string[];
-  /** /proc, or a folder like it; undefined where there is none. */
+  /** Path of /proc; undefined on systems without it. */
   readonly proc: string | undefined;
-  /** Milliseconds since the last input; Infinity without a desktop. Rejects, or gives undefined, when it cannot tell. */
+  /** Milliseconds since the last input; Infinity without a desktop. Rejects or resolves to undefined if unknown. */
   readonly desktopIdleMs: (() => Promise<number | undefined>) | undefined;
   readonly nowMs: () => number;
   readonly ownPid: number;
 }
 
-/** Another program that takes more than so many cores is somebody's work. */
+/** CPU load from other programs, in cores, above which the machine counts as in use. */
 const BUSY_CORES = 0.5;
 const DESKTOP_EVERY_MS = 5_000;
 const LOAD_EVERY_MS = 1_000;
@@ -27,7 +27,7 @@ export class IdleWatch {
   readonly #sources: IdleSources;
   #usedMs: number | undefined;
   readonly #say: (sentence: string) => void;
-  #askedMs = Number.NEGATIVE_INFINITY;
+  #polledMs = Number.NEGATIVE_INFINITY;
   #pending: Promise<void> | undefined;
   #hasAnswered = false;
   #problem: string | undefined;
@@ -43,19 +43,19 @@ export class IdleWatch {
     return this.#problem;
   }
 
-  /** Waits for the desktop's answer, so that the first decision need not assume that the owner is present. */
+  /** Waits for the first desktop query, so that the first decision need not assume that the machine is in use. */
   async ready(): Promise<void> {
     this.idleSinceMs();
     await this.#pending;
   }
 
-  /** Cheap: to be called each second. @returns Unix ms of the last use; undefined where nobody can tell */
+  /** Cheap enough to call every second. @returns Unix ms of the last use; undefined if unknown */
   idleSinceMs(): number | undefined {
     const nowMs = this.#sources.nowMs();
     const terminal = lastAccessMs(this.#sources.terminals);
     if (terminal !== undefined) this.#used(Math.min(nowMs, terminal));
-    this.#lookAtLoad(nowMs);
-    this.#lookAtDesktop(nowMs);
+    this.#pollLoad(nowMs);
+    this.#pollDesktop(nowMs);
     const isUnknown = this.#sources.desktopIdleMs !== undefined && (!this.#hasAnswered || this.#problem !== undefined);
     return isUnknown ? nowMs : this.#usedMs;
   }
@@ -64,25 +64,25 @@ export class IdleWatch {
     this.#usedMs = Math.max(this.#usedMs ?? 0, ms);
   }
 
-  /** CPU time of everybody but this process and its children. */
-  #lookAtLoad(nowMs: number): void {
+  /** Samples the CPU time of all processes except this one and its children. */
+  #pollLoad(nowMs: number): void {
     const { proc, ownPid } = this.#sources;
     if (proc === undefined || (this.#load !== undefined && nowMs - this.#load.atMs < LOAD_EVERY_MS)) return;
     const others = othersCpuS(proc, ownPid);
     if (others === undefined) return;
     const before = this.#load;
     this.#load = { atMs: nowMs, others };
-    // That nobody is at work is known from the second look on.
+    // Load can be computed only from the second sample on.
     if (before === undefined) return;
     const cores = (others - before.others) / ((nowMs - before.atMs) / 1000);
     this.#used(cores > BUSY_CORES ? nowMs : 0);
   }
 
-  #lookAtDesktop(nowMs: number): void {
+  #pollDesktop(nowMs: number): void {
     const { desktopIdleMs } = this.#sources;
     if (desktopIdleMs === undefined || this.#pending !== undefined) return;
-    if (Math.abs(nowMs - this.#askedMs) < DESKTOP_EVERY_MS) return;
-    this.#askedMs = nowMs;
+    if (Math.abs(nowMs - this.#polledMs) < DESKTOP_EVERY_MS) return;
+    this.#polledMs = nowMs;
     this.#pending = desktopIdleMs()
       .then(
         (idleMs) => {
@@ -123,21 +123,21 @@ function lastAccessMs(folders: readonly string[]): number | undefined {
       try {
         last = Math.max(last ?? 0, statSync(path.join(folder, name)).atimeMs);
       } catch {
-        // A terminal that was closed meanwhile.
+        // The terminal was closed meanwhile.
       }
     }
   }
   return last;
 }
 
-/** Clock ticks a second in /proc: USER_HZ, which is 100 on every Linux that there is. */
+/** Clock ticks per second in /proc (USER_HZ), which is 100 on Linux. */
 const TICKS_PER_S = 100;
 
-/** CPU seconds of all processes, less this one and its finished children. Living children inherit its niceness. */
+/** CPU seconds of all processes except this one and its exited children. Running children inherit its niceness. */
 function othersCpuS(proc: string, ownPid: number): number | undefined {
   try {
     const [, user, , system] = /^cpu\s+(\d+)\s+(\d+)\s+(\d+)/.exec(readFileSync(path.join(proc, 'stat'), 'utf8')) ?? [];
-    // Whoever is nice yields to the owner by itself, and is not counted.
+    // Niced processes already yield to the owner, so they are not counted.
     const all = (Number(user) + Number(system)) / TICKS_PER_S;
     const own = ownTicks(proc, ownPid) / TICKS_PER_S;
     return Number.isFinite(all) ? all - own : undefined;
@@ -150,7 +150,8 @@ function ownTicks(proc: string, pid: number): number {
   const fields = readFileSync(path.join(proc, String(pid), 'stat'), 'utf8')
     .replace(/^.*\) /s, '')
     .split(' ');
-  // proc(5): from the state on utime is the 12th, then stime, cutime, cstime; nice is the 17th. What a nice process computes is not in `user`.
+  // proc(5), counting from the state field: utime is 12th, then stime, cutime, cstime; nice is 17th. A niced process's
+  // user time is not part of `user`.
   const own = Number(fields[16]) > 0 ? [12, 14] : [11, 12, 13, 14];
   return own.reduce((sum, i) => sum + Number(fields[i]), 0);
 }

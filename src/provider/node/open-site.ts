@@ -24,41 +24,41 @@ import { IdleWatch } from './idle.ts';
 import { openSwitch } from './signals.ts';
 import { type HomeStanding, readMemory, StandingFile } from './standing-file.ts';
 
-/** A site at work: its governor, ticked by a timer, with its meters and its files. */
+/** A running site: its governor, which a timer ticks, with its meters and state files. */
 export interface OpenSite {
   readonly governor: Governor;
   readonly books: EnergyBooks;
-  /** Sent and received by its island, for the month's budget. */
+  /** Counts the island's traffic toward the monthly data budget. */
   readonly onBytes: (bytes: number) => void;
-  /** What it may use of the home's link now. */
+  /** The bandwidth caps that currently apply. */
   readonly linkCaps: () => LinkCaps;
   close(): Promise<void>;
 }
 
 export interface OpenSiteOptions {
   readonly site: Site;
-  /** From where it was read; undefined where it is of no file. */
+  /** The path that the site was read from, if any. */
   readonly siteFile?: string;
-  /** Where the site keeps its control file, its memory and its standing. */
+  /** Folder for the site's override, policy state, status and energy log. */
   readonly folder: string;
   readonly say: (sentence: string) => void;
-  /** The site, where its owner has changed its file since the last call. */
+  /** Returns the new site if its file has changed since the last call. */
   readonly changed?: () => Site | undefined;
 }
 
-/** An owner at the machine is looked for so often; the sun does not move so fast. */
+/** Short enough to pause promptly when the owner returns to the machine. */
 const TICK_MS = 1_000;
-/** What a process that is killed may forget of its books. */
-const REMEMBER_MS = 60_000;
+/** A crash loses at most this much of the energy log. */
+const SAVE_MS = 60_000;
 const FORECAST_MS = 15 * 60_000;
 const FORECAST_HOURS = 48;
 
-/** @throws HelioError HELIO-6103 for a meter whose template or setting is wrong, HELIO-6203 for a source */
+/** @throws HelioError HELIO-6103 for an invalid meter template or setting, HELIO-6203 for an invalid data source */
 export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
   const { site, folder } = options;
   makeFolder(folder);
   makeFolder(path.join(folder, 'sources'));
-  if (site.policy.idleOnly) yieldToOwner(options.say);
+  if (site.policy.idleOnly) lowerPriority(options.say);
   const grid = await watchGrid(site, folder, options.say);
   const sources: SourceDeps = {
     nowMs: Date.now,
@@ -98,7 +98,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
           await meters.stop();
           throw error;
         });
-  const file = new BooksFile(folder, madeOf(site));
+  const file = new BooksFile(folder, embodiedOf(site));
   const books = new SiteBooks(
     site,
     {
@@ -117,8 +117,8 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     ? await GpuPower.open({ folder, machineW: site.machine.trainW, say: options.say })
     : undefined;
   let isOver = false;
-  const keepBooks = writer('What the machine uses', options.say);
-  const keepStanding = writer('Where the site stands', options.say);
+  const saveEnergy = writer('The energy log', options.say);
+  const saveStatus = writer('The site status', options.say);
   const governor = new Governor({
     view: new MeasuredSite(site, meters, {
       ...sunOf(site, grid),
@@ -140,46 +140,46 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     memory: readMemory(folder, options.say),
     cap,
     onDecision: (span) => {
-      if (!isOver) keepBooks(() => books.add(span));
+      if (!isOver) saveEnergy(() => books.add(span));
     },
   });
-  if (signals !== undefined) options.say(`signals are heard at http://127.0.0.1:${signals.port}`);
-  const shown = new StandingFile(folder, { site: site.name, siteFile: options.siteFile ?? null });
+  if (signals !== undefined) options.say(`listening for power limit signals at http://127.0.0.1:${signals.port}`);
+  const statusFile = new StandingFile(folder, { site: site.name, siteFile: options.siteFile ?? null });
   let part: HomeStanding['part'] = null;
-  let said = '';
-  const follow = (): void => {
+  let loggedStatus = '';
+  const reload = (): void => {
     const now = options.changed?.();
     if (now === undefined) return;
     ({ policy } = now);
     governor.obey(policy);
     const isMore = JSON.stringify({ ...now, policy: null }) !== JSON.stringify({ ...site, policy: null });
     options.say(
-      `its site file has changed: the policy is followed${isMore ? '; what else has changed counts when the island is started again' : ''}`,
+      `the site file changed: the new policy is in effect${isMore ? '; other changes take effect when the island restarts' : ''}`,
     );
   };
   const tick = (): void => {
-    follow();
-    // They are not waited for: what they say counts at the next tick.
+    reload();
+    // Poll in the background. The results apply at the next tick.
     void operator?.poll();
     void evcc?.poll();
     governor.tick();
     const { standing } = governor.decision;
-    keepStanding(() =>
-      shown.write(governor, { meters: meters.held().length, part, gridOperator: operator?.standing }, Date.now()),
+    saveStatus(() =>
+      statusFile.write(governor, { meters: meters.held().length, part, gridOperator: operator?.standing }, Date.now()),
     );
-    const words = `${standing.state} ${standing.reason}`;
-    if (words === said) return;
-    said = words;
+    const status = `${standing.state} ${standing.reason}`;
+    if (status === loggedStatus) return;
+    loggedStatus = status;
     options.say(
-      `${standing.state === 'training' ? 'trains' : 'does not train'}: ${standing.next?.what ?? standing.reason}`,
+      `${standing.state === 'training' ? 'training' : 'not training'}: ${standing.next?.what ?? standing.reason}`,
     );
   };
   tick();
   changed = tick;
   const timer = setInterval(tick, TICK_MS);
-  const remembering = setInterval(() => keepBooks(() => file.remember(books.open)), REMEMBER_MS);
+  const saveTimer = setInterval(() => saveEnergy(() => file.remember(books.open)), SAVE_MS);
   const settle = (rest: Standing | null): void =>
-    keepBooks(() => {
+    saveEnergy(() => {
       governor.tick();
       books.flush();
       file.release(Date.now(), rest);
@@ -191,7 +191,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     books: {
       begin(run, island) {
         part = { run, island };
-        keepBooks(() => {
+        saveEnergy(() => {
           books.flush();
           file.begin(run, island, Date.now());
           isOver = false;
@@ -210,9 +210,9 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     },
     async close() {
       clearInterval(timer);
-      clearInterval(remembering);
-      keepStanding(() => shown.end(Date.now()));
-      keepBooks(() => books.flush());
+      clearInterval(saveTimer);
+      saveStatus(() => statusFile.end(Date.now()));
+      saveEnergy(() => books.flush());
       data.save();
       await cap?.release();
       grid.close();
@@ -222,16 +222,16 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
   };
 }
 
-/** Threads that begin from now on have it too: those that train are begun later. */
-function yieldToOwner(say: (sentence: string) => void): void {
+/** Lowers the process priority. The training threads start later and inherit it. */
+function lowerPriority(say: (sentence: string) => void): void {
   try {
     setPriority(constants.priority.PRIORITY_LOW);
   } catch (error) {
-    say(`its priority could not be lowered: ${String(error)}`);
+    say(`the process priority could not be lowered: ${String(error)}`);
   }
 }
 
-/** A disk that is full stops no policy and no signal, and is told of once. */
+/** Wraps disk writes so that a failure is logged once and does not stop the policy or signals. */
 function writer(what: string, say: (sentence: string) => void): (write: () => void) => void {
   let isFailing = false;
   return (write) => {
@@ -239,13 +239,13 @@ function writer(what: string, say: (sentence: string) => void): (write: () => vo
       write();
       isFailing = false;
     } catch (error) {
-      if (!isFailing) say(`${what} could not be written down: ${String(error)}`);
+      if (!isFailing) say(`${what} could not be saved: ${String(error)}`);
       isFailing = true;
     }
   };
 }
 
-/** What the panels should give now and later, by the weather that is known, and what is known of the grid. */
+/** Modelled solar output, and the forecast of solar output, carbon intensity and price. */
 function sunOf(site: Site, grid: GridNow) {
   const plant = plantOf(site);
   let made: { readonly atMs: number; readonly forecast: SiteForecast } | undefined;
@@ -269,6 +269,6 @@ function sunOf(site: Site, grid: GridNow) {
   };
 }
 
-function madeOf({ machine: { embodiedKg, lifetimeYears } }: Site): MachineMade | undefined {
+function embodiedOf({ machine: { embodiedKg, lifetimeYears } }: Site): MachineMade | undefined {
   return embodiedKg === undefined ? undefined : { totalG: 1000 * embodiedKg, lifeHours: lifetimeYears * 365.25 * 24 };
 }

@@ -4,7 +4,8 @@ import type { Signal } from '../../energy/policy/index.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /**
- * A switch for programs of the home: an energy manager that dims (§14a EnWG and its like), evcc, a script. It listens on this machine alone, or with a token.
+ * HTTP endpoint through which home automation limits the island's power: an energy manager (such as for §14a EnWG),
+ * evcc or a script. Without a token, it listens on loopback only.
  *
  * `PUT /v1/limit {limitW, untilS?, from?}` · `DELETE /v1/limit` · `GET /v1/standing`
  */
@@ -16,16 +17,16 @@ export interface SignalSwitch {
 
 const limitSchema = z.strictObject({
   limitW: z.number().min(0).max(1e7),
-  /** Unix time, s; left out: until it is taken back. */
+  /** Unix time in seconds. If omitted, the limit holds until it is deleted. */
   untilS: z.number().positive().max(8.64e12).optional(),
   from: z.string().min(1).max(60).default('The home’s energy manager'),
 });
 
-const MOST_BYTES = 4_096;
+const MAX_BODY_BYTES = 4_096;
 
 /**
- * @param token undefined: anybody on this machine may; then it listens on the loopback alone
- * @throws HelioError HELIO-4001 when the port is in use
+ * @param token if undefined, the server listens on loopback only, without authentication
+ * @throws HelioError HELIO-4001 if the port is in use
  */
 export async function openSwitch(options: {
   readonly port: number;
@@ -44,27 +45,30 @@ export async function openSwitch(options: {
       response.end(`${JSON.stringify(body)}\n`);
     };
     try {
-      // A page in a browser of this machine is no program of the home.
-      if (request.headers.origin !== undefined) return reply(403, { error: 'Not for web pages.' });
+      // Reject requests from web pages open in a local browser.
+      if (request.headers.origin !== undefined)
+        return reply(403, { error: 'Requests from web pages are not allowed.' });
       if (options.token !== undefined && request.headers.authorization !== `Bearer ${options.token}`)
-        return reply(401, { error: 'Send the token of site.yaml: Authorization: Bearer …' });
+        return reply(401, { error: 'Send the token from site.yaml: Authorization: Bearer …' });
       const { pathname } = new URL(request.url ?? '/', 'http://switch');
       if (pathname === '/v1/standing' && request.method === 'GET') return reply(200, options.standing());
-      if (pathname !== '/v1/limit') return reply(404, { error: 'There are /v1/limit and /v1/standing.' });
+      if (pathname !== '/v1/limit') return reply(404, { error: 'Not found. Use /v1/limit or /v1/standing.' });
       if (request.method === 'DELETE') limit = undefined;
       else if (request.method === 'PUT') {
         const result = limitSchema.safeParse(JSON.parse(await bodyOf(request)));
         if (!result.success)
           return reply(400, {
-            error: `${result.error.issues[0]!.path.join('.') || 'It'}: ${result.error.issues[0]!.message}. Send {"limitW": 0}.`,
+            error: `${result.error.issues[0]!.path.join('.') || 'body'}: ${result.error.issues[0]!.message}. Send {"limitW": 0}.`,
           });
         const { limitW, untilS, from } = result.data;
         limit = { from, limitW, untilMs: untilS === undefined ? null : 1000 * untilS };
-      } else return reply(405, { error: 'PUT or DELETE.' });
+      } else return reply(405, { error: 'Use PUT or DELETE.' });
       options.changed();
       reply(200, { limit: limit ?? null });
     } catch (error) {
-      reply(error instanceof SyntaxError ? 400 : 413, { error: 'It is no JSON, or too long.' });
+      reply(error instanceof SyntaxError ? 400 : 413, {
+        error: 'The request body is not valid JSON, or is too large.',
+      });
     }
   }
 
@@ -85,7 +89,7 @@ async function bodyOf(request: IncomingMessage): Promise<string> {
   let text = '';
   for await (const chunk of request) {
     text += String(chunk);
-    if (text.length > MOST_BYTES) throw new RangeError('too long');
+    if (text.length > MAX_BODY_BYTES) throw new RangeError('too long');
   }
   return text;
 }
@@ -99,7 +103,7 @@ function listen(
       reject(
         new HelioError(
           'HELIO-4001',
-          `The switch for signals cannot listen on port ${port} (${error.code}).`,
+          `The signal server cannot listen on port ${port} (${error.code}).`,
           'Choose another `signals.port` in site.yaml.',
         ),
       ),

@@ -9,10 +9,9 @@ import { HelioError } from '../../util/errors.ts';
 import { writeWhole } from '../../util/files.ts';
 
 /**
- * Gives a home another mode. An island that runs by its site file follows at once.
- *
- * @returns whether it had another before
- * @throws HelioError HELIO-1011 when the file is wrong, or has nothing for that mode; it stays as it was
+ * Sets `policy.mode` in a site file. A running island applies the change immediately.
+ * @returns whether the mode changed
+ * @throws HelioError HELIO-1011 if the file is invalid or does not support that mode; the file is then unchanged
  */
 export function changeMode(file: string, mode: Mode): boolean {
   const source: Source = { name: `The site file ${file}`, code: 'HELIO-1011' };

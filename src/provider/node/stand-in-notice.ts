@@ -1,6 +1,9 @@
 import type { Origin } from '../../energy/figure.ts';
 
-/** Says once when a figure is no longer of the source that its owner named, and once when it is again. Why, the source itself has said. */
+/**
+ * Logs once when a value switches from its configured source to a fallback, and once when it switches back. The source
+ * logs the cause.
+ */
 export function standInNotice(what: string, say: (sentence: string) => void): (origin: Origin | undefined) => void {
   let before: 'own' | 'stand-in' | 'unknown' = 'own';
   return (origin) => {
@@ -9,6 +12,6 @@ export function standInNotice(what: string, say: (sentence: string) => void): (o
     before = now;
     if (origin === undefined) say(`${what} is not known.`);
     else if (now === 'own') say(`${what} comes from ${origin.method} again.`);
-    else say(`${what}: ${origin.method} (${origin.quality}) stands in.`);
+    else say(`${what}: falling back to ${origin.method} (${origin.quality}).`);
   };
 }

@@ -7,67 +7,67 @@ import type { Governor } from '../../island/features/energy/governor.ts';
 import { standingSchema } from '../../protocol/standing.ts';
 import { writeWhole } from '../../util/files.ts';
 
-/** Without news they are written so often: a disk is no display. */
+/** Write interval while the status is unchanged, to limit disk writes. */
 const WRITE_MS = 60_000;
 
-const shownSchema = z.object({
+const statusSchema = z.object({
   site: z.string().max(63),
-  /** The file by which it lives; null where it has none. Islands of earlier versions did not say. */
+  /** Path of the site file; null if there is none or an older version wrote the status. */
   siteFile: z.string().nullable().default(null),
-  /** The run that its island takes part in, by the run's identity, and the island's name there. */
+  /** The id of the island's current run, and the island's name in it. */
   part: z.object({ run: z.string(), island: z.string() }).nullable().default(null),
   atMs: z.number().min(0).max(8.64e15),
   standing: standingSchema,
   powerW: z.number().min(0).max(1e9),
-  /** How many quantities are measured. */
+  /** Number of metered quantities. */
   meters: z.int().min(0).default(0),
-  /** The island's process has exited. One that was killed cannot say so. */
+  /** Set on a clean exit. A killed process cannot set it. */
   hasEnded: z.boolean().optional(),
   gridOperator: z.object({ isHeard: z.boolean(), problem: z.string().max(2_000).nullable() }).optional(),
 });
-export type HomeStanding = z.output<typeof shownSchema>;
+export type HomeStanding = z.output<typeof statusSchema>;
 
-/** It is written once a minute at least: older is of an island that has ended. */
+/** The file is written at least once a minute, so an older one means that the island has exited. */
 const RUNNING_MS = 150_000;
 export const isRunning = ({ atMs }: Pick<HomeStanding, 'atMs'>, nowMs: number): boolean =>
   Math.abs(nowMs - atMs) < RUNNING_MS;
 
-const standingIn = (folder: string): string => path.join(folder, 'standing.json');
+const statusPath = (folder: string): string => path.join(folder, 'standing.json');
 
-/** What the island of this machine's home last said of itself. @returns undefined where none has run here, or its file is damaged */
+/** The last status written by this machine's island. @returns undefined if the file is missing or corrupt */
 export function readStanding(folder: string): HomeStanding | undefined {
   try {
-    return shownSchema.parse(JSON.parse(readFileSync(standingIn(folder), 'utf8')));
+    return statusSchema.parse(JSON.parse(readFileSync(statusPath(folder), 'utf8')));
   } catch {
     return undefined;
   }
 }
 
-/** What a site shows of itself to `heliotrope status` and to its run's page, and what its policy remembers over a restart. */
+/** Persists a site's status, for `heliotrope status` and the run's page, and the policy state, for restarts. */
 export class StandingFile {
   readonly #folder: string;
   readonly #site: Pick<HomeStanding, 'site' | 'siteFile'>;
   #wroteMs = Number.NEGATIVE_INFINITY;
-  #news = '';
+  #summary = '';
 
   constructor(folder: string, site: Pick<HomeStanding, 'site' | 'siteFile'>) {
     this.#folder = folder;
     this.#site = site;
   }
 
-  /** @throws HelioError HELIO-3002 to 3004; it is written the next time */
+  /** @throws HelioError HELIO-3002 to 3004; the next call retries the write */
   write(
     { decision: { standing, powerW }, memory }: Governor,
     now: Pick<HomeStanding, 'meters' | 'part'> & { readonly gridOperator: OperatorStanding | undefined },
     nowMs: number,
   ): void {
     const { gridOperator, part } = now;
-    const news = `${standing.state} ${standing.reason} ${standing.next?.atS} ${memory.startsMs.join()} ${gridOperator?.problem} ${part?.run} ${part?.island}`;
-    if (news === this.#news && Math.abs(nowMs - this.#wroteMs) < WRITE_MS) return;
-    const shown: HomeStanding = { ...this.#site, ...now, atMs: nowMs, standing, powerW };
-    writeWhole(standingIn(this.#folder), `${JSON.stringify(shown)}\n`);
-    writeWhole(memoryIn(this.#folder), `${JSON.stringify(memory)}\n`);
-    this.#news = news;
+    const summary = `${standing.state} ${standing.reason} ${standing.next?.atS} ${memory.startsMs.join()} ${gridOperator?.problem} ${part?.run} ${part?.island}`;
+    if (summary === this.#summary && Math.abs(nowMs - this.#wroteMs) < WRITE_MS) return;
+    const status: HomeStanding = { ...this.#site, ...now, atMs: nowMs, standing, powerW };
+    writeWhole(statusPath(this.#folder), `${JSON.stringify(status)}\n`);
+    writeWhole(memoryPath(this.#folder), `${JSON.stringify(memory)}\n`);
+    this.#summary = summary;
     this.#wroteMs = nowMs;
   }
 
@@ -75,13 +75,13 @@ export class StandingFile {
   end(nowMs: number): void {
     const last = readStanding(this.#folder);
     if (last !== undefined)
-      writeWhole(standingIn(this.#folder), `${JSON.stringify({ ...last, atMs: nowMs, hasEnded: true })}\n`);
+      writeWhole(statusPath(this.#folder), `${JSON.stringify({ ...last, atMs: nowMs, hasEnded: true })}\n`);
   }
 }
 
-/** @returns undefined where there is none, or none that a policy can go on from; that is then said */
+/** Reads the saved policy state. @returns undefined if it is missing or corrupt; corruption is logged */
 export function readMemory(folder: string, say: (sentence: string) => void): PolicyMemory | undefined {
-  const file = memoryIn(folder);
+  const file = memoryPath(folder);
   let text: string;
   try {
     text = readFileSync(file, 'utf8');
@@ -91,9 +91,9 @@ export function readMemory(folder: string, say: (sentence: string) => void): Pol
   try {
     return policyMemorySchema.parse(JSON.parse(text));
   } catch {
-    say(`${file} is damaged, and left out: delays and least times begin anew.`);
+    say(`${file} is corrupt and was ignored: start delays and minimum on/off times restart.`);
     return undefined;
   }
 }
 
-const memoryIn = (folder: string): string => path.join(folder, 'memory.json');
+const memoryPath = (folder: string): string => path.join(folder, 'memory.json');

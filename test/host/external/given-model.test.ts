@@ -159,7 +159,7 @@ describe('a run whose first island gives its model', () => {
     const over = relay.run();
     await expect.poll(() => said).toContainEqual(expect.stringContaining('awaits its model'));
     expect(await give(link)).toMatchObject({ status: 201 });
-    await expect.poll(() => said).toContainEqual(expect.stringContaining('islands may come'));
+    await expect.poll(() => said).toContainEqual(expect.stringContaining('islands can now join'));
     await relay.close();
     await over;
   });

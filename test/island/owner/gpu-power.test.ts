@@ -112,7 +112,7 @@ esac
     program('echo "Changing power management limit is not supported for GPU: 00000000:01:00.0."');
     const power = (await open())!;
     power.aim(380);
-    await expect.poll(() => said).toEqual([expect.stringMatching(/needs root, and a GPU that allows it/)]);
+    await expect.poll(() => said).toEqual([expect.stringMatching(/needs root and a GPU that supports it/)]);
     nowMs += 60_000;
     power.aim(310);
     await power.release();
@@ -122,6 +122,6 @@ esac
   it('that is not there is told of', async () => {
     process.env.PATH = folder;
     expect(await open()).toBeUndefined();
-    expect(said).toEqual([expect.stringMatching(/names no GPU/)]);
+    expect(said).toEqual([expect.stringMatching(/reports no GPU/)]);
   });
 });

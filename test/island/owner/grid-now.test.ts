@@ -45,5 +45,5 @@ it('the owner of a site hears of it', async () => {
   grid.close();
   server.close();
   rmSync(folder, { recursive: true });
-  expect(said.join('\n')).toMatch(/503[\s\S]*carbon intensity: 200 g\/kWh for all hours \(assumed\) stands in\./);
+  expect(said.join('\n')).toMatch(/503[\s\S]*carbon intensity: falling back to 200 g\/kWh for all hours \(assumed\)\./);
 });

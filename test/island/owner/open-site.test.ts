@@ -21,7 +21,10 @@ async function opened(folder: string, said: string[]): Promise<OpenSite & { read
     'location: { latitudeDeg: 48, longitudeDeg: 7.85, timeZone: Europe/Berlin }\nsignals: { port: 0 }\npolicy: { mode: always }\n';
   const site = await openSite({ site: parseSite(yaml, 'site.yaml'), folder, say: (sentence) => said.push(sentence) });
   cleanUp.push(() => site.close());
-  return { ...site, url: /http:\S+/.exec(said.find((sentence) => sentence.startsWith('signals are heard'))!)![0] };
+  return {
+    ...site,
+    url: /http:\S+/.exec(said.find((sentence) => sentence.startsWith('listening for power limit signals'))!)![0],
+  };
 }
 
 describe('a site whose files cannot be written', () => {
@@ -37,9 +40,7 @@ describe('a site whose files cannot be written', () => {
     expect(governor.rest?.reason).toBe('grid-signal');
     expect((await fetch(`${url}/v1/limit`, { method: 'DELETE' })).status).toBe(200);
     expect(governor.rest).toBeNull();
-    expect(
-      said.filter((sentence) => sentence.startsWith('Where the site stands could not be written down')),
-    ).toHaveLength(1);
+    expect(said.filter((sentence) => sentence.startsWith('The site status could not be saved'))).toHaveLength(1);
   });
 });
 
@@ -50,7 +51,7 @@ describe('what a policy remembers', () => {
       const [folder, said] = [scratch(), [] as string[]];
       writeFileSync(path.join(folder, 'memory.json'), text);
       await opened(folder, said);
-      expect(said).toContainEqual(expect.stringContaining('memory.json is damaged, and left out'));
+      expect(said).toContainEqual(expect.stringContaining('memory.json is corrupt and was ignored'));
       // It has written one that holds.
       expect(JSON.parse(readFileSync(path.join(folder, 'memory.json'), 'utf8'))).toMatchObject({ isOn: true });
     },

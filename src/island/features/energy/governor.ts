@@ -13,14 +13,14 @@ import type { GridPlan, SiteShare } from '../../../protocol/forecast.ts';
 import type { Standing } from '../../../protocol/standing.ts';
 import type { OwnerRules } from '../../host.ts';
 
-/** A site as its governor sees it: measured, modelled or simulated. */
+/** Source of a site's power readings and forecast: measured, modelled or simulated. */
 export interface SiteView {
-  /** @param computeW what this machine draws, as far as is known */
+  /** @param computeW best estimate of this machine's power draw */
   now(nowMs: number, computeW: number): SiteNow;
   forecast(nowMs: number): SiteForecast;
 }
 
-/** What happened between two decisions. */
+/** The interval between two policy decisions. */
 export interface GovernedSpan {
   readonly fromMs: number;
   readonly toMs: number;
@@ -28,11 +28,11 @@ export interface GovernedSpan {
   readonly decision: Decision;
 }
 
-/** Lets a device draw less, where that costs less energy a token than pauses. */
+/** Hardware power cap, used when it costs less energy per token than pausing between steps. */
 export interface DeviceCap {
-  /** What the machine draws at work now, W. */
+  /** Current power draw of the machine under load, W. */
   readonly drawsW: number;
-  /** @param powerW what it may draw from now on; 0: it does not train */
+  /** @param powerW the new power limit; 0 while training is paused */
   aim(powerW: number): void;
   trained(tokens: number, computeMs: number): void;
 }
@@ -41,27 +41,28 @@ export interface GovernorOptions {
   readonly view: SiteView;
   readonly policy: Policy;
   readonly timeZone: string;
-  /** The site's clock, Unix ms: the wall's, or a faster one of a simulated home. */
+  /** The site's clock in Unix ms: wall time, or the accelerated time of a simulated home. */
   readonly nowMs: () => number;
-  /** How much faster it is than real time. */
+  /** Speed of that clock relative to real time. */
   readonly speed?: number;
   readonly memory?: PolicyMemory | undefined;
-  /** Where the device itself can be capped; else pauses between steps do it alone. */
+  /** Hardware power cap. Without one, power is limited only by pauses between steps. */
   readonly cap?: DeviceCap | undefined;
-  /** Told of every decision, with the time since the one before. */
+  /** Called after every decision, with the interval since the previous one. */
   readonly onDecision?: (span: GovernedSpan) => void;
 }
 
 /**
- * Keeps an island to its site's policy. It decides when it is ticked, and tells the island when what it may do has changed: every few seconds for the sun, every
- * second for an owner who comes back to the machine.
+ * Decides whether an island trains or pauses, and at what power. Each `tick` evaluates the site's policy
+ * (`energy/policy/decide.ts`) and notifies the island of changes. Callers tick every few seconds to follow solar power,
+ * or every second to react to user activity.
  */
 export class Governor implements OwnerRules {
   #options: GovernorOptions;
   readonly #watchers: (() => void)[] = [];
   #memory: PolicyMemory;
   #decision: Decision | undefined;
-  #rest: Standing | null = null;
+  #pause: Standing | null = null;
   #decidedMs: number | undefined;
   #plan: { readonly plan: GridPlan; readonly toldMs: number } | undefined;
   #share: { readonly forecast: SiteForecast; readonly hour: number; readonly share: SiteShare } | undefined;
@@ -73,7 +74,7 @@ export class Governor implements OwnerRules {
     this.tick();
   }
 
-  /** Of a simulated home, whose hours are moments, no plan can be made. */
+  /** The forecast shared with the run's planner. Undefined for a simulated home, whose clock is accelerated. */
   get share(): SiteShare | undefined {
     return (this.#options.speed ?? 1) === 1 ? this.#share?.share : undefined;
   }
@@ -84,10 +85,10 @@ export class Governor implements OwnerRules {
   }
 
   get rest(): Standing | null {
-    return this.#rest;
+    return this.#pause;
   }
 
-  /** Power follows from the share of the time that it computes, between what the machine draws idle and at work. */
+  /** The duty cycle that meets the power budget, interpolated between idle and full-load power. */
   get dutyShare(): number {
     const { idleW, mostW: uncappedW } = this.#machine;
     const mostW = this.#options.cap?.drawsW ?? uncappedW;
@@ -103,10 +104,10 @@ export class Governor implements OwnerRules {
     return this.#memory;
   }
 
-  /** Its owner has other rules from now on. */
+  /** Replaces the policy. */
   obey(policy: Policy): void {
     this.#options = { ...this.#options, policy };
-    // What the run is told of the site goes by its rules.
+    // The shared forecast depends on the policy.
     this.#share = undefined;
     this.tick();
   }
@@ -126,7 +127,7 @@ export class Governor implements OwnerRules {
     const idleW = this.#machine.idleW;
     const site = { ...view.now(nowMs, Math.max(idleW, before?.powerW ?? idleW)), plan: this.#planAt(nowMs) };
     const forecast = view.forecast(nowMs);
-    this.#keepShare(site, forecast, nowMs);
+    this.#updateShare(site, forecast, nowMs);
     this.#machine = site.machine;
     const decision = decide(site, forecast, { policy, timeZone }, this.#memory, nowMs);
     this.#memory = decision.memory;
@@ -134,47 +135,52 @@ export class Governor implements OwnerRules {
     this.#options.cap?.aim(decision.powerW);
     const fromMs = this.#decidedMs ?? nowMs;
     this.#decidedMs = nowMs;
-    // What it drew until now it drew by the decision before.
+    // The elapsed interval ran under the previous decision.
     onDecision?.({ fromMs, toMs: nowMs, site, decision: before ?? decision });
     this.#announce(before, decision, nowMs);
   }
 
-  /** A coordinator tells its plan each hour: one that is silent plans no more, or is another. */
+  /**
+   * The coordinator resends its plan hourly. A stale plan expires, because planning stopped or the coordinator changed.
+   */
   #planAt(nowMs: number): GridPlan | undefined {
-    const isFresh = this.#plan !== undefined && Math.abs(nowMs - this.#plan.toldMs) < PLAN_HOLDS_MS;
+    const isFresh = this.#plan !== undefined && Math.abs(nowMs - this.#plan.toldMs) < PLAN_TTL_MS;
     return isFresh ? this.#plan?.plan : undefined;
   }
 
-  /** Made anew with each forecast and each hour: not for each watt of the home. */
-  #keepShare(site: SiteNow, forecast: SiteForecast, nowMs: number): void {
+  /** Recomputes the shared forecast for each new forecast and each hour, not for each power reading. */
+  #updateShare(site: SiteNow, forecast: SiteForecast, nowMs: number): void {
     const hour = Math.floor(nowMs / HOUR_MS);
     if (this.#share?.forecast === forecast && this.#share.hour === hour) return;
     this.#share = { forecast, hour, share: shareOf(site, forecast, this.#options, nowMs) };
   }
 
-  /** The coordinator hears of another rule or another time, and not of each watt. */
+  /**
+   * Notifies watchers of any change. The pause status, which goes to the coordinator, changes only with its reason or
+   * end time.
+   */
   #announce(before: Decision | undefined, decision: Decision, nowMs: number): void {
     const isAway = decision.powerW === 0;
-    const isNews =
+    const statusChanged =
       before === undefined ||
       isAway !== (before.powerW === 0) ||
-      (isAway && !isSameRest(before.standing, decision.standing));
-    if (isNews) this.#rest = isAway ? inRealTime(decision.standing, nowMs, this.#options.speed ?? 1) : null;
-    if (isNews || before.powerW !== decision.powerW) for (const changed of this.#watchers) changed();
+      (isAway && !isSamePause(before.standing, decision.standing));
+    if (statusChanged) this.#pause = isAway ? inRealTime(decision.standing, nowMs, this.#options.speed ?? 1) : null;
+    if (statusChanged || before.powerW !== decision.powerW) for (const changed of this.#watchers) changed();
   }
 }
 
-/** A plan that was not told again for so long binds nobody. */
-const PLAN_HOLDS_MS = 6 * HOUR_MS;
-/** Times that differ by less are the same to whoever waits. */
+/** A plan expires if it is not resent within this time. */
+const PLAN_TTL_MS = 6 * HOUR_MS;
+/** Resume times that differ by less than this are treated as equal. */
 const SAME_S = 600;
 
-const isSameRest = (a: Standing, b: Standing): boolean =>
+const isSamePause = (a: Standing, b: Standing): boolean =>
   a.reason === b.reason &&
   ((a.next?.atS ?? null) !== null) === ((b.next?.atS ?? null) !== null) &&
   Math.abs((a.next?.atS ?? 0) - (b.next?.atS ?? 0)) < SAME_S;
 
-/** A simulated home's hour is a moment of the coordinator's. */
+/** Converts a simulated home's resume time to wall-clock time for the coordinator. */
 function inRealTime(standing: Standing, nowMs: number, speed: number): Standing {
   const { next } = standing;
   if (speed === 1 || next === null || next.atS === null) return standing;

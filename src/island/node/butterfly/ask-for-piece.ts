@@ -4,29 +4,29 @@ import { askingToken, crypted, type HeldPart, type Holder, piecePath } from '../
 import { contentHash } from '../../../protocol/hash.ts';
 import { longestMs, SILENCE_MS } from './patience.ts';
 
-/** So often in a row an island is asked, without any byte that came. */
-const TRIES = 3;
-const BETWEEN_MS = 200;
+/** Consecutive attempts without progress before giving up on a peer. */
+const MAX_ATTEMPTS = 3;
+const RETRY_MS = 200;
 
 export interface Asked {
   readonly hash: string;
   readonly bytes: number;
   readonly from: Holder;
   readonly held?: HeldPart | undefined;
-  /** Bytes of all pieces that are asked for at once, this one among them. */
+  /** Total size of all concurrently requested pieces, including this one. */
   readonly atOnce: number;
-  /** Whether the other may still be waiting for it: then it is asked again as often as that takes. */
+  /** Whether the peer may still be waiting for the piece itself. If so, its HTTP 503 is retried until the deadline. */
   readonly mayBeLate?: (() => boolean) | undefined;
 }
 
-/** What an island answers that still waits for a piece itself. */
+/** A peer's status while it is still waiting for the piece itself. */
 const NOT_YET = 503;
 
 /**
- * Gets a piece from another island, and goes on where a connection broke off.
- *
- * @param host of islands that are on the coordinator's machine @param down what may come, where that has a cap
- * @throws where it does not come, or is another than was asked for
+ * Downloads a piece from another island, resuming after broken connections.
+ * @param host address of the islands on the coordinator's machine
+ * @param down download bandwidth limiter, if there is a cap
+ * @throws if the download fails or its hash does not match
  */
 export async function askForPiece(
   { hash, bytes, from: { host: own, port, key }, held, atOnce, mayBeLate = () => false }: Asked,
@@ -35,36 +35,36 @@ export async function askForPiece(
   down?: LinkTurns,
 ): Promise<Uint8Array<ArrayBuffer>> {
   const piece = new Uint8Array(bytes);
-  const place = own ?? host;
-  const url = `http://${place.includes(':') && !place.startsWith('[') ? `[${place}]` : place}:${port}${piecePath(hash, held)}`;
+  const hostname = own ?? host;
+  const url = `http://${hostname.includes(':') && !hostname.startsWith('[') ? `[${hostname}]` : hostname}:${port}${piecePath(hash, held)}`;
   // AbortSignal.any holds its sources weakly: without this variable, the timeout can be garbage collected between retries.
   const deadline = AbortSignal.timeout(longestMs(atOnce));
   const limit = AbortSignal.any([signal, deadline]);
   const authorization = `Bearer ${await askingToken(key)}`;
   let received = 0;
   for (let tries = 1; ; tries++) {
-    // Only whole blocks can be gone on with.
+    // Resume only at a cipher block boundary.
     received -= received % 16;
     const before = received;
     try {
       const range = received === 0 ? {} : { range: `bytes=${received}-` };
       for await (const part of read(url, { authorization, ...range }, limit)) {
-        if (received + part.length > bytes) throw new Error('it is longer than was asked for');
+        if (received + part.length > bytes) throw new Error('the piece is larger than announced');
         piece.set(part, received);
         received += part.length;
         await down?.turn(part.length);
       }
-      if (received < bytes) throw new Error(`it ended after ${received} of ${bytes} bytes`);
+      if (received < bytes) throw new Error(`the download ended after ${received} of ${bytes} bytes`);
       break;
     } catch (error) {
       const isLate = error instanceof Refused && error.status === NOT_YET && mayBeLate();
       if (received >= before + 16 || isLate) tries = 1;
-      if (tries === TRIES || signal.aborted || deadline.aborted) throw error;
-      await sleep(BETWEEN_MS * tries);
+      if (tries === MAX_ATTEMPTS || signal.aborted || deadline.aborted) throw error;
+      await sleep(RETRY_MS * tries);
     }
   }
   const opened = await crypted(key, hash, piece);
-  if ((await contentHash(opened)) !== hash) throw new Error('its hash is not the one that was asked for');
+  if ((await contentHash(opened)) !== hash) throw new Error('the piece does not match its hash');
   return opened;
 }
 
@@ -83,7 +83,7 @@ async function* read(
   limit: AbortSignal,
 ): AsyncGenerator<Uint8Array> {
   const silence = new AbortController();
-  // The other side may wait for the piece itself before it answers.
+  // The peer may have to wait for the piece before it responds.
   let timer = setTimeout(() => silence.abort(new Error('no answer')), 3 * SILENCE_MS);
   try {
     const answer = await fetch(url, { headers, redirect: 'error', signal: AbortSignal.any([limit, silence.signal]) });

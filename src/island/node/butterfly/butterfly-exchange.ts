@@ -19,34 +19,34 @@ import { mostOf } from './most-of.ts';
 import { longestMs } from './patience.ts';
 import { PieceServer } from './piece-server.ts';
 
-/** How long the coordinator may take with a piece, besides the time on the thinnest link. */
-const LEAST_WAIT_MS = 120_000;
-const TELLS_EVERY_MS = 60_000;
-/** Of two that add up the same squares. */
+/** Timeout for a piece from the coordinator, in addition to the transfer time at the minimum bandwidth. */
+const MIN_WAIT_MS = 120_000;
+const LOG_INTERVAL_MS = 60_000;
+/** Tolerance for rounding differences between two computations of a squared norm. */
 const ROUNDING = 1 + 1e-6;
 
 export interface ButterflyOptions {
   readonly identity: Identity;
-  /** Where others reach it; 0: any port. */
+  /** The port that peers connect to; 0 for any free port. */
   readonly port: number;
   readonly log: (sentence: string) => void;
-  /** Told how many bytes it has exchanged with others since. */
+  /** Called with the bytes exchanged with peers since the last call. */
   readonly onBytes: (bytes: number) => void;
-  /** The bytes of a fragment as it was merged, float32; undefined where this island has another version. */
+  /** The float32 bytes of a merged fragment; undefined if this island has a different version. */
   readonly globalOf: (fragment: number, version: number) => Uint8Array | undefined;
-  /** Where its link has a cap. */
+  /** Bandwidth limiters, if the link has a cap. */
   readonly link?: { readonly up: LinkTurns; readonly down: LinkTurns } | undefined;
 }
 
-/** Exchanges with other islands: reduce-scatter of contributions, and all-gather of what was merged. */
+/** Butterfly all-reduce between islands: reduce-scatter of the updates, then all-gather of the merged fragment. */
 export class ButterflyExchange implements DirectExchange {
   readonly #options: ButterflyOptions;
   #server: PieceServer | undefined;
   #listens: Promise<Listens | undefined> | undefined;
-  /** Pieces that are missing are asked for one after the other. */
+  /** Serializes requests to the coordinator for missing pieces. */
   #fetching: Promise<unknown> = Promise.resolve();
 
-  #tellsFromMs = 0;
+  #nextLogMs = 0;
   readonly traffic = { sentBytes: 0, receivedBytes: 0 };
 
   constructor(options: ButterflyOptions) {
@@ -68,8 +68,8 @@ export class ButterflyExchange implements DirectExchange {
     const listens = await this.#server.listens();
     log(
       listens === undefined
-        ? `port ${port} is taken: what it exchanges goes by the coordinator`
-        : `it answers other islands at port ${listens.port}; where they do not reach it, all goes by the coordinator`,
+        ? `port ${port} is in use: updates will go through the coordinator`
+        : `serving other islands on port ${listens.port}; if they cannot reach it, updates go through the coordinator`,
     );
     return listens;
   }
@@ -105,7 +105,7 @@ export class ButterflyExchange implements DirectExchange {
     const missing: number[] = [];
     for (const [i, { squares, scale }] of parts.entries()) {
       const payload = payloads[i];
-      // How long a contribution may be was decided by what its island said of it.
+      // The norm bound was applied to the norm that the island declared, so reject chunks that exceed it.
       if (payload === undefined || !(squaresIn(codec, elements, payload) <= ROUNDING * squares)) missing.push(i);
       else addPayload(sum, codec, payload, scale);
     }
@@ -117,27 +117,27 @@ export class ButterflyExchange implements DirectExchange {
     };
   }
 
-  async gather(question: Gather, host: string, fetch: (hash: string) => void): Promise<Transfer> {
-    const { content, bytes, hash, pieceBytes, pieces, held } = question;
-    // All pieces leave the coordinator together, and over a thin link that takes a while.
+  async gather(request: Gather, host: string, fetch: (hash: string) => void): Promise<Transfer> {
+    const { content, bytes, hash, pieceBytes, pieces, held } = request;
+    // The coordinator sends all pieces at once. Until this island has its own, peers may still be waiting for theirs.
     const own = pieces.find(({ from }) => from === null)?.hash;
     const mayBeLate = (): boolean => own !== undefined && this.#server?.find(own) === undefined;
-    const asked = pieces.map(({ hash, from }, index) => ({
+    const wanted = pieces.map(({ hash, from }, index) => ({
       hash,
       mayBeLate,
       bytes: Math.min(pieceBytes, bytes - index * pieceBytes),
       from,
       held: held && { ...held, begin: index * pieceBytes, end: Math.min(bytes, (index + 1) * pieceBytes) },
     }));
-    const got = await this.#pieces(asked, host);
+    const got = await this.#pieces(wanted, host);
     const payload = new Uint8Array(bytes);
-    for (const [index, { hash: piece, bytes: expected, from }] of asked.entries()) {
+    for (const [index, { hash: piece, bytes: expected, from }] of wanted.entries()) {
       const part = got[index] ?? (await this.#fromCoordinator(piece, bytes, from === null ? undefined : fetch));
-      if (part.length !== expected) throw new Error(`piece ${index} has ${part.length} bytes and not ${expected}`);
+      if (part.length !== expected) throw new Error(`piece ${index} has ${part.length} bytes instead of ${expected}`);
       payload.set(part, index * pieceBytes);
     }
-    if ((await contentHash(payload)) !== hash) throw new Error('the pieces are not those of the payload');
-    this.#keepOwn(question);
+    if ((await contentHash(payload)) !== hash) throw new Error('the assembled payload does not match its hash');
+    this.#keepOwn(request);
     return { content, payload, hash };
   }
 
@@ -149,7 +149,7 @@ export class ButterflyExchange implements DirectExchange {
     this.#server?.giveUp(hash);
   }
 
-  /** Others may still ask for its piece of the newest merge of a fragment; for those of earlier ones the coordinator is asked. */
+  /** Retains this island's piece of a fragment's latest merge for peers. The coordinator serves older merges. */
   #keepOwn({ content, pieces, held }: Gather): void {
     const own = pieces.flatMap(({ hash, from }) => (from === null ? [hash] : []));
     const kept = new Map(own.flatMap((hash) => [[hash, this.#server!.find(hash)!] as const]));
@@ -166,60 +166,63 @@ export class ButterflyExchange implements DirectExchange {
     this.#options.onBytes(bytes);
   }
 
-  /** A connection that breaks is nothing new: its owner is told now and then. */
-  #tell(error: unknown): void {
+  /** Logs peer failures, rate-limited because they are routine. */
+  #logFailure(error: unknown): void {
     const nowMs = performance.now();
-    if (nowMs < this.#tellsFromMs) return;
-    this.#tellsFromMs = nowMs + TELLS_EVERY_MS;
+    if (nowMs < this.#nextLogMs) return;
+    this.#nextLogMs = nowMs + LOG_INTERVAL_MS;
     const cause = error instanceof Error && error.cause instanceof Error ? error.cause : error;
     this.#options.log(
       `another island did not send its part of a merge: ${cause instanceof Error ? cause.message : cause}`,
     );
   }
 
-  /** What others have; its own it has already. Undefined is what did not come, and what is to come from the coordinator. */
-  async #pieces(asked: readonly Question[], host: string): Promise<readonly (Uint8Array | undefined)[]> {
-    const own = asked.map(({ hash }) => this.#server?.find(hash));
-    const others = asked.flatMap(({ from, ...piece }, i) =>
+  /** Collects pieces locally or from peers. An entry is undefined if it failed or is to come from the coordinator. */
+  async #pieces(wanted: readonly WantedPiece[], host: string): Promise<readonly (Uint8Array | undefined)[]> {
+    const own = wanted.map(({ hash }) => this.#server?.find(hash));
+    const others = wanted.flatMap(({ from, ...piece }, i) =>
       own[i] === undefined && from !== null ? [{ i, piece: { ...piece, from } }] : [],
     );
     const atOnce = others.reduce((sum, { piece }) => sum + piece.bytes, 0);
-    const came = await mostOf(
+    const downloaded = await mostOf(
       others.map(
         ({ piece }) =>
           (signal) =>
             askForPiece({ ...piece, atOnce }, host, signal, this.#options.link?.down),
       ),
-      (error) => this.#tell(error),
+      (error) => this.#logFailure(error),
     );
     const got = [...own];
     for (const [at, { i, piece }] of others.entries()) {
-      if (came[at] === undefined) continue;
-      got[i] = came[at];
+      if (downloaded[at] === undefined) continue;
+      got[i] = downloaded[at];
       this.#count('receivedBytes', piece.bytes);
     }
     return got;
   }
 
-  /** @param bytes of all pieces: the coordinator sends others theirs meanwhile @param fetch left out where it is sent without being asked for */
+  /**
+   * @param bytes total size of all pieces, which the coordinator sends to the islands concurrently
+   * @param fetch undefined if the coordinator pushes the piece without a request
+   */
   async #fromCoordinator(
     hash: string,
     bytes: number,
     fetch: ((hash: string) => void) | undefined,
   ): Promise<Uint8Array> {
-    const waitMs = LEAST_WAIT_MS + longestMs(bytes);
-    const come = async (): Promise<Uint8Array> => {
+    const waitMs = MIN_WAIT_MS + longestMs(bytes);
+    const receive = async (): Promise<Uint8Array> => {
       fetch?.(hash);
       const piece = await this.#server?.awaited(hash, waitMs);
-      if (piece === undefined) throw new Error('the coordinator does not have a piece');
-      if (piece === 'late') throw new Error(`a piece did not come within ${Math.round(waitMs / 1000)} s`);
+      if (piece === undefined) throw new Error('the coordinator does not have a requested piece');
+      if (piece === 'late') throw new Error(`a piece did not arrive within ${Math.round(waitMs / 1000)} s`);
       return piece;
     };
-    if (fetch === undefined) return come();
-    const piece = this.#fetching.then(come, come);
+    if (fetch === undefined) return receive();
+    const piece = this.#fetching.then(receive, receive);
     this.#fetching = piece.catch(() => {});
     return piece;
   }
 }
 type Contribution = Content & { readonly kind: 'contribution' };
-type Question = Omit<Asked, 'from' | 'atOnce'> & { readonly from: Asked['from'] | null };
+type WantedPiece = Omit<Asked, 'from' | 'atOnce'> & { readonly from: Asked['from'] | null };

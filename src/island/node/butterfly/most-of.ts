@@ -1,13 +1,13 @@
 import { restMs } from './patience.ts';
 
 /**
- * Does things that depend on others, each of which may be slow, dead or false: once half are done, the rest has some time left, and is given up then.
- *
- * @param failed told why one came to nothing
- * @returns what came of each; undefined where nothing did
+ * Runs requests to peers that may be slow, dead or malicious. Once half have succeeded, the stragglers get a limited
+ * time and are then aborted.
+ * @param failed called with each error
+ * @returns each request's result, or undefined if it failed
  */
 export async function mostOf<T>(
-  works: readonly ((signal: AbortSignal) => Promise<T>)[],
+  requests: readonly ((signal: AbortSignal) => Promise<T>)[],
   failed: (error: unknown) => void,
 ): Promise<readonly (T | undefined)[]> {
   const late = new AbortController();
@@ -15,13 +15,13 @@ export async function mostOf<T>(
   let done = 0;
   let timer: NodeJS.Timeout | undefined;
   const results = await Promise.all(
-    works.map(async (work) => {
+    requests.map(async (work) => {
       try {
         const result = await work(late.signal);
         done++;
-        if (2 * done >= works.length && timer === undefined) {
+        if (2 * done >= requests.length && timer === undefined) {
           const leftMs = restMs(performance.now() - sinceMs);
-          timer = setTimeout(() => late.abort(new Error('later than the others')), leftMs);
+          timer = setTimeout(() => late.abort(new Error('timed out as a straggler')), leftMs);
         }
         return result;
       } catch (error) {

@@ -1,20 +1,19 @@
-/** How long an island waits for pieces that others have. The simulator waits as long. */
+/** Timeouts for downloading pieces from peers. The simulator uses the same values. */
 
-/** An island that sends nothing for so long is asked again, from where it stopped. */
+/** A download that stalls for this long is retried from where it stopped. */
 export const SILENCE_MS = 10_000;
-/** How thin a link may be: whoever sends one byte a second is given up. */
-const LEAST_BYTES_PER_S = 16 * 1024;
+/** Minimum bandwidth, so that a peer that trickles data eventually times out. */
+const MIN_BYTES_PER_S = 16 * 1024;
 
 /**
- * How long a piece may take.
- *
- * @param atOnce bytes of all pieces that are asked for with it: whoever is asked sends about as many, to as many others
+ * Timeout for one piece.
+ * @param atOnce total size of the concurrently requested pieces; the peer uploads about as much to other islands
  */
-export const longestMs = (atOnce: number): number => SILENCE_MS + Math.ceil((1000 * atOnce) / LEAST_BYTES_PER_S);
+export const longestMs = (atOnce: number): number => SILENCE_MS + Math.ceil((1000 * atOnce) / MIN_BYTES_PER_S);
 
-/** So many times as long as half of them took, the others may take. */
-const SLOWER = 4;
-const LEAST_MS = 2_000;
+/** Stragglers may take this multiple of the time that the first half took. */
+const STRAGGLER_FACTOR = 4;
+const MIN_STRAGGLER_MS = 2_000;
 
-/** How long the rest of several pieces may take, once half of them have come. @param tookMs of that half */
-export const restMs = (tookMs: number): number => Math.max(LEAST_MS, SLOWER * tookMs);
+/** Timeout for the remaining pieces once half have arrived. @param tookMs duration of the first half */
+export const restMs = (tookMs: number): number => Math.max(MIN_STRAGGLER_MS, STRAGGLER_FACTOR * tookMs);

@@ -11,41 +11,41 @@ import {
   readPiecePath,
 } from '../../../protocol/butterfly.ts';
 
-/** Encrypted at once: a piece may be large, and many may ask for it. */
+/** Encryption window. It limits memory when many peers download a large piece. */
 const WINDOW_BYTES = 1024 * 1024;
-/** A piece may be asked for before it is here: so long it is waited for, by so many at most. */
+/** A peer may request a piece before it has arrived. These limit the wait and the number of waiting requests. */
 const WAIT_MS = 20_000;
-const MOST_WAITING = 1_024;
-/** Of a thousand fragments each has two. */
-const MOST_SHELVES = 2_048;
-/** All islands of a merge, and their second tries. */
-const MOST_CONNECTIONS = 1_024;
-/** Whoever takes nothing for so long is given up. */
-const SILENCE_MS = 30_000;
+const MAX_WAITING = 1_024;
+/** Two groups for each of about a thousand fragments. */
+const MAX_GROUPS = 2_048;
+/** Enough for all islands of a merge, including retries. */
+const MAX_CONNECTIONS = 1_024;
+/** Idle timeout for peer connections. */
+const IDLE_TIMEOUT_MS = 30_000;
 
 interface Serving {
-  /** Told what it sends. */
+  /** Called with the number of bytes sent. */
   readonly onBytes?: (bytes: number) => void;
-  /** Finds a part of a fragment as it was merged. */
+  /** Looks up a byte range of a merged fragment. */
   readonly held?: (part: HeldPart) => Uint8Array | undefined;
-  /** What may leave, where that has a cap. */
+  /** Upload bandwidth limiter, if there is a cap. */
   readonly up?: LinkTurns | undefined;
 }
 
-/** Answers other islands that ask for pieces by their hashes. Whoever does not know its key is answered nothing else than 401. */
+/** HTTP server from which peers download pieces by hash. Requests without its key get only 401. */
 export class PieceServer {
   readonly #key = randomBytes(32).toString('base64url');
   readonly #server: Server;
   readonly #port: Promise<number | undefined>;
-  /** By what they belong to: what is newer takes its place. */
-  readonly #shelves = new Map<string, ReadonlyMap<string, Uint8Array>>();
+  /** Pieces by group. A new group replaces an older one of the same name. */
+  readonly #groups = new Map<string, ReadonlyMap<string, Uint8Array>>();
   readonly #waiting = new Map<string, Set<(isOver: boolean) => void>>();
   #waiters = 0;
   readonly #onBytes: (bytes: number) => void;
   readonly #held: (part: HeldPart) => Uint8Array | undefined;
   readonly #up: LinkTurns | undefined;
 
-  /** @param port 0: any */
+  /** @param port 0 for any free port */
   constructor(port: number, { onBytes = () => {}, held = () => undefined, up }: Serving = {}) {
     this.#onBytes = onBytes;
     this.#held = held;
@@ -53,51 +53,51 @@ export class PieceServer {
     this.#server = createServer((request, response) => {
       this.#answer(request, response).catch(() => response.destroy());
     });
-    this.#server.maxConnections = MOST_CONNECTIONS;
-    this.#server.setTimeout(SILENCE_MS);
+    this.#server.maxConnections = MAX_CONNECTIONS;
+    this.#server.setTimeout(IDLE_TIMEOUT_MS);
     this.#port = new Promise((resolve) => {
       this.#server.once('error', () => resolve(undefined));
       this.#server.listen(port, () => resolve((this.#server.address() as AddressInfo).port));
     });
-    // An island ends when its run does, whoever still asks.
+    // Do not keep the process alive after the run ends.
     this.#server.unref();
   }
 
-  /** How it is reached; undefined where the port is taken. */
+  /** The port and key for peers; undefined if the port is in use. */
   async listens(): Promise<Listens | undefined> {
     const port = await this.#port;
     return port === undefined ? undefined : { kind: 'listens', port, key: this.#key };
   }
 
-  /** @param shelf what was on it before is forgotten; of many that are filled, the oldest */
-  put(shelf: string, pieces: ReadonlyMap<string, Uint8Array>): void {
-    this.#shelves.delete(shelf);
-    this.#shelves.set(shelf, pieces);
-    if (this.#shelves.size > MOST_SHELVES) this.drop(this.#shelves.keys().next().value!);
+  /** Stores a group of pieces, replacing any of the same name. The oldest group is evicted at the limit. */
+  put(group: string, pieces: ReadonlyMap<string, Uint8Array>): void {
+    this.#groups.delete(group);
+    this.#groups.set(group, pieces);
+    if (this.#groups.size > MAX_GROUPS) this.drop(this.#groups.keys().next().value!);
     for (const hash of pieces.keys()) this.giveUp(hash);
   }
 
-  /** Nobody waits for a piece any more: it is here, or does not come. */
+  /** Wakes the requests waiting for a piece, because it has arrived or never will. */
   giveUp(hash: string): void {
     for (const wake of this.#waiting.get(hash) ?? []) wake(true);
   }
 
-  drop(shelf: string): void {
-    this.#shelves.delete(shelf);
+  drop(group: string): void {
+    this.#groups.delete(group);
   }
 
   find(hash: string): Uint8Array | undefined {
-    for (const pieces of this.#shelves.values()) {
+    for (const pieces of this.#groups.values()) {
       const piece = pieces.get(hash);
       if (piece !== undefined) return piece;
     }
     return undefined;
   }
 
-  /** Resolves when it is here; 'late' when it does not come in time, and undefined when it does not come at all. */
+  /** Resolves to the piece, to 'late' on timeout, or to undefined if it will never arrive. */
   async awaited(hash: string, waitMs: number): Promise<Uint8Array | 'late' | undefined> {
     const piece = this.find(hash);
-    if (piece !== undefined || this.#waiters >= MOST_WAITING) return piece;
+    if (piece !== undefined || this.#waiters >= MAX_WAITING) return piece;
     const { promise, resolve } = Promise.withResolvers<boolean>();
     const waiting = this.#waiting.get(hash) ?? new Set();
     this.#waiting.set(hash, waiting.add(resolve));

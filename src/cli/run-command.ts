@@ -3,6 +3,7 @@ import pc from 'picocolors';
 import { explainAllocationFailure } from '../ml/engine/machine-memory.ts';
 import { asTyped } from '../util/command-prefix.ts';
 import { explainSystemError, HelioError } from '../util/errors.ts';
+import { loadPlugins } from '../util/plugins.ts';
 import { json, plain } from '../util/terminal-text.ts';
 import { loadCommands, programWith } from './load-program.ts';
 
@@ -53,6 +54,7 @@ function explain(error: unknown, argv: readonly string[]): number {
 export async function runCommand(argv: readonly string[]): Promise<number> {
   let status = 0;
   try {
+    if (process.env.HELIOTROPE_PLUGINS) (await import('../outer/plugin-rules.ts')).addPluginRules(await loadPlugins());
     const program = programWith(await loadCommands(argv.slice(2)), (result) => {
       status = result;
     });

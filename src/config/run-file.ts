@@ -9,6 +9,7 @@ import { OUTER_OPTIMIZERS } from '../outer/outer-optimizer.ts';
 import { isEndless } from '../protocol/endless.ts';
 import { isQuestion } from '../protocol/question.ts';
 import { type Job, jobSchema, type RunFile, runFileSchemaOf } from '../protocol/run-file.ts';
+import { HelioError } from '../util/errors.ts';
 import { withImageShorthand } from './defaults/image-shorthand.ts';
 import { resolveInner } from './defaults/inner-defaults.ts';
 import { asOftenInShortRounds, resolveOuter, suitsTwoBits } from './defaults/outer-defaults.ts';
@@ -81,20 +82,44 @@ function withNamedModels(file: RunFile, place: (named: string) => string): RunFi
 export const runFileSchema = runFileSchemaOf({ averagings: AVERAGINGS.names, optimizers: OUTER_OPTIMIZERS.names });
 const withAnyRules = runFileSchemaOf();
 
+const ruleCount = (): number => AVERAGINGS.names.length + OUTER_OPTIMIZERS.names.length;
+const BUILT_IN_RULES = ruleCount();
+/** Plug-ins add their rules after this module has loaded. */
+const withKnownRules = (): typeof runFileSchema =>
+  ruleCount() === BUILT_IN_RULES
+    ? runFileSchema
+    : runFileSchemaOf({ averagings: AVERAGINGS.names, optimizers: OUTER_OPTIMIZERS.names });
+
 /** @param source YAML text; @param file its name, for messages */
-export const parseRunFile = (
+export function parseRunFile(
   source: string,
   file: string,
-  schema = runFileSchema,
+  schema = withKnownRules(),
   expand = (document: unknown): unknown => document,
-): RunFile =>
-  parseYaml(source, {
-    file,
-    schema,
-    code: 'HELIO-1001',
-    published: 'schema/run.schema.json',
-    withDefaults: (document) => withTableDefaults(expand(document)),
-  });
+): RunFile {
+  const parse = (schema: typeof runFileSchema): RunFile =>
+    parseYaml(source, {
+      file,
+      schema,
+      code: 'HELIO-1001',
+      published: 'schema/run.schema.json',
+      withDefaults: (document) => withTableDefaults(expand(document)),
+    });
+  try {
+    return parse(schema);
+  } catch (error) {
+    try {
+      parse(withAnyRules);
+    } catch {
+      throw error;
+    }
+    // The only fault is an unknown averaging rule or outer optimizer.
+    const { code, what, remedy } = error as HelioError;
+    const hint =
+      'If a plug-in defines it, load that plug-in with HELIOTROPE_PLUGINS or the `plugins` option of the API.';
+    throw new HelioError(code, what, `${remedy} ${hint}`);
+  }
+}
 
 interface OfModel {
   /** Of the base, where there is one and it can be read. */

@@ -196,7 +196,7 @@ function readingOf<T>(
 }
 
 /** @throws HelioError HELIO-6102 for what cannot be */
-function bounded(quantity: Quantity, value: number, name: string): number {
+export function bounded(quantity: Quantity, value: number, name: string): number {
   const impossible = (why: string): HelioError =>
     unusable(name, `${quantity} is ${value}, ${why}`, 'Check path, unit, scale and sign in its template.');
   if (!Number.isFinite(value)) throw impossible('which is no number');

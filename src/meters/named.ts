@@ -1,10 +1,12 @@
 import { HelioError } from '../util/errors.ts';
+import { loadPlugins } from '../util/plugins.ts';
 import { machineMeter } from './machine/machine.ts';
 import { openMeter, type TemplateMeter } from './meter.ts';
+import { type MeterFactory, openPluginMeter } from './plugin-meter.ts';
 import { isSecretFile, readSecretFile } from './secret-file.ts';
 import type { Settings } from './settings.ts';
 import type { MeterTemplate } from './template.ts';
-import { readTemplate } from './templates.ts';
+import { readTemplate, templateNames } from './templates.ts';
 
 /** Stands for the machine itself, where a template is asked for. */
 export const MACHINE = 'machine';
@@ -17,6 +19,12 @@ export const MACHINE = 'machine';
  * @throws HelioError HELIO-6103 for a template or a setting that is wrong; whatever the device does is an outcome of its reads
  */
 export async function openNamedMeter(template: string, settings: Settings): Promise<TemplateMeter> {
+  const custom = (await loadPlugins()).meters.get(template) as MeterFactory | undefined;
+  if (custom !== undefined) {
+    if ([MACHINE, ...templateNames()].includes(template))
+      throw new HelioError('HELIO-6103', `A plug-in redefines the meter ${template}.`, 'Give its entry another name.');
+    return openPluginMeter(template, custom, withSecrets({ name: template }, settings));
+  }
   if (template !== MACHINE) {
     const parsed = readTemplate(template);
     return openMeter(parsed, withSecrets(parsed, withSafeScheme(template, settings)));
@@ -28,7 +36,7 @@ export async function openNamedMeter(template: string, settings: Settings): Prom
   return { ...meter, notes: [] };
 }
 
-const withSecrets = ({ name }: MeterTemplate, settings: Settings): Settings =>
+const withSecrets = ({ name }: Pick<MeterTemplate, 'name'>, settings: Settings): Settings =>
   Object.fromEntries(
     Object.entries(settings).map(([key, value]) => [
       key,

@@ -7,6 +7,8 @@ export interface Named<T> {
   readonly names: readonly string[];
   /** @throws HelioError HELIO-1001 when there is none of that name */
   get(name: string): T;
+  /** Adds an entry of a plug-in. @throws HelioError HELIO-1006 if the name is taken */
+  add(name: string, entry: T): void;
   /**
    * Calls one, which may be a researcher's own: what it gets wrong is told as its fault, before it is logged or sent.
    *
@@ -28,6 +30,12 @@ export function named<T>(key: string, exported: Readonly<Record<string, T>>): Na
   return {
     names,
     get,
+    add(name, entry) {
+      if ((all.get(name) ?? entry) !== entry)
+        throw new HelioError('HELIO-1006', `A plug-in redefines ${key} ${name}.`, 'Give its entry another name.');
+      all.set(name, entry);
+      names.splice(0, names.length, ...[...all.keys()].sort());
+    },
     call(name, use, written) {
       const found = get(name);
       let result: unknown;

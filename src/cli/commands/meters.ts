@@ -98,7 +98,8 @@ export async function checkMeter(
 }
 
 /** What the owner of such a device has to switch on. */
-const hintOf = (nameOrFile: string): string => (nameOrFile === MACHINE ? '' : (readTemplate(nameOrFile).notes ?? ''));
+const hintOf = (nameOrFile: string): string =>
+  templateNames().includes(nameOrFile) || /[./\\]/.test(nameOrFile) ? (readTemplate(nameOrFile).notes ?? '') : '';
 
 const failed = (outcomes: readonly Outcome[]): boolean =>
   outcomes.some((outcome) => !outcome.ok && !isAbsent(outcome, outcomes));

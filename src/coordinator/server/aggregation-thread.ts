@@ -1,6 +1,8 @@
 import type { Fragment } from '../../outer/fragments.ts';
+import { addPluginRules } from '../../outer/plugin-rules.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import { contentHash } from '../../protocol/hash.ts';
+import { loadPlugins } from '../../util/plugins.ts';
 import { answerCalls } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 import { Aggregation, type AggregationSettings, type ChunkSum, type LeftSum, type Measured } from '../aggregation.ts';
@@ -67,6 +69,8 @@ const calls = {
   settle: (): void => aggregation!.settle(),
   takeParameters: (fragment: number): Float32Array => aggregation!.array('parameters', fragment),
 };
+
+addPluginRules(await loadPlugins());
 
 answerCalls(callerPort(), calls, (method, result) => {
   if (method === 'read' || method === 'takeParameters') return [(result as Float32Array<ArrayBuffer>).buffer];

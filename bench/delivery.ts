@@ -2,11 +2,11 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parseRunFile, resolveJob } from '../src/config/run-file.ts';
-import type { DataSurroundings } from '../src/island/data-port.ts';
-import { openDelivered } from '../src/island/delivered-data.ts';
-import { DataRequests } from '../src/island/node/data-requests.ts';
-import { prepareData } from '../src/island/node/job-data.ts';
-import { PieceFiles } from '../src/island/node/piece-files.ts';
+import type { DataSurroundings } from '../src/island/data/data-port.ts';
+import { openDelivered } from '../src/island/data/delivered-data.ts';
+import { prepareData } from '../src/island/node/data/job-data.ts';
+import { PieceFiles } from '../src/island/node/data/piece-files.ts';
+import { DataRequests } from '../src/island/node/transport/data-requests.ts';
 import { DeliveredShards } from '../src/run/data/delivered-shards.ts';
 import { hosted, Puppet } from '../test/coordinator/hosted.ts';
 import { type Figure, publish } from './figures.ts';

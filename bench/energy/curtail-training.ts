@@ -1,5 +1,5 @@
 import { HOUR_MS, type Series, valueAt } from '../../src/energy/series.ts';
-import { fragmentsOf } from '../../src/island/layout.ts';
+import { fragmentsOf } from '../../src/island/core/layout.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters, type ParameterArrays } from '../../src/ml/tensor/parameters.ts';

@@ -1,7 +1,7 @@
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { type ExampleSet, rowsByNumber, rowsOfSet } from '../../src/data/examples.ts';
-import type { CheckpointPlace } from '../../src/island/island-checkpoint.ts';
-import { PrivateExamples } from '../../src/island/private-examples.ts';
+import type { CheckpointPlace } from '../../src/island/trainer/checkpoint.ts';
+import { PrivateExamples } from '../../src/island/trainer/dp-sgd.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { type ModelConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { countParameters, initializeParameters } from '../../src/ml/tensor/parameters.ts';

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { flopPerStep, measureSpeeds } from '../../src/cli/market/workload.ts';
 import { readRunFile } from '../../src/config/run-file.ts';
-import { trainingOf } from '../../src/island/layout.ts';
+import { trainingOf } from '../../src/island/core/layout.ts';
 import type { Rented } from '../../src/market/agents/tenant.ts';
 import { flopPerTokenOf } from '../../src/market/flop-per-token.ts';
 import type { Mine } from '../../src/market/server/schema.ts';

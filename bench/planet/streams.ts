@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
-import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
+import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import { Listener } from '../../src/net/listener.ts';
 import type { Figure } from '../figures.ts';
 import { type Line, openLines, type Place } from './lines.ts';

@@ -1,4 +1,4 @@
-import { fragmentsOf, momentumFragmentsOf } from '../../src/island/layout.ts';
+import { fragmentsOf, momentumFragmentsOf } from '../../src/island/core/layout.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { countParameters, initializeParameters } from '../../src/ml/tensor/parameters.ts';

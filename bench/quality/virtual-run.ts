@@ -5,15 +5,15 @@ import type { Effect, Event } from '../../src/coordinator/events.ts';
 import type { RunSettings, RunState } from '../../src/coordinator/state.ts';
 import { initialState, isOver, react } from '../../src/coordinator/state-machine.ts';
 import type { BatchSource } from '../../src/data/batches.ts';
-import { FragmentExchange } from '../../src/island/fragment-exchange.ts';
-import { activity, reactIsland } from '../../src/island/machine.ts';
+import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
 import {
   type IslandEffect,
   type IslandEvent,
   type IslandState,
   type Merged,
   newIsland,
-} from '../../src/island/state.ts';
+} from '../../src/island/core/state.ts';
+import { activity, reactIsland } from '../../src/island/core/state-machine.ts';
 import type { Trainer } from '../../src/ml/training/trainer.ts';
 import { type Fragment, manifestOf, pack, unpack } from '../../src/outer/fragments.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';

@@ -1,5 +1,5 @@
 import { existsSync, readFileSync } from 'node:fs';
-import { fragmentsOf } from '../../src/island/layout.ts';
+import { fragmentsOf } from '../../src/island/core/layout.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { countParameters } from '../../src/ml/tensor/parameters.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';

@@ -1,4 +1,4 @@
-import { siteFolder } from '../island/node/state-folder.ts';
+import { siteFolder } from '../island/node/storage/state-folder.ts';
 import { isLoopback } from '../net/address.ts';
 import { LinkTurns } from '../net/bandwidth-limiter.ts';
 import type { Served } from '../run/network/addresses.ts';

@@ -1,4 +1,4 @@
-import { type FetchResultOptions, fetchResult } from '../island/node/fetch-result.ts';
+import { type FetchResultOptions, fetchResult } from '../island/node/federation/fetch-result.ts';
 import { HelioError } from '../util/errors.ts';
 
 /** The host writes the model after it has told islands that the run is over, which takes minutes for a large one. */

@@ -5,23 +5,15 @@ import { decodeFloats, type EncodedFragment } from '../protocol/frame.ts';
 import { contentHash } from '../protocol/hash.ts';
 import { holdsOutOwn, unitOf } from '../protocol/job.ts';
 import type { CoordinatorMessage, IslandMessage } from '../protocol/messages.ts';
-import { BooksReporter } from './books-reporter.ts';
-import { ConnectionInbox, LeftAtWork } from './connection-inbox.ts';
-import { requireSameTerms, type Terms } from './contract.ts';
-import { Counters } from './counters.ts';
-import { exchangeBytesOf } from './exchange-bytes.ts';
-import { helloOf } from './hello.ts';
-import type { CoordinatorConnection, Incoming, IslandHost, Span } from './host.ts';
-import { activity, isWanted, reactIsland } from './machine.ts';
-import { islandMemoryNeed } from './memory-need.ts';
-import { modelText } from './model-text.ts';
-import { Outbox, type Outgoing, type Round } from './outbox.ts';
-import { dataArePrivate } from './own-data.ts';
-import { keepReceipt } from './own-receipt.ts';
-import { RegionAverages } from './region-averages.ts';
-import { isNews } from './rounds.ts';
-import { RuleKeeper } from './rule-keeper.ts';
-import { SecureSite } from './secure-site.ts';
+import { requireSameTerms, type Terms } from './core/contract.ts';
+import { dataArePrivate } from './core/data-access.ts';
+import { helloOf, readWelcome } from './core/handshake.ts';
+import { islandMemoryNeed } from './core/memory-need.ts';
+import type { CoordinatorConnection, Incoming, IslandHost, Span } from './core/platform.ts';
+import { isNews } from './core/rounds.ts';
+import { Counters } from './core/session/counters.ts';
+import { ConnectionInbox, LeftAtWork } from './core/session/inbox.ts';
+import { Outbox, type Outgoing, type Round } from './core/session/outbox.ts';
 import {
   type IslandEffect,
   type IslandEvent,
@@ -31,9 +23,15 @@ import {
   newIsland,
   type Told,
   type Welcome,
-} from './state.ts';
-import type { Assignment, IslandExchange, IslandTrainer, Kept } from './trainer-interface.ts';
-import { readWelcome } from './welcome.ts';
+} from './core/state.ts';
+import { activity, isWanted, reactIsland } from './core/state-machine.ts';
+import type { Assignment, IslandExchange, IslandTrainer, Kept } from './core/trainer-interface.ts';
+import { BooksReporter } from './features/energy/energy-reporter.ts';
+import { RuleKeeper } from './features/energy/owner-rules.ts';
+import { RegionAverages } from './features/relay/feature.ts';
+import { modelText, SecureSite } from './features/secagg/client.ts';
+import { exchangeBytesOf } from './features/slow-links/feature.ts';
+import { keepReceipt } from './features/verification/feature.ts';
 
 const bytesOf = ({ buffer, byteOffset, byteLength }: Float32Array): Uint8Array =>
   new Uint8Array(buffer, byteOffset, byteLength);

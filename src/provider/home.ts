@@ -1,7 +1,7 @@
 import path from 'node:path';
-import { siteFolder } from '../island/node/state-folder.ts';
+import { siteFolder } from '../island/node/storage/state-folder.ts';
 import { type Place, regionOf } from '../protocol/place.ts';
-import { type OpenSite, openSite } from './node/open-site.ts';
+import { type OpenSite, openSite } from './control-loop.ts';
 import { followSiteFile, readSiteFile } from './site-file.ts';
 import { lockSite } from './site-lock.ts';
 

@@ -1,8 +1,8 @@
 import type { Socket } from 'node:net';
 import type { WebSocket } from 'ws';
-import type { Wire } from '../island/coordinator-socket.ts';
-import { openWebSocket } from '../island/node/web-socket-wire.ts';
-import type { Route } from '../island/route-search.ts';
+import { openWebSocket } from '../island/node/transport/web-socket-wire.ts';
+import type { Wire } from '../island/transport/coordinator-socket.ts';
+import type { Route } from '../island/transport/route-search.ts';
 import { LinkMeter } from '../net/bandwidth-meter.ts';
 import { Channel, overWebSocket } from '../protocol/channel.ts';
 import { type Content, encodeFrames, type Packed, sharedAs, type Transfer } from '../protocol/frame.ts';
@@ -17,10 +17,10 @@ import { transferMetered } from '../protocol/metered.ts';
 import { refusal } from '../protocol/refusal.ts';
 import { TELLING_MS } from '../protocol/relay.ts';
 import { HelioError } from '../util/errors.ts';
-import type { Averages, Neighbour } from './averages.ts';
 import { LinkReports } from './link-reports.ts';
 import type { Shelf } from './payload-cache.ts';
 import type { Region } from './region.ts';
+import type { Averages, Neighbour } from './regional-averaging.ts';
 
 /** Limit on data queued for a slow island: this multiple of the model size, plus a fixed number of bytes. */
 const MODELS_BEHIND = 4;

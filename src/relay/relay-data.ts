@@ -1,7 +1,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { DataRequests } from '../island/node/data-requests.ts';
-import { PieceFiles } from '../island/node/piece-files.ts';
-import type { Route } from '../island/route-search.ts';
+import { PieceFiles } from '../island/node/data/piece-files.ts';
+import { DataRequests } from '../island/node/transport/data-requests.ts';
+import type { Route } from '../island/transport/route-search.ts';
 import { DATA_PATH, MAX_INDEX_BYTES, MAX_PACKED_BYTES } from '../protocol/delivery.ts';
 
 const PIECE = /^pieces\/([0-9a-f]{64})$/;

@@ -3,11 +3,11 @@ import type { Socket } from 'node:net';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { WebSocket } from 'ws';
-import type { Incoming } from '../island/host.ts';
-import { BaseFiles } from '../island/node/base-file.ts';
-import { openWebSocket } from '../island/node/web-socket-wire.ts';
-import { ReconnectingConnection } from '../island/reconnecting-connection.ts';
-import type { Route } from '../island/route-search.ts';
+import type { Incoming } from '../island/core/platform.ts';
+import { BaseFiles } from '../island/node/storage/base-file.ts';
+import { openWebSocket } from '../island/node/transport/web-socket-wire.ts';
+import { ReconnectingConnection } from '../island/transport/reconnecting-connection.ts';
+import type { Route } from '../island/transport/route-search.ts';
 import { fragmentsIn } from '../outer/fragments.ts';
 import type { Content, Sink } from '../protocol/frame.ts';
 import { contentHash } from '../protocol/hash.ts';
@@ -22,10 +22,10 @@ import { agreedVersion, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../protocol/ve
 import type { Served } from '../run/network/addresses.ts';
 import { HostPort, type PortOptions } from '../run/network/port.ts';
 import { HelioError } from '../util/errors.ts';
-import { Averages } from './averages.ts';
 import { IslandPipe } from './island-pipe.ts';
 import { Shelf } from './payload-cache.ts';
 import { Region } from './region.ts';
+import { Averages } from './regional-averaging.ts';
 import { RelayData } from './relay-data.ts';
 
 export interface RelayOptions

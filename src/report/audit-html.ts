@@ -1,4 +1,4 @@
-import { readAudit } from '../island/node/audit-file.ts';
+import { readAudit } from '../island/node/federation/audit-log.ts';
 import { bytes } from '../util/format.ts';
 import { escapeHtml } from '../util/html.ts';
 import { json } from '../util/terminal-text.ts';

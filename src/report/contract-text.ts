@@ -1,4 +1,4 @@
-import type { Terms } from '../island/contract.ts';
+import type { Terms } from '../island/core/contract.ts';
 import { roundsIn } from '../outer/settings.ts';
 import { reachOf } from '../privacy/secure-sum/ring.ts';
 import { isEndless } from '../protocol/endless.ts';

@@ -1,5 +1,5 @@
 import { type LinkCaps, lowerCaps, NO_CAPS } from '../energy/policy/index.ts';
-import type { ExchangeBytes } from '../island/exchange-bytes.ts';
+import type { ExchangeBytes } from '../island/core/platform.ts';
 import type { IslandLink } from '../island/node/run-island.ts';
 import { LinkTurns } from '../net/bandwidth-limiter.ts';
 import { bitRate } from '../protocol/link-quality.ts';

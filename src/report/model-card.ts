@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { hubNameOf, nameOfModel } from '../config/hub/model.ts';
 import { softwareCarbonIntensity } from '../energy/accounting/index.ts';
-import { namedData } from '../island/own-data.ts';
+import { namedData } from '../island/core/data-access.ts';
 import { isLanguage, type ModelConfig, titleOf } from '../ml/models/model.ts';
 import { innerStepsAt } from '../outer/settings.ts';
 import { heldOutShare } from '../protocol/job.ts';

@@ -2,7 +2,7 @@ import { createReadStream } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { z } from 'zod';
 import type { SignedReceipt } from '../coordinator/store/receipts.ts';
-import type { ReceiptLine } from '../island/node/receipt-file.ts';
+import type { ReceiptLine } from '../island/node/storage/receipt-file.ts';
 import { receiptSchema } from '../protocol/receipts.ts';
 import { explainSystemError, HelioError } from '../util/errors.ts';
 

@@ -6,8 +6,8 @@ import { parquetWriteBuffer } from 'hyparquet-writer';
 import { afterAll, afterEach, describe, expect, it, vi } from 'vitest';
 import { type InitOptions, init } from '../../src/cli/commands/init.ts';
 import { readRunFile } from '../../src/config/run-file.ts';
-import { trustedFiles } from '../../src/island/node/data-files.ts';
-import { corpusOf } from '../../src/island/node/job-data.ts';
+import { trustedFiles } from '../../src/island/node/data/data-files.ts';
+import { corpusOf } from '../../src/island/node/data/job-data.ts';
 
 const DATA = path.resolve(import.meta.dirname, '../../data');
 const NOVEL = readFileSync(path.join(DATA, 'austen/persuasion.txt'), 'utf8');

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { allIslands } from '../../src/coordinator/roster.ts';
-import { SecureSite } from '../../src/island/secure-site.ts';
+import { SecureSite } from '../../src/island/features/secagg/client.ts';
 import { planNoise } from '../../src/privacy/differential/noise-plan.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { seededRandom } from '../../src/util/random.ts';

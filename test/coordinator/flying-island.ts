@@ -1,9 +1,9 @@
-import type { Wire } from '../../src/island/coordinator-socket.ts';
-import type { DirectExchange } from '../../src/island/direct-exchange.ts';
-import type { Incoming } from '../../src/island/host.ts';
-import { ButterflyExchange } from '../../src/island/node/butterfly/butterfly-exchange.ts';
-import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
-import { ReconnectingConnection } from '../../src/island/reconnecting-connection.ts';
+import type { Incoming } from '../../src/island/core/platform.ts';
+import { ButterflyExchange } from '../../src/island/features/butterfly/butterfly-exchange.ts';
+import type { DirectExchange } from '../../src/island/features/butterfly/direct-link.ts';
+import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
+import type { Wire } from '../../src/island/transport/coordinator-socket.ts';
+import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
 import type { CodecName, NumberCodecName } from '../../src/protocol/codec-names.ts';
 import { type Content, decodeFloats } from '../../src/protocol/frame.ts';
 import { contentHash } from '../../src/protocol/hash.ts';

@@ -1,8 +1,8 @@
 import { Aggregation } from '../../src/coordinator/aggregation.ts';
 import type { RunSettings, RunState } from '../../src/coordinator/state.ts';
 import type { AggregationState } from '../../src/coordinator/state-pieces.ts';
-import { FragmentExchange } from '../../src/island/fragment-exchange.ts';
-import type { IslandEffect, Keep } from '../../src/island/state.ts';
+import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
+import type { IslandEffect, Keep } from '../../src/island/core/state.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';
 import { packUpdate } from '../../src/outer/encoded-fragment.ts';
 import { cutIntoFragments, type Fragment, pack, type TensorLayout } from '../../src/outer/fragments.ts';

@@ -11,16 +11,16 @@ import { islandOf } from '../../src/coordinator/roster.ts';
 import type { RunSettings, RunState } from '../../src/coordinator/state.ts';
 import { initialState, isOver, react, runStepOf } from '../../src/coordinator/state-machine.ts';
 import type { CommittedMerge, History, LoggedEvent } from '../../src/coordinator/store/run-store.ts';
-import { activity, isWanted, reactIsland } from '../../src/island/machine.ts';
-import { maySleep } from '../../src/island/rest.ts';
-import { isNews } from '../../src/island/rounds.ts';
+import { isNews } from '../../src/island/core/rounds.ts';
 import {
   type IslandEffect,
   type IslandEvent,
   type IslandState,
   newIsland,
   type Welcome,
-} from '../../src/island/state.ts';
+} from '../../src/island/core/state.ts';
+import { activity, isWanted, reactIsland } from '../../src/island/core/state-machine.ts';
+import { maySleep } from '../../src/island/features/energy/pause.ts';
 import { STRATEGIES } from '../../src/outer/settings.ts';
 import type { CodecName } from '../../src/protocol/codec-names.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';

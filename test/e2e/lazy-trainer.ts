@@ -1,4 +1,4 @@
-import { LocalTrainer } from '../../src/island/local-trainer.ts';
+import { LocalTrainer } from '../../src/island/trainer/local-trainer.ts';
 
 /**
  * A provider who has changed his program (`NODE_OPTIONS=--import`): of four steps his islands train one, and say that they trained all of them. Everything else they do as

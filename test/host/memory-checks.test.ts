@@ -5,7 +5,7 @@ import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { checkLocalRunMemory } from '../../src/config/checks/memory-checks.ts';
 import { resolveRunFile } from '../../src/config/run-file.ts';
-import { islandMemoryNeed, minParameterCounts } from '../../src/island/memory-need.ts';
+import { islandMemoryNeed, minParameterCounts } from '../../src/island/core/memory-need.ts';
 import { explainAllocationFailure, memoryLimitsOf, requireMemory } from '../../src/ml/engine/machine-memory.ts';
 import { openRun } from '../../src/run/lifecycle/open-run.ts';
 import { openLearning } from '../../src/run/simulated/open-learning.ts';

@@ -4,8 +4,8 @@ import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { OwnHome } from '../../src/host/live/own-home.ts';
 import { standing } from '../../src/protocol/standing.ts';
-import { readOverride } from '../../src/provider/node/control-file.ts';
-import { type HomeStanding, readStanding } from '../../src/provider/node/standing-file.ts';
+import { readOverride } from '../../src/provider/inputs/manual-override.ts';
+import { type HomeStanding, readStanding } from '../../src/provider/status-file.ts';
 
 /** Steering an island from its run's page, where its home is on the host's own machine. */
 

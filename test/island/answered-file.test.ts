@@ -9,7 +9,7 @@ import {
   answeredWords,
   readAnswered,
   requireEpsilon,
-} from '../../src/island/node/answered-file.ts';
+} from '../../src/island/node/federation/answer-log.ts';
 
 const answer = (epsilon: number | null): Answered => ({ atS: 1_800_000_000, run: 'ages-1', columns: ['age'], epsilon });
 

@@ -1,10 +1,10 @@
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { afterEach, expect, test } from 'vitest';
-import { askForPiece } from '../../src/island/node/butterfly/ask-for-piece.ts';
-import { ButterflyExchange } from '../../src/island/node/butterfly/butterfly-exchange.ts';
-import { longestMs } from '../../src/island/node/butterfly/patience.ts';
-import { PieceServer } from '../../src/island/node/butterfly/piece-server.ts';
+import { ButterflyExchange } from '../../src/island/features/butterfly/butterfly-exchange.ts';
+import { askForPiece } from '../../src/island/features/butterfly/piece-client.ts';
+import { PieceServer } from '../../src/island/features/butterfly/piece-server.ts';
+import { longestMs } from '../../src/island/features/butterfly/timeouts.ts';
 import { chunkBounds } from '../../src/outer/chunks.ts';
 import { encodeNumbers, readNumbers } from '../../src/outer/codecs/numbers.ts';
 import { askingToken, crypted, type Holder, type Offer, type Reduce } from '../../src/protocol/butterfly.ts';

@@ -1,8 +1,8 @@
 import { afterEach, expect, it } from 'vitest';
 import type { RunRecord } from '../../src/coordinator/events.ts';
-import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
-import { ReconnectingConnection } from '../../src/island/reconnecting-connection.ts';
+import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
+import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
 import { LinkTurns } from '../../src/net/bandwidth-limiter.ts';
 import { ON_WIRE } from '../../src/protocol/link-share.ts';
 import { type Hosted, hosted } from '../coordinator/hosted.ts';

@@ -1,13 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it } from 'vitest';
 import { CuttableProxy } from '../../bench/chaos/cuttable-proxy.ts';
-import { ConnectionInbox, LeftAtWork } from '../../src/island/connection-inbox.ts';
-import type { CoordinatorConnection, Incoming } from '../../src/island/host.ts';
-import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
-import { ReconnectingConnection } from '../../src/island/reconnecting-connection.ts';
-import { RemoteTrainer } from '../../src/island/remote-trainer.ts';
+import type { CoordinatorConnection, Incoming } from '../../src/island/core/platform.ts';
+import { ConnectionInbox, LeftAtWork } from '../../src/island/core/session/inbox.ts';
+import type { Assignment } from '../../src/island/core/trainer-interface.ts';
+import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
-import type { Assignment } from '../../src/island/trainer-interface.ts';
+import { RemoteTrainer } from '../../src/island/trainer/remote-trainer.ts';
+import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
 import { hosted } from '../coordinator/hosted.ts';
 import { fakeHost, fakeTrainer, idleExchange } from './fakes.ts';
 

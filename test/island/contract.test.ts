@@ -2,9 +2,9 @@ import { mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { contractText, requireApproved, requireSameTerms, type Terms } from '../../src/island/contract.ts';
-import type { CoordinatorConnection } from '../../src/island/host.ts';
-import { AuditFile, readAudit } from '../../src/island/node/audit-file.ts';
+import { contractText, requireApproved, requireSameTerms, type Terms } from '../../src/island/core/contract.ts';
+import type { CoordinatorConnection } from '../../src/island/core/platform.ts';
+import { AuditFile, readAudit } from '../../src/island/node/federation/audit-log.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 
 const terms: Terms = {

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { Batch } from '../../src/data/batches.ts';
-import { ControlVariates } from '../../src/island/control-variates.ts';
-import { fragmentsOf } from '../../src/island/layout.ts';
+import { fragmentsOf } from '../../src/island/core/layout.ts';
+import { ControlVariates } from '../../src/island/trainer/control-variates.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import type { MlpConfig } from '../../src/ml/models/mlp.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';

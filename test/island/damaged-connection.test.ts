@@ -1,8 +1,8 @@
 import type { AddressInfo } from 'node:net';
 import { afterEach, expect, it } from 'vitest';
 import { WebSocketServer } from 'ws';
-import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
-import { ReconnectingConnection } from '../../src/island/reconnecting-connection.ts';
+import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
+import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
 import { Channel, overWebSocket } from '../../src/protocol/channel.ts';
 import { MAX_FRAME_BYTES } from '../../src/protocol/frame.ts';
 import { contentHash } from '../../src/protocol/hash.ts';

@@ -6,7 +6,7 @@ import { type AddressInfo, connect, type Server } from 'node:net';
 import { pipeline } from 'node:stream';
 import { generate } from 'selfsigned';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { DataRequests } from '../../src/island/node/data-requests.ts';
+import { DataRequests } from '../../src/island/node/transport/data-requests.ts';
 
 async function portOf(server: Server): Promise<number> {
   await once(server.listen(0, '127.0.0.1'), 'listening');

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { fragmentsOf } from '../../src/island/layout.ts';
+import { fragmentsOf } from '../../src/island/core/layout.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import type { ModelConfig } from '../../src/ml/models/model.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';

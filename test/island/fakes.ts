@@ -1,6 +1,6 @@
-import { FragmentExchange } from '../../src/island/fragment-exchange.ts';
-import type { IslandHost } from '../../src/island/host.ts';
-import type { IslandExchange, IslandTrainer } from '../../src/island/trainer-interface.ts';
+import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
+import type { IslandHost } from '../../src/island/core/platform.ts';
+import type { IslandExchange, IslandTrainer } from '../../src/island/core/trainer-interface.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 
 const IDENTITY = await newIdentity();

@@ -8,7 +8,7 @@ import {
   received,
   stepped,
   unmerged,
-} from '../../src/island/fragment-clock.ts';
+} from '../../src/island/core/fragment-clock.ts';
 
 const trained = (steps: number, clock: FragmentClock): FragmentClock =>
   Array.from({ length: steps }).reduce<FragmentClock>((c) => stepped(c, 100), clock);

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { FragmentExchange } from '../../src/island/fragment-exchange.ts';
+import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
 import { codecFor, decodeAll } from '../../src/outer/codecs/index.ts';
 import { packUpdate, packWhole } from '../../src/outer/encoded-fragment.ts';
 import type { Fragment } from '../../src/outer/fragments.ts';

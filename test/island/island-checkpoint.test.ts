@@ -3,13 +3,13 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import type { FragmentClock } from '../../src/island/fragment-clock.ts';
+import type { FragmentClock } from '../../src/island/core/fragment-clock.ts';
+import { checkpointFolder } from '../../src/island/node/storage/checkpoint-folder.ts';
 import {
   type IslandCheckpoint,
   openIslandCheckpoint,
   saveIslandCheckpoint,
-} from '../../src/island/island-checkpoint.ts';
-import { checkpointFolder } from '../../src/island/node/checkpoint-folder.ts';
+} from '../../src/island/trainer/checkpoint.ts';
 import { decodeSafetensors } from '../../src/ml/tensor/safetensors.ts';
 import { encodeSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
 

@@ -7,13 +7,18 @@ import fc from 'fast-check';
 import { afterAll, describe, expect, it, vi } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import type { Batch } from '../../src/data/batches.ts';
-import type { DataSurroundings } from '../../src/island/data-port.ts';
-import { seedOf } from '../../src/island/local-trainer.ts';
-import { trustedFiles } from '../../src/island/node/data-files.ts';
-import { type DataRequest, type IslandData, openIslandData, openRunData } from '../../src/island/node/island-data.ts';
-import { prepareData, tokenizerOf } from '../../src/island/node/job-data.ts';
-import { placeOf } from '../../src/island/node/web-files.ts';
-import { type DataAccess, withOwnData } from '../../src/island/own-data.ts';
+import { type DataAccess, withOwnData } from '../../src/island/core/data-access.ts';
+import type { DataSurroundings } from '../../src/island/data/data-port.ts';
+import { trustedFiles } from '../../src/island/node/data/data-files.ts';
+import {
+  type DataRequest,
+  type IslandData,
+  openIslandData,
+  openRunData,
+} from '../../src/island/node/data/island-data.ts';
+import { prepareData, tokenizerOf } from '../../src/island/node/data/job-data.ts';
+import { placeOf } from '../../src/island/node/data/web-files.ts';
+import { seedOf } from '../../src/island/trainer/local-trainer.ts';
 import type { Job } from '../../src/protocol/run-file.ts';
 import { sharedJob } from '../../src/run/prepare/shared-job.ts';
 import { writeWhole } from '../../src/util/files.ts';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { leaveReason } from '../../src/island/leave-reason.ts';
+import { leaveReason } from '../../src/island/core/leave-reason.ts';
 import { ERROR_CODES, type ErrorCode, HelioError } from '../../src/util/errors.ts';
 
 describe('why an island leaves, as its coordinator is told', () => {

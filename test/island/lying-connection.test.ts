@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it } from 'vitest';
 import { initialState } from '../../src/coordinator/state-machine.ts';
-import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
-import { ReconnectingConnection } from '../../src/island/reconnecting-connection.ts';
+import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
+import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { hosted } from '../coordinator/hosted.ts';

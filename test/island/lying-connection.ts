@@ -1,4 +1,4 @@
-import type { CoordinatorConnection, Incoming } from '../../src/island/host.ts';
+import type { CoordinatorConnection, Incoming } from '../../src/island/core/platform.ts';
 import { decodeFloats, type Packed } from '../../src/protocol/frame.ts';
 import { contentHash } from '../../src/protocol/hash.ts';
 import { type Identity, updateText } from '../../src/protocol/identity.ts';

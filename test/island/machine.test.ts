@@ -1,5 +1,4 @@
 import { describe, expect, it } from 'vitest';
-import { activity, reactIsland } from '../../src/island/machine.ts';
 import {
   type IslandEffect,
   type IslandEvent,
@@ -7,7 +6,8 @@ import {
   newIsland,
   type Told,
   type Welcome,
-} from '../../src/island/state.ts';
+} from '../../src/island/core/state.ts';
+import { activity, reactIsland } from '../../src/island/core/state-machine.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 import { coordinatorMessageSchema } from '../../src/protocol/messages.ts';
 import type { Job } from '../../src/protocol/run-file.ts';

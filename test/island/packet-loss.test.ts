@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { lossIn } from '../../src/island/node/packet-loss.ts';
+import { lossIn } from '../../src/island/node/transport/packet-loss.ts';
 
 // As `ss -ti` of iproute2 writes them.
 it.each([

@@ -5,7 +5,7 @@ import { expect, it } from 'vitest';
 import { receipts } from '../../src/cli/commands/receipts.ts';
 import type { CommandContext } from '../../src/cli/common/context.ts';
 import { keptIdentity } from '../../src/config/identity-file.ts';
-import { ReceiptFile } from '../../src/island/node/receipt-file.ts';
+import { ReceiptFile } from '../../src/island/node/storage/receipt-file.ts';
 import { type Receipt, receiptText } from '../../src/protocol/receipts.ts';
 
 it('a receipt that was cut off when its process was killed spoils none of the others', async () => {

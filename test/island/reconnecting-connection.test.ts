@@ -1,8 +1,8 @@
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
 import { afterEach, expect, it } from 'vitest';
-import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
-import { ReconnectingConnection } from '../../src/island/reconnecting-connection.ts';
+import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
+import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
 import type { Content } from '../../src/protocol/frame.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { FRESH, type Hosted, helloOf, hosted } from '../coordinator/hosted.ts';

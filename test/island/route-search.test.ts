@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { type Ended, type Route, RouteSearch } from '../../src/island/route-search.ts';
+import { type Ended, type Route, RouteSearch } from '../../src/island/transport/route-search.ts';
 
 const routes = (count: number): readonly Route[] =>
   Array.from({ length: count }, (_, i) => ({

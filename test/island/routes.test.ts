@@ -10,9 +10,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { generate } from 'selfsigned';
 import { afterEach, describe, expect, it } from 'vitest';
 import { WebSocketServer } from 'ws';
-import { openWebSocket } from '../../src/island/node/web-socket-wire.ts';
-import { ReconnectingConnection } from '../../src/island/reconnecting-connection.ts';
-import type { Route } from '../../src/island/route-search.ts';
+import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
+import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
+import type { Route } from '../../src/island/transport/route-search.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { FRESH, type Hosted, helloOf, hosted, Puppet } from '../coordinator/hosted.ts';
 

@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import type { CoordinatorConnection, Incoming } from '../../src/island/host.ts';
+import type { CoordinatorConnection, Incoming } from '../../src/island/core/platform.ts';
+import type { IslandExchange } from '../../src/island/core/trainer-interface.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
-import type { IslandExchange } from '../../src/island/trainer-interface.ts';
 import { requireMemory } from '../../src/ml/engine/machine-memory.ts';
 import type { MemoryNeed } from '../../src/ml/engine/session.ts';
 import type { Content } from '../../src/protocol/frame.ts';

@@ -1,7 +1,6 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import { modelText } from '../../src/island/model-text.ts';
-import { SecureSite } from '../../src/island/secure-site.ts';
+import { modelText, SecureSite } from '../../src/island/features/secagg/client.ts';
 import { contextOf } from '../../src/privacy/secure-sum/committee.ts';
 import { type Identity, newIdentity, updateText } from '../../src/protocol/identity.ts';
 import { type Contributor, maskingKeyText, type Sum, unmaskText, type Witness } from '../../src/protocol/secure-sum.ts';

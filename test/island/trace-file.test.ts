@@ -2,7 +2,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, statSync, truncateSync, 
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { joinTraces, TraceFile } from '../../src/island/node/trace-file.ts';
+import { joinTraces, TraceFile } from '../../src/island/node/storage/trace-file.ts';
 
 let folder: string;
 beforeEach(() => {

@@ -6,8 +6,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { generate } from 'selfsigned';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { isPublic } from '../../src/island/node/public-address.ts';
-import { fetchWebFiles, placeOf, webFileOf } from '../../src/island/node/web-files.ts';
+import { isPublic } from '../../src/island/node/data/public-address.ts';
+import { fetchWebFiles, placeOf, webFileOf } from '../../src/island/node/data/web-files.ts';
 
 /** Data that a run file names by URL: whoever wrote it chooses where an island's machine asks. */
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { Aggregation } from '../../src/coordinator/aggregation.ts';
-import { FragmentExchange } from '../../src/island/fragment-exchange.ts';
+import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
 import type { Mask } from '../../src/privacy/secure-sum/masks.ts';
 import type { SumRule } from '../../src/privacy/secure-sum/sum-rule.ts';
 import { fromPairs, openWhole, packWhole, toPairs } from '../../src/privacy/secure-sum/whole-numbers.ts';

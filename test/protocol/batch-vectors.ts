@@ -9,7 +9,7 @@ import {
 import { exampleBatchesOf, rowsOfSet } from '../../src/data/examples.ts';
 import { chapters, permutation } from '../../src/data/permutation.ts';
 import { idOf, isMasked, MASKED, streamOf } from '../../src/data/token-stream.ts';
-import { seedOf } from '../../src/island/local-trainer.ts';
+import { seedOf } from '../../src/island/trainer/local-trainer.ts';
 import type { Job } from '../../src/protocol/run-file.ts';
 import { seededRandom } from '../../src/util/random.ts';
 

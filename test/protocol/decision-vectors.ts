@@ -1,5 +1,5 @@
-import type { FragmentClock } from '../../src/island/fragment-clock.ts';
-import type { IslandEffect, IslandEvent, Merged } from '../../src/island/state.ts';
+import type { FragmentClock } from '../../src/island/core/fragment-clock.ts';
+import type { IslandEffect, IslandEvent, Merged } from '../../src/island/core/state.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { validJob, worldOf } from '../coordinator/random-worlds.ts';
 

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { type ExchangeSettings, FragmentExchange } from '../../src/island/fragment-exchange.ts';
+import { type ExchangeSettings, FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
 import { codecFor, decodeAll } from '../../src/outer/codecs/index.ts';
 import { packUpdate, packWhole } from '../../src/outer/encoded-fragment.ts';
 import { fragmentsIn } from '../../src/outer/fragments.ts';

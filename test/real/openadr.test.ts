@@ -11,7 +11,7 @@ import { findVtn, findVtnPostgres } from '../../scripts/openadr-vtn.mjs';
 import { gridOperatorSchema } from '../../src/energy/site/grid-operator-schema.ts';
 import { parseSite } from '../../src/energy/site/site-file.ts';
 import { GridOperator } from '../../src/energy/sources/grid-operator.ts';
-import { openSite } from '../../src/provider/node/open-site.ts';
+import { openSite } from '../../src/provider/control-loop.ts';
 import { type PostgresServer, startPostgres } from '../services/postgres.ts';
 
 const HOUR = 3_600_000;

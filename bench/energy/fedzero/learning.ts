@@ -8,7 +8,7 @@ import {
   splitExamples,
 } from '../../../src/data/examples.ts';
 import { readIdx } from '../../../src/data/images/idx.ts';
-import { fragmentsOf } from '../../../src/island/layout.ts';
+import { fragmentsOf } from '../../../src/island/core/layout.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { parametersOf } from '../../../src/ml/models/model.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';

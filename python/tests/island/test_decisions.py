@@ -1,4 +1,4 @@
-"""The island's machine decides as the one in Node does (`src/island/machine.ts`), in lives recorded there."""
+"""The island's machine decides as the one in Node does (`src/island/core/state-machine.ts`), in lives recorded there."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 import { accessSync, constants, existsSync, statfsSync, statSync } from 'node:fs';
 import { arch, availableParallelism, cpus, freemem, platform, totalmem } from 'node:os';
 import path from 'node:path';
-import { siteFolder } from '../../island/node/state-folder.ts';
+import { siteFolder } from '../../island/node/storage/state-folder.ts';
 import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
 import { nodeProviders } from '../../ml/engine/node-runtime.ts';
 import { measureMachine } from '../../run/estimate/benchmark.ts';

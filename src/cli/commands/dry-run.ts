@@ -1,8 +1,8 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { availableParallelism, tmpdir } from 'node:os';
 import path from 'node:path';
-import { type FirstRound, trainFirstRound } from '../../island/node/dry-run.ts';
-import { readModel } from '../../island/node/read-terms.ts';
+import { type FirstRound, trainFirstRound } from '../../island/node/federation/dry-run.ts';
+import { readModel } from '../../island/node/federation/read-terms.ts';
 import { writeSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import { isQuestion } from '../../protocol/question.ts';
 import { HelioError } from '../../util/errors.ts';

@@ -1,6 +1,6 @@
 import type { Override } from '../../energy/policy/index.ts';
-import { siteFolder } from '../../island/node/state-folder.ts';
-import { writeOverride } from '../../provider/node/control-file.ts';
+import { siteFolder } from '../../island/node/storage/state-folder.ts';
+import { writeOverride } from '../../provider/inputs/manual-override.ts';
 import { HelioError } from '../../util/errors.ts';
 import { nextTime } from '../../util/time-of-day.ts';
 import { duration } from '../common/arguments.ts';

@@ -2,8 +2,8 @@ import { existsSync, lstatSync, readFileSync, type Stats, statSync } from 'node:
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { keptJobOf } from '../../config/run-file.ts';
-import type { ExamplePreparation } from '../../island/node/run-data.ts';
-import { namedData } from '../../island/own-data.ts';
+import { namedData } from '../../island/core/data-access.ts';
+import type { ExamplePreparation } from '../../island/node/data/run-data.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
 import { openWeights } from '../../ml/models/hugging-face.ts';
 import { isLanguage } from '../../ml/models/model.ts';

@@ -3,13 +3,12 @@ import { chmodSync, copyFileSync, existsSync, readFileSync, rmSync } from 'node:
 import path from 'node:path';
 import { parseSite } from '../../energy/site/site-file.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
-import { siteFolder, stateFolder } from '../../island/node/state-folder.ts';
+import { siteFolder, stateFolder } from '../../island/node/storage/state-folder.ts';
 import { readLink } from '../../protocol/invitation.ts';
-import { changeMode } from '../../provider/node/site-mode.ts';
-import { readStanding } from '../../provider/node/standing-file.ts';
 import { type Service, serviceFor } from '../../provider/service.ts';
-import { readSiteFile } from '../../provider/site-file.ts';
+import { changeMode, readSiteFile } from '../../provider/site-file.ts';
 import { lockSite } from '../../provider/site-lock.ts';
+import { readStanding } from '../../provider/status-file.ts';
 import { ENTRY } from '../../util/cli-entry.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeWhole } from '../../util/files.ts';

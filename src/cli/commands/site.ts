@@ -1,9 +1,9 @@
 import path from 'node:path';
 import { keptIdentity } from '../../config/identity-file.ts';
-import { type Contract, contractText } from '../../island/contract.ts';
-import { type AuditEntry, readAudit } from '../../island/node/audit-file.ts';
-import { readContract } from '../../island/node/contract-file.ts';
-import { stateFolder } from '../../island/node/state-folder.ts';
+import { type Contract, contractText } from '../../island/core/contract.ts';
+import { type AuditEntry, readAudit } from '../../island/node/federation/audit-log.ts';
+import { readContract } from '../../island/node/federation/contract-file.ts';
+import { stateFolder } from '../../island/node/storage/state-folder.ts';
 import { auditHtml } from '../../report/audit-html.ts';
 import { contractLines } from '../../report/contract-text.ts';
 import { csvRow } from '../../util/csv.ts';

@@ -1,7 +1,7 @@
 import path from 'node:path';
-import { readOverride } from '../../provider/node/control-file.ts';
-import { type HomeStanding, isRunning } from '../../provider/node/standing-file.ts';
+import { readOverride } from '../../provider/inputs/manual-override.ts';
 import { readSiteFile } from '../../provider/site-file.ts';
+import { type HomeStanding, isRunning } from '../../provider/status-file.ts';
 import { duration } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson } from './context.ts';

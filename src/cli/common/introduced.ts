@@ -1,9 +1,9 @@
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { keptIdentity } from '../../config/identity-file.ts';
-import type { readTerms } from '../../island/node/read-terms.ts';
-import { routesOf } from '../../island/node/routes.ts';
-import { stateFolder } from '../../island/node/state-folder.ts';
+import type { readTerms } from '../../island/node/federation/read-terms.ts';
+import { stateFolder } from '../../island/node/storage/state-folder.ts';
+import { routesOf } from '../../island/node/transport/routes.ts';
 import { readLink } from '../../protocol/invitation.ts';
 import { VERSION } from '../../util/package.ts';
 import { sanitized } from '../../util/terminal-text.ts';

@@ -1,7 +1,7 @@
 import { X509Certificate } from 'node:crypto';
 import path from 'node:path';
 import { keptIdentity } from '../../config/identity-file.ts';
-import { stateFolder } from '../../island/node/state-folder.ts';
+import { stateFolder } from '../../island/node/storage/state-folder.ts';
 import { MarketClient } from '../../market/agents/market-client.ts';
 import { marketFolder } from '../../market/server/market-host.ts';
 import { readHostAddress } from '../../run/network/host-address.ts';

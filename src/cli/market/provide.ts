@@ -1,13 +1,13 @@
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import type { Site } from '../../energy/site/site-schema.ts';
-import { siteFolder, stateFolder } from '../../island/node/state-folder.ts';
+import { siteFolder, stateFolder } from '../../island/node/storage/state-folder.ts';
 import type { StartIsland } from '../../market/agents/leased-islands.ts';
 import { Provider } from '../../market/agents/provider.ts';
 import { formatCredits, MICRO } from '../../market/ledger/money.ts';
 import type { Reason } from '../../protocol/standing.ts';
-import { isRunning, readStanding } from '../../provider/node/standing-file.ts';
 import { readSiteFile } from '../../provider/site-file.ts';
+import { isRunning, readStanding } from '../../provider/status-file.ts';
 import { LogFile } from '../../report/log-file.ts';
 import { spawnSelf } from '../../run/local/local-run.ts';
 import { makeFolder } from '../../util/files.ts';

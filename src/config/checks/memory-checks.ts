@@ -1,6 +1,11 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { coordinatorBytes, islandBytes, minParameterCounts, type ParameterCounts } from '../../island/memory-need.ts';
+import {
+  coordinatorBytes,
+  islandBytes,
+  minParameterCounts,
+  type ParameterCounts,
+} from '../../island/core/memory-need.ts';
 import { requireMemory } from '../../ml/engine/machine-memory.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import { placeOfModel } from '../hub/model.ts';

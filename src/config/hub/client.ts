@@ -9,7 +9,7 @@ import {
   fetchBytes,
   fetchFile,
   type ReadLimits,
-} from '../../island/node/web-files.ts';
+} from '../../island/node/data/web-files.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type HubToken, type RepoFile, tokenOf } from './local-cache.ts';
 import { HUB, type HubModel } from './names.ts';

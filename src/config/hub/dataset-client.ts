@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import type { DownloadOptions } from '../../island/node/web-files.ts';
+import type { DownloadOptions } from '../../island/node/data/web-files.ts';
 import { HelioError } from '../../util/errors.ts';
 import { HubClient, HubUnavailable } from './client.ts';
 import { COMMIT } from './dataset-name.ts';

@@ -1,4 +1,4 @@
-import { DATASET_SCHEME } from '../../island/node/hub-dataset-files.ts';
+import { DATASET_SCHEME } from '../../island/node/data/hub-dataset-files.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /** Parses and writes `hf://datasets/OWNER/NAME[@REVISION][/GLOB][?OPTION=VALUE&…]`. Up to the `?`, this is the form of `HfFileSystem`. */

@@ -3,6 +3,7 @@ import path from 'node:path';
 import { countLines } from '../../data/text/text-file.ts';
 import { keepCached, prepareCache } from '../../data/text/unpack.ts';
 import { counted } from '../../formats/problems.ts';
+import { namedData, withData } from '../../island/core/data-access.ts';
 import {
   cachedDatasetFiles,
   cacheKeyOf,
@@ -10,9 +11,8 @@ import {
   datasetCacheFolder,
   isHubDataset,
   manifestFileOf,
-} from '../../island/node/hub-dataset-files.ts';
-import type { DownloadOptions } from '../../island/node/web-files.ts';
-import { namedData, withData } from '../../island/own-data.ts';
+} from '../../island/node/data/hub-dataset-files.ts';
+import type { DownloadOptions } from '../../island/node/data/web-files.ts';
 import { isEndless } from '../../protocol/endless.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';

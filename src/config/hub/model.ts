@@ -1,7 +1,7 @@
 import { existsSync, renameSync, rmSync } from 'node:fs';
 import path from 'node:path';
-import { stateFolder } from '../../island/node/state-folder.ts';
-import type { DownloadOptions } from '../../island/node/web-files.ts';
+import type { DownloadOptions } from '../../island/node/data/web-files.ts';
+import { stateFolder } from '../../island/node/storage/state-folder.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { isLocked, lockFile } from '../../util/file-lock.ts';
 import { makeFolder } from '../../util/files.ts';

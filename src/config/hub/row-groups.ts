@@ -2,7 +2,7 @@ import { type AsyncBuffer, type FileMetaData, parquetMetadataAsync, parquetSchem
 import { checkRowGroup, rowGroupLines } from '../../data/parquet.ts';
 import { shownName } from '../../data/reading-report.ts';
 import { columnsToRead } from '../../data/text/records.ts';
-import { cacheKeyOf } from '../../island/node/hub-dataset-files.ts';
+import { cacheKeyOf } from '../../island/node/data/hub-dataset-files.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DatasetFile } from './dataset-client.ts';
 

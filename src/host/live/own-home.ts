@@ -3,9 +3,9 @@ import type { Override } from '../../energy/policy/index.ts';
 import { modeOf, PLAIN_MODES, type PlainMode } from '../../energy/site/mode.ts';
 import { parseSite } from '../../energy/site/site-file.ts';
 import { decodeYaml } from '../../formats/yaml-text.ts';
-import { readOverride, writeOverride } from '../../provider/node/control-file.ts';
-import { changeMode } from '../../provider/node/site-mode.ts';
-import { type HomeStanding, isRunning, readStanding } from '../../provider/node/standing-file.ts';
+import { readOverride, writeOverride } from '../../provider/inputs/manual-override.ts';
+import { changeMode } from '../../provider/site-file.ts';
+import { type HomeStanding, isRunning, readStanding } from '../../provider/status-file.ts';
 import type { IslandDetail, RunCommand } from '../../report/api-schema.ts';
 import { HelioError } from '../../util/errors.ts';
 

@@ -1,6 +1,6 @@
 import type { ByteSource, Safetensors } from '../../ml/tensor/safetensors.ts';
 import { damaged, openBytes } from '../../ml/tensor/safetensors.ts';
-import type { CheckpointPlace } from '../island-checkpoint.ts';
+import type { CheckpointPlace } from '../trainer/checkpoint.ts';
 
 /**
  * Checkpoint storage in the origin private file system (OPFS, WHATWG File System Standard). A worker reads and writes

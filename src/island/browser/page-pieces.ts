@@ -1,5 +1,5 @@
 import { MAX_PACKED_BYTES } from '../../protocol/delivery.ts';
-import type { PieceStore } from '../data-port.ts';
+import type { PieceStore } from '../data/data-port.ts';
 
 /**
  * Caches pieces of training data with the browser's Cache API. Caches of other runs are deleted to limit disk usage.

@@ -3,8 +3,8 @@ import { HOUR_MS } from '../../energy/series.ts';
 import { modelledPvW, pvForecast } from '../../energy/site/solar.ts';
 import { clearSkyWeather, type SolarPlant, solarPlant } from '../../energy/sun/index.ts';
 import { type Standing, standing } from '../../protocol/standing.ts';
+import type { OwnerRules } from '../core/platform.ts';
 import { Governor, type SiteView } from '../features/energy/governor.ts';
-import type { OwnerRules } from '../host.ts';
 
 /** The visitor's settings for when the page may train. */
 export interface VisitorWishes {

@@ -1,4 +1,4 @@
-import type { OpenWire, Wire } from '../coordinator-socket.ts';
+import type { OpenWire, Wire } from '../transport/coordinator-socket.ts';
 
 /** Polling interval for `bufferedAmount`. */
 const POLL_MS = 20;

@@ -1,5 +1,5 @@
 import { callerPort } from '../../util/threads.ts';
-import { answerAsExchange } from '../remote-exchange.ts';
+import { answerAsExchange } from '../trainer/remote-exchange.ts';
 
 /** Entry point of the thread that encodes updates and decodes merged fragments. */
 answerAsExchange(callerPort());

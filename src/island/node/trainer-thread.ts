@@ -1,10 +1,10 @@
 import { notify } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
-import { LocalTrainer } from '../local-trainer.ts';
-import { answerAsTrainer } from '../remote-trainer.ts';
-import type { IslandTrainer } from '../trainer-interface.ts';
-import { QuestionTrainer } from './question-trainer.ts';
-import { type Delivery, NodeTrainerMachine } from './trainer-machine.ts';
+import type { IslandTrainer } from '../core/trainer-interface.ts';
+import { LocalTrainer } from '../trainer/local-trainer.ts';
+import { answerAsTrainer } from '../trainer/remote-trainer.ts';
+import { QuestionTrainer } from './federation/question-trainer.ts';
+import { type Delivery, NodeTrainerMachine } from './trainer/platform.ts';
 
 /** Entry point of the training thread. */
 const port = callerPort();

@@ -11,9 +11,9 @@ import {
 } from 'node:fs';
 import path from 'node:path';
 import type { DataPart } from '../../coordinator/server/data-source.ts';
-import { trustedFiles } from '../../island/node/data-files.ts';
-import { isPacked, type Preparation, tokenizerOf } from '../../island/node/job-data.ts';
-import { openRunExamples, openRunText } from '../../island/node/run-data.ts';
+import { trustedFiles } from '../../island/node/data/data-files.ts';
+import { isPacked, type Preparation, tokenizerOf } from '../../island/node/data/job-data.ts';
+import { openRunExamples, openRunText } from '../../island/node/data/run-data.ts';
 import type { ShardIndex } from '../../protocol/delivery.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import { explainSystemError } from '../../util/errors.ts';

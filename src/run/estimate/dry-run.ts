@@ -4,7 +4,7 @@ import { examplePrivacyNotices } from '../../config/checks/example-privacy.ts';
 import { outerNotices } from '../../config/checks/outer-checks.ts';
 import type { ColumnReading } from '../../data/tables/infer-layout.ts';
 import { estimateEnergy } from '../../energy/accounting/index.ts';
-import { KEPT_CHECKPOINTS } from '../../island/island-checkpoint.ts';
+import { KEPT_CHECKPOINTS } from '../../island/trainer/checkpoint.ts';
 import { isLanguage } from '../../ml/models/model.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import { mergedCodec, roundsIn } from '../../outer/settings.ts';

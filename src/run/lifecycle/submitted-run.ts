@@ -4,7 +4,7 @@ import { permittedFiles } from '../../config/permitted-files.ts';
 import { parseRunFile, resolveRunFile } from '../../config/run-file.ts';
 import { isFolder, listImages } from '../../data/images/listing.ts';
 import { Tally } from '../../data/images/tally.ts';
-import { namedData } from '../../island/own-data.ts';
+import { namedData } from '../../island/core/data-access.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import { movePaths } from './open-run.ts';
 

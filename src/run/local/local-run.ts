@@ -2,7 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
-import { joinTraces } from '../../island/node/trace-file.ts';
+import { joinTraces } from '../../island/node/storage/trace-file.ts';
 import { LogFile } from '../../report/log-file.ts';
 import type { LiveRecord, ServeLine, Summary } from '../../report/records.ts';
 import { ENTRY } from '../../util/cli-entry.ts';

@@ -5,7 +5,7 @@ import { checkOuter } from '../../config/checks/outer-checks.ts';
 import { fetchHubDatasets } from '../../config/hub/dataset.ts';
 import { fetchHubModel, placeOfModel } from '../../config/hub/model.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
-import { fragmentsOf, modelOf, momentumFragmentsOf, personalOf } from '../../island/layout.ts';
+import { fragmentsOf, modelOf, momentumFragmentsOf, personalOf } from '../../island/core/layout.ts';
 import {
   type DataSummary,
   DEFAULT_VOCABULARY,
@@ -13,7 +13,7 @@ import {
   prepareData,
   type Targets,
   tokenizerOf,
-} from '../../island/node/job-data.ts';
+} from '../../island/node/data/job-data.ts';
 import { type OpenedModel, openWeights } from '../../ml/models/hugging-face.ts';
 import { huggingFaceConfigOf, isLanguage, type ModelConfig, parametersOf } from '../../ml/models/model.ts';
 import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { statSync } from 'node:fs';
 import path from 'node:path';
-import { trustedFiles } from '../../island/node/data-files.ts';
+import { trustedFiles } from '../../island/node/data/data-files.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 
 /**

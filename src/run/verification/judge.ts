@@ -1,5 +1,5 @@
 import type { HandedInWork } from '../../coordinator/server/work-checks.ts';
-import type { RepeatedRound } from '../../island/local-trainer.ts';
+import type { RepeatedRound } from '../../island/trainer/local-trainer.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import { openFragment } from '../../outer/encoded-fragment.ts';
 import type { Fragment } from '../../outer/fragments.ts';

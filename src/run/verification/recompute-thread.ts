@@ -1,6 +1,6 @@
-import { LocalTrainer } from '../../island/local-trainer.ts';
-import { NodeTrainerMachine } from '../../island/node/trainer-machine.ts';
-import type { Assignment } from '../../island/trainer-interface.ts';
+import type { Assignment } from '../../island/core/trainer-interface.ts';
+import { NodeTrainerMachine } from '../../island/node/trainer/platform.ts';
+import { LocalTrainer } from '../../island/trainer/local-trainer.ts';
 import { answerCalls } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 import { type Claimed, type Judgement, judge, shake, toleranceOf, unstableTolerance } from './judge.ts';

@@ -2,7 +2,7 @@ import { existsSync, rmSync } from 'node:fs';
 import { open, rename } from 'node:fs/promises';
 import path from 'node:path';
 import type { HandedInWork } from '../../coordinator/server/work-checks.ts';
-import type { Assignment } from '../../island/trainer-interface.ts';
+import type { Assignment } from '../../island/core/trainer-interface.ts';
 import { decodeFloats } from '../../protocol/frame.ts';
 import { makeFolder } from '../../util/files.ts';
 import { ThreadClient } from '../../util/threads.ts';

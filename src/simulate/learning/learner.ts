@@ -1,8 +1,8 @@
 import type { BatchList, BatchSource } from '../../data/batches.ts';
-import { FragmentExchange } from '../../island/fragment-exchange.ts';
-import type { LocalTrainer, OwnState } from '../../island/local-trainer.ts';
-import type { IslandEffect, Keep, Merged } from '../../island/state.ts';
-import type { Kept } from '../../island/trainer-interface.ts';
+import { FragmentExchange } from '../../island/core/fragment-exchange.ts';
+import type { IslandEffect, Keep, Merged } from '../../island/core/state.ts';
+import type { Kept } from '../../island/core/trainer-interface.ts';
+import type { LocalTrainer, OwnState } from '../../island/trainer/local-trainer.ts';
 import type { Fragment } from '../../outer/fragments.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';

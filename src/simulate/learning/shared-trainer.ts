@@ -1,4 +1,4 @@
-import type { LocalTrainer } from '../../island/local-trainer.ts';
+import type { LocalTrainer } from '../../island/trainer/local-trainer.ts';
 
 /** A real island's trainer that many simulated ones use, one after the other: so there is one model in memory, however many there are. */
 export class SharedTrainer {

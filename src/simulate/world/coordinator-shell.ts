@@ -8,7 +8,7 @@ import { canHandIn, islandOf } from '../../coordinator/roster.ts';
 import { deliveryOver, downlinkNews, mayBeSlow, mergeBytesOf } from '../../coordinator/slow-downlinks.ts';
 import type { RunSettings, RunState } from '../../coordinator/state.ts';
 import { initialState, isOver, react, runStepOf } from '../../coordinator/state-machine.ts';
-import type { Merged, Place, Told } from '../../island/state.ts';
+import type { Merged, Place, Told } from '../../island/core/state.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import { type Fragment, manifestOf } from '../../outer/fragments.ts';
 import { mergedCodec, sendsWhole } from '../../outer/settings.ts';

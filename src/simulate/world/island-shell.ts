@@ -1,7 +1,7 @@
 import { backIn } from '../../coordinator/absence.ts';
-import { activity, isWanted, reactIsland } from '../../island/machine.ts';
-import { isNews } from '../../island/rounds.ts';
-import { type IslandEffect, type IslandEvent, type IslandState, newIsland } from '../../island/state.ts';
+import { isNews } from '../../island/core/rounds.ts';
+import { type IslandEffect, type IslandEvent, type IslandState, newIsland } from '../../island/core/state.ts';
+import { activity, isWanted, reactIsland } from '../../island/core/state-machine.ts';
 import { chunkCount } from '../../outer/chunks.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import type { Fragment } from '../../outer/fragments.ts';

@@ -1,6 +1,6 @@
 import type { Event } from '../../coordinator/events.ts';
 import type { Hop } from '../../coordinator/slow-downlinks.ts';
-import type { Global, Merged, Place, Told } from '../../island/state.ts';
+import type { Global, Merged, Place, Told } from '../../island/core/state.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Connection } from './connection.ts';
 import type { Passage } from './stream.ts';

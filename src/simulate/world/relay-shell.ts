@@ -1,5 +1,5 @@
 import type { Event, Region } from '../../coordinator/events.ts';
-import type { Told } from '../../island/state.ts';
+import type { Told } from '../../island/core/state.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Connection } from './connection.ts';
 import { type Contributed, type Downward, MESSAGE_BYTES, type Upstream } from './member.ts';

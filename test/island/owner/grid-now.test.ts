@@ -5,8 +5,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it } from 'vitest';
 import { siteSchema } from '../../../src/energy/site/site-schema.ts';
-import { watchGrid } from '../../../src/provider/node/grid-now.ts';
-import { standInNotice } from '../../../src/provider/node/stand-in-notice.ts';
+import { standInNotice, watchGrid } from '../../../src/provider/inputs/grid-data.ts';
 
 it('a fallback says that it stands in, once, and when it no longer does', () => {
   const said: string[] = [];

@@ -17,12 +17,12 @@ import {
 } from '../../../src/energy/accounting/index.ts';
 import type { Decision, SiteNow } from '../../../src/energy/policy/index.ts';
 import { siteSchema } from '../../../src/energy/site/site-schema.ts';
-import { BooksReporter } from '../../../src/island/books-reporter.ts';
+import { BooksReporter } from '../../../src/island/features/energy/energy-reporter.ts';
 import type { EnergyTotals } from '../../../src/protocol/energy.ts';
 import { type IslandMessage, islandMessageSchema, parseMessage } from '../../../src/protocol/messages.ts';
 import { standing } from '../../../src/protocol/standing.ts';
-import { SiteBooks } from '../../../src/provider/control/site-books.ts';
-import { BooksFile } from '../../../src/provider/node/books-file.ts';
+import { SiteBooks } from '../../../src/provider/energy-log/accounting.ts';
+import { BooksFile } from '../../../src/provider/energy-log/log-file.ts';
 import { settingsFor } from '../../coordinator/world.ts';
 
 const SITE = siteSchema.parse({

@@ -3,7 +3,7 @@ import { type EnergyInterval, intervalSchema, reportOf, totalOf } from '../../..
 import type { Origin } from '../../../src/energy/figure.ts';
 import type { Decision, SiteNow } from '../../../src/energy/policy/index.ts';
 import { siteSchema } from '../../../src/energy/site/site-schema.ts';
-import { SiteBooks } from '../../../src/provider/control/site-books.ts';
+import { SiteBooks } from '../../../src/provider/energy-log/accounting.ts';
 
 const SITE = siteSchema.parse({
   name: 'attic',

@@ -1,7 +1,7 @@
 """An island's view of each fragment: what it did since it last received it (Decoupled DiLoCo's counters).
 Pure.
 
-The same rules as `src/island/fragment-clock.ts`; a transcript of that one is replayed against these in the
+The same rules as `src/island/core/fragment-clock.ts`; a transcript of that one is replayed against these in the
 tests.
 """
 

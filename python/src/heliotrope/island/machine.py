@@ -1,4 +1,4 @@
-"""The island's one decision function: pure, with time as an argument. The same as `src/island/machine.ts`,
+"""The island's one decision function: pure, with time as an argument. The same as `src/island/core/state-machine.ts`,
 which a recorded transcript holds it to. `session.py` does what it decides."""
 
 from __future__ import annotations

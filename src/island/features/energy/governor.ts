@@ -11,7 +11,7 @@ import {
 import { HOUR_MS } from '../../../energy/series.ts';
 import type { GridPlan, SiteShare } from '../../../protocol/forecast.ts';
 import type { Standing } from '../../../protocol/standing.ts';
-import type { OwnerRules } from '../../host.ts';
+import type { OwnerRules } from '../../core/platform.ts';
 
 /** Source of a site's power readings and forecast: measured, modelled or simulated. */
 export interface SiteView {

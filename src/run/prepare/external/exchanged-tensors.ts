@@ -1,4 +1,4 @@
-import { layerOf } from '../../../island/layout.ts';
+import { layerOf } from '../../../island/core/layout.ts';
 import { elementsOf } from '../../../ml/tensor/parameters.ts';
 import { FLOAT_TYPES, type Safetensors } from '../../../ml/tensor/safetensors.ts';
 import type { TensorSource } from '../../../ml/tensor/tensor-source.ts';

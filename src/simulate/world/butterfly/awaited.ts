@@ -1,4 +1,4 @@
-import { longestMs, restMs } from '../../../island/node/butterfly/patience.ts';
+import { longestMs, restMs } from '../../../island/features/butterfly/timeouts.ts';
 import type { Timeline } from '../timeline.ts';
 
 /** Pieces that an island has asked others for at once. It waits for them as a real one does (`island/node/butterfly/most-of.ts`). */

@@ -108,7 +108,7 @@ class _Mlp(nn.Module):
 
 
 def fresh_gpt2(model: Mapping[str, Any], vocabulary: int, context: int) -> Gpt2Config:
-    """As a run file names its sizes, with the defaults of `src/island/layout.ts`."""
+    """As a run file names its sizes, with the defaults of `src/island/core/layout.ts`."""
     width = model.get("width", 128)
     return Gpt2Config(vocabulary, context, width, model.get("layers", 4), model.get("heads", 4), 4 * width)
 

@@ -12,7 +12,7 @@ from heliotrope.ours.models.rope import plain_rope
 
 
 def fresh_llama(model: Mapping[str, Any], vocabulary: int) -> DecoderConfig:
-    """As a run file names its sizes, with the defaults of `src/island/layout.ts`."""
+    """As a run file names its sizes, with the defaults of `src/island/core/layout.ts`."""
     width, heads = model.get("width", 128), model.get("heads", 4)
     return DecoderConfig(
         vocabulary=vocabulary,

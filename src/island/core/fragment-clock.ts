@@ -1,0 +1,137 @@
+import type { OuterSettings } from '../../outer/settings.ts';
+
+/** Per-fragment counters of the work done since the island last received the fragment (as in Decoupled DiLoCo). */
+export interface FragmentClock {
+  readonly version: number;
+  /** The current round number. */
+  readonly round: number;
+  readonly steps: number;
+  readonly tokens: number;
+  /** Steps after receipt at which the fragment is reported due; 0 once the run needs no more updates of it. */
+  readonly stepsUntilDue: number;
+  readonly reported: boolean;
+  /** The counters at the last upload; null before the first, and after a restart, which loses the snapshot. */
+  readonly handedIn: Work | null;
+  /** When the island started waiting for this fragment. It waits once per version, for at most the grace period. */
+  readonly heldSinceMs: number | null;
+}
+
+export interface Work {
+  readonly steps: number;
+  readonly tokens: number;
+}
+
+/** Local work that an arriving merge does not include. */
+export interface Unmerged extends Work {
+  readonly since: 'receipt' | 'handing-in';
+  /** Steps that already made a merge due. They do not count toward the next one. */
+  readonly dueBefore: number;
+}
+
+/** A fresh clock for a newly received fragment. @param carried local work kept on top of it */
+export function received(
+  version: number,
+  round: number,
+  stepsUntilDue: number,
+  carried: Omit<Unmerged, 'since'> | null = null,
+): FragmentClock {
+  const { steps, tokens, dueBefore } = carried ?? { steps: 0, tokens: 0, dueBefore: 0 };
+  return {
+    version,
+    round,
+    steps,
+    tokens,
+    stepsUntilDue: stepsUntilDue === 0 ? 0 : stepsUntilDue + dueBefore,
+    reported: false,
+    handedIn: null,
+    heldSinceMs: null,
+  };
+}
+
+export const stepped = (clock: FragmentClock, tokens: number): FragmentClock => ({
+  ...clock,
+  steps: clock.steps + 1,
+  tokens: clock.tokens + tokens,
+});
+
+export const handedIn = (clock: FragmentClock): FragmentClock => ({
+  ...clock,
+  handedIn: { steps: clock.steps, tokens: clock.tokens },
+});
+
+/**
+ * The work missing from a merge that includes this island's rounds up to `merged`: the steps since the upload, or since
+ * receipt if the upload was too late. Null if unknown.
+ */
+export function unmerged(clock: FragmentClock, merged: number): Unmerged | null {
+  const { steps, tokens, handedIn: before } = clock;
+  if (merged < clock.round) return { since: 'receipt', steps, tokens, dueBefore: before?.steps ?? steps };
+  if (before === null) return null;
+  return { since: 'handing-in', steps: steps - before.steps, tokens: tokens - before.tokens, dueBefore: 0 };
+}
+
+/** Whether to apply a merged fragment now: `overlapSteps` after the snapshot, or when the next snapshot is due. */
+export const isWritten = (
+  { steps, handedIn: read }: FragmentClock,
+  { overlapSteps }: Pick<OuterSettings, 'overlapSteps'>,
+  stepsUntilDue: number,
+): boolean => read === null || steps - read.steps >= Math.min(overlapSteps, stepsUntilDue);
+
+export const isDue = (clock: FragmentClock): boolean =>
+  !clock.reported && clock.stepsUntilDue > 0 && clock.steps >= clock.stepsUntilDue;
+
+/** The settings that limit how far an island may train ahead of a merge. */
+export type Holding = Pick<
+  OuterSettings,
+  'overlapSteps' | 'graceS' | 'carryOver' | 'exactOverlap' | 'localShare' | 'secureAggregation' | 'sampling'
+>;
+
+/**
+ * The time until which the island must wait, or null if it may train.
+ * - It may train `overlapSteps` past a fragment's due step, then waits for the merge for at most the grace period.
+ * - It waits indefinitely when the run needs no more updates.
+ * - It also waits indefinitely once all fragments are uploaded, if the merge would overwrite any further work.
+ * @param isJoined whether the island is connected, so that a merge can arrive
+ */
+export function holdsUntilMs(
+  clocks: readonly FragmentClock[],
+  outer: Holding,
+  nowMs: number,
+  isJoined = true,
+): number | null {
+  // With secure aggregation or sampling, a merge without a quorum is aborted and islands are asked for more work.
+  const isAskedAgain = outer.secureAggregation !== undefined || outer.sampling !== undefined;
+  const isReplaced = (clock: FragmentClock): boolean =>
+    clock.handedIn !== null && isAhead(clock, outer) && !keepsWork(outer) && outer.localShare === 0 && !isAskedAgain;
+  if (clocks.every((clock) => clock.stepsUntilDue === 0 || (isJoined && isReplaced(clock))))
+    return Number.POSITIVE_INFINITY;
+  const untilMs = clocks
+    .filter((clock) => isAhead(clock, outer))
+    .reduce(
+      (latest, clock) => Math.max(latest, (clock.heldSinceMs ?? nowMs) + outer.graceS * 1000),
+      Number.NEGATIVE_INFINITY,
+    );
+  return untilMs > nowMs ? untilMs : null;
+}
+
+/** Records when the island started waiting for each fragment that it is ahead of. */
+export const holding = (clocks: readonly FragmentClock[], outer: Holding, nowMs: number): FragmentClock[] =>
+  clocks.map((clock) =>
+    isAhead(clock, outer) && clock.heldSinceMs === null ? { ...clock, heldSinceMs: nowMs } : clock,
+  );
+
+/** Whether steps taken after the upload are kept on top of the merge. */
+const keepsWork = ({ carryOver, exactOverlap }: Holding): boolean => carryOver || exactOverlap;
+
+const isAhead = (clock: FragmentClock, outer: Holding): boolean =>
+  clock.stepsUntilDue > 0 && clock.steps >= endOfRound(clock, outer) + outer.overlapSteps;
+
+/**
+ * The step at which work for a merge ends: the due step, or an earlier upload by a paused or slow island. The merge
+ * overwrites later steps, unless the run carries them over.
+ */
+function endOfRound({ stepsUntilDue, handedIn: before }: FragmentClock, outer: Holding): number {
+  return keepsWork(outer) || before === null || before.steps === 0
+    ? stepsUntilDue
+    : Math.min(before.steps, stepsUntilDue);
+}

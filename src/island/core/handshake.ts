@@ -1,0 +1,86 @@
+import { countFragments } from '../../outer/shared-momentum.ts';
+import { helloText } from '../../protocol/identity.ts';
+import { runInvitedTo } from '../../protocol/invitation.ts';
+import { readJob } from '../../protocol/job.ts';
+import { faultOf } from '../../protocol/manifest.ts';
+import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
+import { CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
+import { HelioError } from '../../util/errors.ts';
+import type { IslandHost } from './platform.ts';
+import type { Welcome } from './state.ts';
+
+/** The platform fields that go into a `hello`. */
+export type Introduced = Pick<
+  IslandHost,
+  | 'name'
+  | 'identity'
+  | 'invitation'
+  | 'software'
+  | 'threads'
+  | 'engine'
+  | 'kind'
+  | 'data'
+  | 'evaluates'
+  | 'place'
+  | 'exchangesDirectly'
+  | 'fetchesResult'
+  | 'upBitsPerS'
+>;
+
+/**
+ * Builds the `hello` message: the island's identity, capabilities and signature of the challenge for this run.
+ * @throws HelioError HELIO-4003 if the invitation is for a different run, so that a host cannot obtain a signature that
+ * is valid elsewhere
+ */
+export async function helloOf(
+  platform: Introduced,
+  nonce: string,
+  run: string,
+): Promise<IslandMessage & { readonly kind: 'hello' }> {
+  const { name, identity, invitation, software, threads, engine, kind } = platform;
+  const invited = invitation === null ? undefined : runInvitedTo(invitation);
+  if (invited !== undefined && invited !== run)
+    throw new HelioError(
+      'HELIO-4003',
+      `This address hosts run ${run}, but the invitation is for run ${invited}.`,
+      'Ask the host for an invitation to this run.',
+    );
+  return {
+    kind: 'hello',
+    protocol: PROTOCOL_VERSION,
+    oldest: OLDEST_PROTOCOL,
+    capabilities: CAPABILITIES.filter(
+      (name) =>
+        (name !== 'files' || platform.data.kind === 'shared') &&
+        (name !== 'gather' || platform.exchangesDirectly === true) &&
+        (name !== 'result' || platform.fetchesResult === true),
+    ),
+    island: name,
+    key: identity.publicKey,
+    signature: await identity.sign(helloText(nonce, run, name)),
+    invitation,
+    software,
+    threads,
+    host: kind,
+    evaluates: platform.evaluates,
+    ...(platform.place === undefined ? {} : { place: platform.place }),
+    ...(platform.upBitsPerS == null ? {} : { upBitsPerS: platform.upBitsPerS }),
+    engine: { ...engine, onProcessor: [...engine.onProcessor] },
+  };
+}
+
+/**
+ * Parses and validates a welcome message.
+ * @returns the parsed message, and the run-file keys that this version does not know
+ * @throws HelioError HELIO-4004 if the manifest is invalid, HELIO-4006 if the run needs another version
+ */
+export function readWelcome(message: CoordinatorMessage & { readonly kind: 'welcome' }): {
+  readonly welcome: Welcome;
+  readonly unknown: readonly string[];
+} {
+  const { job, unknown } = readJob(message.job);
+  const fault = faultOf(message.manifest, countFragments(job.outer));
+  if (fault !== undefined)
+    throw new HelioError('HELIO-4004', `The run's manifest is invalid: ${fault}.`, 'Report it to the host of the run.');
+  return { welcome: { ...message, job }, unknown };
+}

@@ -1,0 +1,211 @@
+import { objectReader } from '../../ml/models/config-reader.ts';
+import { positionsOf } from '../../ml/models/family.ts';
+import { llamaHiddenWidth } from '../../ml/models/llama.ts';
+import {
+  checkModel,
+  headOf,
+  isLanguage,
+  type LanguageConfig,
+  loraTargetsOf,
+  type ModelConfig,
+  parametersOf,
+  readModelConfig,
+  withContext,
+} from '../../ml/models/model.ts';
+import { countParameters, elementsOf, type ParameterSpec, trainable } from '../../ml/tensor/parameters.ts';
+import { type InnerOptimizer, momentName } from '../../ml/training/optimizer.ts';
+import { type Schedule, summedFactors } from '../../ml/training/schedule.ts';
+import type { TrainerOptions } from '../../ml/training/trainer.ts';
+import { cutIntoFragments, type Fragment, type TensorLayout } from '../../outer/fragments.ts';
+import type { OuterSettings } from '../../outer/settings.ts';
+import type { Job } from '../../protocol/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
+
+/**
+ * Translates a job into a model configuration and trainer options (`ml/`), and its parameters into fragments
+ * (`outer/`).
+ */
+
+/** Model dimensions that depend on the data: the vocabulary size, or the input shape and number of outputs. */
+export type DataSizes =
+  | { readonly kind: 'text'; readonly vocabularySize: number }
+  | { readonly kind: 'examples'; readonly shape: readonly number[]; readonly outputs: number };
+
+/** @throws HelioError HELIO-1002 if the sizes are inconsistent */
+export function modelOf(job: Job, data: DataSizes): ModelConfig {
+  const model = data.kind === 'text' ? languageModelOf(job, data.vocabularySize) : exampleModelOf(job, data);
+  checkModel(model);
+  return model;
+}
+
+function languageModelOf({ model, context }: Job, vocabularySize: number): LanguageConfig {
+  const bare = model.config === undefined ? freshModelOf(model, context, vocabularySize) : baseModelOf(model.config);
+  if (bare.vocabularySize < vocabularySize) {
+    throw new HelioError(
+      'HELIO-1002',
+      `The tokenizer has ${vocabularySize} tokens, but the base model's vocabulary has only ${bare.vocabularySize}.`,
+      'Use the tokenizer that the base model was trained with. If you added tokens, resize the model with resize_token_embeddings in transformers.',
+    );
+  }
+  if (context > positionsOf(bare)) {
+    throw new HelioError(
+      'HELIO-1002',
+      `context is ${context}, but the base model supports only ${positionsOf(bare)} positions.`,
+      `Set context to ${positionsOf(bare)} or less.`,
+    );
+  }
+  const { lora } = model;
+  const adapter = lora === undefined ? {} : { lora: { ...lora, targets: lora.targets ?? loraTargetsOf(bare) } };
+  return { ...withContext(bare, context), ...adapter };
+}
+
+/** The base model's configuration. Its vocabulary may be padded beyond the tokenizer's size. */
+function baseModelOf(config: Readonly<Record<string, unknown>>): LanguageConfig {
+  const model = readModelConfig(objectReader(config, 'model.config'));
+  if (isLanguage(model)) return model;
+  throw new HelioError('HELIO-1002', `model.config is a ${model.architecture}.`, 'Use a language model.');
+}
+
+function freshModelOf(model: Job['model'], contextLength: number, vocabularySize: number): LanguageConfig {
+  const { layers = 4, width = 128, heads = 4 } = model;
+  const sizes = { vocabularySize, contextLength, width, layers, heads };
+  if (model.architecture === 'gpt2') return { architecture: 'gpt2', ...sizes };
+  return {
+    architecture: 'llama',
+    ...sizes,
+    keyValueHeads: model.keyValueHeads ?? heads,
+    hiddenWidth: model.hiddenWidth ?? llamaHiddenWidth(width),
+    tied: model.tied ?? true,
+    ropeTheta: model.ropeTheta ?? 10_000,
+    normEpsilon: model.normEpsilon ?? 1e-5,
+  };
+}
+
+function exampleModelOf({ model }: Job, { shape, outputs }: DataSizes & { kind: 'examples' }): ModelConfig {
+  if (model.architecture === 'cnn') {
+    const [channels, height, width] = shape as readonly [number, number, number];
+    return { architecture: 'cnn', channels, height, width, stages: model.stages ?? [32, 64], outputs };
+  }
+  const inputs = shape.reduce((product, d) => product * d, 1);
+  return {
+    architecture: 'mlp',
+    inputs,
+    hidden: model.hidden ?? [128],
+    outputs,
+    task: model.task === 'regression' ? 'regression' : 'classification',
+  };
+}
+
+function innerOptimizerOf({ inner, outer }: Job): InnerOptimizer {
+  const { rate, betas, epsilon, weightDecay } = inner;
+  const { proximal } = outer;
+  const adam = { rate, betas, epsilon, weightDecay, proximal } as const;
+  switch (inner.optimizer) {
+    case 'adamw':
+      return { kind: 'adamw', ...adam };
+    case 'muon':
+      return {
+        kind: 'muon',
+        ...adam,
+        momentum: inner.muonMomentum,
+        adamRate: inner.adamRate,
+        newtonSchulzSteps: inner.newtonSchulzSteps,
+        slowMomentum: inner.slowMomentum,
+      };
+    case 'sgd':
+      return {
+        kind: 'sgd',
+        ...{ rate, weightDecay, proximal, momentum: inner.sgdMomentum, nesterov: true },
+        ...(outer.strategy === 'scaffold' ? { corrected: true } : {}),
+      };
+  }
+}
+
+function scheduleOf({ inner, stop }: Job): Schedule {
+  const { schedule: shape, warmUpSteps, finalShare, decayShare, holdSteps } = inner;
+  return { shape, warmUpSteps, totalSteps: stop.steps, finalShare, decayShare, holdSteps };
+}
+
+/** Sum of the learning rates of the steps in (`from`, `to`]. */
+export const pathOf = (job: Job, from: number, to: number): number =>
+  job.inner.rate * summedFactors(scheduleOf(job), from, to);
+
+/** Trainer options from the job. The caller adds the runtime and thread count. */
+export function trainingOf(job: Job, model: ModelConfig): Omit<TrainerOptions, 'runtime' | 'threads'> {
+  const { clipNorm, microBatches, recompute, dropout, labelSmoothing, precision } = job.inner;
+  return {
+    model,
+    optimizer: innerOptimizerOf(job),
+    schedule: scheduleOf(job),
+    batchSize: job.batch / microBatches,
+    microBatches,
+    clipNorm,
+    precision,
+    recompute,
+    dropout,
+    labelSmoothing,
+    seed: job.seed,
+  };
+}
+
+/** Personalized parameters: trained locally and never uploaded. */
+export const personalOf = (job: Pick<Job, 'model'>, model: ModelConfig): readonly ParameterSpec[] =>
+  job.model.personal === undefined || isLanguage(model) ? [] : headOf(model);
+
+/**
+ * Splits the model into fragments. The result depends only on the model and settings, so all peers agree.
+ * @param personal parameters that stay on the island
+ */
+export function fragmentsOf(
+  model: ModelConfig,
+  { fragments, fragmentation }: Pick<OuterSettings, 'fragments' | 'fragmentation'>,
+  personal: readonly ParameterSpec[] = [],
+): readonly Fragment[] {
+  const stays = new Set(personal.map(({ name }) => name));
+  const exchanged = trainable(parametersOf(model)).filter(({ name }) => !stays.has(name));
+  return cutIntoFragments(exchanged.map(layoutOf), fragments, fragmentation);
+}
+
+/**
+ * The extra fragment that holds Muon's momentum if islands average it; otherwise none. With two momenta, the slow one
+ * is shared, because the fast one decays long before the next merge.
+ * @throws HelioError HELIO-1001 if the model has no parameter that Muon trains
+ */
+export function momentumFragmentsOf(
+  model: ModelConfig,
+  { fragments: index, shareMomentumEvery }: Pick<OuterSettings, 'fragments' | 'shareMomentumEvery'>,
+  { slowMomentum }: Pick<Job['inner'], 'slowMomentum'>,
+): readonly Fragment[] {
+  if (shareMomentumEvery === undefined) return [];
+  const moment = slowMomentum === undefined ? 'momentum' : 'slow';
+  const matrices = trainable(parametersOf(model)).filter(({ role }) => role === 'matrix');
+  if (matrices.length === 0)
+    throw new HelioError(
+      'HELIO-1001',
+      `outer.shareMomentumEvery averages Muon's momentum, but this ${model.architecture} has no matrix that Muon trains.`,
+      'Remove outer.shareMomentumEvery.',
+    );
+  const tensors = matrices.map((spec) => ({ ...layoutOf(spec), name: momentName(spec.name, moment) }));
+  return [{ index, tensors, elements: countParameters(matrices) }];
+}
+
+function layoutOf(spec: ParameterSpec): TensorLayout {
+  const [rows, ...rest] = spec.shape;
+  const layer = layerOf(spec.name);
+  return {
+    name: spec.name,
+    shape: spec.shape,
+    elements: elementsOf(spec),
+    role: spec.role === 'embedding' ? 'embedding' : 'other',
+    ...(rest.length > 0 ? { rows: rows! } : {}),
+    ...(layer === undefined ? {} : { layer }),
+  };
+}
+
+/**
+ * The layer index in a name such as `transformer.h.3.`, `model.layers.3.`, `conv.3.` or `3.`; undefined if it has none.
+ */
+export function layerOf(name: string): number | undefined {
+  const number = /(?:^|\.)(\d+)\./.exec(name)?.[1];
+  return number === undefined ? undefined : Number(number);
+}

@@ -1,0 +1,25 @@
+import { HelioError } from '../../util/errors.ts';
+
+/**
+ * The reason for leaving that is sent to the coordinator. Local error messages may name files and quote their content,
+ * so the host learns only the kind of error.
+ */
+export function leaveReason(error: unknown): string {
+  if (!(error instanceof HelioError)) return 'an unexpected internal error; its log has the details';
+  // Protocol errors reveal only what the coordinator already knows.
+  if (error.code.startsWith('HELIO-4')) return error.message.slice(0, 1_900);
+  const kind = KINDS.get(error.code) ?? KINDS.get(error.code.slice(0, 7)) ?? 'it could not continue';
+  return `${kind} (${error.code}); its log has the details`;
+}
+
+/** Keyed by error code or code prefix. */
+const KINDS: ReadonlyMap<string, string> = new Map([
+  ['HELIO-1002', 'the model dimensions are inconsistent'],
+  ['HELIO-1003', 'its data cannot be used'],
+  ['HELIO-1004', 'its data cannot be used'],
+  ['HELIO-1006', 'its options are incompatible with the run'],
+  ['HELIO-1007', 'it has no data of its own, and the run sends none'],
+  ['HELIO-2002', 'its training diverged'],
+  ['HELIO-2', 'its training engine failed'],
+  ['HELIO-3', 'its disk could not be used'],
+]);

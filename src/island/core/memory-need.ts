@@ -1,0 +1,63 @@
+import type { MemoryNeed } from '../../ml/engine/session.ts';
+import { parametersOf } from '../../ml/models/model.ts';
+import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
+import type { Fragment } from '../../outer/fragments.ts';
+import type { Job } from '../../protocol/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
+import { type DataSizes, modelOf } from './layout.ts';
+
+/** Lower bounds on a run's memory use, from parameter counts alone. Activations and buffers are not included. */
+
+export interface ParameterCounts {
+  readonly trained: number;
+  /** Frozen base-model parameters when training adapters. */
+  readonly frozen: number;
+}
+
+const FLOAT_BYTES = 4;
+
+/**
+ * Parameter counts for the smallest vocabulary or input, available before any data is read.
+ * @returns undefined if the job is not a valid model for the built-in engine; preparing the run reports why
+ */
+export function minParameterCounts(job: Job): ParameterCounts | undefined {
+  const { architecture, base, config, stages = [], task } = job.model;
+  if (architecture === 'external' || architecture === 'question') return undefined;
+  if (base !== undefined && config === undefined) return undefined;
+  const side = architecture === 'cnn' ? 2 ** (stages.length || 2) : 1;
+  const sizes: DataSizes =
+    architecture === 'mlp' || architecture === 'cnn'
+      ? { kind: 'examples', shape: [1, side, side], outputs: task === 'regression' ? 1 : 2 }
+      : { kind: 'text', vocabularySize: 2 };
+  try {
+    const specs = parametersOf(modelOf(job, sizes));
+    const trained = countParameters(trainable(specs));
+    return { trained, frozen: countParameters(specs) - trained };
+  } catch (error) {
+    if (error instanceof HelioError) return undefined;
+    throw error;
+  }
+}
+
+/** Weights, gradients, optimizer state, and the merged weights that updates are relative to. */
+export const islandBytes = ({ inner }: Job, { trained, frozen }: ParameterCounts): number =>
+  FLOAT_BYTES * (frozen + trained * (inner.optimizer === 'adamw' ? 5 : 4));
+
+/** Merged weights and outer momentum. A frozen base model is streamed from its files. */
+export const coordinatorBytes = ({ trained }: ParameterCounts): number => FLOAT_BYTES * 2 * trained;
+
+/** The memory that an island needs for a run, known from the welcome message before the weights arrive. */
+export function islandMemoryNeed(job: Job, fragments: readonly Fragment[]): MemoryNeed | undefined {
+  const frozen = minParameterCounts(job)?.frozen;
+  if (frozen === undefined) return undefined;
+  // Any further fragments hold shared momentum.
+  const trained = fragments.slice(0, job.outer.fragments).reduce((sum, { elements }) => sum + elements, 0);
+  const bytes = islandBytes(job, { trained, frozen });
+  return {
+    task: 'Training in this run',
+    parameters: trained + frozen,
+    residentBytes: bytes,
+    allocatedBytes: bytes,
+    remedy: 'Join from a machine with more memory, or raise the limit.',
+  };
+}

@@ -1,0 +1,134 @@
+import type { MemoryNeed, Provider } from '../../ml/engine/session.ts';
+import type { EnergyHandIn } from '../../protocol/energy.ts';
+import type { GridPlan, SiteShare } from '../../protocol/forecast.ts';
+import type { Packed, Transfer } from '../../protocol/frame.ts';
+import type { Identity } from '../../protocol/identity.ts';
+import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
+import type { Place } from '../../protocol/place.ts';
+import type { Receipt } from '../../protocol/receipts.ts';
+import type { Standing } from '../../protocol/standing.ts';
+import type { Terms } from './contract.ts';
+import type { DataAccess } from './data-access.ts';
+
+/** Everything that an island session needs from the platform it runs on (Node or a browser). */
+
+export interface IslandHost {
+  readonly name: string;
+  readonly identity: Identity;
+  /** Null for an island that requests admission without an invitation. */
+  readonly invitation: string | null;
+  readonly software: string;
+  readonly threads: number;
+  /** The engine's device, and the operators that fall back to the CPU on it. */
+  readonly engine: { readonly device: Provider; readonly onProcessor: readonly string[] };
+  /** Folder for the island's checkpoints of a run. */
+  stateFolder(run: string): string;
+  /** The data that the owner allows training on. Paths are absolute. */
+  readonly data: DataAccess;
+  /** Whether the island can evaluate the model on held-out data. */
+  readonly evaluates: boolean;
+  /** Whether the connection supports peer-to-peer exchange (butterfly). */
+  readonly exchangesDirectly?: boolean;
+  /** Whether the island downloads the finished model if the host offers it. */
+  readonly fetchesResult?: boolean | undefined;
+  /** Location, if the owner chooses to share it. */
+  readonly place?: Place | undefined;
+  /** Approved terms that the run must match; undefined if no approval is required. */
+  readonly contract?: Terms | undefined;
+  /** The owner's rules for when to train; undefined to train at all times. */
+  readonly rules?: OwnerRules | undefined;
+  /** The owner's energy log, if there is one. */
+  readonly books?: EnergyBooks | undefined;
+  /** Current upload bandwidth cap, if any. */
+  readonly upBitsPerS?: number | null;
+  /** Called on joining, with the network traffic that each round will cause. */
+  welcomed?(bytes: ExchangeBytes): void;
+  /** Absent if memory limits are unknown, as in a browser. @throws HelioError HELIO-2003 */
+  requireMemory?(need: MemoryNeed): void;
+  /** The coordinator allows a browser tab a longer silence than a process. */
+  readonly kind: 'process' | 'tab' | 'cluster';
+  /** Stores a receipt for merged work, signed by the host. */
+  keepReceipt(receipt: Receipt, signature: string, hostKey: string): void;
+  nowMs(): number;
+  cpuS(): number;
+  peakMemoryBytes(): number;
+  trace(span: Span): void;
+  /** Logs a line for the island's owner. */
+  say(sentence: string): void;
+}
+
+/** What the machine's owner currently allows. The rules override the run and are checked before every step. */
+export interface OwnerRules {
+  /** Why training is paused and until when; null while it is allowed. Any change produces a new object. */
+  readonly rest: Standing | null;
+  /** Duty cycle while training, in (0, 1]. It limits power on devices without a hardware cap. */
+  readonly dutyShare: number;
+  /** Forecast of the energy available for training. Any change produces a new object. Undefined if not shared. */
+  readonly share?: SiteShare | undefined;
+  /** Sets the run's schedule for using grid power; null to follow only the site's own rules. */
+  planned?(plan: GridPlan | null): void;
+  /** Called after each training step. */
+  stepped?(tokens: number, computeMs: number): void;
+  /** @param changed called when the pause status or power budget changes */
+  watch(changed: () => void): void;
+}
+
+/** The part of the owner's energy log that a run uses. */
+export interface EnergyBooks {
+  /** Attributes the machine's energy use to this run from now on. */
+  begin(run: string, island: string): void;
+  trained(tokens: number): void;
+  /** The report for the host; undefined before the run begins. `totals` is a new object whenever it changes. */
+  readonly handIn: EnergyHandIn | undefined;
+  /** Logs the energy used so far. @param rest the pause that starts now, or null when the island leaves the run */
+  settle(rest: Standing | null): void;
+  /** Stops attributing energy use to the run. */
+  end(): void;
+}
+
+/**
+ * The connection to the coordinator. It reconnects when broken. Messages sent in between are lost, and the coordinator
+ * requests them again.
+ */
+export interface CoordinatorConnection {
+  send(message: IslandMessage): void;
+  /**
+   * Resolves when the last byte has left this process or the connection is lost.
+   * @param from number of bytes that the coordinator already has
+   */
+  transfer(packed: Packed, from: number): Promise<void>;
+  /**
+   * The next incoming item, `'timeout'` after `timeoutMs`, or null once this side has closed the connection.
+   * @throws HelioError if the coordinator stays unreachable or refuses the island
+   */
+  next(timeoutMs: number): Promise<Incoming | 'timeout' | null>;
+  /** Makes a pending `next` return `'timeout'`. */
+  wake(): void;
+  /** Flushes pending data and disconnects, without leaving the run, until `awaken` is called. */
+  sleep(): void;
+  awaken(): void;
+  /** Downloads that were interrupted by a lost connection. */
+  readonly beginnings: Resume['beginnings'];
+  close(): void;
+}
+type Resume = IslandMessage & { readonly kind: 'resume' };
+export type Incoming =
+  | { readonly kind: 'connected' }
+  | { readonly kind: 'lost' }
+  | { readonly kind: 'told'; readonly message: CoordinatorMessage }
+  /** @property sinceMs arrival time of the first frame */
+  | (Transfer & { readonly kind: 'received'; readonly sinceMs: number });
+
+/** A time span in the island's trace. */
+export interface Span {
+  readonly lane: 'training' | 'exchange' | 'upload' | 'download';
+  readonly name: string;
+  readonly startMs: number;
+  readonly endMs: number;
+}
+
+/** Bytes that an island uploads and downloads while every fragment is merged once. */
+export interface ExchangeBytes {
+  readonly upBytes: number;
+  readonly downBytes: number;
+}

@@ -1,0 +1,175 @@
+import { innerStepsAt } from '../../outer/settings.ts';
+import { bitRate } from '../../protocol/link-quality.ts';
+import { type ThinLink, thinWords } from '../../protocol/thin-link.ts';
+import { handedIn, isDue, isWritten, received, unmerged } from './fragment-clock.ts';
+import type { IslandState, Keep, Merged, Word } from './state.ts';
+import { malformedMessage, noSuchFragment, type Turn } from './transition.ts';
+
+/**
+ * The round of a fragment: it becomes due (`reportDue`), the coordinator pulls the update (`contribute`), and the
+ * merged fragment arrives (`opened`) and is applied (`write`).
+ */
+
+type Pull = Word & { readonly kind: 'pull' };
+
+export const NOTHING: Keep = { kind: 'share', share: 0 };
+export const EVERYTHING: Keep = { kind: 'share', share: 1 };
+
+export function contribute(turn: Turn, { fragment, version: asked, sum, thin }: Pull): void {
+  const { outer } = turn.state.work!;
+  if ((sum === undefined) !== (outer.secureAggregation === undefined))
+    throw malformedMessage(
+      `requested ${sum === undefined ? 'an unmasked' : 'a masked'} update, contrary to the run's settings`,
+    );
+  if (turn.state.clocks[fragment] === undefined) throw noSuchFragment(fragment);
+  followLink(turn, thin);
+  if (outer.exactOverlap) {
+    // The next pull arrived before the previous merge was applied.
+    if (isUnwritten(turn.state, fragment)) write(turn, fragment);
+    read(turn, fragment);
+  }
+  const clock = turn.state.clocks[fragment]!;
+  const { version, round } = clock;
+  const { steps, tokens } = (outer.exactOverlap ? clock.handedIn : null) ?? clock;
+  const content = { kind: 'contribution', fragment, version, round, steps, tokens } as const;
+  turn.effect({
+    kind: 'contribute',
+    content,
+    stepsSinceRead: outer.exactOverlap ? clock.steps - steps : null,
+    ...(thin?.codec === undefined ? {} : { thrifty: thin.codec }),
+    ...(sum === undefined ? {} : { masked: { version: asked, sum } }),
+  });
+  if (outer.oneStepDelay) nextRound(turn, fragment);
+  else if (!outer.exactOverlap) turn.clock(fragment, handedIn(clock));
+}
+
+/**
+ * Logs changes in how updates are sent over a slow link. @throws HelioError HELIO-4004 for a codec not in the manifest
+ */
+function followLink(turn: Turn, thin: ThinLink | undefined): void {
+  const { thin: before, work } = turn.state;
+  const { codec, merges = 1 } = thin ?? {};
+  if (codec !== undefined && work!.thriftyCodecs?.includes(codec) !== true)
+    throw malformedMessage(`requested an update in codec ${codec}, which the run's manifest does not list`);
+  if (codec === before?.codec && merges === (before?.merges ?? 1)) return;
+  turn.update({ thin });
+  const sentence =
+    thin === undefined
+      ? 'upload bandwidth has recovered: updates are sent as usual'
+      : `upload bandwidth is ${bitRate(thin.upBitsPerS)}: ${thinWords(thin)}`;
+  turn.effect({ kind: 'say', sentence });
+}
+
+/** Snapshots a fragment, once per round. */
+function read(turn: Turn, fragment: number): void {
+  const clock = turn.state.clocks[fragment]!;
+  if (clock.handedIn !== null) return;
+  turn.effect({ kind: 'read', fragment });
+  turn.clock(fragment, handedIn(clock));
+}
+
+/** One-step delay: starts the next round from the latest merged version, which may be unchanged. */
+function nextRound(turn: Turn, fragment: number): void {
+  const { version, runStep, stepsUntilDue } = turn.state.newest[fragment]!;
+  const clock = turn.state.clocks[fragment]!;
+  turn.effect({ kind: 'rebase', fragment, version });
+  turn.update({ place: Math.max(turn.state.place, runStep) });
+  turn.effect({ kind: 'take', fragment, keep: NOTHING, place: turn.state.place });
+  const steps = version === clock.version ? innerStepsAt(turn.state.work!.outer, turn.state.place) : stepsUntilDue;
+  turn.clock(fragment, received(version, clock.round + 1, steps));
+}
+
+/** Starts training. With client sampling, the island first applies the latest model, since its older work is stale. */
+export function begin(turn: Turn): void {
+  if (turn.state.work?.outer.sampling !== undefined)
+    for (const fragment of turn.state.clocks.keys()) if (isUnwritten(turn.state, fragment)) write(turn, fragment);
+  turn.update({ training: true, clocks: turn.state.clocks.map((clock) => ({ ...clock, reported: false })) });
+  reportDue(turn);
+}
+
+export function opened(turn: Turn, content: Merged): void {
+  const { fragment, runStep } = content;
+  const { outer } = turn.state.work!;
+  turn.update({ opened: turn.state.opened + 1 });
+  if (!isNews(turn.state, content)) return;
+  turn.update({ newest: turn.state.newest.with(fragment, content) });
+  if (outer.oneStepDelay) {
+    turn.update({ place: Math.max(turn.state.place, runStep) });
+    turn.effect({ kind: 'take', fragment, keep: EVERYTHING, place: turn.state.place });
+    const clock = turn.state.clocks[fragment]!;
+    // If an exchange outlasts a round, the base may be too stale to merge. Restart, or the island is never pulled
+    // again.
+    if (content.version - clock.version > outer.maxStaleness) nextRound(turn, fragment);
+    // An earlier due report applied to this merge, so report again.
+    else turn.clock(fragment, { ...clock, reported: false });
+  } else if (outer.exactOverlap) {
+    // Make the merged parameters available for evaluation immediately.
+    turn.effect({ kind: 'take', fragment, keep: EVERYTHING, place: turn.state.place });
+    writeAll(turn);
+  } else write(turn, fragment);
+  // The fragment may already be due again.
+  reportDue(turn);
+}
+
+/** Applies the latest global parameters of a fragment, replacing or mixing with the local ones, and starts a round. */
+function write(turn: Turn, fragment: number): void {
+  const { work, clocks, newest, place } = turn.state;
+  const { version, round, runStep, stepsUntilDue } = newest[fragment]!;
+  const { carryOver, exactOverlap, localShare } = work!.outer;
+  const clock = clocks[fragment]!;
+  const carried = carryOver || exactOverlap ? unmerged(clock, round) : null;
+  const keep: Keep =
+    carried === null || !carryOver ? { kind: 'share', share: localShare } : { kind: 'moved', from: carried.since };
+  turn.clock(fragment, received(version, Math.max(clock.round, round) + 1, stepsUntilDue, carried));
+  turn.update({ place: Math.max(exactOverlap ? place : 0, nextPlace(turn.state, runStep)) });
+  turn.effect({ kind: 'take', fragment, keep, place: turn.state.place });
+  turn.effect({ kind: 'rebase', fragment, version });
+}
+
+const isUnwritten = ({ clocks, newest }: IslandState, fragment: number): boolean =>
+  newest[fragment]!.version > clocks[fragment]!.version;
+
+/** Exact overlap: applies the merged fragments that are scheduled for this step. */
+export function writeAll(turn: Turn): void {
+  const { work, clocks, newest } = turn.state;
+  if (work?.outer.exactOverlap !== true) return;
+  for (const [fragment, clock] of clocks.entries())
+    if (isUnwritten(turn.state, fragment) && isWritten(clock, work.outer, newest[fragment]!.stepsUntilDue))
+      write(turn, fragment);
+}
+
+/** Whether a decoded fragment is still the latest. A newer one may have arrived in full after a reconnection. */
+export const isNews = (
+  { newest }: Pick<IslandState, 'newest'>,
+  { fragment, version }: Pick<Merged, 'fragment' | 'version'>,
+): boolean => version > newest[fragment]!.version;
+
+/**
+ * The step to continue from. With asynchronous merges, the run's step is only a mean, so an island keeps its own if
+ * higher.
+ */
+function nextPlace({ work, place, newest, clocks }: IslandState, runStep: number): number {
+  if (work!.outer.pull === 'due') return Math.max(place, runStep);
+  const places = clocks.map(({ version, steps }, fragment) => {
+    const known = newest[fragment]!;
+    // A fragment received only for evaluation does not count: its steps are relative to an earlier version.
+    return known.version === version ? known.runStep + steps : 0;
+  });
+  return Math.max(...places);
+}
+
+export function reportDue(turn: Turn): void {
+  const { link, work, clocks, stepMs, rest } = turn.state;
+  if (rest !== null) return;
+  // Take the snapshot at the due step, even while disconnected.
+  if (work?.outer.exactOverlap === true)
+    for (const [fragment, clock] of clocks.entries()) if (isDue(clock)) read(turn, fragment);
+  if (link !== 'joined') return;
+  for (const [fragment, clock] of clocks.entries()) {
+    if (!isDue(clock)) continue;
+    const ahead = clock.stepsUntilDue + work!.outer.overlapSteps - clock.steps;
+    const slackMs = Math.max(0, Math.min(1e9, Math.round(ahead * stepMs)));
+    turn.effect({ kind: 'send', message: { kind: 'due', fragment, version: clock.version, slackMs } });
+    turn.clock(fragment, { ...turn.state.clocks[fragment]!, reported: true });
+  }
+}

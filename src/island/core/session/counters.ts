@@ -1,0 +1,79 @@
+import type { Unit } from '../../../protocol/job.ts';
+import { NO_PROGRESS, type Progress } from '../../../protocol/messages.ts';
+import type { IslandHost } from '../platform.ts';
+import type { IslandTrainer } from '../trainer-interface.ts';
+
+/** Minimum interval between periodic progress reports to the coordinator. */
+const REPORT_INTERVAL_MS = 400;
+/** Interval between progress lines in the island's log. */
+const LOG_INTERVAL_MS = 60_000;
+
+type Counted = 'computeS' | 'waitS' | 'exchangeS' | 'evaluateS';
+
+/** Progress shown to the island's owner. */
+export interface Work extends Pick<Progress, 'tokens' | 'computeS' | 'tokensPerS' | 'loss'> {
+  readonly steps: number;
+  readonly unit: Unit;
+}
+
+/** Progress counters since the island started, reported to the coordinator and logged. */
+export class Counters {
+  readonly #platform: IslandHost;
+  readonly #cpuBeforeS: number;
+  #counters = { ...NO_PROGRESS };
+  #steps = 0;
+  #reportedMs = 0;
+  #loggedMs = 0;
+  #epsilon: number | undefined;
+  unit: Unit = 'tokens';
+
+  constructor(platform: IslandHost) {
+    this.#platform = platform;
+    this.#cpuBeforeS = platform.cpuS();
+  }
+
+  get work(): Work {
+    const { tokens, computeS, tokensPerS, loss } = this.#counters;
+    return { steps: this.#steps, tokens, unit: this.unit, computeS, tokensPerS, loss };
+  }
+
+  /** Throughput of the latest step; 0 before the first. */
+  get tokensPerS(): number {
+    return this.#counters.tokensPerS;
+  }
+
+  took(what: Counted, seconds: number): void {
+    this.#counters[what] += seconds;
+  }
+
+  stepped(seconds: number, result: NonNullable<Awaited<ReturnType<IslandTrainer['step']>>>): void {
+    this.took('computeS', seconds);
+    this.#counters.tokens += result.tokens;
+    this.#steps++;
+    this.#epsilon = result.epsilon ?? this.#epsilon;
+    if (result.skipped) this.#counters.skippedSteps++;
+    else Object.assign(this.#counters, { loss: result.loss, gradNorm: result.gradNorm });
+    // A coarse clock can measure zero seconds.
+    if (seconds > 0) this.#counters.tokensPerS = result.tokens / seconds;
+  }
+
+  get isReportDue(): boolean {
+    return this.#platform.nowMs() - this.#reportedMs >= REPORT_INTERVAL_MS;
+  }
+
+  /** Builds a progress report and restarts the report interval. */
+  report(step: number): Progress {
+    this.#reportedMs = this.#platform.nowMs();
+    const cpuS = this.#platform.cpuS() - this.#cpuBeforeS;
+    const epsilon = this.#epsilon === undefined ? {} : { epsilon: this.#epsilon };
+    return { ...this.#counters, ...epsilon, step, cpuS, peakMemoryBytes: this.#platform.peakMemoryBytes() };
+  }
+
+  /** Logs a progress line, at most once per interval. */
+  tellOwner({ step, loss, tokensPerS }: Progress): void {
+    if (this.#reportedMs - this.#loggedMs < LOG_INTERVAL_MS || tokensPerS === 0) return;
+    this.#loggedMs = this.#reportedMs;
+    const learned = this.#epsilon === undefined ? `loss ${loss.toFixed(4)}` : `ε ${this.#epsilon.toFixed(2)}`;
+    this.#platform.say(`step ${step} · ${learned} · ${tokensPerS.toFixed(0)} ${this.unit}/s`);
+  }
+}

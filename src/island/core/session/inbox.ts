@@ -1,0 +1,72 @@
+import type { CoordinatorConnection, Incoming } from '../platform.ts';
+
+/** After a task has run this long, handshake messages are handled concurrently with it. */
+const LONG_MS = 500;
+/** Timeout of each wait for a message during a task. */
+const WAIT_MS = 1_000;
+
+/** Whether an item belongs to the reconnection handshake, which precedes any message about the model. */
+const isHandshake = (item: Incoming): boolean =>
+  item.kind === 'connected' ||
+  item.kind === 'lost' ||
+  (item.kind === 'told' && ['challenge', 'admitted', 'standing', 'alive'].includes(item.message.kind));
+
+/** Thrown when the island leaves during a task. The task's result is discarded. */
+export class LeftAtWork extends Error {}
+
+/**
+ * Delivers incoming messages in order, including during long tasks. A step, data loading or validation can take
+ * minutes, but the coordinator waits only seconds for a `hello`. The handshake is therefore answered during the task,
+ * and all other messages after it.
+ */
+export class ConnectionInbox {
+  readonly #connection: CoordinatorConnection;
+  #deferred: { readonly item: Incoming | null } | undefined;
+  #isLeaving = false;
+  /** Cancels the wait for the current task. */
+  #stopWaiting = (): void => {};
+
+  constructor(connection: CoordinatorConnection) {
+    this.#connection = connection;
+  }
+
+  next(timeoutMs: number): ReturnType<CoordinatorConnection['next']> {
+    if (this.#deferred === undefined) return this.#connection.next(timeoutMs);
+    const { item } = this.#deferred;
+    this.#deferred = undefined;
+    return Promise.resolve(item);
+  }
+
+  /** Abandons the current task, which may be blocked on data that never arrives. */
+  leave(): void {
+    this.#isLeaving = true;
+    this.#stopWaiting();
+  }
+
+  /**
+   * Awaits `work`, passing handshake messages to `handle` in the meantime.
+   * @throws LeftAtWork if the island leaves first; otherwise whatever `work` or `handle` throws
+   */
+  async during<T>(work: Promise<T>, handle: (item: Incoming) => Promise<void>): Promise<T> {
+    let isDone = false;
+    const waiting = new Promise<void>((resolve) => {
+      this.#stopWaiting = resolve;
+    });
+    const done = (): void => {
+      isDone = true;
+      this.#stopWaiting();
+      this.#connection.wake();
+    };
+    work.then(done, done);
+    await Promise.race([work.catch(() => {}), new Promise((resolve) => setTimeout(resolve, LONG_MS))]);
+    while (!isDone && !this.#isLeaving && this.#deferred === undefined) {
+      const item = await this.#connection.next(WAIT_MS);
+      if (item === 'timeout') continue;
+      if (item !== null && isHandshake(item)) await handle(item);
+      else this.#deferred = { item };
+    }
+    if (!isDone && !this.#isLeaving) await waiting;
+    if (!isDone) throw new LeftAtWork();
+    return work;
+  }
+}

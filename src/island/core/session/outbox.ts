@@ -1,0 +1,102 @@
+import type { Content, EncodedFragment, MaskedFragment, Packed } from '../../../protocol/frame.ts';
+import { contentHash } from '../../../protocol/hash.ts';
+import { type Identity, updateText } from '../../../protocol/identity.ts';
+import { type Work, workText } from '../../../protocol/work.ts';
+import type { Welcome } from '../state.ts';
+
+/** A signed update that is being uploaded. */
+export type Outgoing = Packed & {
+  readonly content: Contribution;
+  /** The secure aggregation session. The update's masks are valid only for it. */
+  readonly session?: string | undefined;
+};
+type Contribution = Content & { readonly kind: 'contribution' };
+
+/** Identifies an update, which is uploaded once even if requested repeatedly. */
+export interface Round extends Pick<Contribution, 'fragment' | 'round'> {
+  /** The secure aggregation session, if any. */
+  readonly session: string | undefined;
+}
+
+/** Signs updates and holds each fragment's latest until the next merge, so that an interrupted upload can resume. */
+export class Outbox {
+  readonly #identity: Identity;
+  readonly #outgoing: Outgoing[] = [];
+  /** Serializes signing, so that updates are sent in the order requested. */
+  #signing: Promise<void> = Promise.resolve();
+  /** Partial uploads that the coordinator listed in its welcome message. */
+  #partialUploads: Welcome['beginnings'] = [];
+  /** Per fragment, the round whose update is queued or being uploaded. */
+  readonly #inFlight = new Map<number, Round>();
+
+  constructor(identity: Identity) {
+    this.#identity = identity;
+  }
+
+  welcomed(beginnings: Welcome['beginnings']): void {
+    this.#partialUploads = beginnings;
+    this.#inFlight.clear();
+  }
+
+  /**
+   * Marks an update as in flight while `send` runs. On a slow link the coordinator may repeat its request while the
+   * update is queued; callers check {@link isLeaving} to avoid a duplicate upload that would delay the next ones.
+   */
+  async leave(round: Round, send: () => Promise<void>): Promise<void> {
+    this.#inFlight.set(round.fragment, round);
+    try {
+      await send();
+    } finally {
+      if (this.#inFlight.get(round.fragment) === round) this.#inFlight.delete(round.fragment);
+    }
+  }
+
+  isLeaving({ fragment, round, session }: Round): boolean {
+    const leaving = this.#inFlight.get(fragment);
+    return leaving?.round === round && leaving.session === session;
+  }
+
+  merged(fragment: number): void {
+    delete this.#outgoing[fragment];
+  }
+
+  /** The stored update for a repeated request, and the offset at which to resume its upload. */
+  underWay(
+    { fragment, round }: Pick<Contribution, 'fragment' | 'round'>,
+    session?: string,
+  ): { readonly outgoing: Outgoing; readonly from: number } | undefined {
+    const outgoing = this.#outgoing[fragment];
+    const there = this.#partialUploads.find(({ hash }) => hash === outgoing?.hash);
+    if (outgoing?.content.round !== round || outgoing.session !== session || there === undefined) return undefined;
+    this.#partialUploads = [];
+    return { outgoing, from: there.bytes };
+  }
+
+  /**
+   * @param run the run that the signature is bound to
+   * @param work the round's commitment, if the run verifies work
+   */
+  sign(
+    run: string,
+    content: Omit<Contribution, 'form' | 'codec' | 'signature' | 'work'>,
+    encoded: Promise<EncodedFragment | MaskedFragment>,
+    { session, work = null }: { readonly session?: string; readonly work?: Work | null } = {},
+  ): Promise<Outgoing> {
+    const signed = this.#signing.then(async () => {
+      const { form, codec, payload } = await encoded;
+      const update = { ...content, form, codec };
+      const hash = await contentHash(payload);
+      const signature = await this.#identity.sign(updateText(run, update, hash));
+      const commitment =
+        work === null ? {} : { work: { ...work, signature: await this.#identity.sign(workText(hash, work)) } };
+      const outgoing: Outgoing = { content: { ...update, signature, ...commitment }, payload, hash, session };
+      this.#outgoing[content.fragment] = outgoing;
+      return outgoing;
+    });
+    this.#signing = signed.then(
+      () => {},
+      () => {},
+    );
+    return signed;
+  }
+}

@@ -1,0 +1,178 @@
+import type { OuterSettings } from '../../outer/settings.ts';
+import type { GridPlan } from '../../protocol/forecast.ts';
+import type { Content } from '../../protocol/frame.ts';
+import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
+import type { Job } from '../../protocol/run-file.ts';
+import type { Sum } from '../../protocol/secure-sum.ts';
+import type { Standing } from '../../protocol/standing.ts';
+import type { ThinLink } from '../../protocol/thin-link.ts';
+import type { FragmentClock } from './fragment-clock.ts';
+
+/** State, events and effects of the island's state machine. */
+
+/** The island-specific round number and due step for a fragment version, sent before the fragment itself. */
+export type Place = CoordinatorMessage & { readonly kind: 'place' };
+export type Merged = Content & { readonly kind: 'merged' } & Pick<Place, 'stepsUntilDue' | 'round'>;
+export type Global = Content & { readonly kind: 'global' } & Pick<Place, 'stepsUntilDue' | 'round'>;
+export type Welcome = Omit<CoordinatorMessage & { readonly kind: 'welcome' }, 'job'> & { readonly job: Job };
+
+/** A coordinator message, with the job in a welcome message parsed. */
+export type Told = Exclude<CoordinatorMessage, { readonly kind: 'welcome' }> | Welcome;
+
+export interface IslandState {
+  /**
+   * `lost`: disconnected. `joining`: in the handshake or downloading the run's state. `joined`: may send reports and
+   * updates.
+   */
+  readonly link: 'lost' | 'joining' | 'joined';
+  /** The run and its settings; null before the first welcome message. */
+  readonly work: {
+    readonly run: string;
+    readonly outer: OuterSettings;
+    readonly thriftyCodecs?: Welcome['manifest']['thriftyCodecs'];
+  } | null;
+  /** Downloads still pending while joining. */
+  readonly awaited: {
+    readonly welcome: Welcome;
+    readonly preparation: boolean;
+    readonly base: boolean;
+    readonly fragments: readonly number[];
+  } | null;
+  /** Whether the data, compute graph and parameters are loaded. */
+  readonly prepared: boolean;
+  readonly training: boolean;
+  /** Why the owner's rules have paused training; null if they have not. */
+  readonly rest: Standing | null;
+  readonly clocks: readonly FragmentClock[];
+  /** The latest decoded version of each fragment. With one-step delay, its clock may be one version behind. */
+  readonly newest: readonly (Merged | Global)[];
+  /** The latest received version of each fragment, including one still being decoded. */
+  readonly came: readonly number[];
+  /** Per fragment, the `place` messages for upcoming versions, newest first. */
+  readonly places: readonly (readonly Place[] | undefined)[];
+  /** Numbers of merged fragments received and decoded. */
+  readonly arrived: number;
+  readonly opened: number;
+  /** Messages queued behind fragments that are still being decoded, so that all take effect in order. */
+  readonly later: readonly { readonly after: number; readonly word: Word }[];
+  /**
+   * Position in the learning-rate schedule and the data: the run's step plus local steps since. Dropped steps are
+   * repeated.
+   */
+  readonly place: number;
+  /** Regional merges per round; 1 without regional averaging. */
+  readonly regionMerges: number;
+  /** Slow-link settings from the last pull. */
+  readonly thin?: ThinLink | undefined;
+  /** Smoothed duration of an inner step. */
+  readonly stepMs: number;
+}
+
+/** A message that must be handled after the fragments that preceded it. */
+export type Word = CoordinatorMessage & {
+  readonly kind: 'pull' | 'evaluate' | 'checkpoint' | 'stop' | 'start' | 'wait';
+};
+
+export type IslandEvent =
+  | { readonly kind: 'connected' }
+  | { readonly kind: 'lost' }
+  /** The owner's rules pause training, or resume it (null). Repeated when the reason or end time changes. */
+  | { readonly kind: 'ruled'; readonly rest: Standing | null }
+  | { readonly kind: 'told'; readonly message: Told }
+  /** A transfer has arrived. The caller holds its payload. */
+  | { readonly kind: 'received'; readonly content: Content }
+  | {
+      readonly kind: 'prepared';
+      /** The local checkpoint that was restored. `clocks` is null if only the optimizer state was. */
+      readonly restored: string | null;
+      readonly clocks: readonly FragmentClock[] | null;
+      readonly place: number;
+    }
+  | { readonly kind: 'opened'; readonly content: Merged }
+  /** The regional average for the round that started at `version` has been decoded. */
+  | { readonly kind: 'met'; readonly fragment: number; readonly version: number }
+  | { readonly kind: 'stepped'; readonly tokens: number; readonly stepMs: number };
+
+/** Effects are performed sequentially, except those marked as running in the background. */
+export type IslandEffect =
+  /** Sends the identity and signed challenge, and a masking key if the run uses secure aggregation. */
+  | { readonly kind: 'hello'; readonly nonce: string; readonly run: string; readonly secure?: true }
+  /** Responds to a witness or unmask request of secure aggregation. */
+  | { readonly kind: 'unmask'; readonly message: CoordinatorMessage & { readonly kind: 'witness' | 'unmask' } }
+  /** Reports which fragment versions the island already has. */
+  | { readonly kind: 'resume'; readonly run: string | null; readonly holds: readonly Held[] }
+  /** Uploads the optimizer state at the start of a round, for verification. */
+  | { readonly kind: 'show-moments'; readonly hash: string }
+  /** Stores a receipt signed by the host. */
+  | { readonly kind: 'receipt'; readonly message: CoordinatorMessage & { readonly kind: 'receipt' } }
+  /** Applies the run's schedule for using grid power. */
+  | { readonly kind: 'planned'; readonly plan: GridPlan | null }
+  /** Logs a line for the island's owner. */
+  | { readonly kind: 'say'; readonly sentence: string }
+  | { readonly kind: 'send'; readonly message: IslandMessage }
+  /** Loads the data, compute graph, parameters and local checkpoint. Answered by `prepared`. */
+  | { readonly kind: 'prepare'; readonly welcome: Welcome }
+  /** Decodes a merged fragment in the background. Answered by `opened`. */
+  | { readonly kind: 'open'; readonly content: Merged }
+  /** Loads a fragment's latest global parameters into the trainer, and continues from step `place`. */
+  | { readonly kind: 'take'; readonly fragment: number; readonly keep: Keep; readonly place: number }
+  /** Gives the codec a full fragment received for evaluation. The base of the next update is unchanged. */
+  | { readonly kind: 'show'; readonly content: Global }
+  /** Gives the codec a full fragment as its new base. */
+  | { readonly kind: 'reset'; readonly content: Global }
+  /** Makes that version the base of the next update. */
+  | { readonly kind: 'rebase'; readonly fragment: number; readonly version: number }
+  /** Snapshots a fragment for a later upload. */
+  | { readonly kind: 'read'; readonly fragment: number }
+  /**
+   * Encodes and uploads an update in the background, from a new snapshot or the one taken `stepsSinceRead` steps ago.
+   */
+  | {
+      readonly kind: 'contribute';
+      readonly content: Omit<Contribution, 'form' | 'codec' | 'signature'>;
+      readonly stepsSinceRead: number | null;
+      /** The fallback codec to use on a slow link. */
+      readonly thrifty?: ThinLink['codec'];
+      /** The secure sum that the update is for, and the coordinator's version of the fragment. */
+      readonly masked?: { readonly version: number; readonly sum: Sum };
+    }
+  /** Encodes and sends the local parameters to the relay in the background. Answered by `met`. */
+  | { readonly kind: 'meet'; readonly content: Omit<Content & { readonly kind: 'regional' }, 'codec'> }
+  /** Replaces the parameters sent to the relay with the regional average. */
+  | { readonly kind: 'average'; readonly fragment: number; readonly place: number }
+  | { readonly kind: 'evaluate'; readonly message: CoordinatorMessage & { readonly kind: 'evaluate' } }
+  | { readonly kind: 'save'; readonly checkpoint: string; readonly clocks: readonly FragmentClock[] }
+  | { readonly kind: 'end'; readonly reason: 'finished' | 'interrupted' | 'failed' };
+
+/**
+ * The local progress kept when global parameters are applied: a fraction α, θ ← α θ + (1 − α) θ_global; or the change
+ * since the upload or since receipt, θ ← θ_global + (θ − θ_from).
+ */
+export type Keep =
+  | { readonly kind: 'share'; readonly share: number }
+  | { readonly kind: 'moved'; readonly from: 'handing-in' | 'receipt' };
+type Contribution = Content & { readonly kind: 'contribution' };
+/** A fragment's base version, latest version and round number. */
+export type Held = Pick<FragmentClock, 'version' | 'round'> & { readonly newest: number };
+
+/** The island's next action: train a step, or wait until `untilMs` at the latest. */
+export type Activity = { readonly kind: 'step' } | { readonly kind: 'hold'; readonly untilMs: number };
+
+export const newIsland: IslandState = {
+  link: 'lost',
+  work: null,
+  awaited: null,
+  prepared: false,
+  training: false,
+  rest: null,
+  clocks: [],
+  newest: [],
+  came: [],
+  places: [],
+  arrived: 0,
+  opened: 0,
+  later: [],
+  place: 0,
+  regionMerges: 1,
+  stepMs: 0,
+};

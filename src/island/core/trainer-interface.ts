@@ -1,0 +1,131 @@
+import type { Provider } from '../../ml/engine/session.ts';
+import type { Evaluation, StepResult } from '../../ml/training/trainer.ts';
+import type { Fragment } from '../../outer/fragments.ts';
+import type { Hiding, MaskedUpdate } from '../../privacy/secure-sum/masked.ts';
+import type { CodecName } from '../../protocol/codec-names.ts';
+import type { DataOffer } from '../../protocol/delivery.ts';
+import type { EncodedFragment } from '../../protocol/frame.ts';
+import type { Job } from '../../protocol/run-file.ts';
+import type { Work } from '../../protocol/work.ts';
+import type { DataAccess } from './data-access.ts';
+import type { FragmentClock } from './fragment-clock.ts';
+import type { ExchangeSettings, ExchangeState } from './fragment-exchange.ts';
+
+/** The interface between a session and its trainer, which runs in a worker thread or a Web Worker. */
+export interface IslandTrainer {
+  /**
+   * Opens the data, compiles the training step and loads the global parameters, one flat array per fragment.
+   * @throws HelioError HELIO-4006 if the local model does not match the assignment's fragments
+   */
+  prepare(assignment: Assignment, fragments: readonly Float32Array[]): Promise<void>;
+  /**
+   * Runs one step. Returns null if its data does not arrive within a second, so that the caller can handle messages and
+   * retry.
+   */
+  step(): Promise<IslandStep | null>;
+  /** A flat copy of a fragment's local parameters at a step boundary. */
+  snapshot(fragment: number): Promise<Float32Array>;
+  /**
+   * Loads a fragment's global parameters, which evaluation uses from now on.
+   * @param kept local progress to keep; a share of 1 leaves the training parameters unchanged
+   * @param place the step in the schedule and data to continue from
+   */
+  take(fragment: number, parameters: Float32Array, kept: Kept, place: number): Promise<void>;
+  /** Evaluates the global parameters on part `part` of `of` of the held-out data: summed loss in nats, and tokens. */
+  evaluate(part: number, of: number): Promise<Evaluation>;
+  /** @param exchange ownership is transferred */
+  save(checkpoint: string, clocks: readonly FragmentClock[], exchange: ExchangeState): Promise<void>;
+  /**
+   * Restores the named or latest local checkpoint: fully if the global fragments are unchanged, otherwise only its
+   * optimizer state, with null clocks.
+   * @returns null if there is no checkpoint
+   */
+  restore(
+    checkpoint: string | null,
+    versions: readonly number[],
+  ): Promise<{ readonly clocks: readonly FragmentClock[] | null; readonly exchange: ExchangeState } | null>;
+  /** Fast-forwards the schedule and data to the run's step. @returns the current step */
+  skipTo(runStep: number): Promise<number>;
+  /** Updates the data path and token after a reconnection. */
+  renewData?(offer: DataOffer): Promise<void>;
+  /** For verification: a commitment to the current round's starting state and result. */
+  account?(): Promise<Work | null>;
+  /** The optimizer state at the start of one of the last two rounds, looked up by hash. */
+  moments?(hash: string): Promise<Uint8Array<ArrayBuffer> | null>;
+  /** Saves the island's personalized model. @returns its folder, or null if the run has no personalized parameters */
+  keep?(): Promise<string | null>;
+  release(): Promise<void>;
+}
+
+export interface IslandStep extends StepResult {
+  /** With DP-SGD, the ε spent so far. */
+  readonly epsilon?: number;
+}
+
+/**
+ * The local progress kept when global parameters are loaded: a fraction α, or the change since the flat parameters
+ * `from`.
+ */
+export type Kept =
+  | { readonly kind: 'share'; readonly share: number }
+  | { readonly kind: 'moved'; readonly from: Float32Array };
+
+/** Asynchronous interface to `FragmentExchange`, so that encoding and decoding overlap with training. */
+export interface IslandExchange {
+  prepare(
+    fragments: readonly Fragment[],
+    settings: ExchangeSettings,
+    parameters: readonly Float32Array[],
+  ): Promise<void>;
+  /**
+   * @param own ownership is transferred
+   * @param fallback the codec to use instead of the run's codec on a slow link
+   */
+  contribute(fragment: number, own: Float32Array, round: number, fallback?: CodecName): Promise<EncodedFragment>;
+  /** Encodes parameters for regional averaging. @param own ownership is transferred */
+  meet(fragment: number, own: Float32Array): Promise<EncodedFragment>;
+  /** Decodes a regional average. @throws HelioError HELIO-4004 if it is malformed */
+  met(fragment: number, encoded: EncodedFragment): Promise<Float32Array>;
+  /** Encodes and masks an update for secure aggregation. @param own ownership is transferred */
+  contributeMasked(fragment: number, own: Float32Array, hiding: Hiding): Promise<MaskedUpdate>;
+  /** Decodes a merged fragment. @throws HelioError HELIO-4004 if it is malformed */
+  receive(fragment: number, version: number, encoded: EncodedFragment, round: number): Promise<Float32Array>;
+  /** Accepts a full fragment received for evaluation. */
+  show(fragment: number, version: number, parameters: Float32Array, round: number): Promise<void>;
+  reset(fragment: number, parameters: Float32Array, round: number): Promise<void>;
+  rebase(fragment: number, version: number): Promise<void>;
+  /** Returns a copy. */
+  save(): Promise<ExchangeState>;
+  /** @param state ownership is transferred */
+  load(state: ExchangeState): Promise<void>;
+  release(): Promise<void>;
+}
+
+/** The island's assignment from the coordinator. */
+export interface Assignment {
+  readonly run: string;
+  readonly job: Job;
+  /** The fragment layout from the run's manifest. */
+  readonly fragments: readonly Fragment[];
+  /** The island's name in the run. */
+  readonly island: string;
+  readonly data: {
+    /** The data that the owner allows training on. */
+    readonly access: DataAccess;
+    /** Where to get the run's data, from the welcome message. */
+    readonly offer: DataOffer;
+    readonly shard: { readonly index: number; readonly count: number };
+    /** Whether the island evaluates the model on held-out data. */
+    readonly evaluates: boolean;
+  };
+  /** The preprocessing (tokenizer or table layout) as JSON; see `job-data.ts`. */
+  readonly preparation: string;
+  /** Frozen base weights for adapter training, as a safetensors file on disk or in memory; null for full training. */
+  readonly base: { readonly file: string } | Uint8Array | null;
+  readonly threads: number;
+  readonly device: Provider;
+  /** Folder for the island's checkpoints. */
+  readonly stateFolder: string;
+  /** Whether the host verifies this island's work by recomputing some rounds. */
+  readonly checked?: boolean;
+}

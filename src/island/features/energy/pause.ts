@@ -1,0 +1,49 @@
+import { type Standing, standing } from '../../../protocol/standing.ts';
+import type { FragmentClock } from '../../core/fragment-clock.ts';
+import { reportDue } from '../../core/rounds.ts';
+import type { IslandState } from '../../core/state.ts';
+import type { Turn } from '../../core/transition.ts';
+
+/** State transitions for an island that its owner's rules pause: what it reports, and when it may disconnect. */
+
+/**
+ * Pauses or resumes training. A paused island takes no more steps, reports the reason and expected end, and uploads its
+ * pending work at each fragment's next merge. It later resumes where it stopped.
+ */
+export function ruled(turn: Turn, rest: Standing | null): void {
+  const { rest: before, link } = turn.state;
+  turn.update({ rest });
+  if (link !== 'joined') return;
+  if (rest !== null) return sayAway(turn, rest);
+  if (before === null) return;
+  turn.effect({ kind: 'send', message: { kind: 'standing', ...RESUMED } });
+  // Due reports from before the pause are void, so send them again.
+  turn.update({ clocks: turn.state.clocks.map((clock) => ({ ...clock, reported: false })) });
+  reportDue(turn);
+}
+
+const RESUMED = standing('training', 'at-work', "The owner's rules allow training again.");
+
+export function sayAway(turn: Turn, rest: Standing): void {
+  const due = turn.state.clocks.flatMap((clock, fragment) =>
+    hasWork(clock) ? [{ fragment, version: clock.version }] : [],
+  );
+  turn.effect({ kind: 'send', message: { kind: 'standing', ...rest, due } });
+}
+
+/** Whether a fragment has steps that were never uploaded. */
+const hasWork = ({ steps, handedIn: before }: FragmentClock): boolean => steps > (before?.steps ?? 0);
+
+/** An island stays connected during short pauses. Otherwise it could miss a merge while reconnecting and lose work. */
+const SHORT_PAUSE_MS = 5_000;
+/** How long a paused island waits for its work to be merged. It then disconnects and uploads after resuming. */
+const MERGE_TIMEOUT_MS = 10 * 60_000;
+
+/** Whether an island that has been paused for `pausedMs` may disconnect. */
+export const maySleep = (state: IslandState, pausedMs: number): boolean =>
+  pausedMs >= SHORT_PAUSE_MS && (isAllMerged(state) || (state.link === 'joined' && pausedMs > MERGE_TIMEOUT_MS));
+
+/** Whether all of the island's work has been merged. */
+const isAllMerged = ({ link, clocks, came, training }: IslandState): boolean =>
+  link === 'joined' &&
+  (!training || clocks.every((clock, i) => clock.steps === 0 || (!hasWork(clock) && came[i]! > clock.version)));

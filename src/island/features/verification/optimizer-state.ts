@@ -1,0 +1,90 @@
+import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
+import type { TrainerState } from '../../../ml/training/trainer.ts';
+import type { Job } from '../../../protocol/run-file.ts';
+import { HelioError } from '../../../util/errors.ts';
+
+/**
+ * Serializes optimizer state for verification: step, age, loss scale and good steps as float64, then the moment tensors
+ * as float32, sorted by name.
+ */
+type OptimizerState = Pick<TrainerState, 'step' | 'age' | 'lossScale' | 'goodSteps' | 'moments'>;
+
+const HEAD = ['step', 'age', 'lossScale', 'goodSteps'] as const;
+const HEAD_BYTES = 8 * HEAD.length;
+
+const byName = (moments: ParameterArrays): readonly string[] => [...moments.keys()].sort();
+
+export function packMoments(state: OptimizerState): Uint8Array<ArrayBuffer> {
+  const names = byName(state.moments);
+  const elements = names.reduce((sum, name) => sum + state.moments.get(name)!.length, 0);
+  const buffer = new ArrayBuffer(HEAD_BYTES + 4 * elements);
+  new Float64Array(buffer, 0, HEAD.length).set(HEAD.map((key) => state[key]));
+  const numbers = new Float32Array(buffer, HEAD_BYTES);
+  let offset = 0;
+  for (const name of names) {
+    const data = state.moments.get(name)!;
+    numbers.set(data, offset);
+    offset += data.length;
+  }
+  return new Uint8Array(buffer);
+}
+
+/**
+ * @param like optimizer state of the same model and optimizer, which gives the tensor sizes
+ * @throws HelioError HELIO-4004 if the size is wrong or the values cannot result from training
+ */
+export function unpackMoments(bytes: Uint8Array, like: ParameterArrays, inner: Job['inner']): OptimizerState {
+  const own = bytes.slice().buffer;
+  const names = byName(like);
+  const elements = names.reduce((sum, name) => sum + like.get(name)!.length, 0);
+  if (own.byteLength !== HEAD_BYTES + 4 * elements)
+    throw impossible(`it has ${own.byteLength} bytes instead of ${HEAD_BYTES + 4 * elements}`);
+  const [step, age, lossScale, goodSteps] = new Float64Array(own, 0, HEAD.length);
+  for (const number of [step!, age!, lossScale!, goodSteps!])
+    if (!(number >= 0 && number <= 2 ** 40)) throw impossible(`${number} is not a valid step count`);
+  let offset = HEAD_BYTES;
+  const moments = new Map(
+    names.map((name) => {
+      const data = new Float32Array(own, offset, like.get(name)!.length);
+      offset += data.byteLength;
+      return [name, data] as const;
+    }),
+  );
+  requirePlausible(moments, inner);
+  return { step: step!, age: age!, lossScale: lossScale!, goodSteps: goodSteps!, moments };
+}
+
+/**
+ * Moments are sums of clipped gradients, so their norm is bounded. With larger moments, a malicious island could steer
+ * its update regardless of its data.
+ */
+function requirePlausible(moments: ParameterArrays, { clipNorm, muonMomentum, sgdMomentum }: Job['inner']): void {
+  const squaredNorms = new Map<string, number>();
+  for (const [name, data] of moments) {
+    const kind = name.slice(name.lastIndexOf(':') + 1);
+    // Second moments already are squares, so their sum is the squared norm.
+    const sum = kind === 'square' ? sumOf(data) : squaresOf(data);
+    squaredNorms.set(kind, (squaredNorms.get(kind) ?? 0) + sum);
+  }
+  const memory = 1 / (1 - Math.max(muonMomentum, sgdMomentum));
+  for (const [kind, squared] of squaredNorms) {
+    const length = Math.sqrt(squared);
+    const maxNorm = ROUNDING * clipNorm * (kind === 'momentum' ? memory : 1);
+    // Also rejects NaN.
+    if (!(length <= maxNorm)) throw impossible(`the norm of its ${kind} is ${length}, above the limit of ${maxNorm}`);
+  }
+}
+const ROUNDING = 1.01;
+
+const squaresOf = (data: Float32Array): number => data.reduce((sum, value) => sum + value * value, 0);
+
+/** Returns infinity if any value is negative, which is impossible for a square. */
+const sumOf = (data: Float32Array): number =>
+  data.reduce((sum, value) => (value >= 0 ? sum + value : Number.POSITIVE_INFINITY), 0);
+
+const impossible = (detail: string): HelioError =>
+  new HelioError(
+    'HELIO-4004',
+    `The optimizer state cannot result from training: ${detail}.`,
+    'The update is rejected.',
+  );

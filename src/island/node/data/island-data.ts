@@ -1,0 +1,171 @@
+import { rmSync } from 'node:fs';
+import {
+  type BatchList,
+  type BatchSource,
+  batchesOf,
+  documentBatchesOf,
+  documentEvaluationBatches,
+  documentsByNumber,
+  type ExampleReader,
+  evaluationBatches,
+} from '../../../data/batches.ts';
+import { exampleBatchesOf, exampleEvaluationBatches, rowsByNumber, rowsOfSet } from '../../../data/examples.ts';
+import type { TokenizedText } from '../../../data/text/tokenized-text.ts';
+import type { DataOffer, WebFile } from '../../../protocol/delivery.ts';
+import { holdsOutOwn } from '../../../protocol/job.ts';
+import type { Job } from '../../../protocol/run-file.ts';
+import { HelioError } from '../../../util/errors.ts';
+import { type DataAccess, dataArePrivate } from '../../core/data-access.ts';
+import type { DataSurroundings } from '../../data/data-port.ts';
+import { type LoadedData, openDelivered, openDeliveredHeldOut } from '../../data/delivered-data.ts';
+import { ownFiles, trustedFiles } from './data-files.ts';
+import { isPacked, type Preparation } from './job-data.ts';
+import {
+  openOwnExamples,
+  openOwnText,
+  openRunExamples,
+  openRunText,
+  type Shard,
+  type SomeExamples,
+  type TextOptions,
+} from './run-data.ts';
+import { fetchWebFiles } from './web-files.ts';
+
+interface TrainingData {
+  readonly batches: BatchSource;
+  /** The same examples by their number; of text that is laid end to end there are none. */
+  readonly examples?: ExampleReader;
+}
+
+/** Batches that are there at once. */
+export interface IslandData extends TrainingData {
+  /** Of the run's held-out data; none where the island does not validate. */
+  readonly heldOut: BatchList;
+}
+
+export interface DataRequest {
+  readonly access: DataAccess;
+  /** What the coordinator says of the run's data. */
+  readonly offer: DataOffer;
+  readonly shard: Shard;
+  /** Of its order, as `seedOf` has it. */
+  readonly seed: number;
+  readonly evaluates: boolean;
+}
+
+/**
+ * Opens what an island trains on and validates with, wherever it is.
+ *
+ * @throws HelioError HELIO-1007 where the run's data stay with their owners, and this island has none
+ */
+export async function openIslandData(
+  job: Job,
+  preparation: Preparation,
+  { access, offer, shard, seed, evaluates }: DataRequest,
+  options: TextOptions,
+  around: DataSurroundings,
+): Promise<LoadedData> {
+  switch (access.kind) {
+    case 'shared': {
+      const own = { ...job, data: access.data };
+      return openRunData(own, preparation, trustedFiles(own, access.folder), shard, seed, options);
+    }
+    case 'own': {
+      const files = ownFiles(job, access);
+      if (evaluates && offer.kind === 'private' && holdsOutOwn(job))
+        return openRunData(job, preparation, files, { index: 0, count: 1 }, seed, options, around.say);
+      const training = await openOwn(job, preparation, files, seed, options, around.say);
+      const validates = evaluates && offer.kind === 'delivered';
+      return { ...training, ...(validates ? await openDeliveredHeldOut(offer, job, around) : { heldOut: [] }) };
+    }
+    case 'delivered': {
+      if (offer.kind === 'private') throw dataArePrivate();
+      const own = offer.files && (await fetchOwn(offer.files, options, around));
+      if (own !== undefined) return openRunData(job, preparation, own, shard, seed, options);
+      return (await openDelivered(offer, job, seed, evaluates, around)).data;
+    }
+  }
+}
+
+/** Files of the web, where this island may keep so much and can reach them; otherwise the coordinator sends it its shard. */
+async function fetchOwn(
+  files: readonly WebFile[],
+  { downloads }: TextOptions,
+  { say }: DataSurroundings,
+): Promise<readonly string[] | undefined> {
+  if (downloads === undefined) return undefined;
+  try {
+    return await fetchWebFiles(files, { ...downloads, say });
+  } catch (error) {
+    rmSync(downloads.folder, { recursive: true, force: true });
+    say(`the host sends this island its data instead: ${error instanceof HelioError ? error.what : String(error)}`);
+    return undefined;
+  }
+}
+
+/**
+ * An island's shard of the run's data, and what is held out, from the run's own files.
+ *
+ * @param say reports what was skipped or filled in, where the host has not reported it already
+ */
+export async function openRunData(
+  job: Job,
+  preparation: Preparation,
+  files: readonly string[],
+  shard: Shard,
+  seed: number,
+  options: TextOptions,
+  say?: DataSurroundings['say'],
+): Promise<IslandData> {
+  if (preparation.kind === 'text') {
+    const text = await openRunText(job, preparation, files, options);
+    return {
+      ...textBatches(job, text.training(shard), seed),
+      heldOut: heldOutBatches(job, text.heldOut(), job.evaluation.tokens),
+    };
+  }
+  const examples = await openRunExamples(job, preparation, files);
+  for (const notice of examples.notices ?? []) say?.(notice);
+  const { set, rows } = examples.heldOut();
+  return {
+    ...exampleBatches(job, examples.training(shard), seed),
+    heldOut: exampleEvaluationBatches(rowsOfSet(set), rows, rowsOf(job), job.evaluation.tokens),
+  };
+}
+
+async function openOwn(
+  job: Job,
+  preparation: Preparation,
+  files: readonly string[],
+  seed: number,
+  options: TextOptions,
+  say: DataSurroundings['say'],
+): Promise<TrainingData> {
+  if (preparation.kind === 'text')
+    return textBatches(job, await openOwnText(job, preparation, files, options, say), seed);
+  const examples = await openOwnExamples(job, preparation, files);
+  for (const notice of examples.notices ?? []) say(notice);
+  return exampleBatches(job, examples, seed);
+}
+
+export const textBatches = (job: Job, { tokens, documents }: TokenizedText, seed: number): TrainingData =>
+  isPacked(job)
+    ? { batches: batchesOf(tokens, rowsOf(job), job.context, seed) }
+    : {
+        batches: documentBatchesOf(tokens, documents, rowsOf(job), job.context, seed),
+        examples: documentsByNumber(tokens, documents, job.context),
+      };
+
+export const exampleBatches = (job: Job, { set, rows }: SomeExamples, seed: number): TrainingData => ({
+  batches: exampleBatchesOf(rowsOfSet(set), rows, rowsOf(job), seed),
+  examples: rowsByNumber(rowsOfSet(set), rows),
+});
+
+/** Held-out batches of a job's text, packed or by document as it is trained. */
+export function heldOutBatches(job: Job, { tokens, documents }: TokenizedText, most: number): BatchList {
+  return isPacked(job)
+    ? evaluationBatches(tokens, rowsOf(job), job.context, most)
+    : documentEvaluationBatches(tokens, documents, rowsOf(job), job.context, most);
+}
+
+const rowsOf = ({ batch, inner }: Job): number => batch / inner.microBatches;

@@ -1,0 +1,176 @@
+import { createHash } from 'node:crypto';
+import { statSync } from 'node:fs';
+import path from 'node:path';
+import {
+  applyScaling,
+  applyTargetScaling,
+  checkExamples,
+  type ExampleSet,
+  shardOfRows,
+  splitExamples,
+} from '../../../data/examples.ts';
+import type { Passages } from '../../../data/text/corpus.ts';
+import { type TokenizedText, tokenizePassages } from '../../../data/text/tokenized-text.ts';
+import type { Tokenizer } from '../../../data/tokenizer.ts';
+import { heldOutShare } from '../../../protocol/job.ts';
+import type { Job } from '../../../protocol/run-file.ts';
+import {
+  checkText,
+  corpusOf,
+  type Preparation,
+  readExamples,
+  readOptionsOf,
+  textNotices,
+  tokenizerOf,
+  tokensNeeded,
+  wholeOf,
+} from './job-data.ts';
+import type { DownloadOptions } from './web-files.ts';
+
+/**
+ * The run's data as numbers, cut into shards: what islands that share the coordinator's disk read, and what a coordinator delivers to the others. So both
+ * train on the same.
+ */
+
+export interface Shard {
+  readonly index: number;
+  readonly count: number;
+}
+
+type TextPreparation = Preparation & { readonly kind: 'text' };
+export type ExamplePreparation = Preparation & { readonly kind: 'table' | 'images' };
+
+/** Another one where the same text and tokenizer give other tokens than they did before. */
+const TOKENS_VERSION = 2;
+
+export interface TextOptions {
+  /** Where tokens of a text larger than memory are kept. */
+  readonly cache: string;
+  readonly onProgress: (share: number) => void;
+  /** Where files of the web go, and how much of them; undefined: none is fetched. */
+  readonly downloads?: Pick<DownloadOptions, 'folder' | 'mostBytes'> & Partial<Pick<DownloadOptions, 'down'>>;
+}
+
+/** Tokens of a run's text. */
+export interface RunText {
+  /** A shard in which there is not enough to train on (fewer lines than islands, a line longer than a shard) is the whole of the training text. */
+  training(shard: Shard): TokenizedText;
+  heldOut(): TokenizedText;
+}
+
+/** @throws HelioError HELIO-1003 when the text is too short */
+export async function openRunText(
+  job: Job,
+  preparation: TextPreparation,
+  files: readonly string[],
+  options: TextOptions,
+): Promise<RunText> {
+  const tokenizer = tokenizerOf(preparation);
+  const corpus = await corpusOf(job, files, readOptionsOf(preparation.reader, tokenizer));
+  const tokensOf = tokenizing(job, preparation, tokenizer, options);
+  return {
+    training(shard) {
+      const own = tokensOf(corpus.shard(shard.index, shard.count), 'training', [heldOutShare(job), shard]);
+      const tokens =
+        own.tokens.length < tokensNeeded(job) ? tokensOf(corpus.training, 'whole', heldOutShare(job)) : own;
+      checkText(tokens.tokens.length, job, 'The training text');
+      return tokens;
+    },
+    heldOut() {
+      const heldOut = tokensOf(corpus.validation, 'validation', heldOutShare(job));
+      checkText(heldOut.tokens.length, job, 'The held-out text');
+      return heldOut;
+    },
+  };
+}
+
+/** All tokens of an owner's text. @param say reports what was dropped or guessed */
+export async function openOwnText(
+  job: Job,
+  preparation: TextPreparation,
+  files: readonly string[],
+  options: TextOptions,
+  say?: (notice: string) => void,
+): Promise<TokenizedText> {
+  const tokenizer = tokenizerOf(preparation);
+  const reading = readOptionsOf(preparation.reader, tokenizer);
+  const passages = await wholeOf(job, files, reading);
+  if (say !== undefined) for (const notice of textNotices(job, passages, reading)) say(notice);
+  const own = tokenizing(job, preparation, tokenizer, options)(passages, 'training', 'own');
+  checkText(own.tokens.length, job, 'The text of --data');
+  return own;
+}
+
+function tokenizing(job: Job, preparation: TextPreparation, tokenizer: Tokenizer, { cache, onProgress }: TextOptions) {
+  return (passages: Passages, part: string, of: unknown): TokenizedText => {
+    const key = JSON.stringify([
+      TOKENS_VERSION,
+      createHash('sha256').update(JSON.stringify(preparation)).digest('hex'),
+      'paths' in job.data ? (job.data.field ?? null) : null,
+      passages.files.map(({ file, bytes }) => [file, bytes, statSync(file).mtimeMs]),
+      of,
+    ]);
+    return tokenizePassages(tokenizer, passages, { folder: path.join(cache, part), key, onProgress });
+  };
+}
+
+/** Some rows of a set whose numbers are scaled. */
+export interface SomeExamples {
+  readonly set: ExampleSet;
+  readonly rows: Uint32Array;
+  /** Of an owner's files: what was skipped, filled in or guessed. */
+  readonly notices?: readonly string[];
+}
+
+export interface RunExamples {
+  /** A shard without a row is the whole of the training rows. */
+  training(shard: Shard): SomeExamples;
+  heldOut(): SomeExamples;
+  /** What was skipped, filled in or guessed. */
+  readonly notices?: readonly string[];
+}
+
+/**
+ * @param scaled whether numbers are scaled already, as the run has them
+ * @throws HelioError HELIO-1003 when there are too few
+ */
+export async function openRunExamples(
+  job: Job,
+  preparation: ExamplePreparation,
+  files: readonly string[],
+  scaled = true,
+): Promise<RunExamples> {
+  const { set, notices = [] } = await (scaled
+    ? scaledExamples(job, preparation, files)
+    : readExamples(job, files, preparation));
+  const { training, validation } = splitExamples(set.count, heldOutShare(job));
+  checkExamples(training, 'The training part of the data');
+  return {
+    training({ index, count }) {
+      const part = shardOfRows(training, index, count);
+      return { set, rows: part.length > 0 ? part : training };
+    },
+    heldOut: () => ({ set, rows: validation }),
+    notices,
+  };
+}
+
+/** All examples of an owner. */
+export async function openOwnExamples(
+  job: Job,
+  preparation: ExamplePreparation,
+  files: readonly string[],
+): Promise<SomeExamples> {
+  const { set, notices } = await scaledExamples(job, preparation, files);
+  const { training } = splitExamples(set.count, 0);
+  checkExamples(training, 'The training part of the data');
+  return { set, rows: training, notices };
+}
+
+async function scaledExamples(job: Job, preparation: ExamplePreparation, files: readonly string[]) {
+  const { set, notices = [] } = await readExamples(job, files, preparation);
+  applyScaling(set, preparation.scaling);
+  if (preparation.kind === 'table' && preparation.targetScaling !== undefined)
+    applyTargetScaling(set, preparation.targetScaling);
+  return { set, notices };
+}

@@ -1,0 +1,76 @@
+import { appendFileSync, existsSync, readFileSync } from 'node:fs';
+import path from 'node:path';
+import { explainSystemError, HelioError } from '../../../util/errors.ts';
+import { makeFolder } from '../../../util/files.ts';
+
+/** A federated analytics query that this site answered. Privacy loss accumulates, so each is logged on one line. */
+export interface Answered {
+  /** Unix time in seconds. */
+  readonly atS: number;
+  readonly run: string;
+  readonly columns: readonly string[];
+  /** Privacy loss per row; null if the answer had no noise. */
+  readonly epsilon: number | null;
+}
+
+/** The log's path in the folder that holds the site's key. */
+export const answeredIn = (folder: string): string => path.join(folder, 'answered.jsonl');
+
+/** @throws HelioError HELIO-3001 if the log is corrupt, which leaves the spent budget unknown */
+export function readAnswered(file: string): readonly Answered[] {
+  if (!existsSync(file)) return [];
+  try {
+    const lines = readFileSync(file, 'utf8').split('\n');
+    return lines.filter((line) => line !== '').map((line) => JSON.parse(line) as Answered);
+  } catch {
+    throw new HelioError(
+      'HELIO-3001',
+      `${file}, the log of questions that this site has answered, cannot be read.`,
+      'Restore it from a backup, or repair its last line.',
+    );
+  }
+}
+
+/** Total ε by basic composition, which is an upper bound. */
+export const epsilonIn = (answered: readonly Answered[]): number =>
+  answered.reduce((sum, { epsilon }) => sum + (epsilon ?? 0), 0);
+
+/**
+ * Checks the site's privacy budget before it answers a query.
+ * @param maxEpsilon the budget per row, over all answers
+ * @throws HelioError HELIO-4012 if this query would exceed it
+ */
+export function requireEpsilon(
+  answered: readonly Answered[],
+  epsilon: number | null,
+  maxEpsilon: number | undefined,
+): void {
+  if (maxEpsilon === undefined) return;
+  const spent = epsilonIn(answered);
+  if (epsilon !== null && spent + epsilon <= maxEpsilon) return;
+  throw new HelioError(
+    'HELIO-4012',
+    epsilon === null
+      ? 'The question is asked without noise, but this site answers only with differential privacy.'
+      : `The question costs ε ${epsilon.toFixed(2)} per row, but this site's remaining privacy budget is ${Math.max(0, maxEpsilon - spent).toFixed(2)}.`,
+    epsilon === null ? 'Add question.differentialPrivacy.' : 'Use a smaller ε, or ask the site to raise its budget.',
+  );
+}
+
+/** @throws HelioError HELIO-3002 to 3004 if the log cannot be written; the answer is then not sent */
+export function addAnswered(file: string, answered: Answered): void {
+  try {
+    makeFolder(path.dirname(file));
+    appendFileSync(file, `${JSON.stringify(answered)}\n`, { mode: 0o600 });
+  } catch (error) {
+    throw explainSystemError(error, `write ${file}`);
+  }
+}
+
+/** A summary for the site's owner. */
+export function answeredWords(answered: readonly Answered[]): string {
+  if (answered.length === 0) return 'this site has not answered any question yet';
+  const plain = answered.filter(({ epsilon }) => epsilon === null).length;
+  const last = new Date(1000 * answered.at(-1)!.atS).toISOString().slice(0, 10);
+  return `questions answered by this site: ${answered.length}, the last on ${last}; total ε ${epsilonIn(answered).toFixed(2)}${plain === 0 ? '' : `, and ${plain} without noise`}`;
+}

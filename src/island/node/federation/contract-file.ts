@@ -1,0 +1,24 @@
+import { readFileSync } from 'node:fs';
+import { explainSystemError, HelioError } from '../../../util/errors.ts';
+import { type Contract, contractSchema } from '../../core/contract.ts';
+
+/** @throws HelioError HELIO-1006 when it is none */
+export function readContract(file: string): Contract {
+  let text: string;
+  try {
+    text = readFileSync(file, 'utf8');
+  } catch (error) {
+    throw explainSystemError(error, `read ${file}`);
+  }
+  const contract = contractSchema.safeParse(parsed(text));
+  if (contract.success) return contract.data;
+  throw new HelioError('HELIO-1006', `${file} is no contract.`, 'Make one: heliotrope site review LINK');
+}
+
+function parsed(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return undefined;
+  }
+}

@@ -1,0 +1,47 @@
+import type { Socket } from 'node:net';
+import { TLSSocket } from 'node:tls';
+import type { Route, RouteError } from '../../transport/route-search.ts';
+
+export const OTHER_CERTIFICATE: RouteError = {
+  why: 'its certificate does not match the fingerprint in the invitation: the connection may be intercepted',
+  remedy:
+    'Ask the host whether its certificate was replaced. If so, get a new invitation link; if not, the connection is being intercepted.',
+};
+
+/** OpenSSL error codes for a certificate that no trusted CA has signed. */
+const UNKNOWN_AUTHORITY = new Set([
+  'DEPTH_ZERO_SELF_SIGNED_CERT',
+  'SELF_SIGNED_CERT_IN_CHAIN',
+  'UNABLE_TO_VERIFY_LEAF_SIGNATURE',
+  'UNABLE_TO_GET_ISSUER_CERT_LOCALLY',
+]);
+
+/** Explains a socket error and suggests a fix. */
+export function routeErrorOf(error: Error & { readonly code?: string }, { url }: Pick<Route, 'url'>): RouteError {
+  const { code = '', message } = error;
+  const isSecure = url.startsWith('wss:');
+  if (UNKNOWN_AUTHORITY.has(code))
+    return {
+      why: 'its certificate is not signed by a trusted CA, and the link contains no fingerprint',
+      remedy: 'Copy the entire invitation link, in quotes: it includes the fingerprint.',
+    };
+  if (code === 'CERT_HAS_EXPIRED' || code === 'ERR_TLS_CERT_ALTNAME_INVALID')
+    return { why: message, remedy: 'Ask the host to renew its certificate for the name in the link.' };
+  if (isSecure && /wrong version number|packet length too long|unexpected message/i.test(message))
+    return {
+      why: 'the server does not use TLS',
+      remedy: 'Copy the invitation link as the host printed it: it may begin with http:// instead of https://.',
+    };
+  if (!isSecure && (code === 'ECONNRESET' || message === 'socket hang up'))
+    return {
+      why: 'the connection was closed without a response',
+      remedy: 'Copy the invitation link as the host printed it: it may begin with https:// instead of http://.',
+    };
+  return { why: message === '' ? code : message, remedy: undefined };
+}
+
+/** SHA-256 fingerprint of the peer's certificate; undefined before the TLS handshake. */
+export const certificateOf = (socket: Socket): string | undefined =>
+  socket instanceof TLSSocket
+    ? socket.getPeerCertificate().fingerprint256?.replaceAll(':', '').toLowerCase()
+    : undefined;

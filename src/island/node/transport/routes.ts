@@ -1,0 +1,23 @@
+import type { InvitationLink } from '../../../protocol/invitation.ts';
+import { islandPath } from '../../../protocol/messages.ts';
+import type { Route } from '../../transport/route-search.ts';
+
+/** Every address of the coordinator, by each of this machine's uplinks: the first uplink's before the second's. Those of a relay come before those beyond it. */
+export function routesOf(
+  { run, beyond, ...first }: Pick<InvitationLink, 'addresses' | 'run' | 'secure' | 'fingerprint' | 'beyond'>,
+  uplinks: readonly string[],
+  streams?: number,
+): readonly Route[] {
+  const from = uplinks.length === 0 ? [undefined] : uplinks;
+  const ways = beyond === undefined ? [first] : [first, beyond];
+  return from.flatMap((localAddress) =>
+    ways.flatMap(({ addresses, secure, fingerprint }) =>
+      addresses.map((address) => ({
+        url: `${secure ? 'wss' : 'ws'}://${address}${islandPath(run)}`,
+        fingerprint,
+        localAddress,
+        streams,
+      })),
+    ),
+  );
+}

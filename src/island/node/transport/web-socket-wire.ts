@@ -1,0 +1,128 @@
+import type { IncomingMessage } from 'node:http';
+import type { Socket } from 'node:net';
+import { HttpsProxyAgent } from 'https-proxy-agent';
+import { getProxyForUrl } from 'proxy-from-env';
+import { WebSocket } from 'ws';
+import type { LinkTurns } from '../../../net/bandwidth-limiter.ts';
+import { LinkMeter } from '../../../net/bandwidth-meter.ts';
+import { type StreamBundle, streamsOf } from '../../../net/stream-bundle.ts';
+import { overWebSocket } from '../../../protocol/channel.ts';
+import { MAX_WELCOME_BYTES } from '../../../protocol/messages.ts';
+import type { Wire, WireHandlers } from '../../transport/coordinator-socket.ts';
+import type { Route } from '../../transport/route-search.ts';
+import { openStreams, StreamsRefused } from './open-streams.ts';
+import { PacketLoss } from './packet-loss.ts';
+import { certificateOf, OTHER_CERTIFICATE, routeErrorOf } from './route-errors.ts';
+
+/**
+ * Opens a Node WebSocket, with optional local address, proxy and certificate pinned by the invitation.
+ * @param down download bandwidth limiter. It pauses reading, so TCP backpressure slows the sender.
+ */
+export const openWebSocket = (route: Route, handlers: WireHandlers, down?: LinkTurns): Wire => {
+  const { url, fingerprint, localAddress, streams = 1 } = route;
+  /** Aborts the wait for an unresponsive proxy. */
+  const abort = new AbortController();
+  const connectOptions = {
+    ...(localAddress === undefined ? {} : { localAddress }),
+    ...proxyFor(url, localAddress, abort.signal),
+    // The invitation pins the certificate's fingerprint, so no CA is needed.
+    ...(fingerprint === undefined ? {} : { rejectUnauthorized: false }),
+  };
+  const createConnection = (_: unknown, made: (error: unknown, bundle?: StreamBundle) => void): void =>
+    void openStreams(url, streams, connectOptions, abort.signal).then((bundle) => made(null, bundle), made);
+  const socket = new WebSocket(url, {
+    perMessageDeflate: false,
+    maxPayload: MAX_WELCOME_BYTES,
+    // Masking protects caches from browser scripts (RFC 6455, 10.3). A zero mask saves two passes over each tensor.
+    generateMask: (mask) => void mask.fill(0),
+    ...(streams === 1 ? connectOptions : ({ createConnection } as object)),
+  });
+  let opened: Socket | undefined;
+  let meter: LinkMeter | undefined;
+  let loss: PacketLoss | undefined;
+  let isAnswered = false;
+  socket.once('upgrade', (answer) => {
+    opened = answer.socket;
+    loss = new PacketLoss(streamsOf(opened)[0]!);
+    if (fingerprint !== undefined && streamsOf(opened).some((each) => certificateOf(each) !== fingerprint))
+      handlers.failed(OTHER_CERTIFICATE);
+  });
+  const refused = ({ statusCode = 0, headers }: IncomingMessage): void => {
+    const afterS = Number(headers['retry-after']);
+    if (afterS > 0) handlers.notBefore(afterS);
+    // Older hosts, and proxies that support only WebSockets, reject parallel streams with these codes.
+    const rejectsStreams = streams > 1 && [400, 404, 426].includes(statusCode);
+    handlers.failed({ why: `HTTP ${statusCode}`, remedy: rejectsStreams ? 'Try without --streams.' : undefined });
+  };
+  socket.once('unexpected-response', (_, answer) => refused(answer));
+  socket.on('error', (error) => {
+    if (error instanceof StreamsRefused) return refused(error.answer);
+    handlers.failed(isAnswered ? { why: error.message, remedy: undefined } : routeErrorOf(error, route));
+  });
+  /** Reasons for which reading is currently paused. */
+  const holds = new Set<'reader' | 'cap'>();
+  const hold = (who: 'reader' | 'cap'): void => {
+    holds.add(who);
+    socket.pause();
+  };
+  const release = (who: 'reader' | 'cap'): void => {
+    holds.delete(who);
+    if (holds.size === 0) socket.resume();
+  };
+  const onData = ({ length }: Buffer): void => {
+    const waitMs = down!.spend(length);
+    if (waitMs < 1 || holds.has('cap')) return;
+    hold('cap');
+    setTimeout(() => release('cap'), waitMs);
+  };
+  socket.once('open', () => {
+    if (down !== undefined) opened?.on('data', onData);
+    if (opened !== undefined) meter = new LinkMeter(socket, opened, () => performance.now());
+    handlers.opened();
+  });
+  socket.on('message', (data: Buffer, isBinary) => {
+    isAnswered = true;
+    handlers.message(isBinary ? data : data.toString());
+  });
+  socket.once('close', (code, reason) => {
+    abort.abort();
+    handlers.closed(code, reason.toString());
+  });
+  return {
+    ...overWebSocket(socket),
+    pause: () => hold('reader'),
+    resume: () => release('reader'),
+    get isOpen() {
+      return socket.readyState === WebSocket.OPEN;
+    },
+    get isPaused() {
+      return socket.isPaused;
+    },
+    get meter() {
+      return meter;
+    },
+    get packetLoss() {
+      return loss?.share;
+    },
+    get bytesRead() {
+      return opened?.bytesRead ?? 0;
+    },
+    get bytesWritten() {
+      return opened?.bytesWritten ?? 0;
+    },
+    close: (code) => socket.close(code),
+    terminate: () => socket.terminate(),
+  };
+};
+
+/** Honors HTTPS_PROXY, HTTP_PROXY and NO_PROXY. */
+function proxyFor(
+  url: string,
+  localAddress: string | undefined,
+  signal: AbortSignal,
+): { readonly agent?: HttpsProxyAgent<string> } {
+  const proxy = getProxyForUrl(url.replace(/^ws/, 'http'));
+  if (proxy === '') return {};
+  const from = localAddress === undefined ? {} : { localAddress };
+  return { agent: new HttpsProxyAgent(proxy, { ...from, signal } as object) };
+}

@@ -1,0 +1,145 @@
+import { elementsOf, type ParameterArrays } from '../../ml/tensor/parameters.ts';
+import type { Safetensors } from '../../ml/tensor/safetensors.ts';
+import { layOutSafetensors, type SafetensorsLayout } from '../../ml/tensor/safetensors-layout.ts';
+import { LazyArrays, sourcesOf, type TensorSource } from '../../ml/tensor/tensor-source.ts';
+import type { TrainerState } from '../../ml/training/trainer.ts';
+import { HelioError } from '../../util/errors.ts';
+import type { FragmentClock } from '../core/fragment-clock.ts';
+import type { ExchangeState } from '../core/fragment-exchange.ts';
+import type { Variates } from './control-variates.ts';
+
+/** Storage for an island's checkpoints: a folder on disk, or OPFS in a browser. */
+export interface CheckpointPlace {
+  /** Lists all file names. */
+  names(): Promise<readonly string[]>;
+  /** Writes a file atomically, in chunks. */
+  write(name: string, file: SafetensorsLayout): Promise<void>;
+  /** @throws HelioError HELIO-3001 if the file is corrupt */
+  open(name: string): Promise<Safetensors>;
+  remove(name: string): Promise<void>;
+}
+
+/** An island's checkpoint: parameters, optimizer state, step, fragment clocks and codec state. */
+export interface IslandCheckpoint {
+  readonly run: string;
+  readonly checkpoint: string;
+  readonly trainer: TrainerState;
+  readonly clocks: readonly FragmentClock[];
+  readonly exchange: ExchangeState;
+  /** Names of personalized parameters, which must never leave the island. Omitted if there are none. */
+  readonly personal?: readonly string[] | undefined;
+  /** SCAFFOLD only. */
+  readonly variates?: Variates | undefined;
+}
+
+/** Checkpoints retained per island: as many as the run retains, plus one in progress. */
+export const KEPT_CHECKPOINTS = 3;
+const NAME = /^checkpoint-([a-z0-9-]{1,64})\.safetensors$/;
+
+const fileOf = (checkpoint: string): string => `checkpoint-${checkpoint}.safetensors`;
+
+/** Writes a checkpoint atomically, streaming from the source arrays, and deletes the oldest ones. */
+export async function saveIslandCheckpoint(
+  store: CheckpointPlace,
+  { run, checkpoint, trainer, clocks, exchange, personal = [], variates }: IslandCheckpoint,
+): Promise<void> {
+  const tensors = new Map<string, TensorSource>();
+  const add = (kind: string, arrays: ParameterArrays): void => {
+    for (const [name, { read, shape }] of sourcesOf(arrays))
+      tensors.set(`${kind}/${name}`, { shape: [elementsOf({ shape })], read });
+  };
+  add('parameter', trainer.parameters);
+  add('moment', trainer.moments);
+  const numbered = (arrays: readonly Float32Array[]) => new Map(arrays.map((array, i) => [String(i), array]));
+  add('residual', numbered(exchange.residuals));
+  add('memory', numbered(exchange.memories));
+  const { mean = null, own = null } = variates ?? {};
+  add('variate', new Map(Object.entries({ mean, own }).flatMap(([name, c]) => (c === null ? [] : [[name, c]]))));
+  const metadata = {
+    run,
+    checkpoint,
+    step: String(trainer.step),
+    age: String(trainer.age),
+    lossScale: String(trainer.lossScale),
+    goodSteps: String(trainer.goodSteps),
+    clocks: JSON.stringify(clocks),
+    ...(personal.length === 0 ? {} : { personal: JSON.stringify(personal) }),
+  };
+  await store.write(fileOf(checkpoint), layOutSafetensors(tensors, metadata));
+  for (const old of (await checkpointsIn(store)).slice(0, -KEPT_CHECKPOINTS)) await store.remove(fileOf(old));
+}
+
+/** A checkpoint whose parameters and optimizer state are read lazily from its file. */
+export interface OpenedCheckpoint extends IslandCheckpoint {
+  close(): void;
+}
+
+/**
+ * Opens the named checkpoint, or the latest if `name` is null. Returns undefined if there is none.
+ * @throws HelioError HELIO-3001 if it is corrupt or belongs to another run
+ */
+export async function openIslandCheckpoint(
+  store: CheckpointPlace,
+  run: string,
+  name: string | null,
+): Promise<OpenedCheckpoint | undefined> {
+  const known = await checkpointsIn(store);
+  const checkpoint = name === null ? known.at(-1) : known.find((id) => id === name);
+  if (checkpoint === undefined) return undefined;
+  const file = fileOf(checkpoint);
+  const opened = await open(store, file);
+  try {
+    if (opened.metadata.run === run) return { run, checkpoint, ...contentOf(opened), close: () => opened.close() };
+    throw new HelioError(
+      'HELIO-3001',
+      `${file} belongs to run ${opened.metadata.run ?? 'unknown'}, not to ${run}.`,
+      'Use a different --state folder for this run.',
+    );
+  } catch (error) {
+    opened.close();
+    throw error;
+  }
+}
+
+function contentOf({ metadata, tensors }: Safetensors): Omit<IslandCheckpoint, 'run' | 'checkpoint'> {
+  const arrays = (kind: string): LazyArrays =>
+    new LazyArrays(
+      new Map(
+        [...tensors].flatMap(([key, tensor]) =>
+          key.startsWith(`${kind}/`) ? [[key.slice(kind.length + 1), tensor] as const] : [],
+        ),
+      ),
+    );
+  const variates = arrays('variate');
+  return {
+    trainer: {
+      step: Number(metadata.step),
+      age: Number(metadata.age),
+      lossScale: Number(metadata.lossScale ?? 1),
+      goodSteps: Number(metadata.goodSteps ?? 0),
+      parameters: arrays('parameter'),
+      moments: arrays('moment'),
+    },
+    clocks: JSON.parse(metadata.clocks ?? '[]') as readonly FragmentClock[],
+    exchange: { residuals: [...arrays('residual').values()], memories: [...arrays('memory').values()] },
+    ...(metadata.personal === undefined ? {} : { personal: JSON.parse(metadata.personal) as readonly string[] }),
+    ...(variates.size === 0
+      ? {}
+      : { variates: { mean: variates.get('mean') ?? null, own: variates.get('own') ?? null } }),
+  };
+}
+
+async function open(store: CheckpointPlace, file: string): Promise<Safetensors> {
+  try {
+    return await store.open(file);
+  } catch (error) {
+    const what = error instanceof HelioError ? error.what : `${file} cannot be read.`;
+    const remedy =
+      'Restore it from a backup, or delete it: the island then continues from the run’s model with a fresh optimizer state.';
+    throw new HelioError('HELIO-3001', what, remedy, { cause: error });
+  }
+}
+
+/** Checkpoint ids, oldest first. */
+const checkpointsIn = async (store: CheckpointPlace): Promise<readonly string[]> =>
+  (await store.names()).flatMap((file) => NAME.exec(file)?.[1] ?? []).sort();

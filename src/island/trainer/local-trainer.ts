@@ -1,0 +1,416 @@
+import type { Batch } from '../../data/batches.ts';
+import type { Provider, Runtime } from '../../ml/engine/session.ts';
+import { type ModelConfig, parametersOf } from '../../ml/models/model.ts';
+import { countParameters, initializeParameter, type ParameterArrays, trainable } from '../../ml/tensor/parameters.ts';
+import type { Safetensors } from '../../ml/tensor/safetensors.ts';
+import { joinArrays, LazyArrays } from '../../ml/tensor/tensor-source.ts';
+import { type Evaluation, type StepResult, Trainer, type TrainerState } from '../../ml/training/trainer.ts';
+import { type Fragment, shapeOf, unpack } from '../../outer/fragments.ts';
+import { wantedOf } from '../../outer/sampling.ts';
+import type { DataOffer } from '../../protocol/delivery.ts';
+import { digest } from '../../protocol/hash.ts';
+import type { Job } from '../../protocol/run-file.ts';
+import type { Work } from '../../protocol/work.ts';
+import { HelioError } from '../../util/errors.ts';
+import type { FragmentClock } from '../core/fragment-clock.ts';
+import type { ExchangeState } from '../core/fragment-exchange.ts';
+import { type DataSizes, modelOf, momentumFragmentsOf, pathOf, personalOf, trainingOf } from '../core/layout.ts';
+import type { Assignment, IslandTrainer, Kept } from '../core/trainer-interface.ts';
+import type { LoadedData } from '../data/delivered-data.ts';
+import { unpackMoments } from '../features/verification/optimizer-state.ts';
+import { WorkRecord } from '../features/verification/work-record.ts';
+import { type CheckpointPlace, openIslandCheckpoint, saveIslandCheckpoint } from './checkpoint.ts';
+import { ControlVariates } from './control-variates.ts';
+import { PrivateExamples } from './dp-sgd.ts';
+
+/** Platform services that a trainer needs, implemented for Node and for browsers. */
+export interface TrainerMachine {
+  runtime(device: Provider, threads: number): Promise<Runtime>;
+  /** @param seed the island's data-order seed, from {@link seedOf} */
+  openData(assignment: Assignment, seed: number): Promise<{ readonly sizes: DataSizes; readonly data: LoadedData }>;
+  openBase(base: NonNullable<Assignment['base']>): Safetensors;
+  /** The checkpoint store for this run; undefined if the platform has no storage. */
+  checkpoints(assignment: Assignment): Promise<CheckpointPlace | undefined>;
+  /** Logs a line for the island's owner. */
+  say(sentence: string): void;
+  /** Saves the island's full personalized model, if the platform can. @returns its folder */
+  keepModel?(assignment: Assignment, model: ModelConfig, parameters: ParameterArrays): string;
+  /** Releases resources at the end of the run. */
+  close(): void;
+}
+
+export interface RepeatedRound {
+  readonly own: Float32Array;
+  readonly tokens: number;
+}
+
+/** State of one simulated island while another uses the trainer. `variates` is absent before its first turn. */
+export interface OwnState {
+  readonly trainer: TrainerState;
+  readonly variates?: ControlVariates | undefined;
+}
+
+/** Result of a step that is skipped because the privacy budget is exhausted. */
+const SKIPPED_STEP: StepResult = { loss: 0, gradNorm: 0, tokens: 0, skipped: false };
+
+/** How long a step waits for data before yielding to incoming messages. */
+const DATA_WAIT_MS = 1_000;
+
+/** Trains in the current thread: runs the engine, loads batches and saves checkpoints. */
+export class LocalTrainer implements IslandTrainer {
+  readonly #platform: TrainerMachine;
+  /** Batches being loaded for the next step. */
+  #next: { readonly first: number; readonly batches: Promise<readonly Batch[] | null> } | undefined;
+  #work:
+    | {
+        readonly assignment: Assignment;
+        readonly model: ModelConfig;
+        /** Names of the parameters that never leave this island. */
+        readonly personal: readonly string[];
+        readonly trainer: Trainer;
+        readonly data: LoadedData;
+        readonly checkpoints: CheckpointPlace | undefined;
+        readonly examples: PrivateExamples | undefined;
+      }
+    | undefined;
+  /** Set if the run verifies work. Such runs have a single fragment. */
+  #record: WorkRecord | undefined;
+  /** Set for SCAFFOLD, which also uses a single fragment. */
+  #variates: ControlVariates | undefined;
+  #newVariates: (() => ControlVariates) | undefined;
+
+  constructor(platform: TrainerMachine) {
+    this.#platform = platform;
+  }
+
+  async prepare(assignment: Assignment, fragments: readonly Float32Array[]): Promise<void> {
+    this.#work = await prepareWork(assignment, fragments, this.#platform);
+    this.#record = assignment.checked === true ? new WorkRecord(fragments[0]!) : undefined;
+    const { job } = assignment;
+    if (job.outer.strategy === 'scaffold')
+      this.#newVariates = () => new ControlVariates(fragments[0]!, (from, to) => pathOf(job, from, to), shareOf(job));
+    this.#variates = this.#newVariates?.();
+  }
+
+  async step(): ReturnType<IslandTrainer['step']> {
+    const { trainer, data, assignment, examples } = this.#ready();
+    const { microBatches } = assignment.job.inner;
+    const first = trainer.steps * microBatches;
+    // Discard batches that were requested for a different step.
+    if (this.#next?.first !== first)
+      this.#next = {
+        first,
+        batches:
+          examples?.draw(trainer.steps) ??
+          Promise.all(Array.from({ length: microBatches }, (_, i) => data.batches(first + i))),
+      };
+    const batches = await within(DATA_WAIT_MS, this.#next.batches);
+    if (batches === undefined) return null;
+    this.#next = undefined;
+    if (batches === null) {
+      trainer.moveTo(trainer.steps + 1);
+      return { ...SKIPPED_STEP, epsilon: examples!.epsilon };
+    }
+    await this.#record?.steps(trainer);
+    const result = await trainer.step(...batches);
+    return examples === undefined ? result : { ...result, epsilon: examples.epsilon };
+  }
+
+  async snapshot(fragment: number): Promise<Float32Array> {
+    const { trainer, assignment } = this.#ready();
+    const { elements, tensors } = assignment.fragments[fragment]!;
+    const own = new Float32Array(elements);
+    await trainer.read(
+      tensors.map((t) => t.name),
+      own,
+    );
+    return this.#variates?.handIn(own, trainer.steps) ?? own;
+  }
+
+  async take(fragment: number, parameters: Float32Array, kept: Kept, place: number): Promise<void> {
+    const { trainer, assignment } = this.#ready();
+    const layout = assignment.fragments[fragment]!;
+    await trainer.write(
+      unpack(layout, parameters),
+      kept.kind === 'share' ? kept : { kind: 'moved', from: unpack(layout, kept.from) },
+    );
+    trainer.moveTo(place);
+    // Parameters loaded only for evaluation do not start a new round.
+    if (kept.kind === 'share' && kept.share === 1) return;
+    this.#record?.beginsFrom(parameters);
+    this.#variates?.goOn(parameters, place);
+    await this.#correct();
+  }
+
+  /** SCAFFOLD: sets the gradient correction used until the next merge. */
+  async #correct(): Promise<void> {
+    const { trainer, assignment } = this.#ready();
+    const correction = this.#variates?.correction;
+    if (correction != null) await trainer.correct(unpack(assignment.fragments[0]!, correction));
+  }
+
+  async account(): Promise<Work | null> {
+    return this.#record?.account(await this.snapshot(0)) ?? null;
+  }
+
+  async moments(hash: string): Promise<Uint8Array<ArrayBuffer> | null> {
+    return this.#record?.moments(hash) ?? null;
+  }
+
+  /**
+   * Recomputes a round for verification, from global parameters and the optimizer state that the island reported.
+   * @returns the resulting flat parameters and the number of tokens trained
+   * @throws HelioError HELIO-4004 if the optimizer state cannot result from training
+   */
+  async repeat(parameters: Float32Array, moments: Uint8Array, steps: number): Promise<RepeatedRound> {
+    const { trainer, assignment } = this.#ready();
+    const { job, fragments } = assignment;
+    const began = unpackMoments(moments, (await trainer.save()).moments, job.inner);
+    await trainer.write(unpack(fragments[0]!, parameters));
+    await trainer.load({ ...began, parameters: new Map() });
+    let tokens = 0;
+    for (let done = 0; done < steps; ) {
+      const result = await this.step();
+      if (result === null) continue;
+      tokens += result.tokens;
+      done++;
+    }
+    return { own: await this.snapshot(0), tokens };
+  }
+
+  /**
+   * Switches to another island's state. Simulated islands take turns on one trainer.
+   * @param seed the island's data-order seed, from {@link seedOf}
+   * @param state as returned by {@link leave}
+   */
+  async become(seed: number, data: LoadedData, { trainer, variates }: OwnState): Promise<void> {
+    const work = this.#ready();
+    this.#work = { ...work, data };
+    this.#next = undefined;
+    work.trainer.reseed(seed);
+    await work.trainer.load(trainer);
+    if (this.#newVariates === undefined) return;
+    this.#variates = variates ?? this.#newVariates();
+    const layout = work.assignment.fragments[0]!;
+    await work.trainer.correct(unpack(layout, this.#variates.correction ?? new Float32Array(layout.elements)));
+  }
+
+  /** Copies out the current island's state. Call {@link become} before training again. */
+  async leave(): Promise<OwnState> {
+    const state = await this.#ready().trainer.save();
+    const copy = (arrays: ParameterArrays): ParameterArrays =>
+      new Map([...arrays].map(([name, data]) => [name, data.slice()]));
+    const trainer = { ...state, parameters: copy(state.parameters), moments: copy(state.moments) };
+    return { trainer, variates: this.#variates };
+  }
+
+  async evaluate(part: number, of: number): Promise<Evaluation> {
+    const { trainer, data } = this.#ready();
+    const mine = async function* (): AsyncGenerator<Batch> {
+      for (let i = part; i < data.heldOut.length; i += of) yield (await data.heldOut.at(i))!;
+    };
+    return trainer.evaluate(mine());
+  }
+
+  async save(checkpoint: string, clocks: readonly FragmentClock[], exchange: ExchangeState): Promise<void> {
+    const { trainer, assignment, checkpoints, personal } = this.#ready();
+    if (checkpoints === undefined) return;
+    await saveIslandCheckpoint(checkpoints, {
+      run: assignment.run,
+      checkpoint,
+      trainer: await trainer.save(),
+      clocks,
+      exchange,
+      personal,
+      variates: this.#variates?.known,
+    });
+  }
+
+  async restore(checkpoint: string | null, versions: readonly number[]): ReturnType<IslandTrainer['restore']> {
+    const { trainer, assignment, checkpoints, personal } = this.#ready();
+    if (checkpoints === undefined) return null;
+    const saved =
+      (await openIslandCheckpoint(checkpoints, assignment.run, checkpoint)) ??
+      (await openIslandCheckpoint(checkpoints, assignment.run, null));
+    if (saved === undefined) return null;
+    try {
+      // Do not restore personalized parameters into a run that would now upload them.
+      if (saved.personal?.some((name) => !personal.includes(name)) === true) return null;
+      // A verified round must start from the global parameters, so local progress is not restored.
+      const unmoved =
+        this.#record === undefined &&
+        saved.clocks.length === versions.length &&
+        saved.clocks.every((c, i) => c.version === versions[i]);
+      const own = new Map(personal.map((name) => [name, saved.trainer.parameters.get(name)!]));
+      // If the run has advanced, the shared momentum just received is newer than the checkpoint's.
+      const shared = assignment.fragments[assignment.job.outer.fragments];
+      const sent = shared === undefined ? new Map() : unpack(shared, await this.snapshot(shared.index));
+      const moments = joinArrays(saved.trainer.moments, sent);
+      await trainer.load(unmoved ? saved.trainer : { ...saved.trainer, parameters: own, moments });
+      this.#variates?.begin(saved.trainer.step - (unmoved ? saved.clocks[0]!.steps : 0), saved.variates);
+      return { clocks: unmoved ? saved.clocks : null, exchange: saved.exchange };
+    } finally {
+      saved.close();
+    }
+  }
+
+  async skipTo(runStep: number): Promise<number> {
+    const { trainer } = this.#ready();
+    if (runStep > trainer.steps) {
+      trainer.skipTo(runStep);
+      this.#variates?.begin(runStep);
+    }
+    await this.#correct();
+    return trainer.steps;
+  }
+
+  async keep(): Promise<string | null> {
+    const { trainer, assignment, model, personal } = this.#ready();
+    if (personal.length === 0) return null;
+    return this.#platform.keepModel?.(assignment, model, await trainer.measured()) ?? null;
+  }
+
+  async renewData(offer: DataOffer): Promise<void> {
+    this.#work?.data.renew?.(offer);
+  }
+
+  async release(): Promise<void> {
+    await this.#work?.examples?.close();
+    this.#platform.close();
+    await this.#work?.trainer.release();
+    this.#work = undefined;
+  }
+
+  #ready() {
+    if (this.#work === undefined)
+      throw new HelioError('HELIO-2001', 'The trainer was used before it was prepared.', 'Report this.');
+    return this.#work;
+  }
+}
+
+async function prepareWork(assignment: Assignment, packed: readonly Float32Array[], platform: TrainerMachine) {
+  const { job, island, threads, device, fragments } = assignment;
+  const seed = await seedOf(job, island);
+  const { sizes, data } = await platform.openData(assignment, seed);
+  const model = modelOf(job, sizes);
+  const personal = personalOf(job, model).map(({ name }) => name);
+  requireSame(fragments, job, model, personal);
+  const trained = fragments.flatMap((fragment, i) => [...unpack(fragment, packed[i]!)]);
+  const base = assignment.base === null ? undefined : platform.openBase(assignment.base);
+  // Base weights are read lazily, one tensor at a time.
+  const parameters = joinArrays(
+    new LazyArrays(base?.tensors ?? new Map()),
+    new Map([...trained, ...initialOf(personal, job, model)]),
+  );
+  requireAll(
+    parameters,
+    parametersOf(model).map((spec) => spec.name),
+  );
+  const checkpoints = await platform.checkpoints(assignment);
+  const examples = await privateExamples(job, model, data, checkpoints, platform);
+  const trainer = await Trainer.create(
+    {
+      ...trainingOf(job, model),
+      // With DP, use a secret seed: a row's dropout mask would otherwise reveal the rest of its batch to the host.
+      ...(examples === undefined ? { seed } : { seed: secretSeed(), privacy: examples.gradients }),
+      runtime: await platform.runtime(device, threads),
+      threads,
+    },
+    parameters,
+  ).finally(() => base?.close());
+  // Evaluation uses the coordinator's parameters until the next merge.
+  await trainer.write(new Map(trained));
+  return {
+    // The trainer now holds the base weights, so drop the reference to their source.
+    assignment: { ...assignment, base: null },
+    model,
+    personal,
+    trainer,
+    data,
+    checkpoints,
+    examples,
+  };
+}
+
+/** Fraction of the islands sampled in each round. */
+const shareOf = ({ outer: { sampling }, islands }: Job): number =>
+  sampling === undefined ? 1 : wantedOf(sampling, islands) / islands;
+
+const secretSeed = (): number => {
+  const [low, high] = crypto.getRandomValues(new Uint32Array(2));
+  return low! + 2 ** 32 * (high! >>> 12);
+};
+
+/** Sets up DP-SGD if the run uses example-level differential privacy. */
+async function privateExamples(
+  job: Job,
+  model: ModelConfig,
+  { examples }: LoadedData,
+  place: CheckpointPlace | undefined,
+  platform: TrainerMachine,
+): Promise<PrivateExamples | undefined> {
+  if (job.inner.differentialPrivacy === undefined) return undefined;
+  if (examples === undefined)
+    throw new HelioError(
+      'HELIO-4004',
+      'The run uses example-level differential privacy, but its text is packed, so there are no separate examples.',
+      'The host must set data.packing to false.',
+    );
+  const trained = countParameters(trainable(parametersOf(model)));
+  const random = (into: Uint8Array<ArrayBuffer>): void => void crypto.getRandomValues(into);
+  return PrivateExamples.open({ job, examples, trained, place, random, say: (sentence) => platform.say(sentence) });
+}
+
+/**
+ * The seed for an island's batch order and dropout. It differs between islands that share a shard, and is stable across
+ * restarts.
+ */
+export async function seedOf({ seed }: Job, island: string): Promise<number> {
+  const hash = await digest(new TextEncoder().encode(`${seed} ${island}`));
+  return new DataView(hash.buffer).getUint32(0, true);
+}
+
+/** Initial values of the personalized parameters, identical on all islands. */
+const initialOf = (names: readonly string[], { seed }: Job, model: ModelConfig): ParameterArrays =>
+  new Map(
+    parametersOf(model).flatMap((spec, index) =>
+      names.includes(spec.name) ? [[spec.name, initializeParameter(spec, index, seed)] as const] : [],
+    ),
+  );
+
+/** Checks that the manifest has the same tensor names and shapes as the local model, in any order. */
+function requireSame(fragments: readonly Fragment[], job: Job, model: ModelConfig, personal: readonly string[]): void {
+  const exchanged = trainable(parametersOf(model)).filter(({ name }) => !personal.includes(name));
+  const own = new Map(exchanged.map((spec) => [spec.name, spec.shape.join(' × ')]));
+  for (const { tensors } of momentumFragmentsOf(model, job.outer, job.inner))
+    for (const tensor of tensors) own.set(tensor.name, shapeOf(tensor).join(' × '));
+  const given = new Map(fragments.flatMap(({ tensors }) => tensors.map((t) => [t.name, shapeOf(t).join(' × ')])));
+  const differing = [...new Set([...own.keys(), ...given.keys()])].find((name) => own.get(name) !== given.get(name));
+  if (differing === undefined) return;
+  const of = (shape: string | undefined): string => (shape === undefined ? 'is missing' : `has shape ${shape}`);
+  throw new HelioError(
+    'HELIO-4006',
+    `Tensor ${differing} ${of(given.get(differing))} in the run's manifest, but ${of(own.get(differing))} in this island's model.`,
+    'Install the same version of Heliotrope as the host. External models train only on PyTorch islands.',
+  );
+}
+
+function requireAll(parameters: ParameterArrays, names: readonly string[]): void {
+  const missing = names.filter((name) => !parameters.has(name));
+  if (missing.length === 0) return;
+  throw new HelioError(
+    'HELIO-4004',
+    `The coordinator did not send ${missing.slice(0, 5).join(', ')}${missing.length > 5 ? ` and ${missing.length - 5} more` : ''}.`,
+    'Both sides must run the same version of Heliotrope.',
+  );
+}
+
+/** Resolves to undefined if `promise` takes longer than `ms`. A later rejection surfaces when it is awaited again. */
+async function within<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
+  let timer: NodeJS.Timeout | undefined;
+  const late = new Promise<undefined>((resolve) => {
+    timer = setTimeout(() => resolve(undefined), ms);
+  });
+  promise.catch(() => {});
+  return Promise.race([promise, late]).finally(() => clearTimeout(timer));
+}

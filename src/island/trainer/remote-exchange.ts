@@ -1,0 +1,88 @@
+import type { Fragment } from '../../outer/fragments.ts';
+import type { Hiding, MaskedUpdate } from '../../privacy/secure-sum/masked.ts';
+import type { CodecName } from '../../protocol/codec-names.ts';
+import type { EncodedFragment } from '../../protocol/frame.ts';
+import { answerCalls, type Thread, type ThreadPort } from '../../util/remote-calls.ts';
+import { buffersOf, type ExchangeSettings, type ExchangeState, FragmentExchange } from '../core/fragment-exchange.ts';
+import type { IslandExchange } from '../core/trainer-interface.ts';
+
+/** Runs the codecs in a separate thread, so that training never waits for them. */
+export class RemoteExchange implements IslandExchange {
+  readonly #thread: Thread;
+
+  constructor(thread: Thread) {
+    this.#thread = thread;
+  }
+
+  prepare(
+    fragments: readonly Fragment[],
+    settings: ExchangeSettings,
+    parameters: readonly Float32Array[],
+  ): Promise<void> {
+    return this.#thread.call('prepare', [fragments, settings, parameters]);
+  }
+  contribute(fragment: number, own: Float32Array, round: number, fallback?: CodecName): Promise<EncodedFragment> {
+    return this.#thread.call('contribute', [fragment, own, round, fallback], [own.buffer as ArrayBuffer]);
+  }
+  meet(fragment: number, own: Float32Array): Promise<EncodedFragment> {
+    return this.#thread.call('meet', [fragment, own], [own.buffer as ArrayBuffer]);
+  }
+  met(fragment: number, encoded: EncodedFragment): Promise<Float32Array> {
+    return this.#thread.call('met', [fragment, encoded], [encoded.payload.buffer]);
+  }
+  contributeMasked(fragment: number, own: Float32Array, hiding: Hiding): Promise<MaskedUpdate> {
+    return this.#thread.call('contributeMasked', [fragment, own, hiding], [own.buffer as ArrayBuffer]);
+  }
+  receive(fragment: number, version: number, encoded: EncodedFragment, round: number): Promise<Float32Array> {
+    return this.#thread.call('receive', [fragment, version, encoded, round], [encoded.payload.buffer]);
+  }
+  show(fragment: number, version: number, parameters: Float32Array, round: number): Promise<void> {
+    return this.#thread.call('show', [fragment, version, parameters, round]);
+  }
+  reset(fragment: number, parameters: Float32Array, round: number): Promise<void> {
+    return this.#thread.call('reset', [fragment, parameters, round]);
+  }
+  rebase(fragment: number, version: number): Promise<void> {
+    return this.#thread.call('rebase', [fragment, version]);
+  }
+  save(): Promise<ExchangeState> {
+    return this.#thread.call('save', []);
+  }
+  load(state: ExchangeState): Promise<void> {
+    return this.#thread.call('load', [state], buffersOf(state));
+  }
+  release(): Promise<void> {
+    return this.#thread.end();
+  }
+}
+
+/** Serves {@link RemoteExchange} calls inside the worker thread. */
+export function answerAsExchange(port: ThreadPort): void {
+  let exchange: FragmentExchange | undefined;
+
+  const calls = {
+    prepare(fragments: readonly Fragment[], settings: ExchangeSettings, parameters: readonly Float32Array[]): void {
+      exchange = new FragmentExchange(fragments, settings, parameters);
+    },
+    contribute: (fragment: number, own: Float32Array, round: number, fallback?: CodecName): EncodedFragment =>
+      exchange!.contribute(fragment, own, round, fallback),
+    meet: (fragment: number, own: Float32Array): EncodedFragment => exchange!.meet(fragment, own),
+    met: (fragment: number, encoded: EncodedFragment): Float32Array => exchange!.met(fragment, encoded),
+    contributeMasked: (fragment: number, own: Float32Array, hiding: Hiding): MaskedUpdate =>
+      exchange!.contributeMasked(fragment, own, hiding),
+    receive: (fragment: number, version: number, encoded: EncodedFragment, round: number): Float32Array =>
+      exchange!.receive(fragment, version, encoded, round),
+    show: (fragment: number, version: number, parameters: Float32Array, round: number): void =>
+      exchange!.show(fragment, version, parameters, round),
+    reset: (fragment: number, parameters: Float32Array, round: number): void =>
+      exchange!.reset(fragment, parameters, round),
+    rebase: (fragment: number, version: number): void => exchange!.rebase(fragment, version),
+    save: (): ExchangeState => exchange!.save(),
+    load: (state: ExchangeState): void => exchange!.load(state),
+  };
+
+  answerCalls(port, calls, (method, result) => {
+    if (method === 'contribute' || method === 'meet') return [(result as EncodedFragment).payload.buffer];
+    return method === 'contributeMasked' ? [(result as MaskedUpdate).encoded.payload.buffer] : [];
+  });
+}

@@ -1,0 +1,80 @@
+import type { DataOffer } from '../../protocol/delivery.ts';
+import type { Work } from '../../protocol/work.ts';
+import { answerCalls, type Thread, type ThreadPort } from '../../util/remote-calls.ts';
+import type { FragmentClock } from '../core/fragment-clock.ts';
+import { buffersOf, type ExchangeState } from '../core/fragment-exchange.ts';
+import type { Assignment, IslandTrainer, Kept } from '../core/trainer-interface.ts';
+
+/** How long to wait for the current step at shutdown. */
+const RELEASE_TIMEOUT_MS = 10_000;
+
+/** Runs a trainer in a separate thread, so that heartbeats and messages continue while the engine computes. */
+export class RemoteTrainer implements IslandTrainer {
+  readonly #thread: Thread;
+  #isPrepared = false;
+
+  constructor(thread: Thread) {
+    this.#thread = thread;
+  }
+
+  async prepare(assignment: Assignment, fragments: readonly Float32Array[]): Promise<void> {
+    await this.#thread.call('prepare', [assignment, fragments]);
+    this.#isPrepared = true;
+  }
+  step(): ReturnType<IslandTrainer['step']> {
+    return this.#thread.call('step', []);
+  }
+  snapshot(fragment: number): Promise<Float32Array> {
+    return this.#thread.call('snapshot', [fragment]);
+  }
+  take(fragment: number, parameters: Float32Array, kept: Kept, place: number): Promise<void> {
+    return this.#thread.call('take', [fragment, parameters, kept, place]);
+  }
+  evaluate(part: number, of: number): ReturnType<IslandTrainer['evaluate']> {
+    return this.#thread.call('evaluate', [part, of]);
+  }
+  save(checkpoint: string, clocks: readonly FragmentClock[], exchange: ExchangeState): Promise<void> {
+    return this.#thread.call('save', [checkpoint, clocks, exchange], buffersOf(exchange));
+  }
+  restore(checkpoint: string | null, versions: readonly number[]): ReturnType<IslandTrainer['restore']> {
+    return this.#thread.call('restore', [checkpoint, versions]);
+  }
+  skipTo(runStep: number): Promise<number> {
+    return this.#thread.call('skipTo', [runStep]);
+  }
+  renewData(offer: DataOffer): Promise<void> {
+    return this.#thread.call('renewData', [offer]);
+  }
+  account(): Promise<Work | null> {
+    return this.#thread.call('account', []);
+  }
+  moments(hash: string): Promise<Uint8Array<ArrayBuffer> | null> {
+    return this.#thread.call('moments', [hash]);
+  }
+  keep(): Promise<string | null> {
+    return this.#thread.call('keep', []);
+  }
+  async release(): Promise<void> {
+    // An unprepared trainer has no state to lose, and may be blocked on its data.
+    if (!this.#isPrepared) return this.#thread.end();
+    // A step may be blocked on data from an unreachable host.
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    const late = new Promise((resolve) => {
+      timer = setTimeout(resolve, RELEASE_TIMEOUT_MS);
+    });
+    await Promise.race([this.#thread.call('release', []), late]).finally(() => clearTimeout(timer));
+    await this.#thread.end();
+  }
+}
+
+/**
+ * Serves {@link RemoteTrainer} calls inside the worker thread. Snapshots and restored arrays are transferred, not
+ * copied.
+ */
+export function answerAsTrainer(port: ThreadPort, trainer: IslandTrainer): void {
+  answerCalls(port, trainer, (method, result) => {
+    if (method === 'snapshot') return [(result as Float32Array<ArrayBuffer>).buffer];
+    const restored = method === 'restore' ? (result as Awaited<ReturnType<IslandTrainer['restore']>>) : null;
+    return restored === null ? [] : buffersOf(restored.exchange);
+  });
+}

@@ -1,0 +1,369 @@
+import type { LinkMeter } from '../../net/bandwidth-meter.ts';
+import { Channel, type Socket, type Turns } from '../../protocol/channel.ts';
+import type { Beginning, Packed, Reception } from '../../protocol/frame.ts';
+import { InOrder } from '../../protocol/in-order.ts';
+import type { LinkQuality } from '../../protocol/link-quality.ts';
+import type { Manifest } from '../../protocol/manifest.ts';
+import {
+  type CoordinatorMessage,
+  coordinatorMessageSchema,
+  type IslandMessage,
+  MAX_WELCOME_BYTES,
+} from '../../protocol/messages.ts';
+import { transferMetered } from '../../protocol/metered.ts';
+import { isFinalToIsland } from '../../protocol/refusal.ts';
+import { RELAY_IS_BACK } from '../../protocol/relay.ts';
+import type { Incoming } from '../core/platform.ts';
+import type { DirectExchange } from '../features/butterfly/direct-link.ts';
+import { DirectLink, LINK_OVER } from '../features/butterfly/direct-link.ts';
+import { mostBytesOf } from './download-limits.ts';
+import type { Ended, Route, RouteError } from './route-search.ts';
+
+/** Interval of the liveness check. The island sends its own heartbeat on every second check. */
+const POLL_MS = 1_000;
+/** Timeout from the challenge to admission. It is long because many islands may be queued. */
+const ADMISSION_TIMEOUT_MS = 30_000;
+/** Time allowed for the peer to complete the close handshake. */
+const CLOSE_TIMEOUT_MS = 1_000;
+const LEASE_MS = { least: 1_000, most: 3_600_000 };
+
+/** Platform-neutral interface to a Node or browser WebSocket. */
+export interface Wire extends Socket {
+  readonly isOpen: boolean;
+  readonly isPaused: boolean;
+  /** Byte counts exclude TLS and network overhead. Browsers count complete messages only. */
+  readonly bytesRead: number;
+  readonly bytesWritten: number;
+  /** Fraction of packets retransmitted, if the operating system reports it. */
+  readonly packetLoss?: number | undefined;
+  /** Bandwidth and latency measurement, if the platform supports it. */
+  readonly meter?:
+    | Pick<LinkMeter, 'arrived' | 'begins' | 'left' | 'look' | 'inBitsPerS' | 'outBitsPerS' | 'roundTripMs'>
+    | undefined;
+  /** Closes gracefully, after flushing pending data. */
+  close(code: number): void;
+  /** Aborts the connection or the connection attempt. `closed` is still called. */
+  terminate(): void;
+}
+
+export interface WireHandlers {
+  opened(): void;
+  message(data: string | Uint8Array): void;
+  /** Reports why the connection failed, if known. `closed` follows. */
+  failed(error: RouteError): void;
+  /** Reports a Retry-After header on a failed upgrade, which may come from a proxy. */
+  notBefore(afterS: number): void;
+  closed(code: number, reason: string): void;
+}
+
+/** @throws if the URL is invalid */
+export type OpenWire = (route: Route, handlers: WireHandlers) => Wire;
+
+export interface ConnectionOptions {
+  readonly openWire: OpenWire;
+  readonly route: Route;
+  /** Partial downloads from earlier connections, to be resumed. */
+  readonly before: readonly Beginning[];
+  /** Where downloads are assembled. Defaults to memory. */
+  readonly sink?: Reception['sink'];
+  /** Peer-to-peer exchange, if the island supports it. */
+  readonly direct?: DirectExchange | undefined;
+  /** Upload bandwidth limiter, if there is a cap. */
+  readonly up?: Turns | undefined;
+  /** Timeout for the coordinator's first message. */
+  readonly connectMs: number;
+  /** Fraction of the lease after which a silent coordinator is considered lost. */
+  readonly ofLease: number;
+  /** Decides which refusals are not retried. Defaults to the rule for islands. */
+  readonly isFinal?: typeof isFinalToIsland | undefined;
+  /** A clock that excludes stalls of this process (`protocol/listening-clock.ts`). */
+  readonly nowMs: () => number;
+}
+
+export interface ConnectionHandlers {
+  /** Called before any other handler. */
+  opened(): void;
+  /** Receives incoming items in order. If the connection was opened, the last item is `lost`. */
+  put(item: Incoming): void;
+  /** Called once, last. @param fault the protocol violation or local error that ended the connection, if any */
+  ended(ended: Ended, fault: unknown): void;
+}
+
+/**
+ * One WebSocket connection to the coordinator, from connect to close. It sends heartbeats, and closes when the
+ * coordinator is silent for too long.
+ */
+export class CoordinatorSocket {
+  readonly #options: ConnectionOptions;
+  readonly #wire: Wire;
+  readonly #channel: Channel<typeof coordinatorMessageSchema, IslandMessage>;
+  readonly #link: DirectLink | undefined;
+  /** From the welcome message. It determines the size limits for downloads. */
+  #manifest: Manifest | undefined;
+  readonly #connecting: Timer;
+  #heartbeat: Timer | undefined;
+  #heardBytes = 0;
+  #isAnswered = false;
+  #greeted = false;
+  /** Time of the coordinator's last message, and whether it has responded to this island's `hello`. */
+  #heardMs: number;
+  #hasSpoken = false;
+  #joinedMs: number | null = null;
+  #leaseMs = ADMISSION_TIMEOUT_MS;
+  #transferSinceMs: number | undefined;
+  #why: string | undefined;
+  #remedy: string | undefined;
+  #fault: unknown;
+  #isSilent = false;
+  #toFirst = false;
+  #retryAfterS: number | null = null;
+  #routeAfterS: number | null = null;
+
+  constructor(options: ConnectionOptions, handlers: ConnectionHandlers) {
+    this.#options = options;
+    this.#heardMs = options.nowMs();
+    this.#wire = options.openWire(options.route, this.#handlers(handlers));
+    const reception: Reception = {
+      most: (content) => mostBytesOf(content, this.#manifest),
+      ...(options.sink === undefined ? {} : { sink: options.sink }),
+    };
+    this.#channel = new Channel(this.#wire, coordinatorMessageSchema, reception, options.up);
+    this.#channel.resumeFrom(options.before);
+    if (options.direct !== undefined)
+      this.#link = new DirectLink(options.direct, {
+        send: (message) => this.send(message),
+        transfer: (packed) => this.#channel.transfer(packed),
+        host: new URL(options.route.url).hostname,
+        mostBytes: (content) => mostBytesOf(content, this.#manifest),
+      });
+    const { connectMs } = options;
+    const late = (): void => {
+      if (!this.#isAnswered) this.end(`no answer within ${Math.round(connectMs / 1000)} s`);
+    };
+    this.#connecting = setTimeout(() => afterReading(late), connectMs);
+  }
+
+  #handlers(handlers: ConnectionHandlers): WireHandlers {
+    const failed = (fault: unknown): void => {
+      this.#fault ??= fault;
+      this.#why ??= fault instanceof Error ? fault.message : String(fault);
+      this.#closeCleanly(1008);
+    };
+    // Drop everything after a corrupt transfer: later items, such as the next version's delta, depend on it.
+    let isMissing = false;
+    const inOrder = new InOrder<Incoming | 'ended'>(
+      (item) => {
+        if (item === 'ended') return handlers.ended(this.#ended, this.#fault);
+        if (item.kind === 'lost' || (!isMissing && this.#isForSession(item))) handlers.put(item);
+      },
+      (fault) => {
+        isMissing = true;
+        if (fault !== LINK_OVER) failed(fault);
+      },
+    );
+    let isOpen = false;
+    return {
+      opened() {
+        isOpen = true;
+        handlers.opened();
+      },
+      message: (data) => {
+        if (this.#why !== undefined) return;
+        try {
+          const item = typeof data === 'string' ? this.#onMessage(data) : this.#onFrame(data);
+          if (item !== undefined) inOrder.put(item);
+        } catch (error) {
+          failed(error);
+        }
+      },
+      // If this side ended the connection, the first reason stands and the resulting socket error is ignored.
+      failed: ({ why, remedy }) => {
+        if (this.#why === undefined) this.#remedy = remedy;
+        this.end(why);
+      },
+      notBefore: (afterS) => {
+        this.#routeAfterS = afterS;
+      },
+      closed: (code, reason) => {
+        clearTimeout(this.#connecting);
+        clearInterval(this.#heartbeat);
+        this.#toFirst = code === RELAY_IS_BACK;
+        this.#why ??= `closed: ${code}${reason.length === 0 ? '' : ` ${reason}`}`;
+        this.#link?.close();
+        if (isOpen) inOrder.put({ kind: 'lost' });
+        inOrder.put('ended');
+      },
+    };
+  }
+
+  /** Aborts the connection or the connection attempt. */
+  end(why: string): void {
+    this.#why ??= why;
+    this.#wire.terminate();
+  }
+
+  send(message: IslandMessage): void {
+    if (!this.#wire.isOpen) return;
+    if (message.kind === 'hello' || message.kind === 'relay') this.#greeted = true;
+    this.#channel.send(message);
+  }
+
+  async transfer(packed: Packed, from: number): Promise<void> {
+    // A partial upload resumes on this connection instead of going peer to peer.
+    if (from === 0 && (await this.#link?.offers(packed))) return;
+    if (!this.#wire.isOpen) return;
+    await transferMetered(this.#channel, this.#wire.meter, packed, from);
+  }
+
+  /** Measured link quality; undefined if the platform cannot measure it. */
+  get link(): LinkQuality | undefined {
+    const { meter, packetLoss } = this.#wire;
+    if (meter === undefined) return undefined;
+    return {
+      upBitsPerS: meter.outBitsPerS,
+      downBitsPerS: meter.inBitsPerS,
+      roundTripMs: meter.roundTripMs,
+      packetLoss,
+    };
+  }
+
+  /** Total bytes sent and received, excluding TLS and network overhead. */
+  get bytes(): number {
+    return this.#wire.bytesRead + this.#wire.bytesWritten;
+  }
+
+  get beginnings(): readonly Beginning[] {
+    return this.#channel.beginnings;
+  }
+
+  pause(): void {
+    this.#wire.pause?.();
+  }
+
+  resume(): void {
+    if (this.#wire.isPaused) this.#wire.resume?.();
+  }
+
+  /** Closes gracefully, after flushing pending data. */
+  close(): void {
+    this.#why ??= 'closed by this side';
+    this.#closeCleanly(1000);
+  }
+
+  #closeCleanly(code: number): void {
+    this.#wire.close(code);
+    const timer: { unref?: () => void } | number = setTimeout(() => this.#wire.terminate(), CLOSE_TIMEOUT_MS);
+    // Do not keep a Node process alive. Browser timers are plain numbers.
+    if (typeof timer === 'object') timer.unref?.();
+  }
+
+  get #ended(): Ended {
+    return {
+      why: this.#why ?? 'closed',
+      remedy: this.#remedy,
+      heardMs: this.#hasSpoken ? this.#heardMs : null,
+      joinedMs: this.#joinedMs,
+      silent: this.#isSilent,
+      toFirst: this.#toFirst,
+      retryAfterS: this.#retryAfterS,
+      routeAfterS: this.#routeAfterS,
+    };
+  }
+
+  #onMessage(text: string): Incoming | Promise<Incoming> | undefined {
+    const message = this.#channel.message(text, MAX_WELCOME_BYTES);
+    if (message === undefined) return undefined;
+    this.#track(message);
+    if (message.kind === 'welcome') this.#manifest = message.manifest;
+    const sinceMs = performance.now();
+    const instead = this.#link?.told(message);
+    if (instead === null) return undefined;
+    return instead?.then((transfer) => ({ kind: 'received', ...transfer, sinceMs })) ?? { kind: 'told', message };
+  }
+
+  #track(message: CoordinatorMessage): void {
+    const { nowMs } = this.#options;
+    switch (message.kind) {
+      case 'challenge':
+        this.#isAnswered = true;
+        this.#heardMs = nowMs();
+        return this.#startHeartbeat();
+      case 'refused':
+        return;
+      case 'admitted':
+        this.#channel.agree(message.capabilities);
+        this.#joinedMs = nowMs();
+        this.#leaseMs = Math.min(LEASE_MS.most, Math.max(LEASE_MS.least, 1000 * message.leaseS));
+        this.#markHeard();
+        return this.#startHeartbeat();
+      case 'standing':
+        return this.#markHeard();
+      default:
+        if (this.#hasSpoken) this.#markHeard();
+    }
+  }
+
+  #markHeard(): void {
+    this.#hasSpoken = true;
+    this.#heardMs = this.#options.nowMs();
+  }
+
+  /**
+   * Filters out items that the session must not see. A temporary refusal ends the connection, which is retried later.
+   */
+  #isForSession(item: Incoming): boolean {
+    if (item.kind === 'received' && item.content.kind === 'piece') return false;
+    if (item.kind !== 'told' || item.message.kind !== 'refused') return true;
+    const { isFinal = isFinalToIsland } = this.#options;
+    if (isFinal(item.message)) return true;
+    const { what, retryAfterS } = item.message;
+    this.#retryAfterS = retryAfterS ?? null;
+    this.end(`refused: ${what}`);
+    return false;
+  }
+
+  /** Starts heartbeats and the liveness check. */
+  #startHeartbeat(): void {
+    clearInterval(this.#heartbeat);
+    let checks = 0;
+    const check = (): void => this.#checkLiveness(checks++ % 2 === 0);
+    this.#heartbeat = setInterval(() => afterReading(check), Math.min(POLL_MS, this.#leaseMs / 8));
+  }
+
+  #checkLiveness(sendsHeartbeat: boolean): void {
+    if (!this.#wire.isOpen) return;
+    this.#wire.meter?.look(this.#channel.waitingBytes === 0);
+    const { nowMs, ofLease } = this.#options;
+    const { bytesRead } = this.#wire;
+    // Incoming bytes count as a heartbeat on slow links. Silence does not count while reading is paused.
+    if (this.#hasSpoken && (bytesRead !== this.#heardBytes || this.#wire.isPaused)) this.#heardMs = nowMs();
+    this.#heardBytes = bytesRead;
+    const silentMs = nowMs() - this.#heardMs;
+    if (silentMs > this.#leaseMs * (this.#hasSpoken ? ofLease : 1)) {
+      this.#isSilent = true;
+      this.end(`silent for ${Math.round(silentMs / 1000)} s`);
+    } else if (sendsHeartbeat && this.#greeted) this.#channel.sendAtOnce({ kind: 'alive' });
+  }
+
+  #onFrame(frame: Uint8Array): Promise<Incoming> | undefined {
+    this.#transferSinceMs ??= performance.now();
+    const transfer = this.#channel.frame(frame);
+    if (transfer === undefined) return undefined;
+    this.#wire.meter?.arrived();
+    const sinceMs = this.#transferSinceMs;
+    this.#transferSinceMs = undefined;
+    // Deliver all-gather pieces immediately, because an earlier item in the queue is waiting for them.
+    return transfer.then((received) => {
+      this.#link?.received(received);
+      return { kind: 'received', ...received, sinceMs };
+    });
+  }
+}
+
+type Timer = ReturnType<typeof setTimeout>;
+
+/** Defers `then` until pending socket data has been read. After a local stall, timers would otherwise fire first. */
+const afterReading = (then: () => void): void => {
+  if (typeof setImmediate === 'function') setImmediate(then);
+  else setTimeout(then, 0);
+};

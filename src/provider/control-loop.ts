@@ -1,0 +1,274 @@
+import { constants, setPriority } from 'node:os';
+import path from 'node:path';
+import type { MachineMade } from '../energy/accounting/index.ts';
+import { type LinkCaps, linkCapsAt, type SiteForecast } from '../energy/policy/index.ts';
+import { metersOf } from '../energy/site/meters-of.ts';
+import type { Site } from '../energy/site/site-schema.ts';
+import { modelledPvW, plantOf, pvForecast } from '../energy/site/solar.ts';
+import { Evcc } from '../energy/sources/evcc.ts';
+import { GridOperator } from '../energy/sources/grid-operator.ts';
+import type { SourceDeps } from '../energy/sources/index.ts';
+import type { EnergyBooks } from '../island/core/platform.ts';
+import { Governor } from '../island/features/energy/governor.ts';
+import { MeterSet, openNamedMeter, type Settings } from '../meters/index.ts';
+import type { Standing } from '../protocol/standing.ts';
+import { makeFolder } from '../util/files.ts';
+import { SiteBooks } from './energy-log/accounting.ts';
+import { BooksFile } from './energy-log/log-file.ts';
+import { GpuPower } from './gpu/power-cap.ts';
+import { DataMeter } from './inputs/data-usage.ts';
+import { type GridNow, watchGrid } from './inputs/grid-data.ts';
+import { IdleWatch } from './inputs/idle.ts';
+import { readOverride } from './inputs/manual-override.ts';
+import { MeasuredSite } from './inputs/measured-site.ts';
+import { openSwitch } from './inputs/signal-server.ts';
+import { type HomeStanding, readMemory, StandingFile } from './status-file.ts';
+
+/** A running site: its governor, which a timer ticks, with its meters and state files. */
+export interface OpenSite {
+  readonly governor: Governor;
+  readonly books: EnergyBooks;
+  /** Counts the island's traffic toward the monthly data budget. */
+  readonly onBytes: (bytes: number) => void;
+  /** The bandwidth caps that currently apply. */
+  readonly linkCaps: () => LinkCaps;
+  close(): Promise<void>;
+}
+
+export interface OpenSiteOptions {
+  readonly site: Site;
+  /** The path that the site was read from, if any. */
+  readonly siteFile?: string;
+  /** Folder for the site's override, policy state, status and energy log. */
+  readonly folder: string;
+  readonly say: (sentence: string) => void;
+  /** Returns the new site if its file has changed since the last call. */
+  readonly changed?: () => Site | undefined;
+}
+
+/** Short enough to pause promptly when the owner returns to the machine. */
+const TICK_MS = 1_000;
+/** A crash loses at most this much of the energy log. */
+const SAVE_MS = 60_000;
+const FORECAST_MS = 15 * 60_000;
+const FORECAST_HOURS = 48;
+
+/** @throws HelioError HELIO-6103 for an invalid meter template or setting, HELIO-6203 for an invalid data source */
+export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
+  const { site, folder } = options;
+  makeFolder(folder);
+  makeFolder(path.join(folder, 'sources'));
+  if (site.policy.idleOnly) lowerPriority(options.say);
+  const grid = await watchGrid(site, folder, options.say);
+  const sources: SourceDeps = {
+    nowMs: Date.now,
+    random: Math.random,
+    cacheFolder: path.join(folder, 'sources'),
+    env: process.env,
+    say: options.say,
+  };
+  const operator = site.gridOperator === undefined ? undefined : new GridOperator(site.gridOperator, sources);
+  const evcc = site.evcc === undefined ? undefined : new Evcc(site.evcc, sources);
+  await Promise.all([operator?.poll(), evcc?.poll()]);
+  const opened = await Promise.all(
+    metersOf(site).map(({ template, ...settings }) => openNamedMeter(template, settings as Settings)),
+  );
+  const meters = new MeterSet(opened, { say: options.say });
+  meters.start();
+  await meters.poll();
+  let { policy } = site;
+  const idle = new IdleWatch(undefined, options.say);
+  if (policy.idleOnly) await idle.ready();
+  const data = new DataMeter(folder, Date.now, options.say);
+  let changed = (): void => {};
+  const signals =
+    site.signals === undefined
+      ? undefined
+      : await openSwitch({
+          ...site.signals,
+          token: site.signals.token,
+          standing: () => ({
+            site: site.name,
+            ...governor.decision.standing,
+            powerW: governor.decision.powerW,
+            ...(operator === undefined ? {} : { gridOperator: operator.standing }),
+          }),
+          changed: () => changed(),
+        }).catch(async (error: unknown) => {
+          await meters.stop();
+          throw error;
+        });
+  const file = new BooksFile(folder, embodiedOf(site));
+  const books = new SiteBooks(
+    site,
+    {
+      measured: (quantity) => {
+        const origin = meters.value(quantity)?.origin;
+        return origin?.quality === 'measured' ? origin : undefined;
+      },
+      average: grid.average,
+      marginal: grid.marginal,
+      tariff: grid.tariff,
+      sun: () => grid.weather().origin,
+    },
+    (record) => file.keep(record),
+  );
+  const cap = site.machine.gpuPowerLimit
+    ? await GpuPower.open({ folder, machineW: site.machine.trainW, say: options.say })
+    : undefined;
+  let isOver = false;
+  const saveEnergy = writer('The energy log', options.say);
+  const saveStatus = writer('The site status', options.say);
+  const governor = new Governor({
+    view: new MeasuredSite(site, meters, {
+      ...sunOf(site, grid),
+      intensityGPerKWh: () => grid.intensityGPerKWh(Date.now()),
+      pricePerKWh: () => grid.pricePerKWh(Date.now()),
+      ...(evcc === undefined ? {} : { evcc: (nowMs) => ({ state: evcc.state(nowMs), heardMs: evcc.heardMs }) }),
+      idleSinceMs: () => (policy.idleOnly ? idle.idleSinceMs() : undefined),
+      idleProblem: () => idle.problem,
+      signals: (nowMs, machine, drawsW) => [
+        ...(signals?.signals(nowMs) ?? []),
+        ...(operator?.signals(nowMs, machine, drawsW) ?? []),
+      ],
+      override: () => readOverride(folder),
+      dataThisMonthBytes: () => data.thisMonthBytes,
+    }),
+    policy: site.policy,
+    timeZone: site.location.timeZone,
+    nowMs: Date.now,
+    memory: readMemory(folder, options.say),
+    cap,
+    onDecision: (span) => {
+      if (!isOver) saveEnergy(() => books.add(span));
+    },
+  });
+  if (signals !== undefined) options.say(`listening for power limit signals at http://127.0.0.1:${signals.port}`);
+  const statusFile = new StandingFile(folder, { site: site.name, siteFile: options.siteFile ?? null });
+  let part: HomeStanding['part'] = null;
+  let loggedStatus = '';
+  const reload = (): void => {
+    const now = options.changed?.();
+    if (now === undefined) return;
+    ({ policy } = now);
+    governor.obey(policy);
+    const isMore = JSON.stringify({ ...now, policy: null }) !== JSON.stringify({ ...site, policy: null });
+    options.say(
+      `the site file changed: the new policy is in effect${isMore ? '; other changes take effect when the island restarts' : ''}`,
+    );
+  };
+  const tick = (): void => {
+    reload();
+    // Poll in the background. The results apply at the next tick.
+    void operator?.poll();
+    void evcc?.poll();
+    governor.tick();
+    const { standing } = governor.decision;
+    saveStatus(() =>
+      statusFile.write(governor, { meters: meters.held().length, part, gridOperator: operator?.standing }, Date.now()),
+    );
+    const status = `${standing.state} ${standing.reason}`;
+    if (status === loggedStatus) return;
+    loggedStatus = status;
+    options.say(
+      `${standing.state === 'training' ? 'training' : 'not training'}: ${standing.next?.what ?? standing.reason}`,
+    );
+  };
+  tick();
+  changed = tick;
+  const timer = setInterval(tick, TICK_MS);
+  const saveTimer = setInterval(() => saveEnergy(() => file.remember(books.open)), SAVE_MS);
+  const settle = (rest: Standing | null): void =>
+    saveEnergy(() => {
+      governor.tick();
+      books.flush();
+      file.release(Date.now(), rest);
+    });
+  return {
+    governor,
+    onBytes: (bytes) => data.add(bytes),
+    linkCaps: () => linkCapsAt(policy, Date.now(), site.location.timeZone),
+    books: {
+      begin(run, island) {
+        part = { run, island };
+        saveEnergy(() => {
+          books.flush();
+          file.begin(run, island, Date.now());
+          isOver = false;
+        });
+      },
+      trained: (tokens) => books.trained(tokens),
+      get handIn() {
+        return file.handIn;
+      },
+      settle,
+      end() {
+        isOver = true;
+        part = null;
+        file.end();
+      },
+    },
+    async close() {
+      clearInterval(timer);
+      clearInterval(saveTimer);
+      saveStatus(() => statusFile.end(Date.now()));
+      saveEnergy(() => books.flush());
+      data.save();
+      await cap?.release();
+      grid.close();
+      await signals?.close();
+      await meters.stop();
+    },
+  };
+}
+
+/** Lowers the process priority. The training threads start later and inherit it. */
+function lowerPriority(say: (sentence: string) => void): void {
+  try {
+    setPriority(constants.priority.PRIORITY_LOW);
+  } catch (error) {
+    say(`the process priority could not be lowered: ${String(error)}`);
+  }
+}
+
+/** Wraps disk writes so that a failure is logged once and does not stop the policy or signals. */
+function writer(what: string, say: (sentence: string) => void): (write: () => void) => void {
+  let isFailing = false;
+  return (write) => {
+    try {
+      write();
+      isFailing = false;
+    } catch (error) {
+      if (!isFailing) say(`${what} could not be saved: ${String(error)}`);
+      isFailing = true;
+    }
+  };
+}
+
+/** Modelled solar output, and the forecast of solar output, carbon intensity and price. */
+function sunOf(site: Site, grid: GridNow) {
+  const plant = plantOf(site);
+  let made: { readonly atMs: number; readonly forecast: SiteForecast } | undefined;
+  const make = (nowMs: number): SiteForecast => {
+    const { at, origin: weather } = grid.weather();
+    const origin = { ...weather, quality: 'modelled', method: `PVWatts v5 on ${weather.method}` } as const;
+    const [intensity, price] = [grid.intensity(), grid.price()];
+    return {
+      ...(plant === undefined ? {} : { pvW: pvForecast(plant, at, nowMs, FORECAST_HOURS, origin) }),
+      ...(intensity === undefined ? {} : { intensityGPerKWh: intensity }),
+      ...(price === undefined ? {} : { pricePerKWh: price }),
+    };
+  };
+  return {
+    pvW: (nowMs: number) => (plant === undefined ? 0 : modelledPvW(plant, grid.weather().at, nowMs)),
+    forecast(nowMs: number): SiteForecast {
+      if (made === undefined || Math.abs(nowMs - made.atMs) > FORECAST_MS)
+        made = { atMs: nowMs, forecast: make(nowMs) };
+      return made.forecast;
+    },
+  };
+}
+
+function embodiedOf({ machine: { embodiedKg, lifetimeYears } }: Site): MachineMade | undefined {
+  return embodiedKg === undefined ? undefined : { totalG: 1000 * embodiedKg, lifeHours: lifetimeYears * 365.25 * 24 };
+}

@@ -1,0 +1,182 @@
+import { existsSync, readFileSync, rmSync } from 'node:fs';
+import path from 'node:path';
+import { z } from 'zod';
+import { type System, thisSystem } from '../../meters/machine/system.ts';
+import { writeWhole } from '../../util/files.ts';
+import { drawnWith, type GpuRange, limitsFor, PowerCurve } from './power-limits.ts';
+
+/**
+ * Caps NVIDIA GPUs with `nvidia-smi --power-limit` during training. The original limits are restored when training
+ * stops or, after a crash, by the next process.
+ */
+
+const QUERY = [
+  '--query-gpu=index,power.min_limit,power.max_limit,power.limit',
+  '--format=csv,noheader,nounits',
+] as const;
+/** Minimum interval between reductions of a limit, and minimum change as a fraction of the original limit. */
+const COOLDOWN_MS = 30_000;
+const MIN_CHANGE = 0.05;
+const MAX_GPUS = 64;
+
+/** The original limits, by GPU index. */
+const savedSchema = z.record(z.string().regex(/^\d+$/), z.number().positive().max(1e5));
+
+export interface GpuPowerOptions {
+  /** Folder in which the original limits are saved. */
+  readonly folder: string;
+  /** Uncapped power of the whole machine under load, W. */
+  readonly machineW: number;
+  readonly say: (sentence: string) => void;
+  readonly system?: System;
+}
+
+export class GpuPower {
+  readonly #options: Required<GpuPowerOptions>;
+  readonly #gpus: readonly GpuRange[];
+  readonly #curve = new PowerCurve();
+  #limitsW: readonly number[];
+  #wantedW: readonly number[];
+  #loweredMs = Number.NEGATIVE_INFINITY;
+  #setting: Promise<void> | undefined;
+  #isDisabled = false;
+
+  private constructor(options: Required<GpuPowerOptions>, gpus: readonly GpuRange[], limitsW: readonly number[]) {
+    this.#options = options;
+    this.#gpus = gpus;
+    this.#limitsW = limitsW;
+    this.#wantedW = limitsW;
+  }
+
+  /** @returns undefined if no GPU reports power limits; power is then limited by pausing between steps */
+  static async open(given: GpuPowerOptions): Promise<GpuPower | undefined> {
+    const options = { system: thisSystem, ...given };
+    const found = await query(options.system);
+    if (found.length === 0) {
+      options.say('nvidia-smi reports no GPU with a power limit: power is limited by pausing between steps');
+      return undefined;
+    }
+    const before = readSaved(options.folder);
+    const gpus = found.map((gpu) => ({ ...gpu, usualW: before[gpu.index] ?? gpu.limitW }));
+    const power = new GpuPower(
+      options,
+      gpus,
+      found.map(({ limitW }) => limitW),
+    );
+    await power.release();
+    return power;
+  }
+
+  /** The machine's power under load with the current limits, W. */
+  get drawsW(): number {
+    return drawnWith(this.#gpus, this.#options.machineW, this.#limitsW);
+  }
+
+  /** Sets the machine's power budget; 0 restores the original limits. The change is applied in the background. */
+  aim(powerW: number): void {
+    if (this.#isDisabled) return;
+    const { machineW, system } = this.#options;
+    const usual = this.#gpus.map(({ usualW }) => usualW);
+    const floor = this.#curve.floor((share) =>
+      drawnWith(
+        this.#gpus,
+        machineW,
+        usual.map((w) => share * w),
+      ),
+    );
+    const wanted = powerW === 0 ? usual : limitsFor(this.#gpus, machineW, powerW, floor);
+    const moves = wanted.map((w, i) => (w - this.#wantedW[i]!) / usual[i]!);
+    const nowMs = system.monotonicMs();
+    const isLower = moves.some((move) => move < 0);
+    const isSmall = moves.every((move) => Math.abs(move) < MIN_CHANGE);
+    if (
+      moves.every((move) => move === 0) ||
+      (powerW > 0 && (isSmall || (isLower && nowMs - this.#loweredMs < COOLDOWN_MS)))
+    )
+      return;
+    if (isLower) this.#loweredMs = nowMs;
+    this.#wantedW = wanted;
+    this.#setting ??= this.#settle().finally(() => {
+      this.#setting = undefined;
+    });
+  }
+
+  /** Records the throughput of a step at the current limits. */
+  trained(tokens: number, computeMs: number): void {
+    const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0);
+    this.#curve.add(sum(this.#limitsW) / sum(this.#gpus.map(({ usualW }) => usualW)), tokens, computeMs);
+  }
+
+  /** Restores the original limits. */
+  async release(): Promise<void> {
+    this.aim(0);
+    await this.#setting;
+  }
+
+  async #limit(index: number, limitW: number): Promise<void> {
+    await this.#options.system.run('nvidia-smi', [`--id=${index}`, `--power-limit=${limitW}`]);
+  }
+
+  /** Restores the original limits and disables capping. */
+  async #disable(sentence: string): Promise<void> {
+    this.#isDisabled = true;
+    for (const { index, usualW } of this.#gpus) await this.#limit(index, usualW);
+    this.#limitsW = this.#gpus.map(({ usualW }) => usualW);
+    this.#options.say(sentence);
+  }
+
+  async #settle(): Promise<void> {
+    const { system, folder } = this.#options;
+    while (!this.#isDisabled && this.#wantedW.some((w, i) => w !== this.#limitsW[i])) {
+      const wanted = this.#wantedW;
+      const usual = this.#gpus.map(({ index, usualW }) => [index, usualW] as const);
+      try {
+        writeWhole(savedFile(folder), JSON.stringify(Object.fromEntries(usual)));
+      } catch (error) {
+        // Do not set a limit that could not be restored after a crash.
+        return this.#disable(`GPU power is not capped, because the current limits cannot be saved: ${String(error)}`);
+      }
+      for (const [i, { index }] of this.#gpus.entries())
+        if (wanted[i] !== this.#limitsW[i]) await this.#limit(index, wanted[i]!);
+      // Read the limits back: nvidia-smi exits with 0 even if a GPU refuses ("Treating as warning and moving on").
+      const now = await query(system);
+      const isSet = this.#gpus.every(({ index }, i) => {
+        const limitW = now.find((gpu) => gpu.index === index)?.limitW;
+        return limitW !== undefined && Math.abs(limitW - wanted[i]!) <= 1;
+      });
+      if (!isSet)
+        return this.#disable(
+          'nvidia-smi cannot set power limits here, which needs root and a GPU that supports it. Power is limited by pausing between steps',
+        );
+      this.#limitsW = wanted;
+      if (usual.every(([, usualW], i) => usualW === wanted[i])) rmSync(savedFile(folder), { force: true });
+    }
+  }
+}
+
+const savedFile = (folder: string): string => path.join(folder, 'gpu-limits.json');
+
+function readSaved(folder: string): Readonly<Record<string, number>> {
+  const file = savedFile(folder);
+  if (!existsSync(file)) return {};
+  try {
+    return savedSchema.parse(JSON.parse(readFileSync(file, 'utf8')));
+  } catch {
+    return {};
+  }
+}
+
+/** Parses lines such as `0, 100.00, 350.00, 280.00`. GPUs that do not report limits are skipped. */
+async function query(system: System): Promise<readonly (Omit<GpuRange, 'usualW'> & { readonly limitW: number })[]> {
+  const output = (await system.run('nvidia-smi', QUERY)) ?? '';
+  return output
+    .split('\n')
+    .slice(0, MAX_GPUS)
+    .flatMap((line) => {
+      const numbers = line.split(',').map((each) => Number(each.trim() || Number.NaN));
+      const [index, leastW, mostW, limitW] = numbers;
+      return numbers.length === 4 && numbers.every((each) => each >= 0)
+        ? [{ index: index!, leastW: leastW!, mostW: mostW!, limitW: limitW! }]
+        : [];
+    });
+}

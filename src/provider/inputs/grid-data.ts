@@ -1,0 +1,139 @@
+import path from 'node:path';
+import type { AverageIntensity, MarginalIntensity, Tariff } from '../../energy/accounting/index.ts';
+import type { Origin } from '../../energy/figure.ts';
+import { HOUR_MS, type Series, valueAt } from '../../energy/series.ts';
+import type { Site } from '../../energy/site/site-schema.ts';
+import {
+  type IntensityFigures,
+  openSources,
+  type TariffFigures,
+  type WeatherFigures,
+  withWorkbooks,
+} from '../../energy/sources/index.ts';
+
+/** A site's grid and weather data, refreshed in the background so that the policy never waits for a web service. */
+export interface GridNow {
+  /** Average carbon intensity if known, otherwise marginal; undefined if neither is known. */
+  intensityGPerKWh(atMs: number): number | undefined;
+  pricePerKWh(atMs: number): number | undefined;
+  /** Both intensities, for the energy log. The average falls back to the world average, marked as assumed. */
+  average(atMs: number): AverageIntensity;
+  marginal(atMs: number): MarginalIntensity | undefined;
+  tariff(atMs: number): Tariff | undefined;
+  /** Forecasts; undefined if unavailable. */
+  intensity(): Series | undefined;
+  price(): Series | undefined;
+  weather(): WeatherFigures;
+  close(): void;
+}
+
+const WORLD = {
+  kind: 'average',
+  scope: 'unstated',
+  gPerKWh: 475,
+  origin: {
+    quality: 'assumed',
+    method: "the world's average",
+    insteadOf: 'an intensity of the zone, which nobody told',
+  },
+} as const;
+
+const REFRESH_MS = 5 * 60_000;
+const AHEAD_MS = 48 * HOUR_MS;
+
+function known(series: Series | undefined, atMs: number): number | undefined {
+  const value = series === undefined ? Number.NaN : valueAt(series, atMs);
+  return Number.isNaN(value) ? undefined : value;
+}
+
+/** Undefined in a gap, even when later hours are known. */
+const originNow = (series: Series | undefined): Origin | undefined =>
+  known(series, Date.now()) === undefined ? undefined : series?.origin;
+
+/** @throws HelioError HELIO-6203 if a data file or zone in the site file is invalid */
+export async function watchGrid(site: Site, folder: string, say: (sentence: string) => void): Promise<GridNow> {
+  const { grid, location, weather } = site;
+  const zone = grid.zone ?? 'unnamed';
+  const sources = openSources(
+    await withWorkbooks({
+      zone: grid.zone,
+      place: location,
+      timeZone: location.timeZone,
+      intensity: grid.intensity,
+      tariff: grid.tariff,
+      weather,
+    }),
+    {
+      nowMs: Date.now,
+      random: Math.random,
+      cacheFolder: path.join(folder, 'sources'),
+      env: process.env,
+      say,
+    },
+  );
+  let intensity: IntensityFigures = {};
+  let tariff: TariffFigures | undefined;
+  let sky: WeatherFigures = { at: () => undefined, origin: { quality: 'assumed', method: 'no weather known' } };
+  const notices = {
+    intensity: standInNotice('carbon intensity', say),
+    price: standInNotice('electricity price', say),
+    weather: standInNotice('weather', say),
+  };
+  const held = (): Series | undefined => intensity.averageG ?? intensity.marginalG;
+  const refresh = async (): Promise<void> => {
+    const fromMs = Math.floor(Date.now() / HOUR_MS) * HOUR_MS;
+    const toMs = fromMs + AHEAD_MS;
+    [intensity, tariff, sky] = await Promise.all([
+      sources.intensity(fromMs, toMs),
+      sources.tariff(fromMs, toMs),
+      sources.weather(fromMs, toMs),
+    ]);
+    notices.intensity(originNow(held()));
+    if (grid.tariff !== undefined) notices.price(originNow(tariff?.perKWh));
+    notices.weather(sky.at(Date.now()) === undefined ? undefined : sky.origin);
+  };
+  await refresh();
+  const timer = setInterval(() => {
+    refresh().catch((error: unknown) => say(`Grid and weather data could not be refreshed: ${String(error)}`));
+  }, REFRESH_MS);
+  timer.unref();
+  return {
+    intensityGPerKWh: (atMs) => known(held(), atMs),
+    pricePerKWh: (atMs) => known(tariff?.perKWh, atMs),
+    average: (atMs) => {
+      const gPerKWh = known(intensity.averageG, atMs);
+      if (gPerKWh === undefined) return { ...WORLD, zone };
+      return { kind: 'average', scope: 'unstated', gPerKWh, zone, origin: intensity.averageG!.origin };
+    },
+    marginal: (atMs) => {
+      const gPerKWh = known(intensity.marginalG, atMs);
+      return gPerKWh === undefined
+        ? undefined
+        : { kind: 'marginal', gPerKWh, zone, origin: intensity.marginalG!.origin };
+    },
+    tariff: (atMs) => {
+      const perKWh = known(tariff?.perKWh, atMs);
+      return perKWh === undefined ? undefined : { perKWh, currency: tariff!.currency };
+    },
+    intensity: held,
+    price: () => tariff?.perKWh,
+    weather: () => sky,
+    close: () => clearInterval(timer),
+  };
+}
+
+/**
+ * Logs once when a value switches from its configured source to a fallback, and once when it switches back. The source
+ * logs the cause.
+ */
+export function standInNotice(what: string, say: (sentence: string) => void): (origin: Origin | undefined) => void {
+  let before: 'own' | 'stand-in' | 'unknown' = 'own';
+  return (origin) => {
+    const now = origin === undefined ? 'unknown' : origin.insteadOf === undefined ? 'own' : 'stand-in';
+    if (now === before) return;
+    before = now;
+    if (origin === undefined) say(`${what} is not known.`);
+    else if (now === 'own') say(`${what} comes from ${origin.method} again.`);
+    else say(`${what}: falling back to ${origin.method} (${origin.quality}).`);
+  };
+}

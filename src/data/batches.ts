@@ -165,7 +165,7 @@ const inBatches = (count: number, batch: number, context: number, read: (row: nu
   });
 
 /** Inputs are a row's tokens without the last, targets those without the first. Padding is masked. */
-function tokenBatch(rows: readonly Uint32Array[], batch: number, context: number): Batch {
+export function tokenBatch(rows: readonly Uint32Array[], batch: number, context: number): Batch {
   const input = new BigInt64Array(batch * context);
   const targets = new BigInt64Array(batch * context);
   const weights = new Float32Array(batch * context);

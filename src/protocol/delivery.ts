@@ -63,6 +63,22 @@ const size = z
   .min(1)
   .max(2 ** 31);
 
+/** Tokens of one block of streamed text, unless a single row has more. */
+export const MAX_BLOCK_TOKENS = 2 ** 16;
+
+/**
+ * The `training` index of streamed text (capability `stream`). The shard is an endless sequence of shuffled rows of
+ * `context + 1` tokens, which an island reads in order. `PATH/blocks/NUMBER` returns `rowsPerBlock` of them, gzipped.
+ */
+export const streamIndexSchema = z.object({
+  kind: z.literal('stream'),
+  vocabularySize: size,
+  /** The highest bit of a token masks it in the loss. */
+  type: z.enum(['u16', 'u32']),
+  rowsPerBlock: z.int().min(1).max(MAX_BLOCK_TOKENS),
+});
+export type StreamIndex = z.output<typeof streamIndexSchema>;
+
 export const shardIndexSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('text'),

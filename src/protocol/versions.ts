@@ -19,6 +19,7 @@ export const OLDEST_PROTOCOL = 7;
  * result: the island downloads the result when the run has finished (`result.ts`), and the host waits for that.
  * tables: the island reads tables by a layout of version 2, with missing values and dates.
  * text: it has version 2 of the text reader (`reader` of the preparation). Only islands say so.
+ * stream: the island can train on streamed text (`streamIndexSchema` in `delivery.ts`).
  */
 export const CAPABILITIES = [
   'receipts',
@@ -33,6 +34,7 @@ export const CAPABILITIES = [
   'result',
   'tables',
   'text',
+  'stream',
 ] as const;
 
 export interface Versions {

@@ -142,12 +142,13 @@ describe('row groups', () => {
     );
   });
 
-  it('reads what the steps need of a corpus that is far larger', async () => {
+  it('reads what the steps need of a corpus that is far larger, if the run cannot stream', async () => {
     const file = parquetOf({ text: Array.from({ length: 2 }, (_, row) => `${row}`.repeat(2 ** 23)) }, 2);
     hub.push('sun/huge', { files: Object.fromEntries(Array.from({ length: 30 }, (_, n) => [`${n}.parquet`, file])) });
+    const options = { say: () => {}, cannotStream: 'this is a test' };
     // 1,000 × 8 × 512 × 3 tokens, 10 % more held out, 8 bytes each: 109 MB, or 7 row groups of 16.8 MB.
     const source = 'data: hf://datasets/sun/huge\nislands: 3\nbatch: 8\ncontext: 512\nstop: { steps: 1000 }';
-    const { job } = await fetchHubDatasets(resolveRunFile(source, 'run.yaml', home), { say: () => {} });
+    const { job } = await fetchHubDatasets(resolveRunFile(source, 'run.yaml', home), options);
     expect(namedData(job)[0]).toMatch(/rowGroups=7$/);
   });
 

@@ -45,6 +45,22 @@ def test_a_batch_waits_for_its_own_pieces_and_the_next_ones_follow() -> None:
         assert len(host.asked) == len(set(host.asked)) > 10
 
 
+def test_streamed_rows_are_read_in_order_across_blocks() -> None:
+    host = Host()
+    host.tell("training", {"kind": "stream", "vocabularySize": 5_000, "type": "u16", "rowsPerBlock": 3})
+    for number in range(20):
+        host.answers[f"blocks/{number}"] = gzip.compress(TOKENS[27 * number : 27 * (number + 1)].tobytes())
+    good = host.answers["blocks/4"]
+    wrong_crc = good[:-8] + bytes(byte ^ 1 for byte in good[-8:-4]) + good[-4:]
+    host.first["blocks/4"] = [(503, {"retry-after": "0"}, b"{}"), (200, {}, wrong_crc)]
+    with hosting(host):
+        batch = opened(host)[7]
+    assert batch.inputs.tolist() == [list(range(126, 134)), list(range(135, 143))]
+    assert (batch.targets == batch.inputs + 1).all()
+    assert host.asked.count("blocks/4") == 3
+    assert "blocks/0" not in host.asked
+
+
 def test_no_more_is_kept_than_there_is_memory_for() -> None:
     host = Host()
     text(host)

@@ -64,10 +64,11 @@ export class DatasetClient {
   }
 
   /** Bytes `start` to `end` (exclusive) of a file. @throws HubUnavailable; HelioError HELIO-4009 */
-  async range(commit: string, file: DatasetFile, start: number, end: number): Promise<Uint8Array> {
+  async range(commit: string, file: DatasetFile, start: number, end: number, tries = 5): Promise<Uint8Array> {
     const at = file.path.split('/').map(encodeURIComponent).join('/');
     const route = `datasets/${this.#repo}/resolve/${commit}/${at}`;
-    return (await this.#hub.read(route, { mostBytes: end - start, range: { start, end, size: file.size } })).bytes;
+    const range = { start, end, size: file.size };
+    return (await this.#hub.read(route, { mostBytes: end - start, range, tries })).bytes;
   }
 
   async #json<T>(route: string, schema: z.ZodType<T>): Promise<{ readonly value: T; readonly link: string }> {

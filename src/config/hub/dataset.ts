@@ -19,22 +19,31 @@ import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { bytesOf, writePieces, writeWhole } from '../../util/files.ts';
 import { HubUnavailable } from './client.ts';
 import { DatasetClient, type DatasetFile } from './dataset-client.ts';
-import { CONVERTED, type DatasetName, formatDatasetName, parseDatasetName } from './dataset-name.ts';
+import {
+  CONVERTED,
+  type DatasetName,
+  DEFAULT_CACHE_GB,
+  formatDatasetName,
+  MIN_SHUFFLE_TOKENS,
+  parseDatasetName,
+} from './dataset-name.ts';
 import { convertedConfigs, filesOfSplit, refusal } from './dataset-splits.ts';
 import { isOffline } from './local-cache.ts';
 import { type RemoteRowGroup, sampleRowGroups, shownPath } from './row-groups.ts';
 
 /**
- * Trains on `hf://datasets/…`. Before a run begins, the host fetches as many Parquet row groups as the run needs, each
- * into a JSON Lines file, and pins the name to the commit and that number. So the disk holds the run's text, not the
- * corpus, and a pinned name always gives the same records. Nothing is fetched during training: islands shuffle their
- * whole shard, and delivery lists the hash of every piece in advance.
+ * Prepares `hf://datasets/…` for a run. The host fetches Parquet row groups, each into a JSON Lines file, and pins the
+ * name to the commit and their number, so that it always gives the same records. For a large split these files are an
+ * initial sample, for the tokenizer and validation, and the rest is streamed (run/data/dataset-stream.ts). A run that
+ * cannot stream gets all the text it needs now.
  */
 
 export interface DatasetOptions extends Partial<Pick<DownloadOptions, 'say' | 'ca'>> {
   readonly environment?: NodeJS.ProcessEnv;
   /** Free bytes on the disk of a folder; for tests. */
   readonly freeBytes?: (folder: string) => number;
+  /** Why the caller cannot stream, as a clause. */
+  readonly cannotStream?: string;
 }
 
 /** Bytes of JSON Lines for one token: about twice what English text needs. */
@@ -45,6 +54,9 @@ const MIN_BYTES = 2 ** 26;
 const ENDLESS_BYTES = 2e9;
 /** The rest is for the tokens, the pieces that are delivered to islands, and checkpoints. */
 const DISK_SHARE = 0.25;
+const DEFAULT_SHUFFLE_TOKENS = 2 ** 22;
+/** Shares of `cacheGB` for the initial sample: its target size, and its limit, as the last row group overshoots. */
+const SAMPLE_SHARE = { target: 0.2, max: 0.4 };
 const PROGRESS_MS = 15_000;
 
 /**
@@ -66,20 +78,28 @@ export async function fetchHubDatasets(
       'Hub data sets are read as text or conversations, not as tables or images.',
       'Download the files with `hf download --repo-type dataset`, and name those.',
     );
-  const { field, heldOut, packing } = job.data;
+  const { heldOut, packing } = job.data;
   const { steps, tokens: maxTokens = Number.POSITIVE_INFINITY } = job.stop;
   const sequences = isEndless(steps) ? Number.POSITIVE_INFINITY : steps * job.batch * job.islands;
   const tokens = Math.min(maxTokens, sequences * job.context) / (1 - heldOut) / datasets.length;
   const need: Need = Number.isFinite(tokens)
     ? { bytes: Math.max(MIN_BYTES, tokens * BYTES_PER_TOKEN), rows: packing ? 0 : tokens / job.context }
     : { bytes: ENDLESS_BYTES / datasets.length, rows: 0 };
+  const cannotStream = options.cannotStream ?? whyNotStreamed(job);
   const [paths, notices]: [string[], string[]] = [[], []];
   for (const named of job.data.paths) {
-    const fetched = isHubDataset(named) ? await fetchDataset(named, field, need, options) : undefined;
+    const fetched = isHubDataset(named) ? await fetchDataset(named, job.data, need, cannotStream, options) : undefined;
     paths.push(fetched?.pinned ?? named);
     notices.push(...(fetched?.notices ?? []));
   }
   return { job: withData(job, paths), notices };
+}
+
+function whyNotStreamed(job: Job): string | undefined {
+  if (namedData(job).length > 1) return 'data.paths has several entries';
+  if (job.data.private) return 'data.private is set';
+  if (job.inner.differentialPrivacy !== undefined) return 'differential privacy samples from all examples';
+  return job.market === undefined ? undefined : 'verifying the work of rented islands needs the text on disk';
 }
 
 /** How much text lets a run end without repeating any. Without packing, each sequence uses up a row. */
@@ -88,14 +108,30 @@ interface Need {
   readonly rows: number;
 }
 
-async function fetchDataset(named: string, field: string | undefined, need: Need, options: DatasetOptions) {
+async function fetchDataset(
+  named: string,
+  { field, heldOut }: { readonly field?: string | undefined; readonly heldOut: number },
+  wholeRun: Need,
+  cannotStream: string | undefined,
+  options: DatasetOptions,
+) {
   const name = parseDatasetName(named);
+  const { environment = process.env, say = (sentence) => process.stderr.write(`${sentence}\n`) } = options;
+  const hasStreamOption = (name.cacheGB ?? name.shuffleTokens) !== undefined;
+  const obstacle = cannotStream ?? (isOffline(environment) ? 'offline mode is on' : undefined);
+  if (hasStreamOption && obstacle !== undefined)
+    throw refusal(name, `cannot be streamed: ${obstacle}`, 'A new run can use a fixed sample: set only maxGB.');
+  const isSized = (name.maxGB ?? name.rowGroups) !== undefined;
+  const mayStream = hasStreamOption || (!isSized && cannotStream === undefined);
+  const cacheBytes = 1e9 * (name.cacheGB ?? DEFAULT_CACHE_GB);
+  // The sample must have enough rows to hold out a whole one.
+  const sample = { bytes: Math.min(MIN_BYTES, SAMPLE_SHARE.target * cacheBytes), rows: 1 / heldOut + 1 };
+  const need = mayStream ? sample : wholeRun;
   const cached = cachedDatasetFiles(named, field);
   if (cached !== undefined) {
     for (const file of [...cached, manifestFileOf(named, field)]) keepCached(file);
     return { pinned: named, notices: [] };
   }
-  const { environment = process.env, say = (sentence) => process.stderr.write(`${sentence}\n`) } = options;
   if (isOffline(environment)) {
     const remedy = "Unset HF_HUB_OFFLINE and TRANSFORMERS_OFFLINE, or copy the name from an earlier run's run.yaml.";
     throw new HubUnavailable(name.repo, 'is not cached under this name, and offline mode is on', remedy, 'data set');
@@ -110,21 +146,33 @@ async function fetchDataset(named: string, field: string | undefined, need: Need
   });
   if (taken.length === 0) throw refusal(name, 'has no rows in this split', 'Choose another split.');
   const { repo, glob } = name;
-  const pinned = formatDatasetName({ repo, revision: commit, glob, config, split, rowGroups: taken.length });
+  const isStreamed = mayStream && (end === 'enough' || isSized);
+  if (isStreamed && bytes > SAMPLE_SHARE.max * cacheBytes) {
+    const remedy = `Set cacheGB to ${((1.1 * bytes) / SAMPLE_SHARE.max / 1e9).toPrecision(2)} or more.`;
+    throw refusal(name, `has row groups that are too large for a cache of ${sizeText(cacheBytes)}`, remedy);
+  }
+  const fitting = Math.max(MIN_SHUFFLE_TOKENS, Math.min(DEFAULT_SHUFFLE_TOKENS, Math.floor(cacheBytes / 32)));
+  const stream = isStreamed ? { cacheGB: name.cacheGB, shuffleTokens: name.shuffleTokens ?? fitting } : {};
+  const pinned = formatDatasetName({ repo, revision: commit, glob, config, split, rowGroups: taken.length, ...stream });
   // In the data set's own order, a split that is read whole trains exactly as its downloaded files do.
   const places = new Map(files.map((file, place) => [file, place]));
-  taken.sort((a, b) => places.get(a.file)! - places.get(b.file)! || a.index - b.index);
-  const manifest: DatasetManifest = taken.map(({ name, bytes }) => ({ name, bytes }));
+  if (!isStreamed) taken.sort((a, b) => places.get(a.file)! - places.get(b.file)! || a.index - b.index);
+  const splitBytes = files.reduce((sum, { size }) => sum + size, 0);
+  const manifest: DatasetManifest = taken.map(({ name, bytes, parquetBytes }) =>
+    isStreamed ? { name, bytes, share: parquetBytes / splitBytes } : { name, bytes },
+  );
   writeWhole(manifestFileOf(pinned, field), JSON.stringify(manifest));
   const amount = `${counted(rows, 'row')} (${sizeText(bytes)} of text)`;
   const used = new Set(taken.map(({ file }) => file)).size;
-  const whole = sizeText(files.reduce((sum, { size }) => sum + size, 0));
-  const sample = `a sample of ${amount} is read from ${used} of ${counted(files.length, 'file')} (${whole} of Parquet)`;
+  const whole = `${counted(files.length, 'file')} (${sizeText(splitBytes)} of Parquet)`;
+  const part = `a sample of ${amount} is read from ${used} of ${whole}`;
+  const because = isSized || cannotStream === undefined ? '' : `, not streamed, because ${cannotStream}`;
   const extent = {
     all: `all ${amount} are read.`,
-    enough: `${sample}. To read more, set maxGB.`,
-    disk: `${sample}, which is all that the disk has room for. The run may repeat this text; to read more, set HELIOTROPE_HOME to a larger disk.`,
-  }[end];
+    enough: `${part}${because}. To read more, set maxGB.`,
+    streamed: `streaming ${whole} through at most ${sizeText(cacheBytes)} of disk. The first ${amount} supply the validation data. If more islands join than the run's \`islands\`, they repeat each other's batches.`,
+    disk: `${part}, which is all that the disk has room for. The run may repeat this text; to read more, set HELIOTROPE_HOME to a larger disk.`,
+  }[isStreamed ? 'streamed' : end];
   const conversion = `${repo} is not stored as Parquet, so the Hub's conversion (${CONVERTED}) is read.`;
   return { pinned, notices: [...(isConverted ? [conversion] : []), `${pinned}: ${extent}`] };
 }
@@ -132,7 +180,7 @@ async function fetchDataset(named: string, field: string | undefined, need: Need
 const isParquet = (file: string): boolean => /\.parquet$/i.test(file);
 
 /** The Parquet files of the split: the repository's own, or else, if no revision is named, the Hub's conversion. */
-async function findParquet(name: DatasetName, connect: (revision: string) => DatasetClient) {
+export async function findParquet(name: DatasetName, connect: (revision: string) => DatasetClient) {
   const at = async (revision: string) => {
     const client = connect(revision);
     const { commit, configs, files } = await client.describe();
@@ -171,6 +219,7 @@ interface CachedGroup {
   readonly index: number;
   readonly name: string;
   readonly bytes: number;
+  readonly parquetBytes: number;
 }
 
 /** Takes row groups until there are enough. Cached ones are not fetched again, so an interrupted download resumes. */
@@ -191,7 +240,7 @@ async function cacheRowGroups(
   try {
     prepareCache(folder);
     for await (const group of groups) {
-      const { file, index } = group;
+      const { file, index, parquetBytes } = group;
       const label = path.posix
         .basename(file.path)
         .replace(/[^\w.-]/g, '_')
@@ -215,7 +264,7 @@ async function cacheRowGroups(
         }
         writePieces(target, inPieces(lines), 0o600);
       }
-      taken.push({ file, index, name: path.basename(target), bytes: bytesOf(target) });
+      taken.push({ file, index, name: path.basename(target), bytes: bytesOf(target), parquetBytes });
       bytes += bytesOf(target);
       rows += group.rows;
       if (isEnough()) return result(group.isLast ? 'all' : 'enough');

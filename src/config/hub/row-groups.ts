@@ -16,6 +16,8 @@ export interface RemoteRowGroup {
   /** Within its file, from 0. */
   readonly index: number;
   readonly rows: number;
+  /** Its share of the file's size, estimated from the row counts. */
+  readonly parquetBytes: number;
   readonly columns: readonly string[];
   /** Whether no row group follows. */
   readonly isLast: boolean;
@@ -86,6 +88,7 @@ async function rowGroupsOf(file: DatasetFile, field: string | undefined, read: R
     file,
     index,
     rows: Number(group.num_rows),
+    parquetBytes: (file.size * Number(group.num_rows)) / Number(metadata.num_rows),
     columns,
     lines: () =>
       explained(file, async () => {

@@ -4,6 +4,13 @@
 export interface DataSource {
   /** @param part a shard's number, or what is held out @throws HelioError why it cannot be made, such as a full disk */
   index(part: DataPart): Promise<DataIndex | Making>;
+  /** Present if the training text is streamed. */
+  readonly stream?: BlockSource | undefined;
+}
+
+export interface BlockSource {
+  /** @returns the gzipped block, or why the island must ask again @throws HelioError if it cannot be made */
+  block(shard: number, number: number, runStep: number): Promise<Uint8Array | string>;
 }
 
 export type DataPart = number | 'held-out';

@@ -11,7 +11,7 @@ import { HelioError } from '../../util/errors.ts';
 import { objectionTo } from '../membership.ts';
 import { islandOf } from '../roster.ts';
 import type { RunState } from '../state.ts';
-import { isOver } from '../state-machine.ts';
+import { isOver, runStepOf } from '../state-machine.ts';
 import type { DataIndex, DataPart, DataSource } from './data-source.ts';
 
 export interface DataDeskOptions {
@@ -124,6 +124,17 @@ export class DataDesk {
       if (index !== undefined) send(request, response, index.json, 'application/json', undefined);
       return;
     }
+    const { stream } = this.#options.source!;
+    const number = /^blocks\/(\d{1,12})$/.exec(asked)?.[1];
+    if (stream !== undefined && number !== undefined) {
+      if (!this.#mayHave(guest, shard, { pieces: 0 }))
+        return problem(response, 429, 'This island requests data too often.', 1);
+      const block = await stream.block(shard, Number(number), runStepOf(this.#options.state()));
+      if (typeof block === 'string') return problem(response, 503, block, MAKING_S);
+      await this.#yieldToTensors();
+      await this.#options.up?.turn(block.length);
+      return send(request, response, block, 'application/octet-stream', undefined);
+    }
     const hash = /^pieces\/([0-9a-f]{64})$/.exec(asked)?.[1];
     if (hash === undefined) return problem(response, 404, 'There is nothing here: training, held-out or pieces/HASH.');
     for (const part of [shard, 'held-out'] as const) {
@@ -149,7 +160,7 @@ export class DataDesk {
   }
 
   /** Counted once for each request, by what there is for this island. */
-  #mayHave(guest: Guest, part: DataPart, { pieces }: DataIndex): boolean {
+  #mayHave(guest: Guest, part: DataPart, { pieces }: Pick<DataIndex, 'pieces'>): boolean {
     if (part === 'held-out') return true;
     const nowMs = this.#options.nowMs();
     guest.bucket ??= new TokenBucket(TIMES * pieces + SPARE, PIECES_PER_S, nowMs);

@@ -1,6 +1,7 @@
 import type { DataOffer } from '../../protocol/delivery.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
+import type { DataSource } from './data-source.ts';
 
 /** Keeps islands without the capability `text` from reading the run's files with version 1 of the text reader. */
 
@@ -8,6 +9,7 @@ interface Run {
   readonly job: Job;
   /** As JSON. */
   readonly preparation: string;
+  readonly data?: DataSource | undefined;
 }
 
 const lacksReader = ({ job, preparation }: Run, capabilities: readonly string[]): boolean =>
@@ -18,6 +20,12 @@ const lacksReader = ({ job, preparation }: Run, capabilities: readonly string[])
 
 /** @throws HelioError HELIO-4006 if an older island would read the run's files from the disk that it shares with the host */
 export function requireTextReader(run: Run, capabilities: readonly string[]): void {
+  if (run.data?.stream !== undefined && !capabilities.includes('stream'))
+    throw new HelioError(
+      'HELIO-4006',
+      "The run streams its text, which this island's version of Heliotrope does not support.",
+      'Install the version that the host has. Or the host starts a run on a fixed sample: maxGB in the data set name.',
+    );
   if (capabilities.includes('files') && lacksReader(run, capabilities))
     throw new HelioError(
       'HELIO-4006',

@@ -1,9 +1,12 @@
+import { z } from 'zod';
 import {
   type DataOffer,
   MAX_INDEX_BYTES,
   type Part,
   type ShardIndex,
+  type StreamIndex,
   shardIndexSchema,
+  streamIndexSchema,
 } from '../../protocol/delivery.ts';
 import { HelioError } from '../../util/errors.ts';
 
@@ -63,7 +66,16 @@ export class DataPort {
   }
 
   /** @throws HelioError HELIO-4009 if the index is invalid */
-  async index(part: Part): Promise<ShardIndex> {
+  index(part: Part): Promise<ShardIndex> {
+    return this.#index(part, shardIndexSchema);
+  }
+
+  /** Like `index('training')`, but also accepts streamed text. */
+  trainingIndex(): Promise<ShardIndex | StreamIndex> {
+    return this.#index('training', z.discriminatedUnion('kind', [...shardIndexSchema.options, streamIndexSchema]));
+  }
+
+  async #index<T>(part: Part, schema: z.ZodType<T>): Promise<T> {
     const text = new TextDecoder().decode(await this.ask(part, MAX_INDEX_BYTES));
     let json: unknown;
     try {
@@ -71,8 +83,8 @@ export class DataPort {
     } catch {
       json = undefined;
     }
-    const { data, error } = shardIndexSchema.safeParse(json);
-    if (data !== undefined) return data;
+    const { data, error } = schema.safeParse(json);
+    if (error === undefined) return data;
     const [issue] = error.issues;
     throw new HelioError(
       'HELIO-4009',

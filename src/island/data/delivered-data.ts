@@ -10,10 +10,12 @@ import {
 } from '../../data/batches.ts';
 import { type ExampleRows, exampleBatchesOf, exampleEvaluationBatches, rowsByNumber } from '../../data/examples.ts';
 import { decodeTokens, type TokenStream } from '../../data/token-stream.ts';
+import type { StreamIndex } from '../../protocol/delivery.ts';
 import { BYTES_OF, type DataOffer, type PieceArray, type ShardIndex } from '../../protocol/delivery.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSizes } from '../core/layout.ts';
+import { streamedBatches } from '../streamed-batches.ts';
 import { DataPort, type DataSurroundings } from './data-port.ts';
 import { PieceLoader } from './piece-loader.ts';
 
@@ -69,16 +71,13 @@ export async function openDelivered(
 ): Promise<{ readonly sizes: DataSizes; readonly data: LoadedData }> {
   const port = new DataPort(offer, around);
   const loader = new PieceLoader(port, memoryBytes);
-  const index = await port.index('training');
-  const { batches, examples } = await trainingBatches(index, job, seed, loader);
+  const index = await port.trainingIndex();
   return {
     sizes: sizesOf(index),
     data: {
-      batches: inAdvance(loader, batches),
-      examples: examples && {
-        count: examples.count,
-        read: (numbers, rows) => loader.made(() => examples.read(numbers, rows)),
-      },
+      ...(index.kind === 'stream'
+        ? { batches: streamedBatches(port, index, rowsIn(job), job.context) }
+        : await openTraining(index, job, seed, loader)),
       heldOut: evaluates ? await openHeldOut(port, job, loader) : [],
       renew: (anew) => port.renew(anew),
     },
@@ -96,8 +95,8 @@ export async function openDeliveredHeldOut(
   return { heldOut, renew: (anew) => port.renew(anew) };
 }
 
-const sizesOf = (index: ShardIndex): DataSizes =>
-  index.kind === 'text'
+const sizesOf = (index: ShardIndex | StreamIndex): DataSizes =>
+  index.kind !== 'examples'
     ? { kind: 'text', vocabularySize: index.vocabularySize }
     : { kind: 'examples', shape: index.shape, outputs: index.outputs };
 
@@ -109,6 +108,17 @@ const senseless = (what: string): HelioError =>
     `The data that the host gives this island make no sense: ${what}.`,
     'Ask the host, or join with files of your own: --data ./my-texts.',
   );
+
+async function openTraining(index: ShardIndex, job: Job, seed: number, loader: PieceLoader) {
+  const { batches, examples } = await trainingBatches(index, job, seed, loader);
+  return {
+    batches: inAdvance(loader, batches),
+    examples: examples && {
+      count: examples.count,
+      read: (numbers, rows) => loader.made(() => examples.read(numbers, rows)),
+    },
+  } satisfies Partial<LoadedData>;
+}
 
 async function trainingBatches(
   index: ShardIndex,

@@ -117,13 +117,13 @@ export class PieceLoader {
 
 /** What is in a piece; undefined where that is not what its hash says. */
 async function opened(packed: Uint8Array, { hash, bytes }: Wanted): Promise<Uint8Array | undefined> {
-  const content = await unpacked(packed, bytes).catch(() => undefined);
+  const content = await gunzipExactly(packed, bytes).catch(() => undefined);
   if (content === undefined) return undefined;
   return hex(await digest(content)) === hash ? content : undefined;
 }
 
 /** No more than was promised is unpacked, however much a few bytes could become. */
-async function unpacked(packed: Uint8Array, bytes: number): Promise<Uint8Array<ArrayBuffer> | undefined> {
+export async function gunzipExactly(packed: Uint8Array, bytes: number): Promise<Uint8Array<ArrayBuffer> | undefined> {
   const content = new Uint8Array(bytes);
   let at = 0;
   const stream = new Blob([packed as Uint8Array<ArrayBuffer>]).stream().pipeThrough(new DecompressionStream('gzip'));

@@ -2,8 +2,10 @@ import { rmSync } from 'node:fs';
 import { type FileHandle, open, readFile } from 'node:fs/promises';
 import path from 'node:path';
 import type { DataIndex, DataPart, DataSource, Making } from '../../coordinator/server/data-source.ts';
+import { streamedDatasetOf } from '../../island/node/data/hub-dataset-files.ts';
 import { explainSystemError, type HelioError } from '../../util/errors.ts';
 import { ThreadClient } from '../../util/threads.ts';
+import { DatasetStream } from './dataset-stream.ts';
 import type { PartFile, ThreadOptions } from './shards-thread.ts';
 
 /** After an error, such as a full disk, nothing is tried again for so long. */
@@ -19,6 +21,7 @@ interface Failure {
  * Memory holds where each piece is, and no piece.
  */
 export class DeliveredShards implements DataSource {
+  readonly stream: DatasetStream | undefined;
   readonly #options: ThreadOptions;
   readonly #say: (sentence: string) => void;
   readonly #made = new Map<DataPart, OpenPart>();
@@ -32,16 +35,18 @@ export class DeliveredShards implements DataSource {
   constructor(options: ThreadOptions, say: (sentence: string) => void) {
     this.#options = options;
     this.#say = say;
+    if (streamedDatasetOf(options.job) !== undefined) this.stream = new DatasetStream(options, say);
   }
 
   /** Begins with all parts, before anybody asks. */
   prepareAll(): void {
-    this.#wanted.push('held-out', ...Array.from({ length: this.#options.job.islands }, (_, shard) => shard));
+    const length = this.stream === undefined ? this.#options.job.islands : 0;
+    this.#wanted.push('held-out', ...Array.from({ length }, (_, shard) => shard));
     void this.#work();
   }
 
   async index(part: DataPart): Promise<DataIndex | Making> {
-    const made = this.#made.get(part);
+    const made = this.stream !== undefined && part !== 'held-out' ? this.stream.index : this.#made.get(part);
     if (made !== undefined) return made;
     const failure = this.#failed.get(part);
     if (failure !== undefined && performance.now() - failure.atMs < AGAIN_MS) throw failure.error;
@@ -57,6 +62,7 @@ export class DeliveredShards implements DataSource {
   async close(isOver: boolean): Promise<void> {
     this.#isClosed = true;
     await this.#thread?.end();
+    await this.stream?.close();
     await Promise.all(Array.from(this.#made.values(), (part) => part.close()));
     if (isOver) rmSync(this.#options.folder, { recursive: true, force: true });
   }

@@ -1,5 +1,6 @@
 import { availableParallelism } from 'node:os';
 import { checkLocalRunMemory } from '../../config/checks/memory-checks.ts';
+import { fetchHubDatasets } from '../../config/hub/dataset.ts';
 import { SpillBuffer } from '../../coordinator/server/spill-buffer.ts';
 import type { BatchList } from '../../data/batches.ts';
 import type { DataSizes } from '../../island/core/layout.ts';
@@ -52,7 +53,9 @@ export async function openLearning(
   const asked = simulated(read, names.length);
   // Simulated islands take turns on one trainer.
   checkLocalRunMemory(asked, folder, 1);
-  const prepared = await prepareRun(asked, folder);
+  const hub = await fetchHubDatasets(asked, { cannotStream: 'a simulation reads its text from disk' });
+  const run = await prepareRun(hub.job, folder);
+  const prepared = { ...run, notices: [...hub.notices, ...run.notices] };
   const { job, fragments } = prepared;
   const { dataOf, heldOut } = await clientData(prepared, trustedFiles(job, folder), dealing);
   const seeds = new Map(await Promise.all(names.map(async (name) => [name, await seedOf(job, name)] as const)));

@@ -1,3 +1,4 @@
+import { streamedDatasetOf } from '../../island/node/data/hub-dataset-files.ts';
 import type { Job } from '../../protocol/run-file.ts';
 
 /**
@@ -14,6 +15,7 @@ export function whyUnchecked({ outer, model, data, inner }: Job, parameters: num
   if (parameters > MOST_PARAMETERS) return `it has more than ${MOST_PARAMETERS / 1e6} million parameters`;
   if (model.architecture === 'external') return 'only its islands know the model';
   if (data.private) return 'its data stay with their owners';
+  if (streamedDatasetOf({ data }) !== undefined) return 'its text is streamed; set maxGB in the data set name';
   if (outer.secureAggregation !== undefined) return 'its updates are under masks';
   if (outer.strategy === 'scaffold') return 'its islands correct their steps by what they keep to themselves';
   if (inner.precision !== 'float32') return `inner.precision is ${inner.precision}`;

@@ -8,8 +8,8 @@ from heliotrope.errors import HelioError
 PROTOCOL_VERSION: Final = 7
 OLDEST_PROTOCOL: Final = 7
 
-CAPABILITIES: Final = ("receipts", "short-pieces")
-"""What else this side can: it takes what the host signs of its merged work, and pieces that come in parts."""
+CAPABILITIES: Final = ("receipts", "short-pieces", "stream")
+"""Optional features of this side: signed receipts, partial transfer pieces, and streamed training text."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,6 +19,7 @@ import { type DataAccess, dataArePrivate } from '../../core/data-access.ts';
 import type { DataSurroundings } from '../../data/data-port.ts';
 import { type LoadedData, openDelivered, openDeliveredHeldOut } from '../../data/delivered-data.ts';
 import { ownFiles, trustedFiles } from './data-files.ts';
+import { streamedDatasetOf } from './hub-dataset-files.ts';
 import { isPacked, type Preparation } from './job-data.ts';
 import {
   openOwnExamples,
@@ -68,6 +69,15 @@ export async function openIslandData(
   switch (access.kind) {
     case 'shared': {
       const own = { ...job, data: access.data };
+      // Only the host reads a streamed data set, and the files on disk are just a sample of it.
+      if (streamedDatasetOf(own) !== undefined)
+        return openIslandData(
+          job,
+          preparation,
+          { access: { kind: 'delivered' }, offer, shard, seed, evaluates },
+          options,
+          around,
+        );
       return openRunData(own, preparation, trustedFiles(own, access.folder), shard, seed, options);
     }
     case 'own': {

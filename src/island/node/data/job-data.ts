@@ -39,6 +39,7 @@ import { HelioError } from '../../../util/errors.ts';
 import type { DataSizes } from '../../core/layout.ts';
 import { stateFolder } from '../storage/state-folder.ts';
 import { fetchNamed, trustedFiles } from './data-files.ts';
+import { cachedShareOf } from './hub-dataset-files.ts';
 import { type ImagePreparation, readImages } from './image-data.ts';
 
 /**
@@ -224,7 +225,8 @@ async function prepareText(
   // The run's folder gets the same files, so that a resumed run has the same preparation.
   const beside = isNew && made.beside !== undefined ? { beside: withStopTokens(made.beside, tokenizer) } : {};
   const { reader: _, ...preparation } = { ...made, ...beside };
-  const { tokens: training, sample } = estimateTokens(tokenizer, corpus.training);
+  const { tokens: cachedTokens, sample } = estimateTokens(tokenizer, corpus.training);
+  const training = Math.round(cachedTokens / cachedShareOf(job));
   const { tokens: heldOut } = estimateTokens(tokenizer, corpus.validation);
   checkText(training, job, 'The training text');
   checkText(heldOut, job, 'The held-out text');

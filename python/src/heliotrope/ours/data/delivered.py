@@ -31,10 +31,11 @@ from heliotrope.ours.data.batches import (
     window_spans,
 )
 from heliotrope.ours.data.permutation import Places
-from heliotrope.ours.data.pieces import PIECE_BYTES, Pieces, Wanted
+from heliotrope.ours.data.pieces import BLOCKS, PIECE_BYTES, Pieces, Wanted
 from heliotrope.ours.data.port import DataPort
 
 _MOST_INDEX_BYTES = 72 * 2**20
+_MAX_BLOCK_TOKENS = 2**16
 _TYPES = {"u8": "u1", "u16": "<u2", "u32": "<u4", "f32": "<f4", "f64": "<f8"}
 _HASH = re.compile(r"[0-9a-f]{64}")
 
@@ -48,6 +49,13 @@ def training_batches(port: DataPort, pieces: Pieces, job: Mapping[str, Any], see
     """
     index = _ask(port, "training")
     rows, context = job["batch"], job["context"]
+    if index["kind"] == "stream":
+        # The host has shuffled the rows, so they are read in order.
+        return Batches(
+            _Streamed(index, context + 1, pieces),
+            lambda step: [((step * rows + row) * (context + 1), context + 1) for row in range(rows)],
+            partial(_pack_tokens, count=rows, context=context),
+        )
     numbers = _numbers_of(index, pieces)
     spans: Callable[[int], list[Span]]
     if index["kind"] == "examples":
@@ -125,6 +133,27 @@ class _Delivered:
         return Wanted(self._hashes[number], count * self._type.itemsize)
 
 
+class _Streamed(_Delivered):
+    """An endless array of tokens, whose pieces are numbered blocks of whole rows."""
+
+    def __init__(self, index: Index, row_tokens: int, pieces: Pieces) -> None:
+        rows, kind = index.get("rowsPerBlock"), index.get("type")
+        max_rows = max(1, _MAX_BLOCK_TOKENS // row_tokens)
+        if not (isinstance(rows, int) and 0 < rows <= max_rows and kind in ("u16", "u32")):
+            raise _senseless("the blocks of the streamed text have an invalid size or type")
+        array = {"length": 2**62, "type": kind, "pieceLength": rows * row_tokens, "pieces": []}
+        super().__init__(array, pieces)
+
+    def load_ahead(self, spans: Sequence[Span]) -> bool:
+        """Prefetches only one batch and one more block: the host's cache must hold that for all islands."""
+        touched = self._touched(spans)
+        self._pieces.load_ahead([self._wanted(number) for number in (*touched, touched[-1] + 1)])
+        return False
+
+    def _wanted(self, number: int) -> Wanted:
+        return Wanted(f"{BLOCKS}{number}", self._piece_length * self._type.itemsize)
+
+
 def _numbers_of(index: Index, pieces: Pieces) -> _Delivered:
     numbers = _Delivered(index["rows" if index["kind"] == "examples" else "tokens"], pieces)
     if numbers.length == 0:
@@ -181,6 +210,8 @@ def _scaled(features: Numbers, scaling: Mapping[str, Sequence[float]] | None) ->
 def _ask(port: DataPort, part: str) -> Index:
     try:
         index = json.loads(port.ask(part, _MOST_INDEX_BYTES))
+        if index["kind"] == "stream" and part == "training":
+            return index  # type: ignore[no-any-return]
         arrays = [index["rows"]] if index["kind"] == "examples" else [index["tokens"], index["documents"]]
         wrong = next((array for array in arrays if array is not None and not _is_whole(array)), None)
         if index["kind"] == "examples" and index["rows"]["length"] % _example_size(index):

@@ -20,6 +20,8 @@ from heliotrope.ours.data.workers import Workers
 # Bytes of a piece before it is packed, and what gzip may add.
 PIECE_BYTES = 128 * 1024
 _MOST_PACKED_BYTES = PIECE_BYTES + 1024
+# Streamed text has no hashes: its blocks are requested by this prefix and a number, and gzip checks them.
+BLOCKS = "blocks/"
 # As many as a browser opens to one host.
 _CONNECTIONS = 6
 # Pieces that wait to be loaded before they are needed; those that are needed are asked for all at once.
@@ -30,6 +32,7 @@ _MOST_DAMAGED = 3
 
 @dataclass(frozen=True)
 class Wanted:
+    # SHA-256 of a piece, or the path of a block.
     hash: str
     # What it has once it is unpacked.
     size: int
@@ -74,9 +77,12 @@ class Pieces:
             return known
 
     def _fetch(self, piece: Wanted) -> bytes:
+        is_block = piece.hash.startswith(BLOCKS)
+        path = piece.hash if is_block else f"pieces/{piece.hash}"
         for _ in range(_MOST_DAMAGED):
-            content = _unpacked(self._port.ask(f"pieces/{piece.hash}", _MOST_PACKED_BYTES), piece.size)
-            if content is not None and hashlib.sha256(content).hexdigest() == piece.hash:
+            packed = self._port.ask(path, max(_MOST_PACKED_BYTES, 2 * piece.size))
+            content = _unpacked(packed, piece.size)
+            if content is not None and (is_block or hashlib.sha256(content).hexdigest() == piece.hash):
                 return content
         raise HelioError(
             "HELIO-4009",

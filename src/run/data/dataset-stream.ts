@@ -1,0 +1,190 @@
+import { createHash } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { gunzipSync } from 'node:zlib';
+import { DEFAULT_CACHE_GB, parseDatasetName } from '../../config/hub/dataset-name.ts';
+import type { BlockSource, DataIndex } from '../../coordinator/server/data-source.ts';
+import { bytesPerTokenOf } from '../../data/token-stream.ts';
+import { cacheKeyOf, streamedDatasetOf } from '../../island/node/data/hub-dataset-files.ts';
+import { tokenizerOf } from '../../island/node/data/job-data.ts';
+import { PieceFiles } from '../../island/node/data/piece-files.ts';
+import type { StreamIndex } from '../../protocol/delivery.ts';
+import { explainSystemError, HelioError } from '../../util/errors.ts';
+import { writeWhole } from '../../util/files.ts';
+import { ThreadClient } from '../../util/threads.ts';
+import type { ThreadOptions } from './shards-thread.ts';
+import type { StreamNotice } from './stream-thread.ts';
+import { type Cursor, type Window, windowShapeOf } from './stream-windows.ts';
+
+/**
+ * Serves the blocks of a streamed Hub data set (see stream-windows.ts) from an LRU cache on disk, and prepares the next
+ * window while islands train. The run folder stores where windows start, so a resumed run seeks instead of replaying.
+ * Both files are only caches: without them the same blocks are computed from the start of the data set.
+ */
+
+/** The rest of `cacheGB` is for the initial sample and the validation tokens. */
+const BLOCK_CACHE_SHARE = 0.5;
+/** A request waits this long for its window. Islands give up on a silent host after 30 s. */
+const WAIT_MS = 5_000;
+const MAX_QUEUED_WINDOWS = 64;
+/** How far an island may read ahead of the run. Without a limit, one request could download the whole data set. */
+const MAX_AHEAD = { rounds: 64, steps: 1_000, blocks: 64 };
+/** Cursors are kept for the latest windows, and ever more sparsely for older ones: 32 more as the run doubles. */
+const DENSE_CURSORS = 64;
+
+export class DatasetStream implements BlockSource {
+  readonly index: DataIndex;
+  readonly #options: ThreadOptions;
+  readonly #say: (sentence: string) => void;
+  readonly #shape: ReturnType<typeof windowShapeOf>;
+  /** Changes with everything that decides where windows start. */
+  readonly #key: string;
+  readonly #blocks: PieceFiles;
+  readonly #cursorFile: string;
+  readonly #cursors: Map<number, Cursor>;
+  readonly #queued = new Map<number, PromiseWithResolvers<void>>();
+  #working: Promise<void> | undefined;
+  #newestRequested = -1;
+  #thread: ThreadClient | undefined;
+  #isHubDown = false;
+  #lastFailure = '';
+  #isClosed = false;
+
+  constructor(options: ThreadOptions, say: (sentence: string) => void) {
+    const { job, preparation, folder } = options;
+    if (preparation.kind !== 'text') throw new TypeError('only text is streamed');
+    const { cacheGB = DEFAULT_CACHE_GB, ...name } = parseDatasetName(streamedDatasetOf(job)!);
+    const { vocabularySize } = tokenizerOf(preparation);
+    this.#options = options;
+    this.#say = say;
+    this.#shape = windowShapeOf(job);
+    this.#key = cacheKeyOf(name, { ...job.data, paths: [] }, job.context, preparation.tokenizerJson);
+    this.#blocks = new PieceFiles(path.join(folder, 'blocks'), BLOCK_CACHE_SHARE * cacheGB * 1e9, () => {});
+    // Outside `folder`, which is deleted when the run finishes: a finished run can be extended.
+    this.#cursorFile = path.join(folder, '..', 'stream-cursors.json');
+    this.#cursors = new Map([[0, [0, 0, 0]], ...readCursors(this.#cursorFile, this.#key)]);
+    const type = bytesPerTokenOf(vocabularySize) === 2 ? 'u16' : 'u32';
+    const index: StreamIndex = { kind: 'stream', vocabularySize, type, rowsPerBlock: this.#shape.rowsPerBlock };
+    this.index = { json: Buffer.from(JSON.stringify(index)), pieces: 0, read: async () => undefined };
+  }
+
+  async block(shard: number, number: number, runStep: number): Promise<Uint8Array | string> {
+    const { islands, batch, outer } = this.#options.job;
+    const maxStep = runStep + MAX_AHEAD.rounds * outer.innerSteps + MAX_AHEAD.steps;
+    if (number > (maxStep * batch) / this.#shape.rowsPerBlock + MAX_AHEAD.blocks)
+      return 'this island is too far ahead of the run';
+    const place = number * islands + shard;
+    const window = Math.floor(place / this.#shape.blocksPerWindow);
+    let block = await this.#read(place);
+    const isMade = block === undefined ? this.#make(window)?.then(() => true) : undefined;
+    if (window > this.#newestRequested) {
+      this.#newestRequested = window;
+      this.#make(window + 1)?.catch(() => {});
+    }
+    if (isMade !== undefined && (await Promise.race([isMade, sleep(WAIT_MS, false, { ref: false })]))) {
+      block = await this.#read(place);
+      if (block === undefined) {
+        const what = "The streamed text does not fit on the host's disk or in its cache.";
+        throw this.#report(
+          new HelioError('HELIO-3002', what, 'Free some space, or change cacheGB in run.yaml and resume.'),
+        );
+      }
+    }
+    if (block !== undefined) return block;
+    return this.#isHubDown
+      ? 'the host cannot reach the Hugging Face Hub, and is retrying'
+      : 'the host is fetching text';
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await this.#thread?.end();
+    await this.#working;
+  }
+
+  #nameOf(place: number): string {
+    return createHash('sha256').update(`${this.#key} ${this.#options.job.seed} ${place}`).digest('hex');
+  }
+
+  /** Cache files are not synced, so one that a crash has damaged counts as missing. */
+  async #read(place: number): Promise<Uint8Array | undefined> {
+    const block = await this.#blocks.get(this.#nameOf(place));
+    try {
+      return block !== undefined && gunzipSync(block).length > 0 ? block : undefined;
+    } catch {
+      return undefined;
+    }
+  }
+
+  /** @returns undefined when the queue is full */
+  #make(window: number): Promise<void> | undefined {
+    if (!this.#queued.has(window) && this.#queued.size < MAX_QUEUED_WINDOWS)
+      this.#queued.set(window, Promise.withResolvers());
+    this.#working ??= this.#work();
+    return this.#queued.get(window)?.promise;
+  }
+
+  async #work(): Promise<void> {
+    // A Map's iterator also visits the entries that are added meanwhile.
+    for (const [window, { reject }] of this.#queued) {
+      try {
+        await this.#advanceTo(window);
+      } catch (error) {
+        reject(this.#report(explainSystemError(error, "stream the run's text")));
+        this.#queued.delete(window);
+        await this.#thread?.end();
+        this.#thread = undefined;
+      }
+    }
+    this.#working = undefined;
+  }
+
+  /** Makes all windows from the nearest known cursor up to `last`. */
+  async #advanceTo(last: number): Promise<void> {
+    if (this.#isClosed) throw new Error('the run has ended');
+    if (this.#thread === undefined) {
+      this.#thread = new ThreadClient(new URL('./stream-thread', import.meta.url), 'data stream', (notice) =>
+        this.#onNotice(notice as StreamNotice),
+      );
+      await this.#thread.call('begin', [this.#options.job, this.#options.preparation]);
+    }
+    for (let number = Math.max(...[...this.#cursors.keys()].filter((n) => n <= last)); number <= last; number++) {
+      const { blocks, next, notices } = await this.#thread.call<Window>('window', [number, this.#cursors.get(number)]);
+      for (const [i, block] of blocks.entries())
+        await this.#blocks.put(this.#nameOf(number * blocks.length + i), block);
+      for (const notice of notices) this.#say(`in the streamed text (reported once): ${notice}`);
+      this.#cursors.set(number + 1, next);
+      // `n & -n` is the largest power of two that divides n.
+      for (const n of this.#cursors.keys()) if (n > 0 && number - n > DENSE_CURSORS * (n & -n)) this.#cursors.delete(n);
+      writeWhole(this.#cursorFile, JSON.stringify({ key: this.#key, cursors: [...this.#cursors] }));
+      this.#queued.get(number)?.resolve();
+      this.#queued.delete(number);
+    }
+  }
+
+  #onNotice(notice: StreamNotice): void {
+    if (typeof notice === 'string') return this.#say(notice);
+    if (notice.outage === undefined) this.#say('the Hub answers again, and streaming continues');
+    else if (!this.#isHubDown)
+      this.#say(
+        `the Hub is unavailable; training pauses when the fetched text runs out, and the host keeps retrying: ${notice.outage}`,
+      );
+    this.#isHubDown = notice.outage !== undefined;
+  }
+
+  #report(error: HelioError): HelioError {
+    if (!this.#isClosed && error.what !== this.#lastFailure) this.#say(`streaming is paused: ${error.message}`);
+    this.#lastFailure = error.what;
+    return error;
+  }
+}
+
+function readCursors(file: string, key: string): readonly (readonly [number, Cursor])[] {
+  try {
+    const stored = JSON.parse(readFileSync(file, 'utf8')) as { key: string; cursors: [number, Cursor][] };
+    return stored.key === key ? stored.cursors : [];
+  } catch {
+    return [];
+  }
+}

@@ -1,0 +1,168 @@
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { getCACertificates, setDefaultCACertificates } from 'node:tls';
+import { gunzipSync } from 'node:zlib';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
+import { fetchHubDatasets } from '../../src/config/hub/dataset.ts';
+import { resolveRunFile } from '../../src/config/run-file.ts';
+import { requireTextReader } from '../../src/coordinator/server/text-readers.ts';
+import { decodeTokens, isMasked } from '../../src/data/token-stream.ts';
+import { namedData } from '../../src/island/core/data-access.ts';
+import { heldOutOf } from '../../src/island/node/data/job-data.ts';
+import { DeliveredShards } from '../../src/run/data/delivered-shards.ts';
+import { type Cursor, type Window, WindowReader } from '../../src/run/data/stream-windows.ts';
+import { type OwnRun, prepareRun } from '../../src/run/prepare/prepare-run.ts';
+import { whyUnchecked } from '../../src/run/verification/checkable.ts';
+import { type DatasetHub, parquetOf, startDatasetHub, textsOf } from './dataset-hub.ts';
+
+const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-stream-'));
+const authorities = getCACertificates();
+const PARTS = ['a', 'b', 'c'].map((part) => textsOf(part, 200));
+const NAME = 'hf://datasets/sun/text?cacheGB=0.00002&shuffleTokens=1024';
+let hub: DatasetHub;
+
+beforeAll(async () => {
+  hub = await startDatasetHub();
+  setDefaultCACertificates([hub.ca]);
+  const files = Object.fromEntries(PARTS.map((text, n) => [`${n}.parquet`, parquetOf({ text }, 25)]));
+  hub.push('sun/text', { files });
+  const environment = { HF_ENDPOINT: hub.endpoint, HF_HOME: home, HF_TOKEN: '', HF_HUB_OFFLINE: '' };
+  for (const [name, value] of Object.entries({ ...environment, HELIOTROPE_HOME: home })) vi.stubEnv(name, value);
+});
+afterAll(() => {
+  hub.close();
+  setDefaultCACertificates(authorities);
+  vi.unstubAllEnvs();
+  rmSync(home, { recursive: true, force: true });
+});
+beforeEach(() => {
+  Object.assign(hub, { requests: [], intercept: undefined });
+});
+
+const jobOf = (data = `paths: "${NAME}"`, more = '') =>
+  resolveRunFile(`data: { ${data} }\ncontext: 63\ntokenizer: { vocabularySize: 270 }\n${more}`, 'run.yaml', home);
+const prepare = (data?: string, more?: string): Promise<OwnRun> => prepareRun(jobOf(data, more), home);
+const readerOf = ({ job, preparation }: OwnRun, onOutage: (cause?: string) => void = () => {}) =>
+  new WindowReader(job, preparation, { say: () => {}, onOutage });
+
+async function windowsOf(reader: WindowReader, count: number): Promise<readonly Window[]> {
+  const windows: Window[] = [];
+  for (let n = 0; n < count; n++) windows.push(await reader.window(n, windows.at(-1)?.next ?? [0, 0, 0]));
+  return windows;
+}
+
+/** With a context of 63, each block is one row. */
+const textsIn = ({ tokenizer }: OwnRun, windows: readonly Window[]): readonly string[] =>
+  windows
+    .flatMap(({ blocks }) => blocks)
+    .map((block) => decodeTokens(new Uint16Array(new Uint8Array(gunzipSync(block)).buffer)))
+    .map((row) => tokenizer!.decode([...row.filter((id) => !isMasked(id))]).replace(tokenizer!.endOfText, ''));
+
+describe('the order of streamed text', () => {
+  it('has each row that is not held out once in every epoch', async () => {
+    const run = await prepare(`paths: "${NAME}", packing: false`);
+    const heldOut = Array.from((await heldOutOf(run.job, home, undefined)).documents(), ({ text }) => text);
+    const training = PARTS.flat().filter((text) => !heldOut.includes(text));
+    // Three row groups of 25 are the sample, and every tenth row of it is held out.
+    expect([heldOut.length, training.length]).toEqual([7, 593]);
+    // 38 windows of 16 rows are one epoch and the first 15 rows of the next.
+    const texts = textsIn(run, await windowsOf(readerOf(run), 38));
+    expect(new Set(texts.slice(0, 592)).size).toBe(592);
+    expect([...new Set(texts)].sort()).toEqual(training.sort());
+  });
+
+  it('packs all tokens across windows, in an order that stored runs depend on', async () => {
+    const run = await prepare();
+    const windows = await windowsOf(readerOf(run), 3);
+    expect(windows.map(({ next }) => next)).toEqual([
+      [1, 0, 334],
+      [2, 0, 654],
+      [4, 0, 183],
+    ]);
+    expect(textsIn(run, windows).slice(16, 18)).toMatchInlineSnapshot(`
+      [
+        " row 121 tells of the sun, über 847 fields.c row 122 tells of the sun, über 854 fields.c row",
+        " über 728 fields.c row 105 tells of the sun, über 735 fields.c row 106 tells of the sun, übe",
+      ]
+    `);
+    const otherSeed = textsIn(run, await windowsOf(readerOf(await prepare(undefined, 'seed: 5')), 3));
+    expect(otherSeed).not.toEqual(textsIn(run, windows));
+    expect(otherSeed.toSorted()).toEqual(textsIn(run, windows).toSorted());
+  });
+
+  it('is the same from a cursor, which skips earlier row groups, and after seeking back', async () => {
+    const run = await prepare();
+    const windows = await windowsOf(readerOf(run), 16);
+    hub.requests = [];
+    const reader = readerOf(run);
+    expect(await reader.window(15, windows[14]!.next)).toEqual(windows[15]);
+    const groups = windows[15]!.next[0] - windows[14]!.next[0] + 1;
+    expect(hub.requests.filter(({ origin }) => origin === 'cdn').length).toBe(PARTS.length + groups);
+    expect(await reader.window(2, windows[1]!.next)).toEqual(windows[2]);
+  });
+
+  it('is the same after an outage', async () => {
+    const run = await prepare();
+    const start: Cursor = [5, 0, 0];
+    const expected = await readerOf(run).window(0, start);
+    hub.intercept = ({ url }, response) => url.includes('/resolve/') && !!response.writeHead(403).end();
+    const outages: unknown[] = [];
+    const reader = readerOf(run, (cause) => {
+      outages.push(cause);
+      hub.intercept = undefined;
+    });
+    expect(await reader.window(0, start)).toEqual(expected);
+    expect(outages).toEqual([expect.stringContaining('HTTP 403'), undefined]);
+  });
+
+  it('skips an invalid row after the sample, and reports that once', async () => {
+    const text = textsOf('a', 400);
+    const weight = text.map((_, row) => (row % 25 === 3 && row >= 100 && row < 150 ? 0.5 : 1));
+    hub.push('sun/flawed', { files: { 'a.parquet': parquetOf({ text, weight }, 25) } });
+    const run = await prepare(`paths: "${NAME.replace('text', 'flawed')}", packing: false`);
+    const windows = await windowsOf(readerOf(run), 25);
+    expect(textsIn(run, windows).filter((row) => /row 1(02|03|28) /.test(row))).toEqual([text[102]]);
+    expect(windows.flatMap(({ notices }) => notices)).toEqual([
+      expect.stringMatching(/^Skipped as invalid .*weight.*1 record, first in a\.parquet, row group/),
+    ]);
+  });
+});
+
+describe('which runs stream', () => {
+  const pinnedOf = async (...given: Parameters<typeof jobOf>) =>
+    namedData((await fetchHubDatasets(jobOf(...given), { say: () => {} })).job)[0];
+
+  it('streams by default beyond 64 MiB, and estimates the size of the whole split', async () => {
+    const file = parquetOf({ text: Array.from({ length: 4 }, (_, row) => `${row}`.repeat(2 ** 22)) }, 4);
+    hub.push('sun/huge', { files: Object.fromEntries(Array.from({ length: 30 }, (_, n) => [`${n}.parquet`, file])) });
+    expect(await pinnedOf('paths: "hf://datasets/sun/huge"')).toMatch(/&rowGroups=4&shuffleTokens=4194304$/);
+    expect(await pinnedOf('paths: "hf://datasets/sun/text?cacheGB=1"')).toMatch(/&rowGroups=24$/);
+    const [streamed, whole] = [await prepare(), await prepare('paths: "hf://datasets/sun/text"')];
+    expect(streamed.trainingTokens / whole.trainingTokens).toBeCloseTo(1, 0);
+  });
+
+  it.each([
+    [`paths: "${NAME}", private: true`, 'cannot be streamed: data.private is set'],
+    [`paths: ["${NAME}", a.txt]`, 'cannot be streamed: data.paths has several entries'],
+    [`paths: "${NAME}&maxGB=1"`, 'both a fixed size'],
+    [`paths: "${NAME}0"`, 'needs a cacheGB of at least 0.00016384'],
+    [`paths: "${NAME}&rowGroups=20"`, 'too large for a cache of 0.020 MB'],
+  ])('refuses %s', async (data, reason) => {
+    await expect(pinnedOf(data)).rejects.toThrow(reason);
+  });
+
+  it('refuses older islands, work verification, and a block far ahead of the run', async () => {
+    const { job, preparation } = await prepare();
+    const data = new DeliveredShards(
+      { job, preparation, dataFolder: home, folder: path.join(home, 'run/d') },
+      () => {},
+    );
+    const run = { job, preparation: JSON.stringify(preparation), data };
+    expect(() => requireTextReader(run, ['text'])).toThrow('The run streams its text');
+    expect(() => requireTextReader(run, ['stream'])).not.toThrow();
+    expect(whyUnchecked(job, 1_000)).toContain('its text is streamed');
+    expect(await data.stream!.block(0, 1e9, 0)).toBe('this island is too far ahead of the run');
+    await data.close(true);
+  });
+});

@@ -4,32 +4,35 @@ import { receiptSchema } from '../protocol/receipts.ts';
 import { HEALTH_STATES } from './lifecycle/health.ts';
 import { bidSchema, hoursSchema, idSchema, leaseEnergySchema, offerSchema, runSchema, wantsSchema } from './terms.ts';
 
-/** Everything that a participant can ask the market to do. One schema is the message, its check and its documentation. */
+/** The market's commands. The schema is the wire format, the validator and the API documentation. */
 
 const amountMicro = z.int().min(1).max(Number.MAX_SAFE_INTEGER);
 const key = z.string().regex(KEY_PATTERN);
 const signature = z.string().regex(/^[A-Za-z0-9_-]{86}$/);
-/** A link that lets the islands of one lease into the run. */
+/** The invitation link with which a lease's islands join the run. */
 const invitation = z.string().min(1).max(4_096);
 
 export const commandSchema = z.discriminatedUnion('kind', [
-  // A tenant's.
+  // Tenant commands.
   z.object({
     kind: z.literal('deploy'),
     run: runSchema,
-    /** Set aside from the tenant's funds; leases are paid from it. */
+    /** Moved from the tenant's funds into escrow, from which leases are paid. */
     depositMicro: amountMicro,
     whenOverdrawn: z.enum(['pause', 'close']),
     groups: z
       .array(
         z.object({
           wants: wantsSchema,
-          /** How long bids are taken. */
+          /** Length of the bidding period. */
           biddingS: z
             .int()
             .min(1)
             .max(30 * 86_400),
-          /** Left out: what is not filled by then is cancelled. Otherwise the order stands until its hours are over. */
+          /**
+           * If false, the unfilled part is cancelled after `biddingS`. If true, the order stays open until its hours
+           * end.
+           */
           stands: z.boolean(),
         }),
       )
@@ -41,7 +44,7 @@ export const commandSchema = z.discriminatedUnion('kind', [
     kind: z.literal('accept'),
     bid: idSchema,
     islands: z.int().min(1).max(100),
-    /** A part of those of the bid; left out: all. */
+    /** A part of the bid's hours; default: all of them. */
     hours: hoursSchema.optional(),
     invitation,
   }),
@@ -53,50 +56,50 @@ export const commandSchema = z.discriminatedUnion('kind', [
     deployment: idSchema,
     because: z.enum(['run-is-over', 'closed-by-tenant']),
   }),
-  /** What the tenant's coordinator merged of a lease's islands so far, and what energy they took for it. */
+  /** Confirms the total tokens that the tenant's coordinator has merged for a lease, and reports their energy. */
   z.object({
     kind: z.literal('confirm'),
     lease: idSchema,
     tokens: z.int().min(0),
     energy: leaseEnergySchema.optional(),
   }),
-  /** What the tenant's coordinator sees of a lease's islands. While the lease is stalled, its order takes bids for a replacement. */
+  /** Reports the health of a lease's islands. While the lease is stalled, its order takes bids for a replacement. */
   z.object({
     kind: z.literal('report-health'),
     lease: idSchema,
     state: z.enum(HEALTH_STATES),
     detail: z.string().max(300).optional(),
   }),
-  /** A check found that work of a lease was not done: none of it is paid any more, also what is handed in later. */
+  /** Rejects all unpaid and future work of a lease after a failed verification. */
   z.object({
     kind: z.literal('reject'),
     lease: idSchema,
     check: z.string().min(1).max(64),
     evidence: z.string().min(1).max(4_096),
   }),
-  /** A check found that a payment is for work that was not done. */
+  /** Objects to a payment after a failed verification. */
   z.object({
     kind: z.literal('object'),
     payment: idSchema,
     check: z.string().min(1).max(64),
     evidence: z.string().min(1).max(4_096),
   }),
-  /** Signs how fast the islands of one's own lease were, for others who trust him. */
+  /** Attests the measured throughput of a lease's islands, for tenants who trust this auditor. */
   z.object({ kind: z.literal('audit'), lease: idSchema }),
-  /** Offers the rest of a lease to other tenants: above zero they pay him, below zero he pays them. */
+  /** Offers the rest of a lease to other tenants. The buyer pays a positive premium; the seller pays a negative one. */
   z.object({
     kind: z.literal('resell'),
     lease: idSchema,
     premiumMicro: z.int().min(-1e12).max(1e12).nullable(),
-    /** Only its hours from then on; left out: all that is left. */
+    /** Sell only the hours from this time on; default: all remaining hours. */
     fromS: hoursSchema.shape.fromS.optional(),
   }),
   z.object({ kind: z.literal('take-over'), lease: idSchema, group: idSchema, invitation }),
-  // A provider's.
+  // Provider commands.
   z.object({ kind: z.literal('offer'), offer: offerSchema.nullable() }),
   z.object({ kind: z.literal('bid'), bid: bidSchema }),
   z.object({ kind: z.literal('withdraw'), bid: idSchema }),
-  /** Each island has signed that it works for this provider: {@link islandText}. */
+  /** Registers a lease's islands. Each has signed {@link islandText} to prove that it works for this provider. */
   z.object({
     kind: z.literal('islands'),
     lease: idSchema,
@@ -109,16 +112,16 @@ export const commandSchema = z.discriminatedUnion('kind', [
       .array(z.object({ receipt: receiptSchema, signature }))
       .min(1)
       .max(500),
-    /** Seconds in which an island did not train since the provider's last `work`. The hourly cap does not count them. */
+    /** Idle seconds of the island since the provider's last `work` command. The hourly cap excludes them. */
     idleS: z.number().min(0).max(1e9).optional(),
   }),
-  /** The machine is needed: it trains on until the notice that was agreed has passed. */
+  /** Gives notice on a lease. Its islands keep training until the agreed notice period has passed. */
   z.object({ kind: z.literal('reclaim'), lease: idSchema }),
   z.object({ kind: z.literal('dispute'), payment: idSchema, answer: z.string().min(1).max(4_096) }),
-  // Of either.
+  // Tenant or provider commands.
   z.object({ kind: z.literal('close-lease'), lease: idSchema }),
   z.object({ kind: z.literal('payout'), amountMicro, to: z.string().min(1).max(200) }),
-  // The operator's.
+  // Operator commands.
   z.object({ kind: z.literal('top-up'), account: key, amountMicro, reference: z.string().min(1).max(200) }),
   z.object({ kind: z.literal('end-payout'), payout: idSchema, paid: z.boolean() }),
   z.object({ kind: z.literal('decide'), payment: idSchema, paid: z.boolean() }),
@@ -126,9 +129,9 @@ export const commandSchema = z.discriminatedUnion('kind', [
 export type Command = z.output<typeof commandSchema>;
 export type CommandOf<Kind extends Command['kind']> = Extract<Command, { readonly kind: Kind }>;
 
-/** What only the market's operator may do. */
+/** Commands that only the market's operator may send. */
 export const OPERATORS: ReadonlySet<Command['kind']> = new Set(['top-up', 'end-payout', 'decide']);
 
-/** What an island signs to show that it works for a provider, in this lease alone. */
+/** The text that an island signs to prove that it works for this provider in this lease. */
 export const islandText = (lease: string, provider: string): string =>
   `heliotrope island of a lease\n${lease}\n${provider}`;

@@ -1,3 +1,5 @@
+/** The market's state machine: `carryOut` executes a command and `tick` applies timeouts. Both are pure and atomic. */
+
 import type { Command } from './commands.ts';
 import { audit } from './handlers/audits.ts';
 import { passTime, tidy } from './handlers/clock.ts';
@@ -23,48 +25,55 @@ import {
 import { appendTo, type KeptJournalRecord } from './ledger/journal.ts';
 import { dropAll, type GenuineReceipt, keepAll, type Market, type MarketChange } from './state.ts';
 
-/** What a command did: whoever writes it down writes all of it, or nothing. */
+/** The effects of a command. They must be persisted atomically. */
 export interface Done {
   readonly changes: readonly MarketChange[];
-  /** Undefined where nothing happened that anybody has to know. */
+  /** Undefined if the command produced no events or ledger entries. */
   readonly record: KeptJournalRecord | undefined;
-  /** Of what the command was about. */
+  /** The id of the created or changed object. */
   readonly id: string;
 }
 
 export interface Asked {
   readonly command: Command;
-  /** Of the message: the same message makes nothing twice. */
+  /** The message id, which makes the command idempotent. */
   readonly id: string;
-  /** Who signed it; null: the operator. */
+  /** The signer's public key; null for the operator. */
   readonly by: string | null;
   readonly nowS: number;
   readonly heardS: (provider: string) => number;
-  /** Of a command `work`, those receipts whose signatures are right. */
+  /** For a `work` command: the receipts with valid signatures. */
   readonly receipts?: readonly GenuineReceipt[];
 }
 
 /**
- * Carries a command out whole, or leaves the market as it was.
+ * Executes a command atomically. On error the market is unchanged.
  *
- * @throws HelioError HELIO-7001 to 7006 saying why it cannot be
+ * @throws HelioError HELIO-7001 to 7006
  */
 export const carryOut = (market: Market, { command, receipts = [], ...asked }: Asked): Done =>
-  whole({ market, events: [], entries: [], ...asked }, (desk) => decideOn(desk, command, receipts));
+  transact({ market, events: [], entries: [], ...asked }, (context) => dispatch(context, command, receipts));
 
-/** Whatever happens because time has passed; call it every second or so. @param isTidy also forget what was over long ago */
+/**
+ * Applies timeouts and periodic billing. Call it about once per second.
+ *
+ * @param isTidy also prune objects that were closed long ago
+ */
 export const tick = (market: Market, nowS: number, heardS: Desk['heardS'], isTidy = false): Done =>
-  whole({ market, id: `tick-${market.head.number + 1}`, by: null, nowS, heardS, events: [], entries: [] }, (desk) => {
-    passTime(desk);
-    if (isTidy) tidy(desk);
-    return desk.id;
-  });
+  transact(
+    { market, id: `tick-${market.head.number + 1}`, by: null, nowS, heardS, events: [], entries: [] },
+    (context) => {
+      passTime(context);
+      if (isTidy) tidy(context);
+      return context.id;
+    },
+  );
 
-function whole(desk: Desk, work: (desk: Desk) => string): Done {
-  const { market, events, entries, by, nowS } = desk;
+function transact(context: Desk, work: (context: Desk) => string): Done {
+  const { market, events, entries, by, nowS } = context;
   try {
-    const id = work(desk);
-    useWhatCameIn(desk);
+    const id = work(context);
+    useWhatCameIn(context);
     const hasHappened = events.length > 0 || entries.length > 0;
     const record = hasHappened ? appendTo(market.head, { atS: nowS, by, events, entries }) : undefined;
     if (record !== undefined) market.head = { number: record.number, hash: record.hash };
@@ -75,59 +84,59 @@ function whole(desk: Desk, work: (desk: Desk) => string): Done {
   }
 }
 
-function decideOn(desk: Desk, command: Command, receipts: readonly GenuineReceipt[]): string {
+function dispatch(context: Desk, command: Command, receipts: readonly GenuineReceipt[]): string {
   switch (command.kind) {
     case 'deploy':
-      return deploy(desk, command);
+      return deploy(context, command);
     case 'deposit':
-      return deposit(desk, command);
+      return deposit(context, command);
     case 'accept':
-      return accept(desk, command);
+      return accept(context, command);
     case 'pause-group':
-      return pauseGroup(desk, command);
+      return pauseGroup(context, command);
     case 'resume-group':
-      return resumeGroup(desk, command);
+      return resumeGroup(context, command);
     case 'close-group':
-      return endGroup(desk, command);
+      return endGroup(context, command);
     case 'close-deployment':
-      return endDeployment(desk, command);
+      return endDeployment(context, command);
     case 'confirm':
-      return confirm(desk, command);
+      return confirm(context, command);
     case 'report-health':
-      return reportHealth(desk, command);
+      return reportHealth(context, command);
     case 'reject':
-      return reject(desk, command);
+      return reject(context, command);
     case 'object':
-      return object(desk, command);
+      return object(context, command);
     case 'audit':
-      return audit(desk, command);
+      return audit(context, command);
     case 'resell':
-      return resell(desk, command);
+      return resell(context, command);
     case 'take-over':
-      return takeOver(desk, command);
+      return takeOver(context, command);
     case 'offer':
-      return offer(desk, command);
+      return offer(context, command);
     case 'bid':
-      return bid(desk, command);
+      return bid(context, command);
     case 'withdraw':
-      return withdraw(desk, command);
+      return withdraw(context, command);
     case 'islands':
-      return islands(desk, command);
+      return islands(context, command);
     case 'work':
-      return work(desk, command, receipts);
+      return work(context, command, receipts);
     case 'reclaim':
-      return reclaim(desk, command);
+      return reclaim(context, command);
     case 'dispute':
-      return dispute(desk, command);
+      return dispute(context, command);
     case 'close-lease':
-      return endLease(desk, command);
+      return endLease(context, command);
     case 'payout':
-      return payout(desk, command);
+      return payout(context, command);
     case 'top-up':
-      return topUp(desk, command);
+      return topUp(context, command);
     case 'end-payout':
-      return endPayout(desk, command);
+      return endPayout(context, command);
     case 'decide':
-      return decide(desk, command);
+      return decide(context, command);
   }
 }

@@ -1,11 +1,11 @@
 import type { Receipt } from '../protocol/receipts.ts';
 
-/** What was merged of each island, by its receipts. A tenant counts what his host has signed as the market counts what providers hand in. */
+/** A tenant's count of merged tokens per island. It uses the same rules as the market's `work` command. */
 export class MergedTokens {
-  /** By key and fragment. */
+  /** By island key and fragment. */
   readonly #counted = new Map<string, Map<number, { readonly merged: number; readonly tokens: number }>>();
 
-  /** Those that were counted before count nothing. */
+  /** Adds receipts. Duplicates are ignored. */
   take(receipts: readonly Receipt[]): void {
     for (const { key, fragment, merged, tokens } of receipts.toSorted((a, b) => a.merged - b.merged)) {
       const fragments = this.#counted.get(key) ?? new Map();
@@ -16,7 +16,9 @@ export class MergedTokens {
     }
   }
 
-  /** Receipts of each fragment are about the same tokens: all that were trained since its last merge. */
+  /**
+   * Total tokens of these islands. Each fragment's receipts cover the same tokens, so an island counts their maximum.
+   */
   of(keys: readonly string[]): number {
     return keys.reduce((sum, key) => {
       const fragments = [...(this.#counted.get(key)?.values() ?? [])];

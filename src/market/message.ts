@@ -5,20 +5,20 @@ import { HelioError } from '../util/errors.ts';
 import { type Command, commandSchema } from './commands.ts';
 
 /**
- * How a participant speaks to a market: by Ed25519 signatures of his key, without a password or an account that somebody has to make. A signature names the market
- * and the time, so that it is of no use elsewhere or later.
+ * Authentication of market participants by Ed25519 signatures, without passwords or registration. Each signature covers
+ * the market's key and a timestamp, to prevent replay.
  */
 
-/** By how much the clocks of a participant and the market may differ; a message is remembered for as long. */
+/** Allowed clock skew between a participant and the market, and so the lifetime of a message. */
 export const MESSAGE_S = 300;
 
-const key = z.string().regex(KEY_PATTERN, 'is no public key');
+const key = z.string().regex(KEY_PATTERN, 'is not a public key');
 
-/** A command as it is sent. What was signed is a text, so that nobody has to write JSON alike. */
+/** A signed command. `signed` is a string, so that no canonical JSON form is needed. */
 export const messageSchema = z.strictObject({
   key,
   signed: z.string().min(2).max(250_000),
-  signature: z.string().regex(SIGNATURE_PATTERN, 'is no signature'),
+  signature: z.string().regex(SIGNATURE_PATTERN, 'is not a signature'),
 });
 export type Message = z.output<typeof messageSchema>;
 
@@ -26,9 +26,9 @@ export type Message = z.output<typeof messageSchema>;
 export const contentSchema = z.object({
   /** The market's public key. */
   market: key,
-  /** Random: the same one again is the same command again, and makes nothing twice. */
+  /** A random value. Resending a message with the same nonce has no further effect. */
   nonce: z.string().regex(/^[A-Za-z0-9_-]{16,64}$/),
-  /** Seconds since 1970. */
+  /** Unix time in seconds. */
   atS: z.int().min(0),
   command: commandSchema,
 });
@@ -46,31 +46,39 @@ export async function signMessage(
   return { key: identity.publicKey, signed, signature: await identity.sign(messageText(signed)) };
 }
 
-/** What its sender asks for. The id is that of the message: the same one has the same, and nobody else can have it. */
+/** A verified command. Its id is a hash of the sender's key and the signed text. */
 export interface Asking {
   readonly by: string;
   readonly id: string;
   readonly command: Command;
 }
 
-/** @throws HelioError HELIO-7005 when it is not signed, for another market, or too old; HELIO-7002 when it asks for what there is not */
+/**
+ * Verifies and parses a message.
+ *
+ * @throws HelioError HELIO-7005 if the signature, market or timestamp is wrong; HELIO-7001 if the command is invalid
+ */
 export async function readMessage(message: Message, market: string, nowS: number): Promise<Asking> {
   const { key: by, signed, signature } = message;
   if (!(await isSignedBy(by, messageText(signed), signature)))
-    throw new HelioError('HELIO-7005', `The message was not signed by ${by}.`, 'Sign it with the key that it names.');
+    throw new HelioError(
+      'HELIO-7005',
+      `The message was not signed by ${by}.`,
+      'Sign it with the private key that belongs to `key`.',
+    );
   const content = contentSchema.safeParse(parsed(signed));
   if (!content.success)
     throw new HelioError(
       'HELIO-7001',
-      `The message asks for something that cannot be: ${z.prettifyError(content.error).slice(0, 1_000)}.`,
-      'See /v1/openapi.json for what can be asked.',
+      `The message has an invalid command: ${z.prettifyError(content.error).slice(0, 1_000)}.`,
+      'See /v1/openapi.json for the valid commands.',
     );
   const { market: meant, atS, command } = content.data;
   if (meant !== market)
     throw new HelioError(
       'HELIO-7005',
       `The message is for the market ${meant}, and this is ${market}.`,
-      'Sign it for this one.',
+      "Sign it with this market's key in `market`.",
     );
   requireNow(atS, nowS);
   return { by, id: hex(await digest(new TextEncoder().encode(`${by}\n${signed}`))).slice(0, 20), command };
@@ -89,23 +97,27 @@ function requireNow(atS: number, nowS: number): void {
   if (Math.abs(lateS) <= MESSAGE_S) return;
   throw new HelioError(
     'HELIO-7005',
-    `What you sent was signed ${Math.abs(lateS)} s ${lateS > 0 ? 'ago' : 'in the future'}, by the clock of this market.`,
-    'Set the clock of your machine, and try again.',
+    `The request was signed ${Math.abs(lateS)} s ${lateS > 0 ? 'ago' : 'in the future'}, by the market's clock.`,
+    "Synchronize your machine's clock, and try again.",
   );
 }
 
-/** The header `authorization` of a participant who reads what is his: `Heliotrope KEY.SECONDS.SIGNATURE`. */
+/** The `authorization` header of a signed read request: `Heliotrope KEY.SECONDS.SIGNATURE`. */
 const READER = /^Heliotrope ([A-Za-z0-9_-]{43})\.(\d{1,12})\.([A-Za-z0-9_-]{86})$/;
 const readingText = (market: string, atS: number | string, path: string): string =>
   `heliotrope market reading\n${market}\n${atS}\n${path}`;
 
-/** @param path with its query */
+/** @param path the request path, including its query string */
 export async function signReading(identity: Identity, market: string, path: string, nowS: number): Promise<string> {
   const atS = Math.floor(nowS);
   return `Heliotrope ${identity.publicKey}.${atS}.${await identity.sign(readingText(market, atS, path))}`;
 }
 
-/** @returns whose header it is @throws HelioError HELIO-7005 when it is nobody's */
+/**
+ * Verifies the header of a read request and returns the signer's key.
+ *
+ * @throws HelioError HELIO-7005 if it is missing, invalid or expired
+ */
 export async function readerOf(
   header: string | undefined,
   market: string,
@@ -116,8 +128,8 @@ export async function readerOf(
   if (by === undefined || !(await isSignedBy(by, readingText(market, atS!, path), signature!)))
     throw new HelioError(
       'HELIO-7005',
-      'This is for participants, who sign what they ask for.',
-      'Use `heliotrope market status`; docs/market.md has how to sign.',
+      'This request must be signed by a market participant.',
+      'Use `heliotrope market status`, or sign the request as described in docs/market.md.',
     );
   requireNow(Number(atS), nowS);
   return by;

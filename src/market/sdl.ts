@@ -3,15 +3,16 @@ import { MICRO } from './ledger/money.ts';
 import type { Wants } from './terms.ts';
 
 /**
- * Akash's Stack Definition Language, versions 2.0 and 2.1, as far as it says which machines somebody wants: a deployment that was written for Akash is an order here.
- * What it wants to run is left out, as islands train. `@akashnetwork/chain-sdk` reads the whole language, and brings a wallet and a chain's client along.
+ * Converts the resource requirements of an Akash Stack Definition Language file (versions 2.0 and 2.1) to market
+ * orders. The services to run are ignored. `@akashnetwork/chain-sdk` parses the full language, but depends on a wallet
+ * and a blockchain client.
  */
 
-/** Blocks of an hour: Akash's prices are for a block of 6.1 s. */
+/** Akash prices are per block of 6.1 s. */
 export const BLOCKS_AN_HOUR = 590;
 
 const MAX_KEYS = 100;
-/** What an offer can name. */
+/** Valid attribute names and values of an offer. */
 const WORD = /^[A-Za-z0-9][A-Za-z0-9 ._/-]{0,63}$/;
 const named = <T extends z.ZodType>(value: T) =>
   z
@@ -20,11 +21,11 @@ const named = <T extends z.ZodType>(value: T) =>
 const quantity = (units: string) =>
   z.union([
     z.number().min(0),
-    z.string().regex(new RegExp(`^\\d+(\\.\\d+)?(${units})?$`, 'i'), 'is no quantity of SDL'),
+    z.string().regex(new RegExp(`^\\d+(\\.\\d+)?(${units})?$`, 'i'), 'is not an SDL quantity'),
   ]);
 const bytes = quantity('[kMGTPE][iB]?');
 const gpuModel = z.looseObject({
-  model: z.literal('*').or(z.string().regex(WORD, 'is no name of a GPU model')).optional(),
+  model: z.literal('*').or(z.string().regex(WORD, 'is not a GPU model name')).optional(),
   ram: z.string().max(64).optional(),
   interface: z.string().max(64).optional(),
 });
@@ -34,7 +35,7 @@ const resourcesSchema = z.looseObject({
   memory: z.looseObject({ size: bytes }),
   gpu: z
     .looseObject({
-      units: z.union([z.int().min(0), z.string().regex(/^\d+$/, 'is no whole number')]).optional(),
+      units: z.union([z.int().min(0), z.string().regex(/^\d+$/, 'is not an integer')]).optional(),
       attributes: z.looseObject({ vendor: named(z.array(gpuModel).max(MAX_KEYS).nullable()).optional() }).optional(),
     })
     .optional(),
@@ -53,7 +54,7 @@ const placementSchema = z.looseObject({
 
 export const sdlSchema = z
   .looseObject({
-    // Without quotes, YAML makes a number of it.
+    // YAML parses an unquoted version as a number.
     version: z.preprocess((value) => (value === 2 ? '2.0' : value === 2.1 ? '2.1' : value), z.enum(['2.0', '2.1'])),
     services: named(z.looseObject({ image: z.string().max(1_000), params: z.looseObject({}).nullish() })),
     profiles: z.looseObject({
@@ -78,32 +79,32 @@ export const sdlSchema = z
   });
 export type Sdl = z.output<typeof sdlSchema>;
 
-/** What one service of an SDL wants in one placement. */
+/** The requirements of one SDL service in one placement. */
 export interface SdlGroup {
   readonly service: string;
   readonly placement: string;
   readonly wants: Omit<Wants, 'flopPerToken'>;
-  /** Conditions that this market does not know. */
+  /** Requirements that this market does not support. */
   readonly leftOut: readonly string[];
 }
 
-/** Attributes by which providers of Akash say where they are; `host: akash` says that they are its own. */
+/** The attributes in which Akash providers state their region. */
 const REGIONS = new Set(['region', 'location-region']);
 
-/** The highest price that an order can name. */
+/** The highest price that an order can have. */
 const MAX_PRICE_MICRO = 1e12;
 
-/** One order for each service and placement. A credit is taken for an ACT. */
+/** One order per service and placement. One ACT is converted to one credit. */
 export const groupsOf = (sdl: Sdl): readonly SdlGroup[] =>
   Object.entries(sdl.deployment).flatMap(([service, placements]) =>
     Object.entries(placements).map(([placement, { profile, count }]) => {
       const { cpu, memory, storage, gpu } = sdl.profiles.compute[profile]!.resources;
-      const place = placeOf(sdl.profiles.placement[placement]!);
+      const translated = placementOf(sdl.profiles.placement[placement]!);
       const gpus = gpusOf(gpu);
       const { denom, amount } = sdl.profiles.placement[placement]!.pricing[profile]!;
       const maxPerHourMicro = Math.min(MAX_PRICE_MICRO, Math.round(Number(amount) * BLOCKS_AN_HOUR));
       const leftOut = [
-        ...place.leftOut,
+        ...translated.leftOut,
         ...when(denom !== 'uact', `pricing in ${denom}`),
         ...gpus.leftOut,
         `cpu.units ${cpu.units}`,
@@ -117,7 +118,7 @@ export const groupsOf = (sdl: Sdl): readonly SdlGroup[] =>
         islands: count,
         memoryGB: bytesOf(memory.size) / 1e9,
         ...gpus.wants,
-        ...place.wants,
+        ...translated.wants,
         ...(denom === 'uact' ? { maxPerHourMicro } : {}),
       };
       return { service, placement, leftOut, wants };
@@ -131,7 +132,7 @@ interface Translated {
   readonly leftOut: readonly string[];
 }
 
-function placeOf({ attributes, signedBy }: z.output<typeof placementSchema>): Translated {
+function placementOf({ attributes, signedBy }: z.output<typeof placementSchema>): Translated {
   const all = Object.entries(attributes ?? {}).map(([name, value]) => [name, String(value)] as const);
   const kept = all.filter(([name, value]) => name !== 'host' && WORD.test(name) && WORD.test(value));
   const regions = kept.flatMap(([name, value]) => (REGIONS.has(name) ? [value] : []));
@@ -148,7 +149,7 @@ function placeOf({ attributes, signedBy }: z.output<typeof placementSchema>): Tr
   };
 }
 
-/** Any one of the listed models will do, and `units` of it. A vendor without models stands for all of its models. */
+/** Requires `units` GPUs of any listed model. A vendor without models matches all of its models. */
 function gpusOf(gpu: z.output<typeof resourcesSchema>['gpu']): Translated {
   const count = Number(gpu?.units ?? 0);
   if (count === 0) return { wants: {}, leftOut: [] };
@@ -181,5 +182,5 @@ function bytesOf(size: string | number): number {
   return Number(value) * (suffix === 'i' ? 1_024 : 1_000) ** PREFIXES.indexOf(prefix);
 }
 
-/** What Akash's price of an hour is in its own unit for a block. */
+/** Converts credits per hour to Akash's price unit, uact per block. */
 export const uactOfHour = (perHour: number): number => Math.ceil((perHour * MICRO) / BLOCKS_AN_HOUR);

@@ -15,12 +15,12 @@ import { PAYMENT } from './lifecycle/payment.ts';
 import { perHourMicroOf } from './matching/bidding.ts';
 import type { Bid, Deployment, Group, Lease, Market, Order, Payment } from './state.ts';
 
-/** Where everything of the market stands, so that a person understands it: a word, the reason, what comes next and when, and the command that helps. */
+/** The display status of each market object: state, reason, what happens next, and a command that helps. */
 
-/** Below this a tenant is warned. */
+/** The tenant is warned when its credits last less than this. */
 export const LOW_S = 1_800;
 
-/** How long the credits of a deployment last, at what its leases cost now; null: nothing is being spent. */
+/** How long a deployment's credits last at the current cost of its leases; null if nothing is being spent. */
 export function lastsS(market: Market, deployment: string): number | null {
   const microPerS = market.leases
     .of(deployment)
@@ -37,7 +37,7 @@ export function deploymentStanding(
   return standingOf(DEPLOYMENT, life, () => {
     const fix = `heliotrope ledger deposit ${id} CREDITS`;
     if (escrow.state === 'overdrawn')
-      return { reason: 'overdrawn', next: 'It is closed, unless credits are added.', atS: closesAtS, fix };
+      return { reason: 'overdrawn', next: 'It will be closed unless credits are added.', atS: closesAtS, fix };
     const left = lastsS(market, id);
     if (left === null) return { reason: 'no-lease', next: 'It waits for islands, and costs nothing meanwhile.' };
     const isLow = left < LOW_S;
@@ -55,7 +55,7 @@ export const groupStanding = ({ id, deployment, life }: Group): Standing =>
   standingOf(GROUP, life, (state) => {
     switch (state) {
       case 'open':
-        return { reason: 'wanted', next: 'Its order says how many islands it has.' };
+        return { reason: 'wanted', next: 'See its order for the number of leased islands.' };
       case 'paused':
         return {
           reason: 'paused-by-tenant',
@@ -65,7 +65,7 @@ export const groupStanding = ({ id, deployment, life }: Group): Standing =>
       case 'insufficient-funds':
         return {
           reason: 'overdrawn',
-          next: 'Its islands rest until credits are added.',
+          next: 'Its islands are paused until credits are added.',
           fix: `heliotrope ledger deposit ${deployment} CREDITS`,
         };
     }
@@ -79,24 +79,24 @@ export function orderStanding(market: Market, { id, asked, bidsUntilS, life, wan
     const bids = market.bids.of(id).filter((bid) => bid.life.state === 'open').length;
     if (leases.some(isStalled)) {
       const others = asked.filter((key) => !leases.some(({ provider }) => provider === key));
-      return replacementStanding(others.length, bids);
+      return replacementStatus(others.length, bids);
     }
     const ends = leases.flatMap(({ hours }) => hours?.untilS ?? []);
     if (ends.length > 0 && coverage(leases, { fromS: nowS, untilS: nowS + 1 }).least >= wants.islands)
       return {
         reason: 'filled-for-now',
-        next: 'It has its islands until then, and takes bids for the time after.',
+        next: 'Its islands are leased for now, and it takes bids for the hours after that.',
         atS: Math.min(...ends),
       };
     if (bids > 0)
       return {
         reason: 'has-bids',
-        next: `${bids} of ${asked.length} have bid.`,
+        next: `${bids} of ${asked.length} invited providers have bid.`,
         atS: bidsUntilS,
         fix: 'heliotrope market accept BID',
       };
     if (asked.length > 0)
-      return { reason: 'waits-for-bids', next: `${asked.length} are asked to bid.`, atS: bidsUntilS };
+      return { reason: 'waits-for-bids', next: `Providers invited to bid: ${asked.length}.`, atS: bidsUntilS };
     return {
       reason: 'nobody-fits',
       next: 'No offer fits it now.',
@@ -106,8 +106,8 @@ export function orderStanding(market: Market, { id, asked, bidsUntilS, life, wan
   });
 }
 
-/** @param providers asked to bid, without those that hold a lease of the order */
-const replacementStanding = (providers: number, bids: number): Told =>
+/** @param providers the invited providers that do not already hold a lease of the order */
+const replacementStatus = (providers: number, bids: number): Told =>
   providers + bids === 0
     ? {
         reason: 'no-replacement',
@@ -123,11 +123,11 @@ export const bidStanding = ({ validUntilS, life }: Bid): Standing =>
   standingOf(BID, life, (state) => {
     switch (state) {
       case 'open':
-        return { reason: 'waits-for-tenant', next: 'It expires, unless the tenant accepts it.', atS: validUntilS };
+        return { reason: 'waits-for-tenant', next: 'It expires unless the tenant accepts it.', atS: validUntilS };
       case 'active':
-        return { reason: 'accepted', next: 'Its lease says how it goes.' };
+        return { reason: 'accepted', next: 'See its lease for progress.' };
       case 'lost':
-        return { reason: 'others-taken', next: 'Others filled the order. Its islands are free again.' };
+        return { reason: 'others-taken', next: 'Other bids filled the order. Its islands are free again.' };
     }
   });
 
@@ -146,16 +146,16 @@ export function leaseStanding(
     if (state === 'insufficient-funds')
       return {
         reason: 'overdrawn',
-        next: 'Its islands rest until the tenant adds credits.',
+        next: 'Its islands are paused until the tenant adds credits.',
         fix: `heliotrope ledger deposit ${deployment} CREDITS`,
       };
     if (reclaimedAtS !== null)
       return {
         reason: 'reclaimed',
-        next: 'Its provider needs the machine. Until then it trains, and is paid.',
+        next: 'Its provider has given notice. It keeps training, and is paid, until the notice period ends.',
         atS: reclaimedAtS,
       };
-    if (beganS > nowS) return { reason: 'agreed', next: 'Its hours begin.', atS: beganS };
+    if (beganS > nowS) return { reason: 'agreed', next: 'It starts at the agreed time.', atS: beganS };
     if (health !== undefined && isStalled({ health })) {
       const detail = health.detail === undefined ? '' : ` (${health.detail.replace(/\.$/, '')})`;
       return {
@@ -174,10 +174,10 @@ export function leaseStanding(
         next:
           health === undefined ? 'Its islands join the run.' : 'Its island is ready, and waits for the run to start.',
       };
-    if (tokens === 0) return { reason: 'first-round', next: 'The first work is paid when it was merged.' };
+    if (tokens === 0) return { reason: 'first-round', next: 'The first payment follows the first merge.' };
     return {
       reason: 'at-work',
-      next: hours === undefined ? 'It ends with the run.' : 'Its hours end.',
+      next: hours === undefined ? 'It ends with the run.' : 'It ends at the agreed time.',
       atS: hours?.untilS ?? null,
     };
   });
@@ -189,13 +189,13 @@ export const paymentStanding = ({ id, objection, dueAtS, life }: Payment): Stand
       case 'pending':
         return {
           reason: 'can-be-checked',
-          next: 'It is paid, unless the tenant finds the work to be false.',
+          next: 'It will be paid unless the tenant objects after verification.',
           atS: dueAtS,
         };
       case 'objected':
         return {
           reason: 'found-false',
-          next: `It is not paid (${objection?.check}), unless its provider disputes that.`,
+          next: `It will not be paid (${objection?.check}) unless its provider disputes the objection.`,
           atS: dueAtS,
           fix: `heliotrope market dispute ${id} ANSWER`,
         };

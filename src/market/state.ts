@@ -11,7 +11,7 @@ import type { PaymentLife } from './lifecycle/payment.ts';
 import { type RowChange, Table } from './table.ts';
 import type { BidTerms, Hours, LeaseEnergy, OfferTerms, Price, RunOfLease, Wants } from './terms.ts';
 
-/** The rows of a market. People are named by their public keys, times are seconds since 1970. */
+/** The market's rows. Participants are identified by public key, and times are Unix seconds. */
 
 export interface Deployment {
   readonly id: string;
@@ -20,7 +20,7 @@ export interface Deployment {
   readonly whenOverdrawn: 'pause' | 'close';
   readonly life: DeploymentLife;
   readonly escrow: EscrowLife;
-  /** While it is overdrawn: when it is closed unless somebody pays in. */
+  /** While overdrawn: when the deployment closes unless credits are added. */
   readonly closesAtS: number | null;
 }
 
@@ -31,7 +31,7 @@ export interface Group {
   readonly wants: Wants;
   readonly biddingS: number;
   readonly stands: boolean;
-  /** Orders that it has had. */
+  /** The number of orders created so far. */
   readonly orders: number;
   readonly life: GroupLife;
 }
@@ -42,11 +42,11 @@ export interface Order {
   readonly deployment: string;
   readonly tenant: string;
   readonly wants: Wants;
-  /** Providers whose offers fit, and who are asked to bid. */
+  /** Providers whose offers match, and who are invited to bid. */
   readonly asked: readonly string[];
-  /** Until when bids are taken; null: as long as it is open. */
+  /** The end of bidding; null if there is no deadline. */
   readonly bidsUntilS: number | null;
-  /** How often it has called for bids again. Absent: never. */
+  /** How often the order has reopened for bids; absent means never. */
   readonly reopenings?: number | undefined;
   readonly life: OrderLife;
 }
@@ -54,7 +54,7 @@ export interface Order {
 export interface Bid {
   readonly id: string;
   readonly provider: string;
-  /** Of its order, who is notified of it. Bids that earlier versions stored have none. */
+  /** The order's tenant, who is notified of the bid. Absent in bids stored by earlier versions. */
   readonly tenant?: string | undefined;
   readonly terms: BidTerms;
   readonly hours: Hours | undefined;
@@ -79,30 +79,30 @@ export interface Lease {
   /** Undefined: until the run is over. */
   readonly hours: Hours | undefined;
   readonly beganS: number;
-  /** When its provider stops, once he has said so. */
+  /** The end of the notice period, once the provider has given notice. */
   readonly reclaimedAtS: number | null;
-  /** Tokens of the receipts, and those that the tenant's coordinator says that it merged. */
+  /** Tokens proven by receipts, and tokens confirmed by the tenant. */
   readonly tokens: number;
   readonly confirmedTokens: number;
   readonly billedMicro: number;
-  /** Seconds in which its islands did not train, summed over them, as its provider reported. */
+  /** Idle island-seconds, as reported by the provider. */
   readonly idleS?: number | undefined;
-  /** As its tenant last said. */
+  /** As last reported by the tenant. */
   readonly energy?: LeaseEnergy | undefined;
   readonly payments: number;
-  /** Until when the hours are paid; null: none of its islands is there yet. */
+  /** The time up to which the hourly price is paid; null until an island is registered. */
   readonly paidUntilS: number | null;
-  /** For how much another tenant may take it over, or its hours from some time on; null: not for sale. */
+  /** The premium at which another tenant may take over the lease (from `soldFromS` on); null if it is not for sale. */
   readonly premiumMicro: number | null;
   readonly soldFromS?: number | undefined;
-  /** Its work was found false: nothing of it is paid any more, whenever it is handed in. */
+  /** Set after a failed verification. No further work of the lease is paid. */
   readonly rejected?: Objection | undefined;
-  /** As its tenant last reported. */
+  /** As last reported by the tenant. */
   readonly health?: LeaseHealth | undefined;
   readonly life: LeaseLife;
 }
 
-/** An island that works in a lease, and what of it was counted. */
+/** An island registered for a lease, and its counted tokens per fragment. */
 export interface LeasedIsland {
   readonly key: string;
   readonly lease: string;
@@ -110,7 +110,7 @@ export interface LeasedIsland {
   readonly fragments: readonly { readonly fragment: number; readonly merged: number; readonly tokens: number }[];
 }
 
-/** Which check found that work was not done, and by what others can see it. */
+/** The name of a failed verification check, and its evidence. */
 export interface Objection {
   readonly check: string;
   readonly evidence: string;
@@ -122,12 +122,12 @@ export interface Payment {
   readonly deployment: string;
   readonly tenant: string;
   readonly provider: string;
-  /** Of the lease, when it was billed. */
+  /** The lease's cumulative tokens at billing time. */
   readonly upToTokens: number;
-  /** Held in escrow; and what that did not cover. */
+  /** The part held in escrow, and the part that escrow did not cover. */
   readonly coveredMicro: number;
   readonly owedMicro: number;
-  /** When it is decided unless somebody speaks up. */
+  /** When the payment closes automatically, unless it is contested. */
   readonly dueAtS: number;
   readonly objection: Objection | null;
   readonly answer: string | null;
@@ -140,25 +140,25 @@ export interface Offer {
   readonly updatedS: number;
 }
 
-/** What is known of somebody from his leases. Counts fade, by half in {@link HALF_LIFE_S}. */
+/** A participant's track record. Counts decay with a half-life of {@link HALF_LIFE_S}. */
 export interface Reputation {
   readonly kept: number;
   readonly broken: number;
-  /** Tokens that were paid, and those that were promised for that time. */
+  /** Tokens delivered, and tokens promised for the same time. */
   readonly tokens: number;
   readonly promisedTokens: number;
-  /** As a tenant: objections that he lost, and deployments that ran out of credits. */
+  /** As a tenant: lost disputes, and deployments that ran out of credits. */
   readonly wronged: number;
   readonly atS: number;
 }
 
 export const HALF_LIFE_S = 30 * 86_400;
 
-/** How fast an auditor found a provider's islands to be. */
+/** A provider's throughput as measured by an auditor. */
 export interface Audit {
   readonly provider: string;
   readonly auditor: string;
-  /** Of one island. */
+  /** Per island. */
   readonly flopPerS: number;
   readonly atS: number;
 }
@@ -172,12 +172,12 @@ export interface Payout {
 }
 
 export interface MarketRules {
-  /** Of a thousand micro-credits that are paid for work, the market keeps so many. */
+  /** The fee on payments for work, in thousandths. */
   readonly feePermille: number;
-  /** How long a tenant can object to a payment, and a provider to the objection. */
+  /** How long a tenant may object to a payment, and how long a provider may dispute an objection. */
   readonly objectionS: number;
   readonly disputeS: number;
-  /** How long a provider may be silent before his islands are sought elsewhere. */
+  /** A provider's heartbeat timeout, after which its leases are replaced. */
   readonly silentS: number;
 }
 export const USUAL_RULES: MarketRules = { feePermille: 0, objectionS: 86_400, disputeS: 86_400, silentS: 300 };
@@ -233,7 +233,7 @@ export const newMarket = (rules: MarketRules = USUAL_RULES): Market => ({
   head: NO_RECORDS,
 });
 
-/** Under which payments are found that a tenant has not covered. */
+/** The index key of a tenant's payments with unpaid debt. */
 export const owedBy = (tenant: string): string => `owed by ${tenant}`;
 
 export const TABLES = [
@@ -253,14 +253,14 @@ export const TABLES = [
 ] as const;
 export type TableName = (typeof TABLES)[number];
 
-/** A row that changed; undefined: it is gone. */
+/** A changed row; `row` is undefined if it was deleted. */
 export interface MarketChange {
   readonly table: TableName;
   readonly id: string;
   readonly row: object | undefined;
 }
 
-/** Keeps what a command changed, in all tables. */
+/** Commits the pending changes of all tables, and returns them. */
 export const keepAll = (market: Market): readonly MarketChange[] =>
   TABLES.flatMap((table) =>
     (market[table].keep() as readonly RowChange<object>[]).map(([id, row]) => ({ table, id, row })),
@@ -270,13 +270,13 @@ export function dropAll(market: Market): void {
   for (const table of TABLES) market[table].drop();
 }
 
-/** Puts rows back that were kept elsewhere. */
+/** Loads stored rows into a market. */
 export function restore(market: Market, changes: Iterable<MarketChange>, head: ChainHead): void {
   for (const { table, id, row } of changes) if (row !== undefined) (market[table] as Table<object>).set(id, row);
   keepAll(market);
   market.head = head;
 }
 
-/** A receipt of which somebody has seen that host and island signed it. */
+/** A receipt whose host and island signatures have been verified. */
 export type GenuineReceipt = Receipt & { readonly genuine: true };
 export type { Account, Transfer };

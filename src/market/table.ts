@@ -1,18 +1,18 @@
-/** A change of one row; undefined: it is gone. */
+/** A changed row; undefined if it was deleted. */
 export type RowChange<Row> = readonly [id: string, row: Row | undefined];
 
 /**
- * Rows by their ids, found again by what they belong to. Changes stand apart until the command that made them is whole: then all of them are kept,
- * or none is. Rows themselves never change.
+ * An in-memory table of immutable rows, with a secondary index. Changes are staged until `keep` commits them or `drop`
+ * rolls them back.
  */
 export class Table<Row extends object> {
   readonly #rows = new Map<string, Row>();
   readonly #changed = new Map<string, Row | undefined>();
-  /** Ids of the rows that belong to a name. */
-  readonly #belonging = new Map<string, Set<string>>();
+  /** The secondary index: row ids by key. */
+  readonly #index = new Map<string, Set<string>>();
   readonly #ownersOf: (row: Row) => readonly string[];
 
-  /** @param ownersOf names under which {@link of} finds a row */
+  /** @param ownersOf the index keys under which {@link of} finds a row */
   constructor(ownersOf: (row: Row) => readonly string[] = () => []) {
     this.#ownersOf = ownersOf;
   }
@@ -33,22 +33,22 @@ export class Table<Row extends object> {
     this.#changed.set(id, undefined);
   }
 
-  /** All rows, with the changes that are not kept yet. */
+  /** All rows, including staged changes. */
   *entries(): Generator<readonly [string, Row]> {
     for (const [id, row] of this.#rows) if (!this.#changed.has(id)) yield [id, row];
     for (const [id, row] of this.#changed) if (row !== undefined) yield [id, row];
   }
 
-  /** The rows that belong to a name. */
+  /** The rows with this index key, including staged changes. */
   of(owner: string): readonly Row[] {
-    const kept = [...(this.#belonging.get(owner) ?? [])].filter((id) => !this.#changed.has(id));
+    const kept = [...(this.#index.get(owner) ?? [])].filter((id) => !this.#changed.has(id));
     const changed = [...this.#changed.values()].filter(
       (row) => row !== undefined && this.#ownersOf(row).includes(owner),
     );
     return [...kept.map((id) => this.#rows.get(id)!), ...(changed as Row[])];
   }
 
-  /** @returns what has changed since the last time */
+  /** Commits the staged changes, and returns them. */
   keep(): readonly RowChange<Row>[] {
     const changes = [...this.#changed];
     for (const [id, row] of changes) this.#put(id, row);
@@ -56,7 +56,7 @@ export class Table<Row extends object> {
     return changes;
   }
 
-  /** Forgets what was changed since the last {@link keep}. */
+  /** Rolls back the staged changes. */
   drop(): void {
     this.#changed.clear();
   }
@@ -64,9 +64,9 @@ export class Table<Row extends object> {
   #put(id: string, row: Row | undefined): void {
     const before = this.#rows.get(id);
     for (const owner of before === undefined ? [] : this.#ownersOf(before)) {
-      const ids = this.#belonging.get(owner);
+      const ids = this.#index.get(owner);
       ids?.delete(id);
-      if (ids?.size === 0) this.#belonging.delete(owner);
+      if (ids?.size === 0) this.#index.delete(owner);
     }
     if (row === undefined) {
       this.#rows.delete(id);
@@ -74,8 +74,8 @@ export class Table<Row extends object> {
     }
     this.#rows.set(id, row);
     for (const owner of this.#ownersOf(row)) {
-      const ids = this.#belonging.get(owner);
-      if (ids === undefined) this.#belonging.set(owner, new Set([id]));
+      const ids = this.#index.get(owner);
+      if (ids === undefined) this.#index.set(owner, new Set([id]));
       else ids.add(id);
     }
   }

@@ -2,10 +2,10 @@ import { z } from 'zod';
 import { KEY_PATTERN } from '../protocol/identity.ts';
 import { speedsSchema, sustainedTokensPerS, workloadSchema } from './throughput.ts';
 
-/** What tenants ask for and providers offer, as it is sent. Units stand in the names; times are seconds since 1970. */
+/** Wire schemas of orders, offers and bids. Names carry their units, and times are Unix seconds. */
 
-const MOST_MICRO = 1_000_000_000_000;
-const micro = z.int().min(0).max(MOST_MICRO);
+const MAX_MICRO = 1_000_000_000_000;
+const micro = z.int().min(0).max(MAX_MICRO);
 const time = z.int().min(0).max(100_000_000_000);
 const word = z
   .string()
@@ -17,127 +17,129 @@ export const idSchema = z.string().regex(/^[A-Za-z0-9_.:-]{1,100}$/);
 const wattHours = z.number().min(0).max(1e12);
 const islands = z.int().min(1).max(100);
 
-/** Measures and words of a provider's machine, as `region: de` or `gpu: rtx-4090`. */
+/** Labels of a provider's machine, such as `region: de` or `gpu: rtx-4090`. */
 const attributes = z
   .record(word, word)
-  .refine((all) => Object.keys(all).length <= 32, 'There are at most 32 attributes.');
+  .refine((all) => Object.keys(all).length <= 32, 'At most 32 attributes are allowed.');
 
 export const hoursSchema = z
   .object({ fromS: time, untilS: time })
-  .refine(({ fromS, untilS }) => fromS < untilS, 'They end after they begin.');
+  .refine(({ fromS, untilS }) => fromS < untilS, 'untilS must be after fromS.');
 export type Hours = z.output<typeof hoursSchema>;
 
-/** What one million tokens cost, and what an hour of an island that is kept ready costs whether it is used or not. */
+/** A price per million tokens, plus a fixed price per island-hour that is due even when the island is idle. */
 export const priceSchema = z.object({
   perMTokensMicro: micro,
   perHourMicro: micro,
-  /** The hourly cap: the tokens of one island cost no more than this for each hour in which it trains. */
+  /** The hourly cap: the maximum cost of one island's tokens per hour of training. */
   maxPerHourMicro: micro.optional(),
 });
 export type Price = z.output<typeof priceSchema>;
 
-/** What a group of islands has to be. Whatever is left out is not asked for. */
+/** A group's requirements for its islands. Omitted fields are unconstrained. */
 export const wantsSchema = z.object({
   islands,
-  /** Floating-point operations that one token takes, forward and backward: with an island's speed it gives tokens a second. */
+  /** Training FLOPs per token, forward and backward. Converts an island's FLOP/s to tokens per second. */
   flopPerToken: z.number().min(1).max(1e18),
   workload: workloadSchema.optional(),
   tokensPerS: z.number().min(0).max(1e12).optional(),
   memoryGB: z.number().min(0).max(1e6).optional(),
-  /** A model, or a vendor. */
+  /** An accelerator model or vendor. */
   accelerator: word.optional(),
-  /** Models, of which any one will do. */
+  /** Acceptable accelerator models. */
   acceleratorModels: z.array(word).min(1).max(100).optional(),
-  /** Of each island, at least. */
+  /** Minimum accelerators per island. */
   acceleratorCount: z.int().min(1).max(1_024).optional(),
   uplinkMbitPerS: z.number().min(0).max(1e6).optional(),
   regions: z.array(word).min(1).max(50).optional(),
   attributes: attributes.optional(),
-  /** Public keys of auditors, of whom one has to have signed the offer's measures. */
+  /** Public keys of trusted auditors, one of whom must have confirmed the offer's speed. */
   signedBy: z.array(key).min(1).max(20).optional(),
-  /** The most that one million tokens may cost, all in all. */
+  /** Maximum total price per million tokens. */
   maxPerMTokensMicro: micro.optional(),
-  /** The same for an hour of one island that trains as fast as it can. */
+  /** Maximum price per island-hour at full throughput. */
   maxPerHourMicro: micro.optional(),
   maxGPerKWh: z.number().min(0).max(10_000).optional(),
-  /** Share of leases that the provider kept. */
+  /** Minimum fraction of leases that the provider has fulfilled. */
   minReliability: z.number().min(0).max(1).optional(),
-  /** Left out: from now until the run is over. */
+  /** Default: from now until the run ends. */
   hours: hoursSchema.optional(),
 });
 export type Wants = z.output<typeof wantsSchema>;
 
-/** An hour or more in which a provider expects to be there. */
+/** A time range in which a provider expects to be available. */
 export const windowSchema = z
   .object({
     fromS: time,
     untilS: time,
     islands,
-    /** That it comes true: a forecast of sun is none of certainty. */
+    /** The probability that the islands are available, given the solar forecast. */
     chance: z.number().min(0).max(1),
     perHourMicro: micro,
     gPerKWh: z.number().min(0).max(10_000),
   })
-  .refine(({ fromS, untilS }) => fromS < untilS, 'It ends after it begins.');
+  .refine(({ fromS, untilS }) => fromS < untilS, 'untilS must be after fromS.');
 export type Window = z.output<typeof windowSchema>;
 
-/** What a provider has, as he measured it, and what he would usually ask. His bid for an order is what counts. */
+/** A provider's measured resources and list price. Only a bid is binding. */
 export const offerSchema = z.object({
   name: word,
   islands,
-  /** Of one island, in training: operations a second. */
+  /** Training FLOP/s of one island. */
   flopPerS: z.number().min(1).max(1e18),
   speeds: speedsSchema.optional(),
   memoryGB: z.number().min(0).max(1e6),
   accelerator: word.nullable(),
   acceleratorVendor: word.optional(),
-  /** Of each island. Left out: one, if it names an accelerator. */
+  /** Accelerators per island; default 1 if `accelerator` is set. */
   acceleratorCount: z.int().min(1).max(1_024).optional(),
   uplinkMbitPerS: z.number().min(0).max(1e6).nullable(),
   region: word.nullable(),
   attributes,
-  /** What one island draws when it trains. */
+  /** Power draw of one island while training. */
   watts: z.number().min(0).max(1e7),
-  /** Now, for an island that trains an hour. */
+  /** The current price per island-hour of training. */
   perHourMicro: micro,
   gPerKWh: z.number().min(0).max(10_000),
-  /** When it is there; empty: always. */
+  /** Availability windows; empty means always available. */
   windows: z.array(windowSchema).max(200),
 });
 export type OfferTerms = z.output<typeof offerSchema>;
 
-/** A provider's answer to an order. */
+/** A provider's response to an order. */
 export const bidSchema = z.object({
   order: idSchema,
   islands,
   price: priceSchema,
-  /** What one island is expected to do for this run, by its measured speed. */
+  /** Expected throughput of one island on this run. */
   tokensPerS: z.number().min(0).max(1e12),
   gPerKWh: z.number().min(0).max(10_000),
-  /** Within those of the order; left out: all of them. */
+  /** A part of the order's hours; default: all of them. */
   hours: hoursSchema.optional(),
   chance: z.number().min(0).max(1),
-  /** How long before he stops he says so; until then he trains on, and is paid. */
+  /** The notice period before the provider stops. Islands train, and are paid, until it ends. */
   noticeS: z.int().min(0).max(86_400),
   validS: z.int().min(5).max(3_600),
 });
 export type BidTerms = z.output<typeof bidSchema>;
 
-/** What the islands of a lease drew, by physical source, and emitted (location-based): as the run's coordinator counts it. */
+/**
+ * Energy use by physical source and location-based emissions of a lease's islands, as counted by the run's coordinator.
+ */
 export const leaseEnergySchema = z.object({
   computeWh: z.object({ pv: wattHours, battery: wattHours, grid: wattHours, unallocated: wattHours }),
   gCO2e: z.number().min(0).max(1e12),
 });
 export type LeaseEnergy = z.output<typeof leaseEnergySchema>;
 
-/** The run that the islands join: its identity, and the key that signs its receipts. */
+/** The run that the islands join: its id, and the key that signs its receipts. */
 export const runSchema = z.object({ id: z.string().regex(/^[A-Za-z0-9._-]{1,80}$/), host: key });
 export type RunOfLease = z.output<typeof runSchema>;
 
-/** Tokens a second of one island for a run. */
+/** Tokens per second of one island on a run. */
 export const speedFor = sustainedTokensPerS;
 
-/** What a million tokens cost all in all, when the islands are used as they can be. */
+/** The total price per million tokens at full throughput, including the hourly part. */
 export function perMTokensMicro({ price, tokensPerS }: Pick<BidTerms, 'price' | 'tokensPerS'>): number {
   const hours = 1e6 / (3_600 * Math.max(tokensPerS, 1e-9));
   return price.perMTokensMicro + price.perHourMicro * hours;

@@ -5,37 +5,37 @@ import { contentHash, digest, HASH_PATTERN, hex } from './hash.ts';
 import { fromBase64, KEY_PATTERN, SIGNATURE_PATTERN } from './identity.ts';
 
 /**
- * What islands say and are told where they exchange updates among each other (`outer.topology: butterfly`): reduce-scatter and all-gather, as pulls of bytes
- * that are known by their hashes. The coordinator says who gets what from whom.
+ * Messages for the peer-to-peer all-reduce between islands (`outer.topology: butterfly`): a reduce-scatter, then an
+ * all-gather. Islands fetch chunks from each other by hash; the coordinator assigns who fetches from whom.
  */
 
-/** Islands that exchange directly in one merge: each adds up one chunk of the fragment. */
+/** Maximum islands in one all-reduce. Each reduces one chunk of the fragment. */
 export const MAX_CHUNKS = 256;
 
-/** A thousand milliards of the largest float32 numbers have less. */
-const MOST_SQUARES = 1e90;
+/** Exceeds the sum of squares of 10^12 maximal float32 values. */
+const MAX_SQUARES = 1e90;
 
 const counter = z.int().min(0);
 const fragment = z.int().min(0).max(999);
 const hash = z.string().regex(HASH_PATTERN);
-/** 32 bytes that only those know who may ask: its token follows from them, and what it answers is encrypted with them. */
+/** A 32-byte secret shared with authorized peers. The bearer token and the encryption key derive from it. */
 const key = z.string().regex(KEY_PATTERN);
 const port = z.int().min(1024).max(65_535);
 
-/** How an island is reached by another. */
+/** The address and access key of a peer island. */
 export const holderSchema = z.object({
-  /** Its address; null: the host at which the coordinator is reached. */
+  /** IP address; null means the coordinator's address. */
   host: z.union([z.ipv4(), z.ipv6()]).nullable(),
   port,
   key,
 });
 export type Holder = z.output<typeof holderSchema>;
 
-/** Island → coordinator: it answers others at this port of its address. */
+/** Island → coordinator: the island serves peers on this port. */
 export const listensSchema = z.object({ kind: z.literal('listens'), port, key });
 export type Listens = z.output<typeof listensSchema>;
 
-/** Island → coordinator: its contribution, which stays with it until others ask for its chunks. */
+/** Island → coordinator: describes an update that stays on the island until peers fetch its chunks. */
 export const offerSchema = z.object({
   kind: z.literal('offer'),
   fragment,
@@ -44,21 +44,21 @@ export const offerSchema = z.object({
   steps: counter,
   tokens: counter,
   codec: z.enum(NUMBER_CODECS),
-  /** Of each chunk the hash of its payload, and the sum of its numbers' squares: all together they are a number still. */
+  /** Each chunk's payload hash and sum of squares. The bound keeps the total finite. */
   chunks: z
-    .array(z.object({ hash, squares: z.number().min(0).max(MOST_SQUARES) }))
+    .array(z.object({ hash, squares: z.number().min(0).max(MAX_SQUARES) }))
     .min(1)
     .max(MAX_CHUNKS),
-  /** The island's, of all this (`updateText`, with {@link offerHash}). */
+  /** The island's signature of these fields (`updateText`, with {@link offerHash}). */
   signature: z.string().regex(SIGNATURE_PATTERN),
 });
 export type Offer = z.output<typeof offerSchema>;
 
-/** What an island signs of its chunks. */
+/** The hash of the chunk list, which the island signs. */
 export const offerHash = (chunks: Offer['chunks']): Promise<string> =>
   contentHash(new TextEncoder().encode(JSON.stringify(chunks.map(({ hash, squares }) => [hash, squares]))));
 
-/** Island → coordinator: bytes that it has exchanged with other islands since it connected. Those between two are in what both say. */
+/** Island → coordinator: peer-to-peer traffic since the island connected. Both peers count each transfer. */
 export const exchangedSchema = z.object({
   kind: z.literal('exchanged'),
   sentBytes: z
@@ -71,13 +71,13 @@ export const exchangedSchema = z.object({
     .max(2 ** 50),
 });
 
-/** Coordinator → island: it adds up one chunk, Σ scale · part, in this order. */
+/** Coordinator → island: reduce one chunk as Σ scale · part, in the given order. */
 export const reduceSchema = z.object({
   kind: z.literal('reduce'),
   fragment,
   version: counter,
   chunk: counter,
-  /** Numbers of the chunk. */
+  /** Number of elements in the chunk. */
   elements: z.int().min(1),
   codec: z.enum(NUMBER_CODECS),
   parts: z
@@ -87,27 +87,29 @@ export const reduceSchema = z.object({
 });
 export type Reduce = z.output<typeof reduceSchema>;
 
-/** How sums of chunks travel to the coordinator: nothing makes up for what is rounded there, so more finely than updates do. */
+/** The codec for reduced chunks sent to the coordinator. They have no error feedback, so it is at least 8-bit. */
 export const sumCodecOf = (up: NumberCodecName): NumberCodecName =>
   up === 'f32' || up === 'f16' || up === 'bf16' ? up : 'int8';
 
-/** A payload that an island puts together: each piece comes from the coordinator to one of them, and from that one to the others. */
+/**
+ * Coordinator → island: all-gather a payload. The coordinator sends each piece to one island, which serves the others.
+ */
 export const gatherSchema = z.object({
   kind: z.literal('gather'),
   content: contentSchema,
   bytes: z.int().min(0),
   hash,
-  /** All of the same length, but for the last one. */
+  /** Length of every piece except the last. */
   pieceBytes: z.int().min(1),
-  /** Other islands have the payload as that version of a fragment, float32: they are asked for a part of it. */
+  /** Set if peers already hold the payload as this fragment version in float32; pieces are then ranges of it. */
   held: z.object({ fragment, version: counter }).optional(),
   pieces: z
-    .array(z.object({ hash, /** Null: the coordinator sends it to this island. */ from: holderSchema.nullable() }))
+    .array(z.object({ hash, /** Null: the coordinator sends this piece. */ from: holderSchema.nullable() }))
     .max(MAX_CHUNKS),
 });
 export type Gather = z.output<typeof gatherSchema>;
 
-/** A part of a fragment as it was merged. */
+/** A range of a merged fragment version. */
 export interface HeldPart {
   readonly fragment: number;
   readonly version: number;
@@ -115,13 +117,17 @@ export interface HeldPart {
   readonly end: number;
 }
 
-/** Where an island answers for a piece. @param held what the piece is, where the island does not know its hash */
+/**
+ * The URL path at which an island serves a piece.
+ *
+ * @param held identifies the piece when the serving island does not know its hash
+ */
 export const piecePath = (name: string, held?: HeldPart): string =>
   `/v1/pieces/${name}${held === undefined ? '' : `?held=${held.fragment}.${held.version}.${held.begin}.${held.end}`}`;
 
 const PIECE_PATH = /^\/v1\/pieces\/([0-9a-f]{64})(?:\?held=(\d{1,3})\.(\d{1,15})\.(\d{1,15})\.(\d{1,15}))?$/;
 
-/** Takes a path apart. @returns undefined where it is none */
+/** Parses a piece path; undefined if it is malformed. */
 export function readPiecePath(
   path: string,
 ): { readonly name: string; readonly held: HeldPart | undefined } | undefined {
@@ -132,19 +138,19 @@ export function readPiecePath(
   return { name, held: { fragment, version, begin, end } };
 }
 
-/** The piece that every island has, by which the coordinator sees whether it is reached: zeros. */
+/** An all-zero piece that every island serves. The coordinator fetches it to test reachability. */
 export const PROBE = { name: '0'.repeat(64), bytes: 32 } as const;
 
 const text = (words: string): Uint8Array => new TextEncoder().encode(words);
 
-/** What an island that listens wants to see of whoever asks: `Authorization: Bearer TOKEN`. */
+/** The token that a peer must send to fetch pieces: `Authorization: Bearer TOKEN`. */
 export const askingToken = async (key: string): Promise<string> => hex(await digest(text(`heliotrope asks\n${key}`)));
 
 /**
- * Encrypts and decrypts a part of a piece on its way: AES-256-CTR. A counter has eight bytes that follow from the piece's name, and the number of the block. Nobody on the
- * way reads it; whether it is the right one, its hash says.
+ * Encrypts or decrypts part of a piece with AES-256-CTR. The counter is 8 bytes derived from the piece's name, followed
+ * by the block number. Integrity is checked separately, by the piece's hash.
  *
- * @param offset where the part begins: a multiple of 16
+ * @param offset the part's byte offset, a multiple of 16
  */
 export async function crypted(
   key: string,

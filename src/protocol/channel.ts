@@ -11,17 +11,17 @@ import {
 import { PIECE_BYTES } from './hash.ts';
 import { MAX_MESSAGE_BYTES, parseMessage } from './messages.ts';
 
-/** What a channel needs of a WebSocket. */
+/** The subset of a WebSocket that a channel uses. */
 export interface Socket {
   send(text: string): void;
-  /** @param sent called when the frame has left this process, or the connection is gone */
+  /** @param sent called when the frame has been written out, or the connection has closed */
   sendFrame(frame: Frame, sent: () => void): void;
-  /** Reads no more for a while, where it can. */
+  /** Stops reading, for backpressure. Not every socket supports this. */
   pause?(): void;
   resume?(): void;
 }
 
-/** A `ws` socket: a frame is one message of two fragments, so that nothing is copied to put it together. */
+/** Adapts a `ws` socket. Header and piece are sent as two WebSocket fragments of one message, to avoid a copy. */
 export const overWebSocket = (socket: FragmentingSocket): Socket => ({
   send: (text) => socket.send(text),
   sendFrame({ head, piece }, sent) {
@@ -38,21 +38,21 @@ interface FragmentingSocket {
   send(data: Uint8Array, options: { binary: true; fin: boolean }, sent?: () => void): void;
 }
 
-/** Where a link has a cap: pieces leave when it is their turn. */
+/** A bandwidth limiter that schedules when pieces are sent. */
 export interface Turns {
-  /** The longest that a piece should be now. */
+  /** The current maximum piece size. */
   readonly pieceBytes: number;
-  /** @param send called at once, or when its turn has come */
+  /** @param send called when the limit allows it, possibly synchronously */
   take(bytes: number, send: () => void): void;
-  /** Counts a message, which waits for nobody. */
+  /** Accounts for a control message, which is never delayed by the limiter. */
   spend(bytes: number): void;
 }
 
-/** Pieces that a slow reader may have under way; the rest waits as it is, shared with all others who are sent the same. */
-const PIECES_AHEAD = 4;
+/** Maximum pieces in flight to one receiver. Queued payloads are not copied, so receivers share them. */
+const MAX_PIECES_IN_FLIGHT = 4;
 
-/** The send queue: messages and transfers, in order. */
-type Waiting =
+/** An entry of the send queue. */
+type QueueEntry =
   | { readonly kind: 'text'; readonly text: string }
   | {
       readonly kind: 'frames';
@@ -64,48 +64,48 @@ type Waiting =
       ended: boolean;
     };
 
-/** One end of a connection: writes messages and transfers in order, reads and validates the peer's, counts bytes. */
+/** One end of a connection: sends messages and transfers in order, validates incoming ones, and counts bytes. */
 export class Channel<Incoming extends z.ZodType, Outgoing> {
   readonly #socket: Socket;
   readonly #incoming: Incoming;
   readonly #assembler: FrameAssembler;
-  readonly #waiting: Waiting[] = [];
-  readonly #turns: Turns | undefined;
-  /** Whether the peer takes pieces that are shorter than a whole one. */
-  #takesShort = false;
-  #ahead = 0;
+  readonly #queue: QueueEntry[] = [];
+  readonly #limiter: Turns | undefined;
+  /** Whether the peer supports the `short-pieces` capability. */
+  #supportsShortPieces = false;
+  #inFlight = 0;
   #pumping = false;
-  /** A piece waits for its turn, and all else behind it. */
-  #awaitsTurn = false;
-  /** A payload could not be read half-way through: the receiver would not understand what follows. */
+  /** A piece is waiting for the bandwidth limiter, which blocks the queue. */
+  #isThrottled = false;
+  /** Reading a payload failed mid-transfer, so the peer could not parse any further frames. */
   #isBroken = false;
   #waitingBytes = 0;
-  /** Bytes sent and received on the wire, without WebSocket's own 2–14 bytes a frame. */
+  /** Bytes sent and received, excluding WebSocket framing (2–14 bytes per frame). */
   sentBytes = 0;
   receivedBytes = 0;
 
   /**
-   * @param reception what the peer may send; a number: the largest transfer
-   * @param turns of a link with a cap
+   * @param reception limits on incoming transfers; a number is the maximum size in bytes
+   * @param turns the bandwidth limiter, if the link is capped
    */
   constructor(socket: Socket, incoming: Incoming, reception: number | Reception, turns?: Turns) {
-    this.#turns = turns;
+    this.#limiter = turns;
     this.#socket = socket;
     this.#incoming = incoming;
     this.#assembler = new FrameAssembler(typeof reception === 'number' ? { most: reception } : reception);
   }
 
-  /** @param before what came of transfers on earlier connections: they may go on */
+  /** @param before partial transfers from earlier connections, which the peer may resume */
   resumeFrom(before: readonly Beginning[]): void {
     this.#assembler.resumeFrom(before);
   }
 
-  /** @param capabilities that both sides have */
+  /** @param capabilities the capabilities that both sides support */
   agree(capabilities: readonly string[]): void {
-    this.#takesShort = capabilities.includes('short-pieces');
+    this.#supportsShortPieces = capabilities.includes('short-pieces');
   }
 
-  /** What the next connection may go on with. */
+  /** Partial transfers that the next connection can resume. */
   get beginnings(): readonly Beginning[] {
     return this.#assembler.beginnings;
   }
@@ -114,7 +114,7 @@ export class Channel<Incoming extends z.ZodType, Outgoing> {
     return this.#assembler.underway;
   }
 
-  /** Bytes of payloads that wait for a reader who is slow. */
+  /** Payload bytes that are queued or in flight. */
   get waitingBytes(): number {
     return this.#waitingBytes;
   }
@@ -123,64 +123,69 @@ export class Channel<Incoming extends z.ZodType, Outgoing> {
     this.#put({ kind: 'text', text: JSON.stringify(message) });
   }
 
-  /** A message that does not depend on earlier ones: it is sent at once. */
+  /** Sends a message immediately, ahead of the queue. It must not depend on queued messages. */
   sendAtOnce(message: Outgoing): void {
     this.#write(JSON.stringify(message));
   }
 
   /**
-   * Resolves when the last piece has left this process; a closed socket counts. Rejects when a payload cannot be read (any more): from then on nothing is sent, and
-   * the caller ends the connection.
+   * Sends a payload. Resolves when the last piece has been written out or the socket has closed. Rejects if the payload
+   * cannot be read; the channel then sends nothing more, and the caller must close the connection.
    *
-   * @param from how much of it the peer has already
+   * @param from the byte offset to resume from
    */
   transfer(packed: Packed, from = 0): Promise<void> {
     const bytes = packed.payload.length - from;
-    const most = (): number => (this.#takesShort ? (this.#turns?.pieceBytes ?? PIECE_BYTES) : PIECE_BYTES);
-    const isMade = from === 0 && most() === PIECE_BYTES;
-    const frames = (isMade ? packed.frames?.values() : undefined) ?? encodeFrames(packed, from, most);
+    const maxPieceBytes = (): number =>
+      this.#supportsShortPieces ? (this.#limiter?.pieceBytes ?? PIECE_BYTES) : PIECE_BYTES;
+    const canReuseFrames = from === 0 && maxPieceBytes() === PIECE_BYTES;
+    const frames = (canReuseFrames ? packed.frames?.values() : undefined) ?? encodeFrames(packed, from, maxPieceBytes);
     return new Promise((sent, failed) =>
       this.#put({ kind: 'frames', frames, bytes, sent, failed, underWay: 0, ended: false }),
     );
   }
 
   /**
-   * Undefined for a kind that this version does not know.
+   * Parses an incoming control message; undefined if its kind is unknown.
    *
    * @throws HelioError HELIO-4004
    */
-  message(data: string, mostBytes = MAX_MESSAGE_BYTES): z.output<Incoming> | undefined {
+  message(data: string, maxBytes = MAX_MESSAGE_BYTES): z.output<Incoming> | undefined {
     this.receivedBytes += data.length;
-    return parseMessage(this.#incoming, data, mostBytes);
+    return parseMessage(this.#incoming, data, maxBytes);
   }
 
-  /** @throws HelioError HELIO-4004; the promise too */
+  /**
+   * Handles an incoming frame; returns a promise when it completes a transfer.
+   *
+   * @throws HelioError HELIO-4004, also as a rejection
+   */
   frame(data: Uint8Array): Promise<Transfer> | undefined {
     this.receivedBytes += data.length;
     const transfer = this.#assembler.accept(data);
     const { lag } = this.#assembler;
     if (lag !== undefined) {
       this.#socket.pause?.();
-      const goOn = (): void => this.#socket.resume?.();
-      lag.then(goOn, goOn);
+      const resume = (): void => this.#socket.resume?.();
+      lag.then(resume, resume);
     }
     return transfer;
   }
 
-  #put(item: Waiting): void {
+  #put(item: QueueEntry): void {
     if (this.#isBroken) return item.kind === 'frames' ? item.sent() : undefined;
-    this.#waiting.push(item);
+    this.#queue.push(item);
     if (item.kind === 'frames') this.#waitingBytes += item.bytes;
     this.#pump();
   }
 
-  /** Sends what may be sent; a piece that has left makes room for the next. */
+  /** Drains the queue as far as the in-flight limit and the bandwidth limiter allow. */
   #pump(): void {
     if (this.#pumping) return;
     this.#pumping = true;
-    for (let next = this.#waiting[0]; next !== undefined && this.#canSend; next = this.#waiting[0]) {
+    for (let next = this.#queue[0]; next !== undefined && this.#canSend; next = this.#queue[0]) {
       if (next.kind === 'text') {
-        this.#waiting.shift();
+        this.#queue.shift();
         this.#write(next.text);
         continue;
       }
@@ -192,42 +197,42 @@ export class Channel<Incoming extends z.ZodType, Outgoing> {
         break;
       }
       if (piece.done !== true) {
-        this.#sendInTurn(piece.value, next);
+        this.#sendThrottled(piece.value, next);
         continue;
       }
-      this.#waiting.shift();
+      this.#queue.shift();
       next.ended = true;
       if (next.underWay === 0) next.sent();
     }
     this.#pumping = false;
   }
 
-  #break(at: Waiting & { readonly kind: 'frames' }, error: unknown): void {
+  #break(at: QueueEntry & { readonly kind: 'frames' }, error: unknown): void {
     this.#isBroken = true;
     at.failed(error);
-    for (const item of this.#waiting.splice(0)) if (item.kind === 'frames' && item !== at) item.sent();
+    for (const item of this.#queue.splice(0)) if (item.kind === 'frames' && item !== at) item.sent();
   }
 
   get #canSend(): boolean {
-    return this.#ahead < PIECES_AHEAD && !this.#awaitsTurn;
+    return this.#inFlight < MAX_PIECES_IN_FLIGHT && !this.#isThrottled;
   }
 
-  #sendInTurn(frame: Frame, of: Waiting & { readonly kind: 'frames' }): void {
-    if (this.#turns === undefined) return this.#writeFrame(frame, of);
-    this.#awaitsTurn = true;
-    this.#turns.take(frame.head.length + frame.piece.length, () => {
-      this.#awaitsTurn = false;
+  #sendThrottled(frame: Frame, of: QueueEntry & { readonly kind: 'frames' }): void {
+    if (this.#limiter === undefined) return this.#writeFrame(frame, of);
+    this.#isThrottled = true;
+    this.#limiter.take(frame.head.length + frame.piece.length, () => {
+      this.#isThrottled = false;
       this.#writeFrame(frame, of);
       this.#pump();
     });
   }
 
-  #writeFrame(frame: Frame, of: Waiting & { readonly kind: 'frames' }): void {
+  #writeFrame(frame: Frame, of: QueueEntry & { readonly kind: 'frames' }): void {
     this.sentBytes += frame.head.length + frame.piece.length;
-    this.#ahead++;
+    this.#inFlight++;
     of.underWay++;
     this.#socket.sendFrame(frame, () => {
-      this.#ahead--;
+      this.#inFlight--;
       of.underWay--;
       this.#waitingBytes -= frame.piece.length;
       if (of.ended && of.underWay === 0) of.sent();
@@ -237,7 +242,7 @@ export class Channel<Incoming extends z.ZodType, Outgoing> {
 
   #write(text: string): void {
     this.sentBytes += text.length;
-    this.#turns?.spend(text.length);
+    this.#limiter?.spend(text.length);
     this.#socket.send(text);
   }
 }

@@ -1,12 +1,9 @@
-/** How float32 numbers may travel; `outer/codecs` implements them, docs/protocol.md specifies them to the bit. */
+/** Wire encodings of float32 values. `outer/codecs` implements them; docs/protocol.md specifies them bit by bit. */
 export const NUMBER_CODECS = ['f32', 'f16', 'bf16', 'int8', 'int4', 'e3m0', 'int2', 'sign'] as const;
-/** A codec that treats all numbers alike. */
+/** A dense, element-wise codec. */
 export type NumberCodecName = (typeof NUMBER_CODECS)[number];
 
-/**
- * A codec's whole name: of all numbers (`int4`), of the largest one in so many (`top-1/64+int4`), or of the factors of a
- * matrix of at most such a rank (`low-rank-8+int4`).
- */
+/** A full codec name: dense (`int4`), top-k sparsified (`top-1/64+int4`), or low-rank (`low-rank-8+int4`). */
 export type CodecName =
   | NumberCodecName
   | `top-1/${number}+${NumberCodecName}`
@@ -17,11 +14,11 @@ export const CODEC_PATTERN =
 
 export type CodecParts =
   | { readonly kind: 'numbers'; readonly numbers: NumberCodecName }
-  /** Of every 4,096 numbers the largest, one in `oneIn`. */
+  /** Keeps the largest 1/`oneIn` of the values in each block of 4,096. */
   | { readonly kind: 'top'; readonly oneIn: number; readonly numbers: NumberCodecName }
   | { readonly kind: 'low-rank'; readonly rank: number; readonly numbers: NumberCodecName };
 
-/** Takes a name apart. @param name matches {@link CODEC_PATTERN}, by the caller's check */
+/** Parses a codec name. The caller must have checked it against {@link CODEC_PATTERN}. */
 export function codecParts(name: CodecName): CodecParts {
   const [, oneIn, rank, numbers] = CODEC_PATTERN.exec(name)!;
   const plain = numbers as NumberCodecName;

@@ -1,27 +1,27 @@
 import { z } from 'zod';
 
 /**
- * What an island hands in of its energy books: sums since it took part in the run, and never less than before. So a message that is sent again changes nothing, and
- * one that was lost is in the next. Sums alone travel: no times, no meters, and nothing of the household.
+ * An island's energy report: cumulative totals since it joined the run, so duplicate or lost messages are harmless. For
+ * privacy it contains no timestamps, meter readings or household consumption.
  */
 
 const amount = z.number().min(0).max(1e12);
 const change = z.number().min(-1e12).max(1e12);
 
-/** Of one account of one island. Energy in Wh, emissions in gCO2e. */
+/** Totals of one energy account of one island. Energy is in Wh, emissions in gCO2e. */
 export const energyTotalsSchema = z.object({
-  /** For how long the books were kept, and for how long of it the machine drew anything. */
+  /** Seconds covered by accounting, and the part of them in which the machine drew power. */
   coveredS: amount,
   drawingS: amount,
-  /** Tokens, or examples, that were trained meanwhile. */
+  /** Tokens or examples trained in that time. */
   tokens: z.int().min(0),
-  /** What the machine drew, by physical source; `unallocated` is what no source explains. */
+  /** The machine's consumption by physical source; `unallocated` has no known source. */
   computeWh: z.object({ pv: amount, battery: amount, grid: amount, unallocated: amount }),
-  /** The same energy, by the worst of what each interval rests on. */
+  /** The same energy by data quality. Each interval counts with the quality of its worst input. */
   qualityWh: z.object({ measured: amount, modelled: amount, assumed: amount }),
   /** Location-based, with average intensity. */
   attributionalG: amount,
-  /** The same home without compute: what is different. The first five add up to what the machine drew. */
+  /** Differences from the same home without training. The first five add up to the machine's consumption. */
   counterfactual: z.object({
     extraImportWh: change,
     lostExportWh: change,
@@ -30,22 +30,22 @@ export const energyTotalsSchema = z.object({
     fromHouseholdWh: change,
     /** Extra import × average intensity. */
     averageG: change,
-    /** What the battery holds less than it would, now: no sum. */
+    /** Current battery charge deficit caused by training; not cumulative. */
     storedDebtWh: change,
   }),
-  /** Where the marginal intensity was known: never added to the average. */
+  /** Marginal emissions, for intervals with a known marginal intensity. Never added to the average figures. */
   marginal: z.object({ extraImportWh: change, g: change, lostExportG: change }),
-  /** Market-based, for the energy that has a contract. */
+  /** Market-based emissions, for energy covered by a supply contract. */
   market: z.object({ wh: amount, g: amount }),
-  /** What the grid's part cost, by currency (ISO 4217). A price may be negative. */
+  /** Cost of grid energy by currency (ISO 4217). Prices may be negative. */
   cost: z.array(z.object({ currency: z.string().regex(/^[A-Z]{3}$/), wh: amount, amount: change })).max(4),
-  /** Of making the machine, for the time in which it drew; null where the owner does not say. */
+  /** Embodied emissions, prorated over the time the machine drew power; null if the owner has not configured them. */
   embodiedG: amount.nullable(),
 });
 export type EnergyTotals = z.output<typeof energyTotalsSchema>;
 
 export const handInSchema = z.object({
-  /** Drawn by lot when the island begins to count: after its files were lost it counts in another. */
+  /** A random id. An island that loses its state files starts a new account. */
   account: z.string().regex(/^[a-z0-9]{8,32}$/),
   totals: energyTotalsSchema,
 });

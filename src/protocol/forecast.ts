@@ -1,14 +1,14 @@
 import { z } from 'zod';
 
 /**
- * What an island expects to have for training, and what the run plans for it, hour by hour. Of a home only what it leaves to training is told, never what it
- * uses: that would say when somebody is there.
+ * Hourly forecasts of the power that an island has for training, and the coordinator's plan for grid use. Forecasts
+ * omit household consumption, which would reveal when people are home.
  */
 
-/** Most hours that are told and planned. */
+/** Maximum horizon of a forecast or plan. */
 export const MOST_HOURS = 72;
 
-/** Bound of a price per kWh in any currency, in either sign. A kWh costs about 200 KRW, 1,500 IDR or 2,500 VND. */
+/** Maximum absolute price per kWh in any currency. A kWh costs about 200 KRW, 1,500 IDR or 2,500 VND. */
 export const MAX_PRICE_PER_KWH = 1e6;
 export const pricePerKWhSchema = z.number().min(-MAX_PRICE_PER_KWH).max(MAX_PRICE_PER_KWH);
 /** Released coordinators reject a forecast with a larger `pricePerKWh`. */
@@ -22,22 +22,22 @@ const fullHour = z
   .int()
   .min(0)
   .max(8.64e12)
-  .refine((atS) => atS % HOUR_S === 0, 'it is no full hour');
+  .refine((atS) => atS % HOUR_S === 0, 'must be a full hour');
 
 export const islandForecastSchema = z
   .object({
     startS: fullHour,
-    /** Power that its own sun leaves to training: the likeliest, and the 10th and 90th percentile. */
+    /** Surplus solar power available for training: 10th percentile, most likely value, and 90th percentile. */
     sunW: z.object({ low: perHour(watts), mid: perHour(watts), high: perHour(watts) }),
-    /** Power that its owner's rules let it take from the grid beside that. */
+    /** Additional grid power that the owner's policy allows. */
     gridW: perHour(watts),
-    /** Of the grid; null where nobody knows. A price may be negative. */
+    /** Grid carbon intensity and price; null if unknown. Prices may be negative. */
     intensityGPerKWh: perHour(z.number().min(0).max(5_000).nullable()),
     pricePerKWh: perHour(z.number().min(-MAX_BASIC_PRICE).max(MAX_BASIC_PRICE).nullable()),
     /** Replaces `pricePerKWh` when that had to be clamped. */
     unclampedPricePerKWh: perHour(pricePerKWhSchema.nullable()).exactOptional(),
     mostW: watts,
-    /** As it measured while it trained; null while it has not. */
+    /** Measured training efficiency; null until measured. */
     tokensPerWh: z.number().positive().max(1e12).nullable(),
   })
   .refine(
@@ -45,10 +45,10 @@ export const islandForecastSchema = z
       [sunW.low, sunW.high, gridW, intensityGPerKWh, pricePerKWh, unclampedPricePerKWh].every(
         ({ length }) => length === sunW.mid.length,
       ),
-    'its series have different lengths',
+    'all series must have the same length',
   );
 export type IslandForecast = z.output<typeof islandForecastSchema>;
-/** What of it a site knows: how fast it trains the island itself measures. */
+/** The part of a forecast that comes from the site's energy model. The island adds its measured efficiency. */
 export type SiteShare = Omit<IslandForecast, 'tokensPerWh'>;
 
 /** The price fields of a forecast, in a form that every coordinator accepts. */
@@ -64,7 +64,7 @@ export function priceFields(
   };
 }
 
-/** What the run plans that an island takes from the grid. What its sun leaves it may always use. */
+/** The grid energy planned for an island, per hour. Surplus solar power may always be used. */
 export const gridPlanSchema = z.object({
   startS: fullHour,
   gridWh: perHour(z.number().min(0).max(1e7)),

@@ -7,10 +7,10 @@ import { sumSessionSchema } from './relay.ts';
 import { workSchema } from './work.ts';
 
 /**
- * Bulk data in binary frames: "HELI", a version byte, three zero bytes, the header's length (uint32, little-endian),
- * the header (JSON, UTF-8), then a piece of the payload. A payload larger than one piece travels in several frames
- * in order, so that control messages pass between them. Nothing in a frame is about one receiver: it is made once, and may be sent to many,
- * relayed, and asked for by its hash.
+ * Binary frames for bulk data. Layout: "HELI", a version byte, three zero bytes, the header length (uint32,
+ * little-endian), the header (UTF-8 JSON), then one piece of the payload. Large payloads span several frames in order,
+ * so that control messages can be interleaved. Frames contain nothing receiver-specific: they are encoded once and can
+ * be broadcast, relayed, and fetched by hash.
  */
 
 const MAGIC = 0x494c4548; // "HELI" read as a little-endian uint32
@@ -22,19 +22,20 @@ const MAX_HEADER_BYTES = 4_096;
 export const MAX_FRAME_BYTES = PREFIX_BYTES + MAX_HEADER_BYTES + PIECE_BYTES;
 
 /**
- * What a piece has a multiple of where it is shorter than a whole one, and ends none (capability `short-pieces`): a thin link sends such, so that messages
- * pass between them. Smaller ones would cost their reader more than their sender.
+ * Granularity of short pieces (capability `short-pieces`). Slow links use short pieces so that control messages are not
+ * blocked. Smaller pieces would cost the receiver more than the sender.
  */
 export const SHORT_PIECE_BYTES = 16 * 1024;
 
-/** Payloads that came in part, and may be gone on with: as many as a message can name. */
+/** Maximum number of partial transfers kept for resumption; also the most that a message can list. */
 export const MAX_BEGINNINGS = 8;
 
 const counter = z.int().min(0);
 
 /**
- * parameters: the fragment itself, codec f32 · update: a difference in the named codec: base − own parameters from an
- * island (its pseudo-gradient), new − previous global parameters from the coordinator.
+ * parameters: the fragment's values, in codec f32.
+ * update: a delta in the named codec. From an island it is base − local parameters (the pseudo-gradient); from the
+ * coordinator it is new − previous global parameters.
  */
 const form = z.enum(['parameters', 'update']);
 const codec = z
@@ -49,28 +50,28 @@ const version = {
   runStep: counter,
 };
 
-/** What a transfer carries. What a receiver is told of it alone is in the message `place` before. */
+/** Describes the payload of a transfer. Receiver-specific fields go in the preceding `place` message. */
 export const contentSchema = z.discriminatedUnion('kind', [
-  /** Island → coordinator: where it is with a fragment, and what it did since it received `version`, its base. */
+  /** Island → coordinator: the island's update of a fragment, relative to the base `version`. */
   z.object({
     kind: z.literal('contribution'),
     fragment: counter,
     version: counter,
-    /** Number of this stretch of work on the fragment; none is merged twice. */
+    /** Sequence number of this round of work on the fragment. Each round is merged at most once. */
     round: counter,
     steps: counter,
     tokens: counter,
-    /** masked: a pseudo-gradient in a secure sum, as words modulo 2³² (`privacy/`), as long as the numbers of codec f32. */
+    /** masked: a pseudo-gradient under secure aggregation, as integers modulo 2³² (`privacy/`), 4 bytes each. */
     form: z.enum([...form.options, 'masked']),
     codec,
-    /** The island's, of all this and the payload (`updateText`). */
+    /** The island's signature of these fields and the payload hash (`updateText`). */
     signature: z.string().regex(SIGNATURE_PATTERN),
-    /** Of an island whose work is checked (`welcome.checked`). */
+    /** Present if the island's work is subject to verification (`welcome.checked`). */
     work: workSchema.optional(),
   }),
-  /** Island → coordinator: the moments that it was asked for (`show-moments`). */
+  /** Island → coordinator: the optimizer state requested by `show-moments`. */
   z.object({ kind: z.literal('moments') }),
-  /** Island → coordinator: one chunk of a merge, added up; `missing` are the parts that it did not get, by their places. */
+  /** Island → coordinator: one reduced chunk of a merge. `missing` lists the indices of parts that did not arrive. */
   z.object({
     kind: z.literal('reduced'),
     fragment: counter,
@@ -78,27 +79,27 @@ export const contentSchema = z.discriminatedUnion('kind', [
     chunk: counter,
     missing: z.array(counter).max(256),
   }),
-  /** Coordinator → island: a piece of a payload that it is to gather (`butterfly.ts`). */
+  /** Coordinator → island: one piece of an all-gather (`butterfly.ts`). */
   z.object({ kind: z.literal('piece') }),
-  /** Relay → coordinator: the average of what its islands handed in, as it was asked for (`relay.ts`). */
+  /** Relay → coordinator: the requested weighted average of its islands' updates (`relay.ts`). */
   z.object({ kind: z.literal('sum'), fragment: counter, session: sumSessionSchema, codec }),
-  /** Island → relay: where it is in the middle of a round; relay → island: where its region is, on average. */
+  /** Island → relay: mid-round progress. Relay → island: the region's average of it. */
   z.object({
     kind: z.literal('regional'),
     fragment: counter,
     version: counter,
-    /** Which average of the round. */
+    /** Index of this regional average within the round. */
     part: counter,
     tokens: counter,
     codec,
   }),
-  /** Coordinator → island: what was merged, and when the fragment is next due. */
+  /** Coordinator → island: the result of a merge. */
   z.object({ kind: z.literal('merged'), ...version, form, codec }),
-  /** Coordinator → island: a fragment as it is now, for one who comes; float32. */
+  /** Coordinator → island: the current global fragment in float32, for a joining island. */
   z.object({ kind: z.literal('global'), ...version }),
-  /** Coordinator → island: how data become numbers in this run, as JSON: its tokenizer, or the layout of its table. */
+  /** Coordinator → island: the run's data preprocessing as JSON: its tokenizer or table layout. */
   z.object({ kind: z.literal('preparation') }),
-  /** Coordinator → island: the frozen weights that adapters are trained on, as a safetensors file. */
+  /** Coordinator → island: the frozen base weights for adapter training, as a safetensors file. */
   z.object({ kind: z.literal('base') }),
 ]);
 export type Content = z.output<typeof contentSchema>;
@@ -110,41 +111,45 @@ const headerSchema = z.object({
     .min(0)
     .max(2 ** 43),
   offset: counter,
-  /** Of the whole payload (`hash.ts`). */
+  /** Hash of the whole payload (`hash.ts`). */
   hash: z.string().regex(HASH_PATTERN),
 });
 type Header = z.output<typeof headerSchema>;
 
-/** A fragment as it is sent: a payload, and how to decode it. */
+/** An encoded fragment and the information needed to decode it. */
 export interface EncodedFragment {
   readonly form: 'parameters' | 'update';
   readonly codec: CodecName;
   readonly payload: Uint8Array<ArrayBuffer>;
 }
 
-/** A site's part in a secure sum. */
+/** A site's masked input to secure aggregation. */
 export interface MaskedFragment {
   readonly form: 'masked';
   readonly codec: 'f32';
   readonly payload: Uint8Array<ArrayBuffer>;
 }
 
-/** Float32 numbers as codec f32 lays them out. @throws HelioError HELIO-4004 when the bytes are no whole number of them */
+/**
+ * Decodes an f32 payload.
+ *
+ * @throws HelioError HELIO-4004 if the length is not a multiple of 4
+ */
 export function decodeFloats(payload: Uint8Array): Float32Array {
-  if (payload.length % 4 !== 0) throw damaged(`${payload.length} bytes are no whole number of singles`);
+  if (payload.length % 4 !== 0) throw corruptFrame(`${payload.length} bytes is not a whole number of float32 values`);
   return new Float32Array(payload.slice().buffer);
 }
 
 export interface Transfer {
   readonly content: Content;
-  /** Empty where it was put together in a sink that is no array. */
+  /** Empty if the payload was assembled in a file; see `sink`. */
   readonly payload: Uint8Array<ArrayBuffer>;
   readonly sink?: Sink;
-  /** Of the payload, checked. */
+  /** The verified hash of the payload. */
   readonly hash: string;
 }
 
-/** Bytes that are sent piece by piece: an array, or something larger that is read when a piece of it goes out. */
+/** Bytes to send: an array, or a large source that is read lazily, piece by piece. */
 export interface Payload {
   readonly length: number;
   subarray(begin: number, end: number): Uint8Array;
@@ -157,48 +162,48 @@ export interface Sink extends Payload {
   set(piece: Uint8Array, offset: number): void;
 }
 
-/** What a peer may send, and where it is assembled. */
+/** Limits and storage for incoming transfers. */
 export interface Reception {
-  /** Bytes that a payload of this kind may have; a number for all kinds. @throws HelioError of what may not be sent at all */
+  /** Maximum payload size in bytes, fixed or by content. The function throws a HelioError for forbidden content. */
   readonly most: number | ((content: Content) => number);
-  /** Asked once as a transfer begins; all is kept when left out. What is not kept is passed over as it comes, and takes no memory. */
+  /** Called when a transfer starts. If it returns false, frames are discarded on arrival. Default: keep all. */
   readonly keeps?: (content: Content) => boolean;
-  /** In memory when left out. @throws HelioError when there is no room for it */
+  /** Allocates storage for a payload; default: memory. Throws a HelioError if there is no space. */
   readonly sink?: (content: Content, bytes: number) => Sink;
 }
 
-/** A payload that is ready to be sent, to one or to many. */
+/** A hashed payload, ready to send. */
 export interface Packed {
   readonly content: Content;
   readonly payload: Payload;
   readonly hash: string;
-  /** From the first byte on; where it is sent to many they are made once. */
+  /** Pre-encoded frames from offset 0, shared between receivers. */
   readonly frames?: readonly Frame[];
 }
 
-/** For many receivers. */
+/** Pre-encodes the frames of a payload that goes to many receivers. */
 export const shared = (packed: Packed): Packed => ({ ...packed, frames: [...encodeFrames(packed)] });
 
-/** The same payload as something else: frames say what they are of. */
+/** Relabels a payload. Pre-encoded frames are dropped if the content differs, since their headers include it. */
 export const sharedAs = (packed: Packed, content: Content): Packed =>
   JSON.stringify(packed.content) === JSON.stringify(content)
     ? packed
     : { content, payload: packed.payload, hash: packed.hash };
 
 /**
- * Cuts a payload into frames.
+ * Splits a payload into frames.
  *
- * @param from how much of it the other side has
- * @param most asked before each piece: how long it may be, a multiple of {@link SHORT_PIECE_BYTES}
+ * @param from the byte offset to resume from
+ * @param maxPieceBytes returns the limit for the next piece, a multiple of {@link SHORT_PIECE_BYTES}
  */
 export function* encodeFrames(
   { content, payload, hash }: Packed,
   from = 0,
-  most: () => number = () => PIECE_BYTES,
+  maxPieceBytes: () => number = () => PIECE_BYTES,
 ): Generator<Frame> {
   let offset = from;
   do {
-    const end = Math.min(payload.length, offset + most(), wholePieces(offset) + PIECE_BYTES);
+    const end = Math.min(payload.length, offset + maxPieceBytes(), wholePieces(offset) + PIECE_BYTES);
     const piece = payload.subarray(offset, end);
     const json = JSON.stringify({ content, totalBytes: payload.length, offset, hash } satisfies Header);
     const header = new TextEncoder().encode(json);
@@ -213,16 +218,16 @@ export function* encodeFrames(
   } while (offset < payload.length);
 }
 
-/** Of a payload's first bytes, those in whole pieces: only those are hashed, and can be gone on with. */
+/** Rounds down to whole pieces. Only whole pieces are hashed, so transfers resume at these offsets. */
 const wholePieces = (bytes: number): number => bytes - (bytes % PIECE_BYTES);
 
-/** A frame in its two parts: the piece is not copied. */
+/** A frame as header and piece, to avoid copying the piece. */
 export interface Frame {
   readonly head: Uint8Array;
   readonly piece: Uint8Array;
 }
 
-/** A frame in one. */
+/** Concatenates a frame into one buffer. */
 export function joined({ head, piece }: Frame): Uint8Array {
   const frame = new Uint8Array(head.length + piece.length);
   frame.set(head);
@@ -230,49 +235,49 @@ export function joined({ head, piece }: Frame): Uint8Array {
   return frame;
 }
 
-/** What came of a payload before its connection broke: its beginning, or all of it. */
+/** A partly or fully received payload that can be resumed after a disconnect. */
 export interface Beginning {
   readonly hash: string;
-  /** Of the whole payload's length. */
+  /** Allocated at the payload's full length. */
   readonly payload: Sink;
   readonly received: number;
 }
 
-/** Pieces that may wait to be hashed: a network can be faster than that. */
-const MOST_OPEN = 64;
+/** Maximum pieces waiting to be hashed before backpressure applies. The network can outpace hashing. */
+const MAX_UNHASHED_PIECES = 64;
 
-interface Open extends Beginning {
-  /** As its first frame says, by which it was decided whether it may come: no later one changes it. */
+interface OpenTransfer extends Beginning {
+  /** Taken from the first frame, on which the transfer was admitted. Later frames cannot change it. */
   readonly content: Content;
   received: number;
-  /** Undefined where it is passed over. */
+  /** Undefined if the transfer is being discarded. */
   readonly hasher: PieceHasher | undefined;
 }
-type Kept = Open & { readonly hasher: PieceHasher };
+type KeptTransfer = OpenTransfer & { readonly hasher: PieceHasher };
 
-/** Puts the frames of one connection together again; one transfer at a time, bounded in size. */
+/** Reassembles the frames of one connection into payloads, one transfer at a time, within size limits. */
 export class FrameAssembler {
   readonly #reception: Reception;
-  /** From this connection and earlier ones, until their transfers go on, or what they were for is over. */
+  /** Partial transfers of this and earlier connections, kept until they are resumed or obsolete. */
   #beginnings: readonly Beginning[] = [];
-  #open: Open | undefined;
+  #open: OpenTransfer | undefined;
 
   constructor(reception: Reception) {
     this.#reception = reception;
   }
 
-  /** @param before what came of transfers on earlier connections: they may go on */
+  /** @param before partial transfers from earlier connections, which the peer may resume */
   resumeFrom(before: readonly Beginning[]): void {
     this.#beginnings = before;
   }
 
-  /** Resolves when what came so far is hashed, where that lies far behind; undefined where it does not. */
+  /** If hashing has fallen behind, a promise that resolves when it has caught up. */
   get lag(): Promise<void> | undefined {
     const hasher = this.#open?.hasher;
-    return hasher !== undefined && hasher.open > MOST_OPEN ? hasher.soFar() : undefined;
+    return hasher !== undefined && hasher.open > MAX_UNHASHED_PIECES ? hasher.soFar() : undefined;
   }
 
-  /** What the next connection may go on with, the newest last. */
+  /** Partial transfers that the next connection can resume, newest last. */
   get beginnings(): readonly Beginning[] {
     const open = this.#open;
     const received = wholePieces(open?.received ?? 0);
@@ -281,7 +286,7 @@ export class FrameAssembler {
     return all.slice(-MAX_BEGINNINGS);
   }
 
-  /** What is being received and kept, and how much of it has come. */
+  /** The transfer in progress and the fraction received; undefined if it is being discarded. */
   get underway(): { readonly content: Content; readonly share: number } | undefined {
     const open = this.#open;
     if (open?.hasher === undefined) return undefined;
@@ -289,27 +294,29 @@ export class FrameAssembler {
   }
 
   /**
-   * Takes the next frame. The last one of a transfer that is kept gives it, once its hash is known to be right.
+   * Adds the next frame. The last frame of a kept transfer returns a promise of the verified payload.
    *
-   * @throws HelioError HELIO-4004 on a foreign, oversized, disordered or damaged frame; the promise on a wrong hash
+   * @throws HelioError HELIO-4004 on a malformed, oversized or out-of-order frame; the promise rejects on a hash
+   * mismatch
    */
   accept(frame: Uint8Array): Promise<Transfer> | undefined {
     const { header, piece } = parseFrame(frame);
     if (this.#open === undefined) this.#open = this.#begin(header);
     const open = this.#open;
     if (header.hash !== open.hash || header.offset !== open.received || header.totalBytes !== open.payload.length) {
-      throw damaged(
-        `piece at ${header.offset} of ${header.hash.slice(0, 8)} came where byte ${open.received} of ${open.hash.slice(0, 8)} belongs`,
+      throw corruptFrame(
+        `received offset ${header.offset} of ${header.hash.slice(0, 8)}, expected offset ${open.received} of ${open.hash.slice(0, 8)}`,
       );
     }
-    if (open.received + piece.length > open.payload.length) throw damaged('it is longer than its header says');
+    if (open.received + piece.length > open.payload.length)
+      throw corruptFrame('the payload is longer than its header declares');
     const [begin, end] = [open.received, open.received + piece.length];
     const isLast = end === open.payload.length;
     const whole = wholePieces(begin);
-    if (end > whole + PIECE_BYTES) throw damaged(`it has ${piece.length} bytes, and a whole piece ends before`);
+    if (end > whole + PIECE_BYTES) throw corruptFrame(`a piece of ${piece.length} bytes crosses a piece boundary`);
     const endsWhole = isLast || end === whole + PIECE_BYTES;
     if (!endsWhole && (piece.length === 0 || piece.length % SHORT_PIECE_BYTES !== 0))
-      throw damaged(`it has ${piece.length} bytes and is not the last one`);
+      throw corruptFrame(`a piece of ${piece.length} bytes is too short and is not the last one`);
     open.payload.set(piece, begin);
     open.received = end;
     if (endsWhole && end > begin) open.hasher?.add(begin === whole ? piece : open.payload.subarray(whole, end));
@@ -318,24 +325,24 @@ export class FrameAssembler {
     if (!isKept(open)) return undefined;
     const { kind } = open.content;
     if (kind === 'merged' || kind === 'contribution') this.#beginnings = [];
-    // What is large and never changes need not come twice, even if the connection breaks before all is there.
+    // Keep the large, immutable base weights, so that a disconnect during the join does not repeat the download.
     if (kind === 'base') this.#beginnings = [...this.#beginnings, open];
-    return checked(open).catch((error: unknown) => {
+    return verified(open).catch((error: unknown) => {
       // A transfer with a wrong hash is not resumed.
       this.#beginnings = this.#beginnings.filter((beginning) => beginning !== open);
       throw error;
     });
   }
 
-  #begin({ content, hash, totalBytes, offset }: Header): Open {
+  #begin({ content, hash, totalBytes, offset }: Header): OpenTransfer {
     const { most, keeps, sink = inMemory } = this.#reception;
-    const mostBytes = typeof most === 'number' ? most : most(content);
-    if (totalBytes > mostBytes) throw damaged(`it announces ${totalBytes} bytes and at most ${mostBytes} are expected`);
+    const maxBytes = typeof most === 'number' ? most : most(content);
+    if (totalBytes > maxBytes) throw corruptFrame(`it declares ${totalBytes} bytes, and the limit is ${maxBytes}`);
     const before = this.#beginnings.find((beginning) => beginning.hash === hash);
     if (keeps?.(content) === false) {
-      // What it would go on with is left for when it is wanted.
-      const goesOn = before?.payload.length === totalBytes && before.received === offset;
-      return { content, hash, payload: passedOver(totalBytes), received: goesOn ? offset : 0, hasher: undefined };
+      // Keep the partial transfer in case the payload is needed later.
+      const resumes = before?.payload.length === totalBytes && before.received === offset;
+      return { content, hash, payload: discardingSink(totalBytes), received: resumes ? offset : 0, hasher: undefined };
     }
     if (offset === 0 || before?.payload.length !== totalBytes || before.received !== offset)
       return { content, hash, payload: sink(content, totalBytes), received: 0, hasher: new PieceHasher() };
@@ -347,33 +354,35 @@ export class FrameAssembler {
   }
 }
 
-const isKept = (open: Open): open is Kept => open.hasher !== undefined;
+const isKept = (open: OpenTransfer): open is KeptTransfer => open.hasher !== undefined;
 
-async function checked({ content, hash, payload, hasher }: Kept): Promise<Transfer> {
-  if ((await hasher.end()) !== hash) throw damaged('its hash is not the one that it names');
+async function verified({ content, hash, payload, hasher }: KeptTransfer): Promise<Transfer> {
+  if ((await hasher.end()) !== hash) throw corruptFrame('the payload does not match its hash');
   return payload instanceof Uint8Array
     ? { content, payload: payload as Uint8Array<ArrayBuffer>, hash }
     : { content, payload: new Uint8Array(0), sink: payload, hash };
 }
 
-const passedOver = (length: number): Sink => ({ length, set() {}, subarray: () => new Uint8Array(0) });
+const discardingSink = (length: number): Sink => ({ length, set() {}, subarray: () => new Uint8Array(0) });
 
 function inMemory(_: Content, bytes: number): Sink {
   try {
     return new Uint8Array(bytes);
   } catch {
-    throw damaged(`there is no memory for its ${bytes} bytes`);
+    throw corruptFrame(`not enough memory for ${bytes} bytes`);
   }
 }
 
 function parseFrame(frame: Uint8Array): { header: Header; piece: Uint8Array } {
-  if (frame.length < PREFIX_BYTES || frame.length > MAX_FRAME_BYTES) throw damaged(`it has ${frame.length} bytes`);
+  if (frame.length < PREFIX_BYTES || frame.length > MAX_FRAME_BYTES)
+    throw corruptFrame(`its size of ${frame.length} bytes is invalid`);
   const view = new DataView(frame.buffer, frame.byteOffset, frame.byteLength);
-  if (view.getUint32(0, true) !== MAGIC) throw damaged('it does not begin with "HELI"');
-  if (view.getUint8(4) !== FRAME_VERSION) throw damaged(`it has version ${view.getUint8(4)}, not ${FRAME_VERSION}`);
+  if (view.getUint32(0, true) !== MAGIC) throw corruptFrame('it does not begin with "HELI"');
+  if (view.getUint8(4) !== FRAME_VERSION)
+    throw corruptFrame(`it has version ${view.getUint8(4)}, not ${FRAME_VERSION}`);
   const headerBytes = view.getUint32(8, true);
   if (headerBytes > MAX_HEADER_BYTES || PREFIX_BYTES + headerBytes > frame.length) {
-    throw damaged(`its header of ${headerBytes} bytes does not fit`);
+    throw corruptFrame(`its header length of ${headerBytes} bytes is invalid`);
   }
   let json: unknown;
   try {
@@ -381,16 +390,16 @@ function parseFrame(frame: Uint8Array): { header: Header; piece: Uint8Array } {
       new TextDecoder('utf-8', { fatal: true }).decode(frame.subarray(PREFIX_BYTES, PREFIX_BYTES + headerBytes)),
     );
   } catch {
-    throw damaged('its header is not JSON');
+    throw corruptFrame('its header is not JSON');
   }
   const result = headerSchema.safeParse(json);
-  if (!result.success) throw damaged(`its header is wrong at ${result.error.issues[0]!.path.join('.')}`);
+  if (!result.success) throw corruptFrame(`its header is invalid at ${result.error.issues[0]!.path.join('.')}`);
   return { header: result.data, piece: frame.subarray(PREFIX_BYTES + headerBytes) };
 }
 
-const damaged = (detail: string): HelioError =>
+const corruptFrame = (detail: string): HelioError =>
   new HelioError(
     'HELIO-4004',
-    `A frame is damaged: ${detail}.`,
-    'The connection is closed; the island reconnects by itself.',
+    `A frame is corrupt: ${detail}.`,
+    'The connection is closed; the island reconnects automatically.',
   );

@@ -1,15 +1,14 @@
 /**
- * What bulk data are called by: SHA-256 over the SHA-256s of their pieces. So hashing goes on while the pieces come, on as many threads as there are
- * (WebCrypto, in Node and in a browser), nothing has to be held whole, and whoever relays a payload can check each piece.
+ * Content hashes of payloads: SHA-256 over the SHA-256 of each piece. Pieces can be hashed in parallel as they arrive
+ * (WebCrypto, in Node and browsers), without holding the whole payload, and a relay can verify each piece.
  */
 
-/** Bytes of a piece; the last one of a payload is shorter. */
+/** Size of every piece except the last of a payload. */
 export const PIECE_BYTES = 1024 * 1024;
 
-/** A SHA-256 in hexadecimal digits. */
+/** A SHA-256 in hexadecimal. */
 export const HASH_PATTERN = /^[0-9a-f]{64}$/;
 
-/** A SHA-256, by WebCrypto. */
 export const digest = async (bytes: Uint8Array): Promise<Uint8Array<ArrayBuffer>> =>
   new Uint8Array(await crypto.subtle.digest('SHA-256', bytes as Uint8Array<ArrayBuffer>));
 
@@ -20,20 +19,20 @@ export const hex = (bytes: Uint8Array): string => {
   return text;
 };
 
-/** Takes a payload piece by piece. The bytes of a piece are read at once: the caller may write over them. */
+/** Hashes a payload incrementally. Each piece is copied synchronously, so the caller may reuse its buffer. */
 export class PieceHasher {
   readonly #pieces: Promise<Uint8Array>[] = [];
   #open = 0;
 
-  /** Pieces that are still being hashed: each is a copy. */
+  /** Number of pieces still being hashed. Each holds a copy in memory. */
   get open(): number {
     return this.#open;
   }
 
-  /** @param piece of {@link PIECE_BYTES}, but for the last one */
+  /** @param piece exactly {@link PIECE_BYTES} long, except for the last piece */
   add(piece: Uint8Array): void {
     const hash = digest(piece);
-    // Whoever asks for the end hears of a failure.
+    // A failure surfaces in `end()`.
     this.#open++;
     hash.then(
       () => this.#open--,
@@ -55,10 +54,10 @@ export class PieceHasher {
   }
 }
 
-/** Pieces that are hashed at once: WebCrypto copies what it is given. */
-const AT_ONCE = 16;
+/** Limits memory use, because WebCrypto copies its input. */
+const MAX_CONCURRENT_PIECES = 16;
 
-/** The hash of a payload that is there whole, or is read piece by piece. An empty one has no pieces. */
+/** The content hash of a payload, which may be read lazily. An empty payload has no pieces. */
 export async function contentHash(payload: {
   readonly length: number;
   subarray(begin: number, end: number): Uint8Array;
@@ -66,7 +65,7 @@ export async function contentHash(payload: {
   const hasher = new PieceHasher();
   for (let at = 0, count = 1; at < payload.length; at += PIECE_BYTES, count++) {
     hasher.add(payload.subarray(at, at + PIECE_BYTES));
-    if (count % AT_ONCE === 0) await hasher.soFar();
+    if (count % MAX_CONCURRENT_PIECES === 0) await hasher.soFar();
   }
   return hasher.end();
 }

@@ -1,6 +1,6 @@
 /**
- * Ed25519 (RFC 8032) identities of islands and hosts. Keys and signatures are sent in base64url without padding. By WebCrypto, so that a browser
- * does the same, and signing waits for no thread that has other work.
+ * Ed25519 (RFC 8032) identities of islands and hosts. Keys and signatures are base64url without padding. WebCrypto is
+ * used so that the code also runs in browsers and signing does not block the main thread.
  */
 export interface Identity {
   /** The 32 bytes of the public key: 43 characters. */
@@ -9,19 +9,19 @@ export interface Identity {
   sign(text: string): Promise<string>;
 }
 
-/** One whose private key can be written down. */
+/** An identity whose private key can be exported. */
 export interface PortableIdentity extends Identity {
-  /** The private key as PKCS #8 PEM, for a file that nobody else may read. */
+  /** The private key as PKCS #8 PEM. Store it in a file that only its owner can read. */
   readonly pem: string;
 }
 
-/** What an island may be called. */
+/** Valid island names. */
 export const ISLAND_NAME = /^[a-z0-9][a-z0-9-]{0,62}$/;
 export const KEY_PATTERN = /^[A-Za-z0-9_-]{43}$/;
 export const SIGNATURE_PATTERN = /^[A-Za-z0-9_-]{86}$/;
 
 const ALGORITHM = 'Ed25519';
-/** The bytes in front of the 32 of every private Ed25519 key in PKCS #8 (RFC 8410, section 7). */
+/** The fixed prefix before the 32 key bytes of an Ed25519 key in PKCS #8 (RFC 8410, section 7). */
 const PKCS8_PREFIX = Uint8Array.of(
   0x30,
   0x2e,
@@ -51,12 +51,12 @@ export async function newIdentity(): Promise<PortableIdentity> {
 }
 type PrivateKey = Parameters<typeof crypto.subtle.sign>[1];
 
-/** @throws Error when the text is no private Ed25519 key */
+/** @throws Error if the text is not an Ed25519 private key */
 export async function identityFromPem(pem: string): Promise<PortableIdentity> {
   const [, body] = /-----BEGIN PRIVATE KEY-----([A-Za-z0-9+/=\s]+)-----END PRIVATE KEY-----/.exec(pem) ?? [];
   const der = fromBase64((body ?? '').replace(/\s/g, ''));
   if (der.length !== PKCS8_PREFIX.length + 32 || PKCS8_PREFIX.some((byte, i) => der[i] !== byte))
-    throw new Error('it holds no private Ed25519 key in PKCS #8');
+    throw new Error('it is not an Ed25519 private key in PKCS #8 format');
   return identityOf(await crypto.subtle.importKey('pkcs8', der, ALGORITHM, true, ['sign']));
 }
 
@@ -70,7 +70,7 @@ async function identityOf(key: PrivateKey): Promise<PortableIdentity> {
   };
 }
 
-/** Whether the holder of a public key has signed a text; false for whatever is no key or no signature. */
+/** Verifies a signature. Returns false for a malformed key or signature. */
 export async function isSignedBy(publicKey: string, text: string, signature: string): Promise<boolean> {
   if (!KEY_PATTERN.test(publicKey) || !SIGNATURE_PATTERN.test(signature)) return false;
   try {
@@ -87,7 +87,7 @@ export const base64url = (bytes: Uint8Array): string =>
     .replaceAll('/', '_')
     .replaceAll('=', '');
 
-/** Of either alphabet. @throws Error when it is none */
+/** Decodes base64 or base64url. Throws on invalid input. */
 export function fromBase64(text: string): Uint8Array<ArrayBuffer> {
   const characters = atob(text.replaceAll('-', '+').replaceAll('_', '/'));
   const bytes = new Uint8Array(characters.length);
@@ -95,11 +95,11 @@ export function fromBase64(text: string): Uint8Array<ArrayBuffer> {
   return bytes;
 }
 
-/** What an island signs to show that it holds its key now: of use once, by the coordinator's challenge, and to the coordinator of this run alone. */
+/** The text that an island signs to authenticate. The nonce and run id prevent replay. */
 export const helloText = (nonce: string, run: string, island: string): string =>
   `heliotrope hello\n${nonce}\n${run}\n${island}`;
 
-/** What an island signs with every contribution: bound to run, fragment, round and bytes, it is of use nowhere else. */
+/** The text that an island signs for each update. It binds the signature to the run, fragment, round and payload. */
 export function updateText(run: string, update: SignedUpdate, hash: string): string {
   const { fragment, version, round, steps, tokens, form, codec } = update;
   return `heliotrope update\n${JSON.stringify([run, fragment, version, round, steps, tokens, form, codec, hash])}`;

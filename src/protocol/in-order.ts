@@ -1,11 +1,11 @@
-/** Delivers items in their order of arrival, although some are checked asynchronously. */
+/** Delivers items in arrival order, even if some of them resolve asynchronously. */
 export class InOrder<T> {
   readonly #deliver: (item: T) => void;
   readonly #failed: (error: unknown) => void;
   #pending = 0;
   #last: Promise<void> = Promise.resolve();
 
-  /** @param failed told what `deliver` threw, and why an item never came */
+  /** @param failed receives errors thrown by `deliver` and rejections of items */
   constructor(deliver: (item: T) => void, failed: (error: unknown) => void) {
     this.#deliver = deliver;
     this.#failed = failed;
@@ -13,7 +13,7 @@ export class InOrder<T> {
 
   put(item: T | Promise<T>): void {
     if (this.#pending === 0 && !(item instanceof Promise)) return this.#now(item);
-    // Its turn may come long after it has failed: until then nobody would have caught that, and the process would end.
+    // The item may reject before its turn; an unhandled rejection would end the process.
     if (item instanceof Promise) item.catch(() => {});
     this.#pending++;
     this.#last = this.#last

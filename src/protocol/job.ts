@@ -2,29 +2,29 @@ import { HelioError } from '../util/errors.ts';
 import { isExternal } from './external.ts';
 import { type Job, jobSchema } from './run-file.ts';
 
-/** What a run shows its models one of at a time, and counts. */
+/** The unit in which a run counts training data. */
 export type Unit = 'tokens' | 'examples';
 
 export const unitOf = ({ data, model }: Pick<Job, 'data' | 'model'>): Unit =>
   isExternal({ model }) ? (model.unit ?? 'tokens') : 'paths' in data ? 'tokens' : 'examples';
 
-/** Share of the run's data that is held out; of data that are its islands' own affair none. */
+/** The fraction of the data held out for validation; 0 for an external model. */
 export const heldOutShare = ({ data }: Pick<Job, 'data'>): number => ('heldOut' in data ? data.heldOut : 0);
 
 /**
- * Whether each island measures the model on examples of its own: of private data nobody has a part that is everybody's. Of private text none is held out, as a
- * site may have little.
+ * Whether each island validates on its own held-out examples. Private data have no shared validation set. Private text
+ * is not held out, because a site may have little of it.
  */
 export const holdsOutOwn = ({ data }: Pick<Job, 'data'>): boolean =>
   data.private && ('table' in data || 'images' in data);
 
-/** Tries: one for each depth at which a newer run file may have keys. */
+/** One attempt per nesting level at which a newer run file may have unknown keys. */
 const MAX_TRIES = 8;
 
 /**
- * The run file that a coordinator sends. Keys that this version does not know are left out, and named; what it knows must be right.
+ * Parses the resolved run file sent by a coordinator. Unknown keys are dropped and returned in `unknown`.
  *
- * @throws HelioError HELIO-4006 where this version cannot do what the run asks for
+ * @throws HelioError HELIO-4006 if a known key has a value that this version does not support
  */
 export function readJob(given: Readonly<Record<string, unknown>>): {
   readonly job: Job;
@@ -40,8 +40,8 @@ export function readJob(given: Readonly<Record<string, unknown>>): {
     if (extra.length === 0)
       throw new HelioError(
         'HELIO-4006',
-        `The run asks for what this version of Heliotrope does not have: ${issue!.path.join('.')}: ${issue!.message}.`,
-        'Install the version that the host has.',
+        `The run needs a feature that this version of Heliotrope lacks: ${issue!.path.join('.')}: ${issue!.message}.`,
+        'Install the same version as the host.',
       );
     for (const { path, keys } of extra) {
       const at = path.reduce<unknown>((inner, key) => (inner as Record<PropertyKey, unknown>)[key], json);
@@ -53,7 +53,7 @@ export function readJob(given: Readonly<Record<string, unknown>>): {
   }
   throw new HelioError(
     'HELIO-4006',
-    'The run file is of another version of Heliotrope.',
-    'Install the version that the host has.',
+    'The run file comes from another version of Heliotrope.',
+    'Install the same version as the host.',
   );
 }

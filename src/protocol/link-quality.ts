@@ -3,16 +3,16 @@ import { thinLinkSchema } from './thin-link.ts';
 
 const rate = z.number().min(0).nullable();
 
-/** What an island's link carried lately; null is what no transfer has shown yet. With a cap it is the cap. */
+/** Recent bandwidth and latency of an island's link; null until measured. A capped link reports its cap. */
 export const linkQualitySchema = z.object({
-  /** From the island. */
+  /** Upload bandwidth of the island. */
   upBitsPerS: rate,
   downBitsPerS: rate,
-  /** The shortest of the last few. */
+  /** Minimum of the recent samples. */
   roundTripMs: rate,
-  /** Share of the island's packets that it had to send again. The island alone knows. */
+  /** Fraction of packets that the island retransmitted. Only the island can measure it. */
   packetLoss: z.number().min(0).optional(),
-  /** How it hands in over it, where that is not as the others do. */
+  /** Present if the island uses slow-link settings. */
   thin: thinLinkSchema.optional(),
 });
 export type LinkQuality = z.output<typeof linkQualitySchema>;

@@ -1,43 +1,47 @@
 import { SHORT_PIECE_BYTES } from './frame.ts';
 import { PIECE_BYTES } from './hash.ts';
 
-/** Bytes on a line for each byte that a socket carries: 1,448 of the 1,514 of a full Ethernet frame are its own. */
+/** Wire bytes per payload byte: a full Ethernet frame of 1,514 bytes carries 1,448 bytes of TCP payload. */
 export const ON_WIRE = 1_514 / 1_448;
-/** How long a piece may take at the cap's rate: what is shorter makes no gap that anybody else on the link would notice. */
+/** Maximum send time of one piece at the capped rate: short enough not to disturb other traffic on the link. */
 const PIECE_S = 0.1;
-/** Timers run late, above all beside training: so much may be caught up with. Whoever was silent for longer had nothing to send, and has saved up nothing. */
+/**
+ * How much timer lateness may be made up; timers run late during training. A longer gap is idle time and earns no
+ * credit.
+ */
 const CREDIT_US = 250_000n;
 
 /**
- * What a process may use of a link in one direction: an even stream, and no bursts. It is a leaky bucket as one number, the time at which the link is free
- * again (the virtual scheduling algorithm of ITU-T I.371). That and the cap lie in shared memory, so that all threads of a process keep to one cap.
+ * A bandwidth cap for one direction of a link, without bursts. It is a leaky bucket stored as the time at which the
+ * link is next free (the virtual scheduling algorithm of ITU-T I.371). The state is in shared memory, so that all
+ * threads of a process share one cap.
  */
 export class LinkShare {
-  /** When it is free again, µs on the process's clock; the cap in bit/s, 0 for none. */
-  readonly #words: BigInt64Array;
+  /** [0]: when the link is next free, in µs on the process clock. [1]: the cap in bit/s, or 0 for none. */
+  readonly #state: BigInt64Array;
 
-  /** @param memory of the share that another thread has */
+  /** @param memory the `memory` of an instance in another thread */
   constructor(memory: SharedArrayBuffer = new SharedArrayBuffer(16)) {
-    this.#words = new BigInt64Array(memory);
+    this.#state = new BigInt64Array(memory);
   }
 
-  /** For another thread. */
+  /** Pass this to another thread to share the cap. */
   get memory(): SharedArrayBuffer {
-    return this.#words.buffer as SharedArrayBuffer;
+    return this.#state.buffer as SharedArrayBuffer;
   }
 
-  /** Null: there is no cap. */
+  /** The cap; null if there is none. */
   get bitsPerS(): number | null {
-    const bitsPerS = Number(Atomics.load(this.#words, 1));
+    const bitsPerS = Number(Atomics.load(this.#state, 1));
     return bitsPerS === 0 ? null : bitsPerS;
   }
 
-  /** Holds for what is sent from now on. */
+  /** Applies to later sends. */
   set bitsPerS(cap: number | null) {
-    Atomics.store(this.#words, 1, BigInt(Math.round(cap ?? 0)));
+    Atomics.store(this.#state, 1, BigInt(Math.round(cap ?? 0)));
   }
 
-  /** Bytes that are sent at once: the larger, the fewer headers; the smaller, the sooner a message gets between them. */
+  /** The piece size for this cap. Larger pieces need fewer headers; smaller ones delay control messages less. */
   get pieceBytes(): number {
     const { bitsPerS } = this;
     if (bitsPerS === null) return PIECE_BYTES;
@@ -46,20 +50,20 @@ export class LinkShare {
   }
 
   /**
-   * Takes the next turn on the link.
+   * Reserves link time for `bytes`.
    *
-   * @param nowUs on a clock that all threads share
-   * @returns how long to wait before these bytes are sent, ms
+   * @param nowUs the time on a clock that all threads share
+   * @returns the delay before sending, in ms
    */
   take(bytes: number, nowUs: bigint): number {
     const { bitsPerS } = this;
     if (bitsPerS === null) return 0;
-    const lastsUs = BigInt(Math.round((bytes * ON_WIRE * 8e6) / bitsPerS));
+    const durationUs = BigInt(Math.round((bytes * ON_WIRE * 8e6) / bitsPerS));
     for (;;) {
-      const freeUs = Atomics.load(this.#words, 0);
+      const freeUs = Atomics.load(this.#state, 0);
       const beginsUs = freeUs > nowUs - CREDIT_US ? freeUs : nowUs;
-      // Another thread may have taken this turn meanwhile.
-      if (Atomics.compareExchange(this.#words, 0, freeUs, beginsUs + lastsUs) === freeUs)
+      // Retry if another thread has reserved this slot in the meantime.
+      if (Atomics.compareExchange(this.#state, 0, freeUs, beginsUs + durationUs) === freeUs)
         return Math.max(0, Number(beginsUs - nowUs) / 1000);
     }
   }

@@ -1,26 +1,26 @@
 /**
- * A clock for silence: it counts only time in which this process could have received something. After it was stopped, blocked or suspended, messages
- * wait in its sockets, and no peer has been silent.
+ * A clock for heartbeat timeouts that excludes time in which this process was stopped, blocked or suspended. Messages
+ * queue up in the sockets during such a stall, so it must not count as a peer's silence.
  */
 export class ListeningClock {
-  /** The longest that one tick may count: what was longer was a stall of our own. */
-  readonly #mostMs: number;
+  /** Maximum time that one tick counts. A longer gap is a stall of this process. */
+  readonly #maxTickMs: number;
   #tickedMs: number;
   #countedMs = 0;
 
-  constructor(mostMs: number, nowMs: number) {
-    this.#mostMs = mostMs;
+  constructor(maxTickMs: number, nowMs: number) {
+    this.#maxTickMs = maxTickMs;
     this.#tickedMs = nowMs;
   }
 
-  /** To be called more often than every `mostMs`, as long as nothing stalls. */
+  /** Call this at intervals shorter than `maxTickMs`. */
   tick(nowMs: number): void {
     this.#countedMs = this.at(nowMs);
     this.#tickedMs = nowMs;
   }
 
-  /** What it shows at `nowMs`, in milliseconds. */
+  /** The clock's reading at `nowMs`, in ms. */
   at(nowMs: number): number {
-    return this.#countedMs + Math.max(0, Math.min(this.#mostMs, nowMs - this.#tickedMs));
+    return this.#countedMs + Math.max(0, Math.min(this.#maxTickMs, nowMs - this.#tickedMs));
   }
 }

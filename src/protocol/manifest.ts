@@ -2,8 +2,8 @@ import { z } from 'zod';
 import { NUMBER_CODECS } from './codec-names.ts';
 
 /**
- * What a run exchanges: its tensors, in the order in which they are laid end to end in their fragments. Islands work from this, and not from the order of their
- * own parameters: so a model that only PyTorch knows is exchanged like any other.
+ * The manifest lists the tensors that a run exchanges and their layout in fragments. Islands follow it instead of their
+ * own parameter order, so external PyTorch models are exchanged like built-in ones.
  */
 
 const MAX_TENSORS = 100_000;
@@ -15,27 +15,27 @@ export type Statistic = (typeof STATISTICS)[number];
 
 const tensorSchema = z.object({
   name: z.string().min(1).max(512),
-  /** Empty for a single number. */
+  /** Empty for a scalar. */
   shape: z.array(z.int().min(1).max(MAX_ELEMENTS)).max(8),
   /** Embeddings (and heads) are merged by their mean. */
   role: z.enum(['embedding', 'other']),
   /** Set for running statistics, which are the last tensors of their fragment. */
   statistic: z.enum(STATISTICS).exactOptional(),
   fragment: z.int().min(0).max(999),
-  /** Place of its first number in the fragment, in numbers. */
+  /** Offset in the fragment, in elements. */
   offset: z.int().min(0).max(MAX_ELEMENTS),
 });
 
 export const manifestSchema = z.object({
   tensors: z.array(tensorSchema).min(1).max(MAX_TENSORS),
-  /** Codecs that an island may be asked for in the place of the run's own, where its link is thin (`thin-link.ts`). */
+  /** Fallback codecs that the coordinator may request from an island on a slow link. */
   thriftyCodecs: z.array(z.enum(NUMBER_CODECS)).max(NUMBER_CODECS.length).exactOptional(),
 });
 export type Manifest = z.output<typeof manifestSchema>;
 
 export const elementsOfShape = (shape: readonly number[]): number => shape.reduce((product, d) => product * d, 1);
 
-/** What is wrong with a manifest that has the right form: a fragment with a gap, a name that comes twice. Undefined where nothing is. */
+/** Checks a parsed manifest for gaps, duplicate names and empty fragments. Returns the problem, or undefined. */
 export function faultOf({ tensors }: Manifest, fragments: number): string | undefined {
   const names = new Set<string>();
   const ends: number[] = Array.from({ length: fragments }, () => 0);
@@ -45,12 +45,12 @@ export function faultOf({ tensors }: Manifest, fragments: number): string | unde
     names.add(name);
     if (fragment >= fragments) return `it puts ${name} into fragment ${fragment} of ${fragments}`;
     if (offset !== ends[fragment])
-      return `${name} begins at ${offset} of fragment ${fragment}, where ${ends[fragment]} belongs`;
+      return `${name} begins at offset ${offset} of fragment ${fragment}, expected ${ends[fragment]}`;
     if (statistic !== undefined && offset === 0) return `fragment ${fragment} has no parameter before ${name}`;
     if (statistic !== undefined) withStatistics.add(fragment);
     else if (withStatistics.has(fragment)) return `${name} follows the statistics of fragment ${fragment}`;
     ends[fragment] = offset + elementsOfShape(shape);
-    if (ends[fragment] > MAX_ELEMENTS) return `fragment ${fragment} has more than ${MAX_ELEMENTS} numbers`;
+    if (ends[fragment] > MAX_ELEMENTS) return `fragment ${fragment} has more than ${MAX_ELEMENTS} elements`;
   }
   const empty = ends.indexOf(0);
   return empty < 0 ? undefined : `fragment ${empty} is empty`;

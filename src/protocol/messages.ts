@@ -36,20 +36,24 @@ import { standingSchema } from './standing.ts';
 import { thinLinkSchema } from './thin-link.ts';
 
 /**
- * Control messages. A field that is not known is left out, a kind that is not known is passed over: so that one side may be newer. What must not be
- * passed over is a capability (`versions.ts`), and only sent to those who have it.
+ * Control messages. For forward compatibility, unknown fields and unknown kinds are ignored. A message that must not be
+ * ignored needs a capability (`versions.ts`) and is sent only to peers that have it.
  */
 
-/** Where islands connect. */
+/** The WebSocket path at which islands connect. */
 export const RUN_PATH = '/v1/run';
-/** The same of one run among several. @param run the name of its folder; undefined: the only one that is there */
+/**
+ * The WebSocket path of one run on a host.
+ *
+ * @param run the run's folder name; undefined selects the host's only run
+ */
 export const islandPath = (run: string | undefined): string =>
   run === undefined ? RUN_PATH : `/v1/runs/${run}/island`;
 
-/** Largest control message in bytes; tensors travel in frames. */
+/** Maximum size of a control message. Tensors are sent in binary frames. */
 export const MAX_MESSAGE_BYTES = 512 * 1024;
 
-/** Largest message of an island that was not let in yet. */
+/** Maximum message size before an island is admitted. */
 export const MAX_HELLO_BYTES = 16 * 1024;
 
 const name = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/);
@@ -65,16 +69,16 @@ const run = z.string().regex(/^[A-Za-z0-9._-]{1,80}$/);
 const hash = z.string().regex(HASH_PATTERN);
 const beginnings = z.array(z.object({ hash, bytes: z.int().positive() })).max(MAX_BEGINNINGS);
 const capabilities = z.array(z.string().max(64)).max(64);
-/** Shares for one member of a committee, and the nonce and tag of their seal. */
+/** Encrypted secret shares for one committee member, plus nonce and authentication tag. */
 const sealed = bytesSchema(SEED_BYTES * MAX_SEEDS + 28);
 
-/** Counters of an island since its process began. Times are wall-clock seconds. */
+/** An island's counters since its process started. Times are wall-clock seconds. */
 const progressSchema = z.object({
   step: counter,
   tokens: counter,
   loss: finite,
   gradNorm: finite,
-  /** Steps left out because their gradient was not finite. */
+  /** Steps skipped because of a non-finite gradient. */
   skippedSteps: counter,
   tokensPerS: finite.min(0),
   computeS: seconds,
@@ -83,16 +87,15 @@ const progressSchema = z.object({
   evaluateS: seconds,
   cpuS: seconds,
   peakMemoryBytes: counter,
-  /** Where each example is protected: ε of all that was said about any one of this island's, also before its process began. */
+  /** With DP-SGD: the privacy budget ε spent per example, including earlier processes of this island. */
   epsilon: finite.min(0).exactOptional(),
 });
 export type Progress = z.output<typeof progressSchema>;
 
-/** The training loss that an island tells; null where it has none yet, or does not know it and says 0. */
+/** The reported training loss; null if the island has not trained yet, or reports 0 for "unknown". */
 export const toldLoss = ({ tokens, loss }: Pick<Progress, 'tokens' | 'loss'>): number | null =>
   tokens === 0 || loss === 0 ? null : loss;
 
-/** Of an island that has done nothing yet. */
 export const NO_PROGRESS: Progress = {
   step: 0,
   tokens: 0,
@@ -108,7 +111,7 @@ export const NO_PROGRESS: Progress = {
   peakMemoryBytes: 0,
 };
 
-/** What an island says. */
+/** Messages from an island or relay to the coordinator. */
 export const islandMessageSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('hello'),
@@ -116,38 +119,41 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
     oldest: counter,
     capabilities,
     island: name,
-    /** Its public key, and the challenge signed with it (`identity.ts`). */
+    /** The island's public key and its signature of the challenge (`identity.ts`). */
     key: z.string().regex(KEY_PATTERN),
     signature: z.string().regex(SIGNATURE_PATTERN),
-    /** The invitation; null for an island that the run knows, and for one that asks to join. */
+    /** Null for a returning island, and for one that asks the host for approval. */
     invitation: z.string().max(MAX_INVITATION_CHARS).nullable(),
     software: z.string().max(64),
     threads: z.int().min(1).max(4096),
-    /** What runs it: a hidden tab may keep silent for longer than a process. */
+    /** The island's platform. A hidden browser tab gets a longer heartbeat timeout than a process. */
     host: z.enum(['process', 'tab', 'cluster']).catch('process'),
-    /** Whether it can measure the model on held-out data. */
+    /** Whether the island can run validation. */
     evaluates: z.boolean(),
-    /** Where it is, if its owner says so: for a map, and nothing else. */
+    /** The island's location, if its owner shares it. Used only for the map. */
     place: placeSchema.optional().catch(undefined),
-    /** Where it computes, and which operators its device does not have and leaves to the processor. */
+    /** The compute device, and the operators that fall back to the CPU. */
     engine: z.object({ device: z.string().max(32), onProcessor: z.array(z.string().max(64)).max(256) }),
-    /** Where the run adds up updates under masks (`challenge.secure`). */
+    /** Present if the run uses secure aggregation (`challenge.secure`). */
     masking: maskingKeySchema.optional(),
-    /** What its owner lets it send, where that has a cap: known before the first update has shown it. */
+    /** The owner's upload bandwidth cap, if any, so that it is known before the first upload. */
     upBitsPerS: finite.min(0).optional(),
   }),
-  /** Once it is let in: the run that it has parameters of, and where it is with each fragment; null and empty when it comes anew. The hash is of the newest. */
+  /**
+   * Sent after admission: the run whose parameters the island holds, and its state for each fragment (`hash` is that of
+   * version `newest`). Null and empty for a new island.
+   */
   z.object({
     kind: z.literal('resume'),
     run: run.nullable(),
     holds: z.array(z.object({ version: counter, newest: counter, round: counter, hash })).max(1_000),
-    /** What it has of payloads that it was sent before: if they are sent again, they go on from there. */
+    /** Partly downloaded payloads, which the coordinator can resume. */
     beginnings,
   }),
   z.object({ kind: z.literal('ready'), restored: checkpoint.nullable() }),
-  /** `upBitsPerS`: as in `hello`, and now. */
+  /** `upBitsPerS`: the current upload cap, as in `hello`. */
   z.object({ kind: z.literal('progress'), ...progressSchema.shape, upBitsPerS: finite.min(0).optional() }),
-  /** `slackMs`: how long it can train on before it holds. */
+  /** A fragment is ready to merge. `slackMs`: how long the island can keep training before it blocks. */
   z.object({ kind: z.literal('due'), fragment, version: counter, slackMs: finite.min(0).max(1e9) }),
   z.object({
     kind: z.literal('evaluated'),
@@ -155,13 +161,13 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
     part: counter,
     lossSum: finite.min(0),
     tokens: counter,
-    /** Of a classifier: examples that were right. */
+    /** For a classifier: the number of correct predictions. */
     correct: counter.optional(),
   }),
   z.object({ kind: z.literal('saved'), checkpoint }),
-  /** After a secure sum: the key that it has for the next. */
+  /** After a secure aggregation: the island's key for the next one. */
   z.object({ kind: z.literal('masking'), ...maskingKeySchema.shape }),
-  /** Before its masked contribution, whose hash it names: what the sum's committee can take its masks off with. */
+  /** Precedes the masked update with this hash: the secret shares with which the committee removes its masks. */
   z.object({
     kind: z.literal('shares'),
     fragment,
@@ -170,14 +176,14 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
     commitments: bytesSchema(SEED_BYTES * MAX_SEEDS),
     sealed: z.array(sealed).max(MAX_COMPLETE_SITES),
   }),
-  /** It knows of no other list, and of no other sum of the same work (`witnessText`). */
+  /** Consistency check: the island has seen no other contributor list or sum for this work (`witnessText`). */
   z.object({
     kind: z.literal('witnessed'),
     fragment,
     session: sessionSchema,
     signature: z.string().regex(SIGNATURE_PATTERN),
   }),
-  /** A member of the committee answers `unmask`; in parts, one after the other, where it is long. */
+  /** A committee member's reply to `unmask`. A long reply is split into consecutive messages. */
   z.object({
     kind: z.literal('unmasked'),
     fragment,
@@ -187,9 +193,12 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
   listensSchema,
   exchangedSchema,
   offerSchema,
-  /** With the capability `fetch`: a payload that it lacks, by its hash. */
+  /** Requests a payload by hash (capability `fetch`). */
   z.object({ kind: z.literal('fetch'), hash }),
-  /** Where it is, and why: away by its owner's rules, for example. Then `due` names the fragments of which it has steps to hand in, however few. */
+  /**
+   * The island's status and its reason, such as a pause by the owner's policy. `due` then lists the fragments with
+   * unmerged steps to upload, however few.
+   */
   z.object({
     kind: z.literal('standing'),
     ...standingSchema.shape,
@@ -198,13 +207,13 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
       .max(1_000)
       .optional(),
   }),
-  /** What its owner's energy books say that it has used for this run: sums, never less than before. */
+  /** Cumulative energy totals for this run. */
   z.object({ kind: z.literal('energy'), ...handInSchema.shape }),
-  /** With the capability `plan`: what it expects to have for training. */
+  /** The island's forecast of available power (capability `plan`). */
   z.object({ kind: z.literal('forecast'), forecast: islandForecastSchema }),
   z.object({ kind: z.literal('alive') }),
   z.object({ kind: z.literal('leaving'), reason: sentence }),
-  /** In place of a hello (`challenge.relays`): a relay says who it is, as an island does. */
+  /** A relay's replacement for `hello` (`challenge.relays`). It authenticates as an island does. */
   z.object({
     kind: z.literal('relay'),
     protocol: counter,
@@ -214,110 +223,112 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
     signature: z.string().regex(SIGNATURE_PATTERN),
     invitation: z.string().max(MAX_INVITATION_CHARS),
     software: z.string().max(64),
-    /** It sums fragments that have running statistics; earlier versions would read those as differences. */
+    /** The relay can average fragments with running statistics; earlier versions would treat those as deltas. */
     statistics: z.literal(true).optional(),
   }),
-  /** A relay, on each connection that it opens for an island of its region, before anything of the island's. */
+  /** The first message on each connection that a relay opens on behalf of an island. */
   z.object({ kind: z.literal('through'), token: tokenSchema }),
-  /** On such a connection: its relay has a contribution of this island, and keeps it until it is asked for their sum. */
+  /** On a relayed connection: the relay holds this island's update until the coordinator requests the average. */
   z.object({ kind: z.literal('handed-in'), ...handedInSchema.shape }),
-  /** On such a connection, too: what the relay has measured. */
+  /** On a relayed connection: the relay's measurements of the island's link. */
   z.object({ kind: z.literal('relayed-link'), ...relayedLinkSchema.shape }),
-  /** A relay does not have all that a sum was asked of. */
+  /** The relay lacks some of the updates of a requested average. */
   z.object({ kind: z.literal('unsummed'), fragment, session: sumSessionSchema }),
 ]);
 export type IslandMessage = z.output<typeof islandMessageSchema>;
 
-/** What the coordinator says. */
+/** Messages from the coordinator to an island or relay. */
 export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
   /** The first message on every connection: the challenge that the island signs. */
   z.object({
     kind: z.literal('challenge'),
     protocol: counter,
-    /** Up to version 5 it says none, and speaks that one alone. */
+    /** Absent up to protocol version 5, where `protocol` is the only supported version. */
     oldest: counter.optional(),
     nonce: z.string().regex(/^[A-Za-z0-9_-]{22,64}$/),
-    /** The run that is hosted here; versions before 6 did not say so. */
+    /** The run's id. Absent before protocol version 6. */
     run: run.optional(),
-    /** `external`: whoever has no model of its own ends here, before anything is sent. */
+    /** The model architecture. With `external`, built-in islands disconnect here. */
     model: z.string().max(32).optional(),
-    /** Updates are added up under masks: the island says its masking key in its hello. */
+    /** The run uses secure aggregation, so `hello` must include a masking key. */
     secure: z.literal(true).optional(),
-    /** It knows relays; versions before did not, and took one for an island. */
+    /** The coordinator supports relays. Earlier versions would mistake a relay for an island. */
     relays: z.literal(true).optional(),
   }),
-  /** Where the coordinator has this island, and why: before it is let in, and when something of its work does not count. */
+  /** The island's status as the coordinator sees it. Sent before admission, and when an update is excluded. */
   z.object({ kind: z.literal('standing'), ...standingSchema.shape }),
-  /** It is let in: in this version, with what both sides have. */
+  /** The island is admitted, with the negotiated protocol version and capabilities. */
   z.object({
     kind: z.literal('admitted'),
     protocol: counter,
     capabilities,
     run,
-    /** Seconds of silence after which either side gives the other up. */
+    /** Heartbeat timeout in seconds, for both sides. */
     leaseS: finite.positive(),
   }),
-  /** The answer to an island's `alive`. */
+  /** Reply to an island's heartbeat. */
   z.object({ kind: z.literal('alive') }),
   z.object({
     kind: z.literal('welcome'),
     run,
-    /** The resolved run file: read by `readJob`, as a newer coordinator may have keys that are not known here. */
+    /** The resolved run file. `readJob` parses it, because a newer coordinator may send unknown keys. */
     job: z.record(z.string(), z.unknown()),
-    /** What is exchanged. */
+    /** The tensors to exchange. */
     manifest: manifestSchema,
-    /** Who signs receipts. */
+    /** The public key that signs receipts. */
     hostKey: z.string().regex(KEY_PATTERN),
-    /** Where this island's data are; what the run file names lies on the host's disk alone. */
+    /** How the island gets its data. The paths in the run file are local to the host. */
     data: dataOfferSchema,
     shard: z.object({ index: counter, count: z.int().min(1) }),
-    /** Fragments that are sent next, whole; with the others the island goes on from where it is. */
+    /** Fragments that follow in full. The island keeps its own state for the others. */
     fragments: z.array(fragment).max(1_000),
-    /** Its work is computed again now and then: it says what each round began with (`work.ts`). */
+    /** The island's work is spot-checked, so each update must describe its starting state (`work.ts`). */
     checked: z.literal(true).optional(),
-    /** A checkpoint to restore, when the run itself was resumed from one. */
+    /** The checkpoint to restore, if the run was resumed from one. */
     restore: checkpoint.nullable(),
-    /** What came of the island's own transfers: one that is asked for again goes on from there. */
+    /** Partly uploaded payloads, which the island can resume. */
     beginnings,
   }),
   z.object({ kind: z.literal('start') }),
-  /** Comes before a transfer of that version of the fragment, and is this island's alone. */
+  /** Precedes the transfer of this fragment version, with the fields that are specific to this island. */
   z.object({
     kind: z.literal('place'),
     fragment,
     version: counter,
     /** Inner steps from receiving it until the island reports the fragment due. */
     stepsUntilDue: counter,
-    /** The newest round of this island's work on the fragment that the coordinator has merged, or has for its next merge. */
+    /** The island's newest round on this fragment that the coordinator has merged or holds for the next merge. */
     round: counter,
   }),
-  /** To a checked island: the moments that a round of its work began with, by their hash. They come as a transfer. */
+  /** Verification: requests the optimizer state at the start of a round, by hash. The reply is a transfer. */
   z.object({ kind: z.literal('show-moments'), hash }),
-  /** The answer to a `fetch` of what is not here (any more). */
+  /** Reply to a `fetch` of a payload that the coordinator does not have. */
   z.object({ kind: z.literal('missing'), hash }),
-  /** To a relay: what it shows on the connections that it opens for its islands. */
+  /** To a relay: the token for the connections that it opens on behalf of its islands. */
   z.object({ kind: z.literal('relaying'), token: tokenSchema }),
-  /** Relay → island with the capability `regional`: how often its region averages in a round, the merge at its end included. */
+  /** Relay → island (capability `regional`): regional averages per round, including the final global merge. */
   z.object({ kind: z.literal('region'), merges: z.int().min(1).max(MOST_REGION_MERGES) }),
-  /** In place of a transfer, to an island behind a relay: the relay has the payload, or fetches it, and sends it to the island. */
+  /**
+   * Replaces a transfer to an island behind a relay. The relay sends the payload from its cache, or fetches it first.
+   */
   z.object({ kind: z.literal('payload'), content: contentSchema, hash }),
-  /** To a relay: the average of these contributions, each with its weight. */
+  /** To a relay: requests the weighted average of these updates. */
   z.object({ kind: z.literal('sum'), ...sumRequestSchema.shape }),
-  /** What was merged of its work, signed by the host; to islands with the capability `receipts`. */
+  /** The host's signed receipt for merged work (capability `receipts`). */
   z.object({
     kind: z.literal('receipt'),
     receipt: receiptSchema,
     signature: z.string().regex(SIGNATURE_PATTERN),
   }),
-  /** To islands with the capability `plan`: when it should take power from the grid; null: by its owner's rules alone. */
+  /** When the island should use grid power (capability `plan`). Null: only its owner's policy applies. */
   z.object({ kind: z.literal('plan'), plan: gridPlanSchema.nullable() }),
-  /** The host pauses the run, and will end the connection: no step more until `start` comes on another. */
+  /** The run is paused and the connection will close. The island stops until it gets `start` on a new connection. */
   z.object({ kind: z.literal('paused') }),
-  /** Others train this round: it holds until `start`, and begins with the newest model that it was sent. */
+  /** The island is not sampled for this round. It waits for `start`, then trains from the newest model. */
   z.object({ kind: z.literal('wait') }),
   /**
-   * With `sum` it hands in under masks, and is asked with these sites. With `direct` it may offer: so many islands exchange directly. With `thin` its link cannot
-   * do as the others' do.
+   * Requests an update. `sum`: mask it for secure aggregation with these sites. `direct`: it may be offered to an
+   * all-reduce of this many islands. `thin`: use these slow-link settings.
    */
   z.object({
     kind: z.literal('pull'),
@@ -329,7 +340,7 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
   }),
   reduceSchema,
   gatherSchema,
-  /** To all sites of a sum of which only some hold shares: whose updates are to be added up, signed by the host (`unmaskText`). */
+  /** To all sites of a secure sum with a committee: the contributor list, signed by the host (`unmaskText`). */
   z.object({
     kind: z.literal('witness'),
     fragment,
@@ -337,7 +348,7 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
     contributors: z.array(z.object({ site: counter, round: counter })).max(MAX_SUM_SITES),
     signature: z.string().regex(SIGNATURE_PATTERN),
   }),
-  /** To a member of a sum's committee: the same list, and what each has sealed for it and signed of its work. */
+  /** To a committee member: the contributor list, with each contributor's encrypted shares and signed work. */
   z.object({
     kind: z.literal('unmask'),
     fragment,
@@ -346,7 +357,7 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
       .array(z.object({ site: counter, round: counter, sealed, work: signedWorkSchema }))
       .max(MAX_SUM_SITES),
     signature: z.string().regex(SIGNATURE_PATTERN),
-    /** Where only some hold shares. */
+    /** Present if only some sites hold shares. */
     witnesses: z.array(witnessSchema).max(MAX_SUM_SITES).optional(),
   }),
   z.object({
@@ -357,7 +368,7 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
   }),
   z.object({ kind: z.literal('checkpoint'), checkpoint }),
   z.object({ kind: z.literal('stop'), reason: z.enum(['finished', 'interrupted', 'failed']) }),
-  /** The last message on a connection. With `retryAfterS` it is not final: the island may come again then. */
+  /** The last message on a connection. With `retryAfterS`, the island may retry after that delay. */
   z.object({
     kind: z.literal('refused'),
     code: z.string().max(16),
@@ -368,26 +379,26 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
 ]);
 export type CoordinatorMessage = z.output<typeof coordinatorMessageSchema>;
 
-/** Longest message of a coordinator: its welcome names every tensor of the model. */
+/** Maximum size of a coordinator message. `welcome` lists every tensor of the model. */
 export const MAX_WELCOME_BYTES = 16 * 1024 * 1024;
 
 /**
- * Parses one control message; undefined for a kind that is not known.
+ * Parses one control message; undefined if its kind is unknown.
  *
- * @throws HelioError HELIO-4004 when it is too large, no JSON or not of the schema
+ * @throws HelioError HELIO-4004 if it is too large, is not JSON, or does not match the schema
  */
 export function parseMessage<S extends z.ZodType>(
   schema: S,
   data: string,
-  mostBytes = MAX_MESSAGE_BYTES,
+  maxBytes = MAX_MESSAGE_BYTES,
 ): z.output<S> | undefined {
   const malformed = (detail: string) =>
     new HelioError(
       'HELIO-4004',
       `A control message is malformed: ${detail}.`,
-      'The connection is closed; the island connects again by itself.',
+      'The connection is closed; the island reconnects automatically.',
     );
-  if (data.length > mostBytes) throw malformed(`${data.length} bytes, more than ${mostBytes}`);
+  if (data.length > maxBytes) throw malformed(`${data.length} bytes, more than ${maxBytes}`);
   let json: unknown;
   try {
     json = JSON.parse(data);
@@ -397,13 +408,13 @@ export function parseMessage<S extends z.ZodType>(
   const result = schema.safeParse(json);
   if (result.success) return result.data;
   const [issue] = result.error.issues;
-  if (issue!.code === 'invalid_union' && issue!.path.length === 1 && issue!.path[0] === 'kind' && isKind(json))
+  if (issue!.code === 'invalid_union' && issue!.path.length === 1 && issue!.path[0] === 'kind' && hasKind(json))
     return undefined;
-  throw malformed(`${issue!.path.join('.') || 'its form'}: ${issue!.message}`);
+  throw malformed(`${issue!.path.join('.') || 'message'}: ${issue!.message}`);
 }
 
-/** Whether it is a message, of whatever kind. */
-const isKind = (json: unknown): boolean => {
+/** Whether the value has a well-formed `kind`, known or not. */
+const hasKind = (json: unknown): boolean => {
   const { kind } = json as { readonly kind?: unknown };
   return typeof kind === 'string' && /^[a-z][a-z0-9-]{0,31}$/.test(kind);
 };

@@ -1,6 +1,6 @@
 import type { Packed } from './frame.ts';
 
-/** What times the transfers of a link (`link-meter.ts`). */
+/** Times transfers to estimate a link's bandwidth. */
 interface Meter {
   begins(bytes: number): void;
   left(): void;
@@ -11,7 +11,7 @@ interface Sender {
   transfer(packed: Packed, from: number): Promise<void>;
 }
 
-/** Sends a transfer over a channel, and lets its link be measured by it. Resolves and rejects as `Channel.transfer` does. */
+/** Like `Channel.transfer`, and also reports the transfer to a bandwidth meter. */
 export async function transferMetered(
   channel: Sender,
   meter: Meter | undefined,

@@ -2,15 +2,16 @@ import { z } from 'zod';
 import { elementsOfShape, STATISTICS } from './manifest.ts';
 
 /**
- * What the first PyTorch island tells the host about its model (docs/protocol.md): which tensors are exchanged, and how its library saves the model. Only
- * an island can know either: a file of weights does not say what is frozen, and `transformers` renames and fuses tensors while it loads them.
+ * The model description that the first PyTorch island sends to the host (docs/protocol.md): which tensors are
+ * exchanged, and how the model is saved. A weights file alone is not enough: it does not mark frozen tensors, and
+ * `transformers` renames and fuses tensors on load.
  */
 
 /** The key in a safetensors file's metadata whose value is the description, as JSON. */
 export const DESCRIPTION_KEY = 'heliotrope';
 
 const MAX_TENSORS = 200_000;
-/** The result repeats tied tensors, but is no more than this many times larger for it. */
+/** Limits how much tied tensors may enlarge the saved model. */
 const MAX_REPEATS = 64;
 
 const name = z.string().min(1).max(512);
@@ -23,19 +24,19 @@ const shape = z.array(size).max(8);
 const savedTensorSchema = z.object({
   name,
   shape,
-  /** Of its values: as little-endian float32 for F16, BF16, F32 and F64, otherwise as stored. */
+  /** Hash of the values: as little-endian float32 for F16, BF16, F32 and F64, otherwise as stored. */
   sha256: z.string().regex(/^[0-9a-f]{64}$/),
-  /** The exchanged tensor that it is (part of). Left out for a tensor that keeps its initial value. */
+  /** The exchanged tensor that this tensor is a view of. Absent if it keeps its initial value. */
   tensor: name.optional(),
-  /** Which elements of `tensor` it has, as in `torch.as_strided`. Left out: all, in order. */
+  /** The selected elements of `tensor`, as in `torch.as_strided`. Default: all, in order. */
   view: z.object({ offset: size, strides: shape }).optional(),
-  /** Other names that `model.weights` may have it under. */
+  /** Other names under which `model.weights` may store this tensor. */
   aliases: z.array(name).max(8).optional(),
-  /** Names that share one tensor have the same value here. Of those, the result has the ones that `model.weights` has. */
+  /** Tied tensors share this value. The result saves those of their names that `model.weights` has. */
   tied: name.optional(),
-  /** Islands may differ in it, as in a counter of batches. */
+  /** The value may differ between islands, like a batch counter. */
   local: z.literal(true).optional(),
-  /** It belongs to an adapter's base model: it is compared with `model.weights`, and saved only if it is missing there. */
+  /** Part of an adapter's base model: it is compared with `model.weights`, and saved only if it is missing there. */
   base: z.literal(true).optional(),
 });
 export type SavedTensor = z.output<typeof savedTensorSchema>;
@@ -51,12 +52,12 @@ export const modelDescriptionSchema = z.object({
     z.enum(['config.json', 'generation_config.json', 'adapter_config.json']),
     z.string().max(2 ** 24),
   ),
-  /** JSON that the host passes on unread: islands compare their frozen tensors and settings with it. */
+  /** JSON that is opaque to the host. Islands compare their frozen tensors and settings with it. */
   fingerprint: z.string().max(2 ** 26),
 });
 export type ModelDescription = z.output<typeof modelDescriptionSchema>;
 
-/** What is inconsistent in a description of the right form; undefined where nothing is. */
+/** Checks a parsed description for consistency. Returns the problem, or undefined. */
 export function descriptionFault({ exchanged, saved, format, files }: ModelDescription): string | undefined {
   const elements = new Map(exchanged.map((tensor) => [tensor.name, elementsOfShape(tensor.shape)]));
   if (elements.size < exchanged.length || new Set(saved.map((tensor) => tensor.name)).size < saved.length)

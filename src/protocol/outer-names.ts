@@ -1,4 +1,4 @@
-/** Names that a run file may choose from; what they mean is in the room `outer`. */
+/** Valid values of `outer` keys in a run file. `src/outer` implements them. */
 export const TOPOLOGIES = ['star', 'butterfly'] as const;
 export const FRAGMENTATIONS = ['balanced', 'sequential', 'strided'] as const;
 export const STRATEGY_NAMES = [

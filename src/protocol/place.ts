@@ -1,6 +1,6 @@
 import { z } from 'zod';
 
-/** Where an island is, for the map of its run: as exactly as its owner lets others know. */
+/** An island's location for the run's map, at the precision that its owner allows. */
 export const placeSchema = z.object({
   latitudeDeg: z.number().min(-90).max(90),
   longitudeDeg: z.number().min(-180).max(180),
@@ -8,10 +8,10 @@ export const placeSchema = z.object({
 });
 export type Place = z.output<typeof placeSchema>;
 
-/** A degree of latitude, and so the side of what a place is rounded to. */
+/** Length of one degree of latitude. */
 const DEGREE_KM = 111;
 
-/** To a whole degree: a region, and no house. */
+/** Rounds a location to whole degrees, so that it does not identify a house. */
 export const regionOf = ({ latitudeDeg, longitudeDeg }: Omit<Place, 'withinKm'>): Place => ({
   latitudeDeg: Math.round(latitudeDeg),
   longitudeDeg: Math.round(longitudeDeg),

@@ -3,8 +3,8 @@ import { HASH_PATTERN } from './hash.ts';
 import { isSignedBy, KEY_PATTERN, SIGNATURE_PATTERN, updateText } from './identity.ts';
 
 /**
- * What an island handed in and what was merged of it, signed by both: the island signs its contribution, the host that it was merged. Either can show it to a third, long
- * after the run.
+ * A receipt for merged work. The island signs its update, and the host signs that it was merged, so either party can
+ * prove it to a third party later.
  */
 const counter = z.int().min(0);
 
@@ -13,28 +13,28 @@ export const receiptSchema = z.object({
   island: z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/),
   key: z.string().regex(KEY_PATTERN),
   fragment: counter,
-  /** The version that it differs from, and the one that it was merged into. */
+  /** The update's base version, and the version that it was merged into. */
   version: counter,
   merged: counter,
   round: counter,
-  /** As the coordinator counts them: what the island claimed, as far as time allowed it. */
+  /** Steps and tokens credited by the coordinator: the island's claim, capped by the elapsed time. */
   steps: counter,
   tokens: counter,
-  /** Share of the merge that is this island's. */
+  /** The update's weight in the merge. */
   share: z.number().min(0).max(1),
   hash: z.string().regex(HASH_PATTERN),
-  /** Seconds since 1970. */
+  /** Unix time in seconds. */
   atS: counter,
-  /** The island's, of its contribution. */
+  /** The island's signature of its update. */
   handedIn: z.string().regex(SIGNATURE_PATTERN),
-  /** What the island has signed in it, beside what is above; receipts of earlier versions lack it. */
+  /** The other fields that the island signed. Absent in receipts of earlier versions. */
   claimed: z
     .object({ steps: counter, tokens: counter, form: z.string().max(32), codec: z.string().max(32) })
     .optional(),
 });
 export type Receipt = z.output<typeof receiptSchema>;
 
-/** What the host signs. */
+/** The text that the host signs. */
 export function receiptText(receipt: Receipt): string {
   const { run, island, key, fragment, version, merged, round, steps, tokens, share, hash, atS, handedIn } = receipt;
   const { claimed } = receipt;
@@ -43,7 +43,7 @@ export function receiptText(receipt: Receipt): string {
   return `heliotrope receipt\n${JSON.stringify([...fields, ...ofIsland])}`;
 }
 
-/** Whether the host has signed it, and the island what it handed in. */
+/** Verifies the host's signature and, if `claimed` is present, the island's. */
 export async function isGenuine(receipt: Receipt, signature: string, hostKey: string): Promise<boolean> {
   const { run, key, hash, handedIn, claimed } = receipt;
   if (!(await isSignedBy(hostKey, receiptText(receipt), signature))) return false;

@@ -2,7 +2,7 @@ import { type ErrorCode, HelioError } from '../util/errors.ts';
 import { MODEL_AWAITED } from './external.ts';
 import type { CoordinatorMessage } from './messages.ts';
 
-/** A refusal that is not the last word: whoever is refused may ask again after a while. */
+/** A temporary refusal: the client may retry after `retryAfterS`. */
 export class RefusedForNow extends HelioError {
   readonly retryAfterS: number;
 
@@ -12,24 +12,26 @@ export class RefusedForNow extends HelioError {
   }
 }
 
-/** Characters of an error that are told: some of them may be the other side's. */
-const MOST_CHARACTERS = 2_000;
+/** Error text may echo the peer's input, so its length is limited. */
+const MAX_ERROR_CHARS = 2_000;
 
-/** What somebody is told before his connection is closed. */
+/** The `refused` message that is sent before a connection is closed. */
 export function refusal(error: HelioError): CoordinatorMessage {
   const { code, what, remedy } = error;
   const again = error instanceof RefusedForNow ? { retryAfterS: error.retryAfterS } : {};
-  return { kind: 'refused', code, what: what.slice(0, MOST_CHARACTERS), remedy, ...again };
+  return { kind: 'refused', code, what: what.slice(0, MAX_ERROR_CHARS), remedy, ...again };
 }
 
-/** The coordinator will not have this island; it is banned; no version is known to both. Asking again would change nothing. */
-const FINAL = ['HELIO-4003', 'HELIO-4005', 'HELIO-4006'];
+/** Refusals that a retry cannot fix: not admitted, banned, or no common protocol version. */
+const FINAL_CODES = ['HELIO-4003', 'HELIO-4005', 'HELIO-4006'];
 
-/** What of a refusal says whether it is the last word. */
 type Refusal = Pick<Extract<CoordinatorMessage, { readonly kind: 'refused' }>, 'code' | 'retryAfterS'>;
 
-/** Whether a refusal is the coordinator's last word. Of others the cause may pass: a damaged message, a limit, a coordinator that is starting. */
-export const isFinal = ({ code, retryAfterS }: Refusal): boolean => retryAfterS === undefined && FINAL.includes(code);
+/**
+ * Whether a refusal is permanent. Transient causes include a corrupt message, a limit, or a coordinator starting up.
+ */
+export const isFinal = ({ code, retryAfterS }: Refusal): boolean =>
+  retryAfterS === undefined && FINAL_CODES.includes(code);
 
-/** To an island of this package: a run that awaits its model awaits one that no such island has. */
+/** Like `isFinal`, for a built-in island, which can never supply the external model that a run waits for. */
 export const isFinalToIsland = (refusal: Refusal): boolean => refusal.code === MODEL_AWAITED || isFinal(refusal);

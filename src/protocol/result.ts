@@ -21,7 +21,7 @@ export const resultListSchema = z.object({
 });
 export type ResultList = z.output<typeof resultListSchema>;
 
-/** How far a signature's time may be from the host's: the clocks of sites are not always set. */
+/** Allowed clock skew between a site and the host. Site clocks are not always synchronized. */
 const MAX_SKEW_S = 86_400;
 const AUTHORIZATION = /^Island ([\w-]{43})\.(\d{1,12})\.([\w-]{86})$/;
 

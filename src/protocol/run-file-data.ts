@@ -1,6 +1,6 @@
 import { z } from 'zod';
 
-/** `data` and `tokenizer` of a run file: on what. */
+/** The `data` and `tokenizer` sections of a run file. */
 
 const heldOut = z.number().gt(0).max(0.5).default(0.1);
 const paths = z.union([
@@ -15,26 +15,28 @@ const isPrivate = z
   .boolean()
   .default(false)
   .describe(
-    'true: the data stay with their owners. Nothing of them is sent; each island trains on its own (`join --data`). false: the coordinator delivers each island its shard.',
+    'If true, the data never leave their owners: each island trains on its own files (`join --data`). If false, the coordinator sends each island its shard.',
   );
 
 const corpusSchema = z.strictObject({
   paths: paths.describe(
-    'Files, folders or globs of .txt, .md, .jsonl (a line: one object with "text", or "prompt" and "completion"), these with .gz or .zst behind, or .parquet; relative to this file. Or files of the web with their hash: https://HOST/FILE#sha256=HASH. Or a Hugging Face data set: hf://datasets/OWNER/NAME@REVISION?config=CONFIG&split=SPLIT.',
+    'Text files, folders or globs, relative to the run file: .txt, .md, .jsonl (one object per line with "text", or "prompt" and "completion"), optionally compressed as .gz or .zst, or .parquet. Also accepts URLs with a hash (https://HOST/FILE#sha256=HASH) and Hugging Face data sets (hf://datasets/OWNER/NAME@REVISION?config=CONFIG&split=SPLIT).',
   ),
   field: z
     .string()
     .min(1)
     .max(256)
     .optional()
-    .describe('Field or column that is the text; default: "text", or "prompt" and "completion".'),
+    .describe('Field or column that holds the text. Default: "text", or "prompt" and "completion".'),
   heldOut: heldOut.describe(
-    'Share that is held out for validation: whole documents, or with few documents the end of each.',
+    'Fraction of the data held out for validation: whole documents, or the end of each if there are few.',
   ),
   packing: z
     .boolean()
     .default(true)
-    .describe('true: documents are joined end to end; false: one document a row, cut or padded to the context.'),
+    .describe(
+      'If true, documents are concatenated. If false, each sequence is one document, truncated or padded to `context` tokens.',
+    ),
   private: isPrivate,
 });
 
@@ -56,17 +58,21 @@ const tableSchema = z.strictObject({
     ])
     .optional()
     .describe(
-      'A list of the only columns to learn from; or types by column name, where "*" stands for all others: number, date, category, exact (a category whose spellings are not merged) or ignore. By default types are inferred, and row numbers, IDs and free text are ignored.',
+      'Feature columns: a list of names, or a map from name to type, where "*" matches all other columns. Types: number, date, category, exact (a category whose spellings are not merged) or ignore. By default types are inferred, and row numbers, IDs and free text are ignored.',
     ),
   decimal: z
     .enum(['.', ','])
     .optional()
-    .describe('The decimal mark of numbers such as 1.234, in columns whose other values do not show it.'),
+    .describe(
+      'Decimal separator for ambiguous numbers such as 1.234, if the other values of the column do not settle it.',
+    ),
   dateOrder: z
     .enum(['day-first', 'month-first'])
     .optional()
-    .describe('How to read dates such as 03/04/2026, in columns whose other values do not show it.'),
-  heldOut: heldOut.describe('Share of the rows that is held out for validation.'),
+    .describe(
+      'Order of day and month in ambiguous dates such as 03/04/2026, if the other values of the column do not settle it.',
+    ),
+  heldOut: heldOut.describe('Fraction of the rows held out for validation.'),
   private: isPrivate,
 });
 
@@ -79,18 +85,18 @@ const imagesSchema = z.strictObject({
     .describe(
       'A folder with one subfolder of PNG or JPEG images for each class; or an IDX file of images, as of MNIST, plain or gzipped.',
     ),
-  labels: z.string().min(1).optional().describe('Only with an IDX file of images: the IDX file of their labels.'),
+  labels: z.string().min(1).optional().describe('IDX file of labels. Only used with an IDX file of images.'),
   size: z
     .union([imageSide, z.strictObject({ height: imageSide, width: imageSide })])
     .optional()
     .describe(
-      'Only with a folder: the pixels that images are resized to, as one side of a square or as height and width. By default images of one size keep it up to 128 pixels a side; others get their median size, at most 64 a side.',
+      'Size in pixels to which the images of a folder are resized: one side of a square, or height and width. By default, images of equal size keep it, up to 128 pixels per side; otherwise the median size is used, up to 64 per side.',
     ),
-  heldOut: heldOut.describe('Share of the images that is held out for validation.'),
+  heldOut: heldOut.describe('Fraction of the images held out for validation.'),
   private: isPrivate,
 });
 
-/** Of a model that only PyTorch knows: data are the affair of each island's own loop. */
+/** With an external model, each island's training loop loads its own data. */
 const ownSchema = z.strictObject({ private: z.literal(true) });
 
 export const dataSchema = z
@@ -105,13 +111,13 @@ export const dataSchema = z
     ownSchema,
   ])
   .describe(
-    'Text (a path alone, or paths and how they are read), a table, or images. Left out with model.architecture external, whose islands have their own.',
+    'Training data: text (a path, or `paths` with options), a table, or images. Omit it with model.architecture external, where islands load their own data.',
   );
 
 export const tokenizerSchema = z
   .union([
     z.strictObject({
-      path: z.string().min(1).describe('A tokenizer.json in Hugging Face format, or the folder that it is in.'),
+      path: z.string().min(1).describe('A tokenizer.json in Hugging Face format, or its folder.'),
     }),
     z.strictObject({
       vocabularySize: z
@@ -120,8 +126,9 @@ export const tokenizerSchema = z
         .max(65_536)
         .optional()
         .describe(
-          'Tokens of the byte-level BPE trained on the corpus; default 1,024, or as many as a short text supports.',
+          'Vocabulary size of the byte-level BPE tokenizer that is trained on the corpus. Default: 1,024, or less for a short corpus.',
         ),
     }),
   ])
-  .prefault({});
+  .prefault({})
+  .describe('Tokenizer for text: an existing one (`path`), or one trained on the corpus.');

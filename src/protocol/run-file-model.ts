@@ -1,12 +1,12 @@
 import { z } from 'zod';
 import { count, positive } from './run-file-numbers.ts';
 
-/** `model` of a run file: what is trained. */
+/** The `model` section of a run file. */
 
-/** `base` stands in a job whose architecture is what `model.config` says, and `question` in one that trains none; `external` is a model that only PyTorch knows. */
+/** `base`: defined by `model.config`. `external`: defined by the islands' PyTorch code. `question`: no model. */
 const ARCHITECTURES = ['llama', 'gpt2', 'mlp', 'cnn', 'base', 'external', 'question'] as const;
 
-/** Which keys of `model` belong to which architecture. */
+/** The `model` keys that each architecture accepts. */
 const MODEL_KEYS: Readonly<Record<(typeof ARCHITECTURES)[number], readonly string[]>> = {
   llama: [
     'layers',
@@ -28,18 +28,23 @@ const MODEL_KEYS: Readonly<Record<(typeof ARCHITECTURES)[number], readonly strin
   question: [],
 };
 
-/** A base's config.json is some kilobytes. */
-const MOST_CONFIG_CHARACTERS = 65_536;
+/** A typical config.json has a few kilobytes. */
+const MAX_CONFIG_CHARS = 65_536;
 
 const loraSchema = z.strictObject({
-  rank: count(1_024).default(8),
-  alpha: positive.max(10_000).default(16).describe('The adapter is multiplied by alpha / rank.'),
+  rank: count(1_024).default(8).describe('Rank of each adapter matrix.'),
+  alpha: positive
+    .max(10_000)
+    .default(16)
+    .describe('LoRA scale: the output of each adapter is multiplied by alpha / rank.'),
   targets: z
     .array(z.string().regex(/^[a-z0-9_]+$/))
     .min(1)
     .max(32)
     .optional()
-    .describe("Last parts of layers' names, as in PEFT; default: every matrix of attention and MLP."),
+    .describe(
+      'Name suffixes of the modules to adapt, like target_modules in PEFT. Default: all attention and MLP matrices.',
+    ),
 });
 
 export const modelSchema = z
@@ -48,77 +53,92 @@ export const modelSchema = z
       .enum(ARCHITECTURES)
       .default('llama')
       .describe(
-        'llama (default) or gpt2 for text, mlp for tables (their default), mlp or cnn for images; saved in the Hugging Face layout. With model.base it is the base’s. external: any model, trained by PyTorch islands with loops and data of their own; then inner, batch, context, tokenizer and sample mean nothing. question: none, as `question` says what is asked.',
+        "Model architecture: llama (default) or gpt2 for text, mlp for tables (their default), mlp or cnn for images. Models are saved in the Hugging Face layout. With model.base, the architecture of the base model is used. external: any model, trained by the islands' own PyTorch loops on their own data; inner, batch, context, tokenizer and sample then have no effect. question: no model; see `question`.",
       ),
-    layers: count(128).optional().describe('Default 4.'),
-    width: count(16_384).optional().describe('Size of the residual stream; heads must divide it. Default 128.'),
-    heads: count(256).optional().describe('Default 4.'),
-    keyValueHeads: count(256).optional().describe('Heads of keys and values (grouped-query attention); default heads.'),
-    hiddenWidth: count(65_536).optional().describe('Hidden width of the SwiGLU; default 8/3 of the width.'),
-    tied: z.boolean().optional().describe("Whether the output layer shares the embedding's weights; default true."),
-    ropeTheta: positive.max(1e9).optional().describe("Base of the rotary positions' angles; default 10,000."),
-    normEpsilon: positive.max(0.1).optional().describe('Default 1e-5.'),
+    layers: count(128).optional().describe('Number of transformer blocks. Default: 4.'),
+    width: count(16_384)
+      .optional()
+      .describe('Hidden size (width of the residual stream); must be divisible by heads. Default: 128.'),
+    heads: count(256).optional().describe('Number of attention heads. Default: 4.'),
+    keyValueHeads: count(256)
+      .optional()
+      .describe('Number of key and value heads (grouped-query attention). Default: heads.'),
+    hiddenWidth: count(65_536).optional().describe('Intermediate size of the SwiGLU MLP. Default: 8/3 of width.'),
+    tied: z.boolean().optional().describe("Tie the output layer's weights to the input embedding. Default: true."),
+    ropeTheta: positive
+      .max(1e9)
+      .optional()
+      .describe('Base frequency of the rotary position embedding (RoPE). Default: 10,000.'),
+    normEpsilon: positive.max(0.1).optional().describe('Epsilon of the RMSNorm layers. Default: 1e-5.'),
     hidden: z
       .array(count(65_536))
       .min(1)
       .max(64)
       .optional()
-      .describe('mlp: widths of its hidden layers; default [128].'),
+      .describe('mlp: widths of the hidden layers. Default: [128].'),
     task: z
       .enum(['classification', 'regression', 'auto'])
       .optional()
       .describe(
-        'mlp: auto predicts a number if the target has fractions or more than ten different numbers, and is the default where the architecture is left out. Otherwise the default takes up to 256 integers as classes.',
+        'mlp: prediction task. auto chooses regression if the target has fractions or more than ten distinct numbers; it is the default if architecture is omitted. Otherwise, by default, up to 256 distinct integers are treated as classes.',
       ),
-    stages: z.array(count(4_096)).min(1).max(8).optional().describe('cnn: channels of its stages; default [32, 64].'),
+    stages: z
+      .array(count(4_096))
+      .min(1)
+      .max(8)
+      .optional()
+      .describe('cnn: number of channels in each stage. Default: [32, 64].'),
     personal: z
       .literal('head')
       .optional()
       .describe(
-        'mlp, cnn: what each island trains for itself and never sends: the last layer. The model of a site is then its own, and `join` says where it is.',
+        "mlp, cnn: personalized federated learning. With head, each island trains its own last layer and never uploads it; `join` prints where the site's model is saved.",
       ),
     base: z
       .string()
       .min(1)
       .optional()
       .describe(
-        'Begin with these weights: a model of the Hugging Face Hub (OWNER/NAME), a folder in its layout, or of a run; sizes and tokenizer are its own.',
+        'Pretrained model to fine-tune: a Hugging Face Hub model (OWNER/NAME), a folder in that layout, or a run. Its dimensions and tokenizer are used.',
       ),
-    lora: loraSchema.optional().describe('Train low-rank adapters (LoRA); the base stays frozen.'),
+    lora: loraSchema.optional().describe('Train low-rank adapters (LoRA) and keep the base model frozen.'),
     weights: z
       .string()
       .min(1)
       .optional()
       .describe(
-        'external: what training begins with, a safetensors file, a folder in Hugging Face layout or a model of the Hub, whose config and tokenizer are kept. Left out, the first island gives the model.',
+        'external: initial weights, as a safetensors file, a folder in the Hugging Face layout or a Hub model; its config and tokenizer are kept. If omitted, the first island uploads the model.',
       ),
-    unit: z.enum(['tokens', 'examples']).optional().describe('external: what its islands count; default tokens.'),
+    unit: z
+      .enum(['tokens', 'examples'])
+      .optional()
+      .describe('external: the unit in which islands count training data. Default: tokens.'),
     tokensPerStep: count(2 ** 30)
       .optional()
       .describe(
-        'external: the most tokens or examples in one step of one island; a contribution that claims more is left out. Default 16,777,216.',
+        'external: maximum tokens or examples per step of one island. Updates that claim more are excluded. Default: 16,777,216.',
       ),
     config: z
       .record(z.string().max(100), z.json())
-      .refine((config) => JSON.stringify(config).length <= MOST_CONFIG_CHARACTERS, 'is too long')
+      .refine((config) => JSON.stringify(config).length <= MAX_CONFIG_CHARS, 'is too long')
       .optional()
-      .describe("The base's own config.json: filled in from it, so that islands know what they are to compute."),
+      .describe("The base model's config.json. Filled in automatically, so that islands can build the model."),
   })
   .prefault({})
   .superRefine((model, context) => {
     for (const [key, value] of Object.entries(model)) {
       if (key === 'architecture' || value === undefined || MODEL_KEYS[model.architecture].includes(key)) continue;
-      const message = `does not belong to ${model.architecture}, which takes ${MODEL_KEYS[model.architecture].join(', ')}`;
+      const message = `does not apply to ${model.architecture}, which accepts ${MODEL_KEYS[model.architecture].join(', ')}`;
       context.addIssue({ code: 'custom', path: [key], message });
     }
     if (model.architecture === 'base' && model.base === undefined)
       context.addIssue({
         code: 'custom',
         path: ['architecture'],
-        message: 'needs model.base, whose architecture it is',
+        message: 'needs model.base, which defines the architecture',
       });
     if (model.config !== undefined && model.base === undefined)
-      context.addIssue({ code: 'custom', path: ['config'], message: 'needs model.base, whose config it is' });
+      context.addIssue({ code: 'custom', path: ['config'], message: 'needs model.base, the model that it describes' });
     if (model.lora !== undefined && model.base === undefined)
       context.addIssue({ code: 'custom', path: ['lora'], message: 'needs model.base, the weights that are adapted' });
   });

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 
-/** Kinds of numbers that a run file has many of. */
+/** Number types shared by the run-file schemas. */
 
 export const count = (max: number) => z.int().min(1).max(max);
 export const share = z.number().min(0).max(1);

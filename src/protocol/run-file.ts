@@ -8,35 +8,35 @@ import { outerFields, outerSchemaOf, type RuleNames, resolvedPrivacy, strategy }
 import { questionSchema } from './run-file-question.ts';
 
 /**
- * The run file: what to train, on what, how islands learn together, and when to stop. This declaration is the
- * type, the validator and, through `npm run schema`, the published JSON Schema.
+ * The run file: model, data, optimizers and stop conditions. These schemas are the TypeScript types, the validator and,
+ * through `npm run schema`, the published JSON Schema.
  */
 
 const context = z.int().min(2).max(65_536);
 
-/** Of `inner`: what each example of an island's data has. */
+/** `inner.differentialPrivacy`: example-level privacy with DP-SGD. */
 const examplePrivacy = z.strictObject({
   epsilon: positive
     .max(1_000)
     .describe(
-      'ε: what all steps of an island may say about any one of its examples. It trains no more before it says more.',
+      'Example-level privacy budget ε over all steps of an island. The island stops training before exceeding it.',
     ),
   delta: positive
     .lt(1)
     .default(1e-5)
-    .describe('δ: how likely that promise may fail; well below one over the examples that an island has.'),
+    .describe('Failure probability δ of the (ε, δ) privacy guarantee. Choose it well below 1 / (examples per island).'),
   clip: positive
     .max(1e6)
     .default(1)
     .describe(
-      "The largest length of an example's gradient; longer ones are scaled down to it. Takes the place of clipNorm.",
+      'Maximum L2 norm of each per-example gradient. Larger gradients are scaled down to it. Replaces clipNorm.',
     ),
   noise: positive
     .min(0.2)
     .max(1e5)
     .optional()
     .describe(
-      'z: the noise of a step over `clip`. Left out, each island finds the least with which its ε lasts for the whole run.',
+      "Noise multiplier z: the standard deviation of the noise per step, divided by `clip`. Default: the smallest value for which the island's ε lasts for the whole run.",
     ),
 });
 
@@ -49,10 +49,10 @@ const warmUpSteps = z.int().min(0).max(1_000_000);
 const weightDecay = z.union([
   z.number().min(0).max(10),
   z.strictObject({
-    matrix: z.number().min(0).max(10).default(0),
-    embedding: z.number().min(0).max(10).default(0),
-    kernel: z.number().min(0).max(10).default(0),
-    vector: z.number().min(0).max(10).default(0),
+    matrix: z.number().min(0).max(10).default(0).describe('Weight decay of weight matrices.'),
+    embedding: z.number().min(0).max(10).default(0).describe('Weight decay of embeddings.'),
+    kernel: z.number().min(0).max(10).default(0).describe('Weight decay of convolution kernels.'),
+    vector: z.number().min(0).max(10).default(0).describe('Weight decay of biases and normalization weights.'),
   }),
 ]);
 const momentum = z.number().min(0).lt(1);
@@ -62,91 +62,102 @@ const innerSchema = z
     optimizer: optimizer
       .optional()
       .describe(
-        'muon (default): Muon on the matrices of blocks, AdamW for the rest. With a model.base that is trained whole the default is adamw. With model.architecture external say what its islands use (default adamw): outer settings follow from it.',
+        'Inner optimizer. muon (default) uses Muon for the matrices of the blocks and AdamW for the rest. The default for full fine-tuning of model.base is adamw. With model.architecture external, name the optimizer that the islands use (default: adamw), because the outer defaults depend on it.',
       ),
     rate: positive
       .max(10)
       .optional()
       .describe(
-        'Top learning rate; default 0.004 for AdamW, 0.05 for SGD, and for Muon 0.6 / √steps, from 0.03 for short runs to 0.004 for long ones, twice that with the strategy data-parallel, and in two bits up to 1.4 times that at widths below 128 and up to 1.6 times with stop.steps and a batch above 8. With model.base lower ones: docs/decisions/0015-fine-tuning-rates.md.',
+        "Peak learning rate. Default: 0.004 for AdamW, 0.05 for SGD, and 0.6 / √steps for Muon, limited to between 0.004 and 0.03. Muon's default is doubled with the data-parallel strategy. With 2-bit updates it is up to 1.4 times higher at widths below 128, and up to 1.6 times higher with stop.steps and a batch above 8. Defaults are lower with model.base.",
       ),
     adamRate: positive
       .max(10)
       .optional()
       .describe(
-        "With Muon: AdamW's peak rate for embeddings, biases and norms; default 0.8 times Muon's. In two bits (docs/guides/strategies.md) 3.2 / width where that is more, up to 0.05.",
+        "With Muon: AdamW's peak learning rate for embeddings, biases and norms. Default: 0.8 times Muon's rate; with 2-bit updates, 3.2 / width if that is larger, up to 0.05.",
       ),
     muonMomentum: momentum
       .optional()
       .describe(
-        'Nesterov momentum of Muon; default 0.8, and 0.7 in two bits with rounds of fewer than 10 steps. Small batches need less than the 0.95 of large ones.',
+        'Nesterov momentum of Muon. Default: 0.8, or 0.7 with 2-bit updates and rounds of fewer than 10 steps. Small batches need less than the 0.95 used for large ones.',
       ),
     slowMomentum: z
       .strictObject({
-        halfLifeSteps: count(100_000).default(35).describe('Steps after which a gradient counts half: several rounds.'),
-        share: positive.lt(1).default(0.3).describe('Its share of what is orthogonalized; the fast one has the rest.'),
+        halfLifeSteps: count(100_000)
+          .default(35)
+          .describe('Half-life of the slow momentum, in steps. It should span several rounds.'),
+        share: positive
+          .lt(1)
+          .default(0.3)
+          .describe('Weight of the slow momentum in the mix that Muon orthogonalizes; the fast momentum has the rest.'),
       })
       .optional()
-      .describe(
-        "A second, slow momentum beside Muon's own (MT-DAO). It takes 4 bytes of memory for each number of a matrix.",
-      ),
+      .describe('Add a second, slow momentum to Muon (MT-DAO). It needs 4 bytes of memory per matrix parameter.'),
     newtonSchulzSteps: count(20)
       .default(3)
       .describe('Newton–Schulz iterations with which Muon orthogonalizes an update.'),
-    betas: z.tuple([z.number().min(0).lt(1), z.number().min(0).lt(1)]).default([0.9, 0.95]),
-    epsilon: positive.default(1e-8),
+    betas: z
+      .tuple([z.number().min(0).lt(1), z.number().min(0).lt(1)])
+      .default([0.9, 0.95])
+      .describe('AdamW decay rates [β₁, β₂] of the first and second moments.'),
+    epsilon: positive.default(1e-8).describe('AdamW epsilon, added to the denominator of the update.'),
     sgdMomentum: momentum
       .optional()
       .describe('Nesterov momentum of SGD; default 0.9, and 0 with outer.strategy scaffold.'),
     weightDecay: weightDecay
       .optional()
       .describe(
-        'Decoupled weight decay: of all but biases and norms, or one for each group of parameters; default 0.1, and 0 with sgd, whose rates are higher. In two bits (docs/guides/strategies.md) 0.05 of matrices alone, and half of that without an end date.',
+        'Decoupled weight decay: one value for all parameters except biases and norms, or one per parameter group. Default: 0.1, or 0 with sgd. With 2-bit updates: 0.05 on matrices only, or 0.025 without a step limit.',
       ),
     schedule: schedule
       .optional()
       .describe(
-        'After the warm-up: cosine decay; constant; wsd (constant, then linear decay); or inverse-time (constant, then as 1 / step), which needs no end. Default cosine, and inverse-time where the run has no stop.steps.',
+        'Learning rate schedule after the warm-up: cosine; constant; wsd (constant, then linear decay); or inverse-time (constant, then proportional to 1 / step). Default: cosine, or inverse-time without a step limit.',
       ),
     holdSteps: holdSteps
       .optional()
       .describe(
-        'inverse-time: the step from which on the rate falls; default 150, and 300 in two bits without an end date.',
+        'inverse-time: the step at which the learning rate starts to decay. Default: 150, or 300 with 2-bit updates and no step limit.',
       ),
-    decayShare: share.default(0.2).describe('wsd: share of the steps over which the rate decays.'),
+    decayShare: share.default(0.2).describe('wsd: fraction of the steps over which the learning rate decays.'),
     warmUpSteps: warmUpSteps
       .optional()
-      .describe('Steps over which the rate rises to its top; default 20, in two bits 10, and half of the run at most.'),
-    finalShare: share.default(0.05).describe('Floor of the schedule as a share of the peak rate.'),
+      .describe('Steps of learning rate warm-up. Default: 20, or 10 with 2-bit updates; at most half of the run.'),
+    finalShare: share.default(0.05).describe('Minimum learning rate of the schedule, as a fraction of the peak.'),
     clipNorm: positive
       .optional()
       .describe(
-        "Largest global gradient norm; default 1, and 10 with outer.strategy scaffold, where an island's own gradient is corrected after that.",
+        'Maximum global gradient norm. Default: 1, or 10 with outer.strategy scaffold, which corrects the gradient after clipping.',
       ),
     microBatches: count(1_024)
       .default(1)
-      .describe('Micro-batches of a batch (gradient accumulation): less memory, the same step.'),
+      .describe('Number of micro-batches per batch (gradient accumulation). More use less memory for the same step.'),
     recompute: z
       .boolean()
       .default(false)
-      .describe('Activation recomputation (gradient checkpointing): less memory, more time.'),
-    dropout: z.number().min(0).max(0.9).default(0),
-    labelSmoothing: z.number().min(0).max(0.9).default(0),
+      .describe('Recompute activations in the backward pass (gradient checkpointing). Saves memory and costs time.'),
+    dropout: z.number().min(0).max(0.9).default(0).describe('Dropout probability.'),
+    labelSmoothing: z
+      .number()
+      .min(0)
+      .max(0.9)
+      .default(0)
+      .describe('Label smoothing of the cross-entropy loss, from 0 to 0.9.'),
     differentialPrivacy: examplePrivacy
       .optional()
       .describe(
-        "Islands train with noise (DP-SGD), so that the model says little about any single example: a table's row, an image, a document.",
+        'Train with DP-SGD, so that the model reveals little about any one example (table row, image or document).',
       ),
     precision: z
       .enum(['float32', 'float16', 'bfloat16'])
       .default('float32')
       .describe(
-        'What matrix products compute in; parameters stay float32. An island whose device lacks it cannot take part.',
+        'Precision of matrix multiplications; parameters stay in float32. Islands whose device lacks it cannot join.',
       ),
   })
   .prefault({});
 
-const USUAL_STEPS = 400;
+const DEFAULT_STEPS = 400;
 
 const stopSchema = z
   .strictObject({
@@ -154,42 +165,42 @@ const stopSchema = z
       .union([count(ENDLESS_STEPS), z.literal('endless')])
       .optional()
       .describe(
-        `Inner steps of each island; the schedule ends there. endless: until another rule is met, or somebody stops it. Default ${USUAL_STEPS}, and endless where there is another rule.`,
+        `Inner steps per island; also the length of the learning rate schedule. endless: run until another stop condition is met or the run is stopped. Default: ${DEFAULT_STEPS}, or endless if another condition is set.`,
       ),
-    tokens: count(Number.MAX_SAFE_INTEGER).optional().describe('Stop once so many tokens were merged.'),
-    loss: positive.optional().describe('Stop once the validation loss is at or below this.'),
-    patience: count(1_000_000).optional().describe('Stop once so many validations in a row have found no lower loss.'),
-    minutes: positive.optional().describe('Stop at the first merge after so many minutes of training.'),
+    tokens: count(Number.MAX_SAFE_INTEGER).optional().describe('Stop once this many tokens have been merged.'),
+    loss: positive.optional().describe('Stop once the validation loss is at or below this value.'),
+    patience: count(1_000_000)
+      .optional()
+      .describe('Early stopping: stop after this many consecutive validations without a lower loss.'),
+    minutes: positive.optional().describe('Stop at the first merge after this many minutes of training.'),
   })
   .prefault({})
   .transform(({ steps, ...rules }) => {
-    const isRuled = Object.values(rules).some((rule) => rule !== undefined);
-    const most = steps ?? (isRuled ? 'endless' : USUAL_STEPS);
-    return { steps: most === 'endless' ? ENDLESS_STEPS : most, ...rules };
+    const hasOtherCondition = Object.values(rules).some((rule) => rule !== undefined);
+    const maxSteps = steps ?? (hasOtherCondition ? 'endless' : DEFAULT_STEPS);
+    return { steps: maxSteps === 'endless' ? ENDLESS_STEPS : maxSteps, ...rules };
   });
 
-/** Of how often something is done. */
-const ONE_BY_ONE =
-  ', and no more often than a quarter of the islands were merged where they are merged one by one (`pull: due`).';
+const ASYNC_INTERVAL_NOTE = 'With `pull: due`, the interval is at least a quarter of the number of islands.';
 
-/** Merges from one validation, and from one checkpoint, to the next. */
+/** Default intervals of validation and checkpoints, in merges. */
 export const USUAL_MERGES = { evaluation: 2, checkpoints: 5 } as const;
 
-const everyMerges = (what: string, usual: number) =>
+const everyMerges = (what: string, defaultMerges: number) =>
   count(1_000_000)
     .optional()
     .describe(
-      `${what} after so many merges of the whole model${ONE_BY_ONE} Default ${usual}, and ${2 * usual} in the short rounds that the default rule has in two bits.`,
+      `${what} every this many merges of the whole model. ${ASYNC_INTERVAL_NOTE} Default: ${defaultMerges}, or ${2 * defaultMerges} with the short rounds of the default 2-bit strategy.`,
     );
 
 const evaluationSchema = z.strictObject({
   everyMerges: everyMerges('Validate', USUAL_MERGES.evaluation),
-  tokens: count(100_000_000).default(32_768).describe('Held-out tokens or examples to validate on.'),
+  tokens: count(100_000_000).default(32_768).describe('Number of held-out tokens or examples per validation.'),
 });
 
 const checkpointsSchema = z.strictObject({
-  everyMerges: everyMerges('Save', USUAL_MERGES.checkpoints),
-  keep: count(1_000).default(2),
+  everyMerges: everyMerges('Save a checkpoint', USUAL_MERGES.checkpoints),
+  keep: count(1_000).default(2).describe('Number of most recent checkpoints to keep.'),
 });
 
 const common = {
@@ -197,20 +208,22 @@ const common = {
     .string()
     .regex(/^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/, 'must be letters, digits, dots, dashes and underscores')
     .optional()
-    .describe("Name of the run and of its folder under runs/; default is the file's name."),
+    .describe("Name of the run and of its folder under runs/. Default: the run file's name."),
   question: questionSchema.optional(),
-  model: modelSchema,
+  model: modelSchema.describe('The model to train.'),
   data: dataSchema,
   tokenizer: tokenizerSchema,
-  inner: innerSchema,
-  batch: count(65_536).default(8).describe('Sequences or examples in one step of one island.'),
+  inner: innerSchema.describe('The inner optimizer, which each island runs locally between merges.'),
+  batch: count(65_536).default(8).describe('Batch size per island and step, in sequences or examples.'),
   context: context
     .optional()
-    .describe('Tokens that a language model sees at once; default 128, with model.base 256 or all that the base has.'),
-  islands: count(10_000).default(4).describe('Number of islands; the data are cut into as many shards.'),
-  stop: stopSchema,
-  evaluation: evaluationSchema.prefault({}),
-  checkpoints: checkpointsSchema.prefault({}),
+    .describe(
+      "Sequence length of a language model, in tokens. Default: 128; with model.base, 256 or the base model's maximum if that is smaller.",
+    ),
+  islands: count(10_000).default(4).describe('Number of islands. The data are split into this many shards.'),
+  stop: stopSchema.describe('Stop conditions. The run ends when the first one is met.'),
+  evaluation: evaluationSchema.prefault({}).describe('Validation on held-out data during the run.'),
+  checkpoints: checkpointsSchema.prefault({}).describe('Checkpoints from which the run can resume.'),
   sample: z
     .strictObject({
       prompt: z
@@ -218,60 +231,67 @@ const common = {
         .min(1)
         .max(10_000)
         .optional()
-        .describe('What the report lets the model continue; default: the first words of the held-out text.'),
+        .describe('Prompt for the sample in the report. Default: the first words of the held-out text.'),
       chat: z
         .boolean()
         .optional()
-        .describe('Whether the prompt is a question in a conversation; default: whether the data are conversations.'),
-      tokens: count(4_096).default(100),
-      temperature: z.number().min(0).max(10).default(0.8),
+        .describe('Format the prompt as a user message in a chat. Default: true if the data are conversations.'),
+      tokens: count(4_096).default(100).describe('Number of tokens to generate.'),
+      temperature: z.number().min(0).max(10).default(0.8).describe('Sampling temperature; 0 is greedy decoding.'),
     })
-    .prefault({}),
+    .prefault({})
+    .describe('The text sample that is generated for the report.'),
   energy: z
     .strictObject({
-      wattsPerCore: positive.max(10_000).default(10).describe('Assumed electric power of one busy core, in W.'),
+      wattsPerCore: positive.max(10_000).default(10).describe('Assumed power draw of one busy CPU core, in W.'),
       intensityGPerKWh: z
         .number()
         .min(0)
         .max(5_000)
         .default(475)
-        .describe('Carbon intensity of the electricity; default: world average.'),
+        .describe('Assumed carbon intensity of the electricity, in gCO2e/kWh. The default is the world average.'),
       location: z
         .string()
         .trim()
         .min(1)
         .max(200)
         .optional()
-        .describe('Where the islands stand, as exactly as you like to tell, for the model card: "Freiburg, Germany".'),
+        .describe('Location of the islands for the model card, as free text, such as "Freiburg, Germany".'),
       plan: z
         .strictObject({
           deadline: z.iso
             .datetime({ offset: true })
-            .describe('When stop.tokens should be trained, like 2027-03-01T08:00:00Z or 2027-03-01T09:00:00+01:00.'),
+            .describe(
+              'Time by which stop.tokens should be trained, such as 2027-03-01T08:00:00Z or 2027-03-01T09:00:00+01:00.',
+            ),
           objective: z
             .enum(['carbon', 'cost'])
             .default('carbon')
-            .describe('What power from the grid should have least of.'),
+            .describe('What the plan minimizes for grid power: carbon emissions or cost.'),
           trust: z
             .enum(['low', 'mid', 'high'])
             .default('mid')
-            .describe("How much of the sun's forecast is counted on: the 10th percentile, the likeliest, the 90th."),
+            .describe(
+              'Solar forecast to plan with: low (10th percentile), mid (most likely) or high (90th percentile).',
+            ),
         })
         .optional()
-        .describe('Plans when islands that may take power from the grid do so. Needs stop.tokens.'),
+        .describe("Schedule the islands' use of grid power to meet a deadline. Needs stop.tokens."),
     })
-    .prefault({}),
+    .prefault({})
+    .describe('Energy accounting and planning.'),
   market: marketSchema
     .optional()
-    .describe('Which islands it rents: heliotrope train RUN.yaml --on market --budget CREDITS.'),
+    .describe('Requirements for rented islands, used by `heliotrope train RUN.yaml --on market --budget CREDITS`.'),
   seed: z
     .int()
     .min(0)
     .max(2 ** 32 - 1)
-    .default(1),
+    .default(1)
+    .describe('Random seed for weight initialization and data order.'),
 };
 
-/** Whose affair the data are follows from the model. */
+/** Built-in architectures need `data`; external models must not have it. */
 function checkData(
   {
     model,
@@ -284,11 +304,12 @@ function checkData(
   if (model.architecture === 'question') return;
   if (model.architecture !== 'external' && !isNamed) refuse('expected text, a table or images, received undefined');
   if (model.architecture === 'external' && isNamed)
-    refuse('does not belong to model.architecture external, whose islands train on data of their own: leave it out');
+    refuse('does not apply to model.architecture external, where islands load their own data: remove it');
 }
 
 /**
- * What of a job follows from its question: an island goes by it, so a coordinator must not say otherwise. Nobody sees the numbers of one site, and they are handed in once.
+ * Checks that a job's settings match its `question`. Islands rely on this: each site uploads its statistics exactly
+ * once, under secure aggregation.
  */
 function checkQuestion(
   {
@@ -305,15 +326,16 @@ function checkQuestion(
   context: z.RefinementCtx,
 ): void {
   const { secureAggregation: secure, differentialPrivacy } = outer;
-  const isAsked = question !== undefined;
-  const isRight = isAsked
+  const hasQuestion = question !== undefined;
+  const isConsistent = hasQuestion
     ? model.architecture === 'question' &&
       secure?.whole === true &&
       secure.minSites === question.minSites &&
       differentialPrivacy === undefined &&
       stop.steps === 1
     : model.architecture !== 'question' && secure?.whole === undefined;
-  if (!isRight) context.addIssue({ code: 'custom', path: ['question'], message: 'does not fit the rest of the run' });
+  if (!isConsistent)
+    context.addIssue({ code: 'custom', path: ['question'], message: 'conflicts with the other settings of the run' });
 }
 
 const fileOf = (names?: RuleNames) =>
@@ -321,8 +343,8 @@ const fileOf = (names?: RuleNames) =>
 type FileSchema = ReturnType<typeof fileOf>;
 export type RunFile = z.output<FileSchema>;
 
-/** What trains a model, and says nothing of a question. */
-const OF_TRAINING = [
+/** Keys that apply only to training, and conflict with `question`. */
+const TRAINING_KEYS = [
   'model',
   'data',
   'tokenizer',
@@ -335,7 +357,7 @@ const OF_TRAINING = [
   'sample',
 ] as const;
 
-/** The run file of a coordinator that has these rules; without them, of whoever merges nothing. */
+/** The run-file schema. Without `names`, any averaging rule and outer optimizer name is accepted. */
 export function runFileSchemaOf(names?: RuleNames): FileSchema {
   const schema = fileOf(names);
   return schema.superRefine((file, context) => checkFile(file, schema.shape, context));
@@ -347,30 +369,32 @@ function checkFile(file: RunFile, fields: FileSchema['shape'], context: z.Refine
     context.addIssue({
       code: 'custom',
       path: ['stop', 'steps'],
-      message: 'has to be a number with differentialPrivacy: how much noise there is follows from it',
+      message: 'must be a number with differentialPrivacy, because the noise level depends on it',
     });
   if (file.question === undefined) {
     if (file.model.architecture === 'question')
-      context.addIssue({ code: 'custom', path: ['question'], message: 'is missing: it says what is asked' });
+      context.addIssue({ code: 'custom', path: ['question'], message: 'is required with model.architecture question' });
     if (file.outer.secureAggregation?.whole)
       context.addIssue({
         code: 'custom',
         path: ['outer', 'secureAggregation', 'whole'],
-        message: 'belongs to a question: leave it out',
+        message: 'applies only with `question`: remove it',
       });
     return checkData(file, context);
   }
-  // What was left out has its default here.
-  const given = OF_TRAINING.filter((key) => JSON.stringify(file[key]) !== JSON.stringify(fields[key].parse(undefined)));
+  // Omitted keys have their default values by now.
+  const given = TRAINING_KEYS.filter(
+    (key) => JSON.stringify(file[key]) !== JSON.stringify(fields[key].parse(undefined)),
+  );
   for (const key of given)
     context.addIssue({
       code: 'custom',
       path: [key],
-      message: 'trains a model, and a question is asked in place of that: leave it out',
+      message: 'applies only to training and cannot be combined with `question`: remove it',
     });
 }
 
-/** A run file with every choice made: what `run.yaml` in a run's folder holds and what islands are told. */
+/** A run file with all defaults resolved. It is saved as `run.yaml` in the run's folder and sent to islands. */
 export const jobSchema = z
   .strictObject({
     ...common,
@@ -394,7 +418,7 @@ export const jobSchema = z
     checkpoints: checkpointsSchema
       .extend({ everyMerges: count(1_000_000).default(USUAL_MERGES.checkpoints) })
       .prefault({}),
-    // Coordinators of earlier versions do not say.
+    // Coordinators of earlier versions omit the keys that have defaults here.
     outer: z.strictObject({
       strategy,
       ...outerFields,

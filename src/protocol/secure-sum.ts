@@ -2,30 +2,30 @@ import { z } from 'zod';
 import { HASH_PATTERN } from './hash.ts';
 import { KEY_PATTERN, SIGNATURE_PATTERN } from './identity.ts';
 
-/** What islands and coordinator say to one another for a secure sum (`privacy/`): who takes part, and what is signed. */
+/** Messages and signed texts of secure aggregation. `privacy/` implements the cryptography. */
 
-/** Sites of one sum at most: what a member of its committee is sent is one message. */
+/** Maximum sites per sum, so that a committee member's request fits in one message. */
 export const MAX_SUM_SITES = 2_000;
 
-/** Up to so many sites each has a mask with every other; in larger sums with its neighbours. */
+/** Up to this many sites, every pair shares a mask. In larger sums only neighbors in a sparse graph do. */
 export const MAX_COMPLETE_SITES = 128;
 
-/** Sites of a sum that hold shares of its masks, as long as each has masks with all. */
+/** Committee size (the sites that hold secret shares) while every pair of sites shares a mask. */
 export const MAX_COMMITTEE = 10;
 
-/** Seeds that a site has at most: its own, and in the largest sum one with each of its neighbours. */
+/** Maximum seeds per site: its self-mask, plus one per neighbor in the largest sum. */
 export const MAX_SEEDS = 177;
 
-/** Of what a member of a committee answers, so much fits into one message. */
+/** Maximum bytes of a committee member's reply per message. */
 export const ANSWER_PART_BYTES = 256 * 1024;
 
-/** Every site of a sum holds shares, of at most {@link MAX_COMPLETE_SITES}; undefined: some do, chosen by the sum's hash. */
+/** `all`: every site holds shares (up to {@link MAX_COMPLETE_SITES}). Otherwise the sum's hash selects a committee. */
 export type ShareHolders = 'all';
 
-/** Of the seed of a mask, of a share of it, and of its hash. */
+/** Size of a mask seed, of a secret share of it, and of its hash. */
 export const SEED_BYTES = 32;
 
-/** An island's public X25519 key (RFC 7748), signed by its identity: a key that the coordinator made up is not signed so. */
+/** An island's public X25519 key (RFC 7748), signed by its identity so that the coordinator cannot substitute it. */
 export const maskingKeySchema = z.object({
   masking: z.string().regex(KEY_PATTERN),
   signature: z.string().regex(SIGNATURE_PATTERN),
@@ -39,34 +39,34 @@ export const siteSchema = z.object({
 });
 export type Site = z.output<typeof siteSchema>;
 
-/** Names one attempt at one merge; no two of a run have the same. */
+/** Identifies one attempt at one merge; unique within a run. */
 export const sessionSchema = z.string().regex(/^[0-9a-z-]{1,64}$/);
 
 export const sumSchema = z.object({
   session: sessionSchema,
-  /** All that are asked, in an order that all are told. */
+  /** All invited sites, in the same order for every site. */
   sites: z.array(siteSchema).max(MAX_SUM_SITES),
-  /** What a site's tokens are divided by, so that its weight is 1 at most: those of a whole round. */
+  /** The tokens of a full round. A site's weight is its tokens divided by this, at most 1. */
   wholeWeight: z.number().positive(),
-  /** How many times as large as at first the clip of updates is now; 1 where it is left out. */
+  /** The current clipping norm relative to the initial one; default 1. */
   clipScale: z.number().min(1e-6).max(1e6).optional(),
 });
 export type Sum = z.output<typeof sumSchema>;
 
-/** Bytes in base64url, at most so many. */
-export const bytesSchema = (most: number) =>
+/** A base64url string of at most `maxBytes` bytes. */
+export const bytesSchema = (maxBytes: number) =>
   z
     .string()
     .regex(/^[A-Za-z0-9_-]*$/)
-    .max(Math.ceil((4 * most) / 3));
+    .max(Math.ceil((4 * maxBytes) / 3));
 
-/** Whose masks are to be removed: its place among the sites, and the round of work that it handed in. */
+/** A site whose update is in the sum: its index in `sites`, and the round that it uploaded. */
 export interface Contributor {
   readonly site: number;
   readonly round: number;
 }
 
-/** What a contributor has signed of its work (`updateText`): so the host cannot say that others trained whom it let train for a moment only. */
+/** A contributor's signed step count (`updateText`). It stops the host from padding a sum with barely trained sites. */
 export const signedWorkSchema = z.object({
   version: z.int().min(0),
   steps: z.int().min(0),
@@ -76,25 +76,25 @@ export const signedWorkSchema = z.object({
 });
 export type SignedWork = z.output<typeof signedWorkSchema>;
 
-/** With fewer steps than this share of the most that somebody has, an update hides no other. */
-const LEAST_SHARE = 1 / 8;
+/** An update with less than this fraction of the largest step count is too small to hide other updates. */
+const MIN_STEP_FRACTION = 1 / 8;
 
 /**
- * How many updates hide one another: one that is next to nothing leaves the others' in the open.
+ * Counts the updates that are large enough to hide each other. A near-zero update adds no privacy.
  *
- * @param steps of each contributor
- * @param innerSteps of a full round: more count as that many, so that nobody can make the others' look small
+ * @param steps the step count of each contributor
+ * @param innerSteps steps of a full round; caps the reference, so that an inflated claim cannot disqualify the others
  */
 export function countHiding(steps: readonly number[], innerSteps: number): number {
   const most = Math.min(innerSteps, Math.max(...steps));
-  return steps.filter((own) => own > 0 && own >= LEAST_SHARE * most).length;
+  return steps.filter((own) => own > 0 && own >= MIN_STEP_FRACTION * most).length;
 }
 
-/** What an island signs of its masking key. */
+/** The text that an island signs for its masking key. */
 export const maskingKeyText = (run: string, island: string, masking: string): string =>
   `heliotrope masking key\n${run}\n${island}\n${masking}`;
 
-/** All that a sum is about: each mask and each sealed share is bound to its hash. */
+/** The text that describes a sum. Every mask and encrypted share is bound to its hash. */
 export const sumText = (
   run: string,
   fragment: number,
@@ -116,12 +116,12 @@ export const sumText = (
 const listText = (run: string, fragment: number, session: string, contributors: readonly Contributor[]): string =>
   JSON.stringify([run, fragment, session, contributors.map(({ site, round }) => [site, round])]);
 
-/** What the host signs when it asks for the masks of a sum: the one list that it adds up. */
+/** The text that the host signs to request unmasking. It commits the host to one contributor list. */
 export const unmaskText = (...list: Parameters<typeof listText>): string => `heliotrope unmask\n${listText(...list)}`;
 
-/** What a site signs of that list: that it knows of no other, and of no other sum of the same work. */
+/** The text that a site signs to confirm that it has seen no other list or sum for the same work. */
 export const witnessText = (...list: Parameters<typeof listText>): string => `heliotrope witness\n${listText(...list)}`;
 
-/** A site, and its signature of what is added up. */
+/** A site's index and its signature of the contributor list. */
 export const witnessSchema = z.object({ site: z.int().min(0), signature: z.string().regex(SIGNATURE_PATTERN) });
 export type Witness = z.output<typeof witnessSchema>;

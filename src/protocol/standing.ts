@@ -1,25 +1,25 @@
 import { z } from 'zod';
 
 /**
- * Where an island is, told so that a person understands it: a word, the cause, what comes next and when, and the one command that helps (DESIGN, section 3).
- * It travels both ways: an island says why it does not train, the coordinator says what it makes of it.
+ * An island's status for display: state, reason, what happens next, and a command that helps. Islands send it to
+ * explain why they are not training; the coordinator sends its own view of the island.
  */
 
-const STANDINGS = [
-  /** Somebody has to let it in, or something it needs is not there. */
+const STATES = [
+  /** Waiting for the host's approval or for a missing prerequisite. */
   'waiting',
   'joining',
   'training',
-  /** It is ready, and the run has no step for it. */
+  /** Ready, but the run has no work for it now. */
   'holding',
-  /** Its owner's rules keep it from training; it comes back by itself. */
+  /** Paused by its owner's policy; resumes automatically. */
   'away',
   'gone',
   'banned',
   'finished',
 ] as const;
 
-/** Causes that this version gives. Another version may give others: whoever shows them shows the word. */
+/** The reasons that this version sends. Other versions may send others, which are displayed verbatim. */
 export const REASONS = [
   'host-is-asked',
   'new',
@@ -35,7 +35,7 @@ export const REASONS = [
   'waits-for-turn',
   'thin-downlink',
   'policy',
-  /** What an owner's rules say (`energy/policy/`). */
+  /** Reasons from the owner's energy policy (`energy/policy/`). */
   'paused-by-owner',
   'resumed-by-owner',
   'switched-off',
@@ -71,20 +71,20 @@ export const LEFT_AFTER_REVIEW = 'it has read what the run wants';
 const sentence = z.string().max(2_000);
 
 export const standingSchema = z.object({
-  state: z.enum(STANDINGS).or(z.string().max(32)),
+  state: z.enum(STATES).or(z.string().max(32)),
   reason: z
     .string()
     .max(64)
     .regex(/^[a-z][a-z0-9-]*$/),
-  /** What happens next; `atS` in seconds since 1970, null where nobody knows. */
+  /** What happens next. `atS` is Unix time in seconds, or null if unknown. */
   next: z.object({ what: sentence, atS: z.number().nullable() }).nullable(),
-  /** One command. */
+  /** A command that resolves the situation. */
   fix: z.string().max(500).nullable(),
 });
 export type Standing = z.output<typeof standingSchema>;
 
 export const standing = (
-  state: (typeof STANDINGS)[number],
+  state: (typeof STATES)[number],
   reason: Reason,
   what: string | null,
   fix: string | null = null,

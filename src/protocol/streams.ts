@@ -1,12 +1,12 @@
-/** Several TCP connections that carry one WebSocket (docs/protocol.md, "Several streams"). */
+/** Striping one WebSocket over several TCP connections (docs/protocol.md, "Several streams"). */
 
-/** The name of the upgrade, and of the header that says which stream a connection is. */
+/** The name of the HTTP upgrade, and of the header that identifies a stream. */
 export const STREAMS = 'heliotrope-streams';
-/** As many connections as one address may always have open before it is let in. */
+/** Equal to the number of unauthenticated connections that one address may always have open. */
 export const MOST_STREAMS = 8;
 
 export interface StreamPlace {
-  /** 32 hexadecimal digits, by chance: whoever knows them belongs to the bundle. */
+  /** 32 random hexadecimal digits. Knowing them authorizes a connection to join the bundle. */
   readonly bundle: string;
   readonly index: number;
   readonly count: number;
@@ -14,7 +14,7 @@ export interface StreamPlace {
 
 export const writeStreamPlace = ({ bundle, index, count }: StreamPlace): string => `${bundle} ${index}/${count}`;
 
-/** Undefined where it is none. */
+/** Parses the header; undefined if it is malformed. */
 export function readStreamPlace(header: string): StreamPlace | undefined {
   const [, bundle, ...numbers] = /^([0-9a-f]{32}) (\d)\/(\d)$/.exec(header) ?? [];
   const [index = 0, count = 0] = numbers.map(Number);

@@ -1,24 +1,25 @@
 import { HelioError } from '../util/errors.ts';
 
-/** Versions of the protocol that this one speaks. Both sides say a range, and speak the newest that both know. */
+/** The supported range of protocol versions. Peers use the newest version in both ranges. */
 export const PROTOCOL_VERSION = 7;
 export const OLDEST_PROTOCOL = 7;
 
 /**
- * What else this one can: each side says its own, and uses what both have. A name that is not known is no error.
+ * Optional features. Each side announces its own, both use the intersection, and unknown names are ignored. Only
+ * islands announce those marked (island).
  *
- * receipts: it takes what the host signs of its merged work.
- * fetch: payloads may be asked for by their hash.
- * plan: it says what energy it expects, and keeps to what the run plans of the grid's.
- * holds-out: of private examples it holds out a share, and measures the model on those. Only islands say so.
- * short-pieces: pieces of a transfer may be shorter than a whole one, so that messages pass between them on a thin link.
- * gather: it puts payloads together from pieces that other islands have. Only islands say so.
- * regional: it averages with others of its region within a round, where a relay asks for that. Only islands say so.
- * files: it reads the run's own files on the disk that it shares with the coordinator. Only islands say so.
- * thin-link: over a thin link it packs its updates as it is asked, and trains on while one takes longer than a merge.
- * result: the island downloads the result when the run has finished (`result.ts`), and the host waits for that.
- * tables: the island reads tables by a layout of version 2, with missing values and dates.
- * text: it has version 2 of the text reader (`reader` of the preparation). Only islands say so.
+ * - receipts: accepts the host's signed receipts for merged work.
+ * - fetch: payloads can be requested by hash.
+ * - plan: sends energy forecasts and follows the run's plan for grid power.
+ * - holds-out (island): holds out part of its private examples and validates on them.
+ * - short-pieces: accepts short pieces, which let control messages through on a slow link.
+ * - gather (island): assembles payloads from pieces served by other islands.
+ * - regional (island): averages with its region within a round, if a relay requests it.
+ * - files (island): reads the run's data files from a disk shared with the coordinator.
+ * - thin-link: on a slow link, uses the requested codec and keeps training during long uploads.
+ * - result: the island downloads the finished model (`result.ts`), and the host waits for it.
+ * - tables: reads table layout version 2, with missing values and dates.
+ * - text (island): has version 2 of the text reader (`reader` in the preparation).
  * stream: the island can train on streamed text (`streamIndexSchema` in `delivery.ts`).
  */
 export const CAPABILITIES = [
@@ -43,9 +44,9 @@ export interface Versions {
 }
 
 /**
- * The version that both sides speak.
+ * Negotiates the protocol version.
  *
- * @throws HelioError HELIO-4006 where there is none: a skew is nobody's fault, and never counted as one
+ * @throws HelioError HELIO-4006 if the ranges do not overlap; this never counts as a violation by the peer
  */
 export function agreedVersion(own: Versions, other: Versions, who: string): number {
   const newest = Math.min(own.protocol, other.protocol);
@@ -54,7 +55,7 @@ export function agreedVersion(own: Versions, other: Versions, who: string): numb
   throw new HelioError(
     'HELIO-4006',
     `The ${who} speaks protocol ${range(other)}, this side ${range(own)}.`,
-    `Install a newer Heliotrope where the older is: ${older}.`,
+    `Upgrade Heliotrope on the older side: ${older}.`,
   );
 }
 

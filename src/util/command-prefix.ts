@@ -1,8 +1,8 @@
-/** How the person at the keyboard calls this program: in a clone it is a script of npm. */
+/** The command that the user types to run this program. In a clone it is an npm script. */
 export const COMMAND = /^(heliotrope|quickstart)$/.test(process.env.npm_lifecycle_event ?? '')
   ? 'npm run heliotrope --'
   : 'heliotrope';
-/** All that this program can be told to do. */
+/** All top-level CLI commands. */
 export const COMMANDS = [
   'quickstart',
   'init',
@@ -38,8 +38,9 @@ export const COMMANDS = [
   'path',
   'completion',
 ] as const;
-/** A command of ours within a sentence, as `heliotrope join LINK`; a folder of that name is none. */
-const NAMED = new RegExp(`\\bheliotrope (?=(?:${COMMANDS.join('|')})\\b|--)`, 'g');
+/** Matches `heliotrope` followed by a command or option, but not a folder of that name. */
+const COMMAND_PATTERN = new RegExp(`\\bheliotrope (?=(?:${COMMANDS.join('|')})\\b|--)`, 'g');
 
-/** What a command is called in a sentence, as the reader has to type it. */
-export const asTyped = (text: string): string => (COMMAND === 'heliotrope' ? text : text.replace(NAMED, `${COMMAND} `));
+/** Rewrites the commands in a message to the form that the user has to type. */
+export const asTyped = (text: string): string =>
+  COMMAND === 'heliotrope' ? text : text.replace(COMMAND_PATTERN, `${COMMAND} `);

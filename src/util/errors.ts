@@ -1,8 +1,8 @@
 /**
- * The one error type that a user of Heliotrope is meant to read.
+ * The error type for all user-facing errors.
  *
- * Its message has three parts (STYLE, rule 5): what was wrong, with what value and where, and what to do.
- * The code is stable and searchable; the exit code says to a script what kind of failure it was.
+ * The message says what was wrong, with which value, and what to do. The code is stable and searchable; the exit code
+ * tells scripts the kind of failure.
  */
 export class HelioError extends Error {
   readonly code: ErrorCode;
@@ -10,8 +10,8 @@ export class HelioError extends Error {
 
   /**
    * @param code stable identifier, one of {@link ERROR_CODES}
-   * @param what what was wrong: file, line or key, and the offending value
-   * @param remedy what the reader can do about it
+   * @param what the problem: file, line or key, and the offending value
+   * @param remedy how the user can fix it
    */
   constructor(code: ErrorCode, what: string, remedy: string, options?: ErrorOptions) {
     super(`${what} ${remedy}`, options);
@@ -32,70 +32,70 @@ export class HelioError extends Error {
   }
 }
 
-/** Every error code, with the exit status it leads to: 1 failed, 2 usage, 3 unreachable, 4 refused, 5 timed out. */
+/** Every error code and its exit status: 1 failed, 2 usage, 3 unreachable, 4 refused, 5 timed out. */
 export const ERROR_CODES = {
-  'HELIO-1001': 2, // run file: syntax, unknown key, wrong type or range
-  'HELIO-1002': 2, // model: sizes that do not fit together
-  'HELIO-1003': 2, // corpus: missing, empty, unreadable or too short
-  'HELIO-1004': 2, // tokenizer: foreign file, or more tokens asked than the corpus supports
-  'HELIO-1005': 2, // run name or folder: not found, not a run
-  'HELIO-1006': 2, // command line: unknown option or value
-  'HELIO-1007': 2, // data: the run's stay with their owners, and this island has none
-  'HELIO-1008': 2, // sun: a place, time, panels or inverter that cannot be, or kW where W was meant
-  'HELIO-1009': 2, // sun: weather that cannot be, or too little of it
-  'HELIO-1010': 2, // home: a battery, reserve, limit or power that cannot be
-  'HELIO-1011': 2, // site file: syntax, unknown key, a value that cannot be, or settings that contradict
-  'HELIO-1012': 2, // energy accounting: a meter that goes backwards or jumps, a record or factor that cannot be
-  'HELIO-2001': 1, // engine: graph or session could not be built or run
-  'HELIO-2002': 1, // training diverged (loss or gradient is not finite)
-  'HELIO-2003': 2, // engine: a device, precision or amount of memory that this machine does not have
-  'HELIO-2004': 1, // outer step: a rule of averaging or an optimizer threw, or made numbers that are not finite
-  'HELIO-3001': 1, // checkpoint or weights: truncated, foreign or inconsistent
+  'HELIO-1001': 2, // run file: syntax error, unknown key, or wrong type or range
+  'HELIO-1002': 2, // model: incompatible dimensions
+  'HELIO-1003': 2, // data: missing, empty, unreadable or too short
+  'HELIO-1004': 2, // tokenizer: unsupported file, or a larger vocabulary than the corpus supports
+  'HELIO-1005': 2, // run name or folder: not found, or not a run
+  'HELIO-1006': 2, // command line: unknown option or invalid value
+  'HELIO-1007': 2, // data: the run uses private data, and this island has none
+  'HELIO-1008': 2, // solar model: invalid location, time, panels or inverter, or kW instead of W
+  'HELIO-1009': 2, // solar model: invalid or insufficient weather data
+  'HELIO-1010': 2, // home model: invalid battery, reserve, limit or power
+  'HELIO-1011': 2, // site file: syntax error, unknown key, invalid value, or conflicting settings
+  'HELIO-1012': 2, // energy accounting: a meter reading decreases or jumps, or a record or factor is invalid
+  'HELIO-2001': 1, // engine: the graph or session could not be built or run
+  'HELIO-2002': 1, // training diverged: the loss or gradient is not finite
+  'HELIO-2003': 2, // engine: this machine lacks the requested device, precision or memory
+  'HELIO-2004': 1, // outer step: an averaging rule or optimizer threw or produced non-finite values
+  'HELIO-3001': 1, // checkpoint or weights: truncated, inconsistent or in an unknown format
   'HELIO-3002': 1, // file system: no space left
-  'HELIO-3003': 4, // file system: no permission
+  'HELIO-3003': 4, // file system: permission denied
   'HELIO-3004': 1, // file system: other failure
-  'HELIO-3005': 1, // store: held by another process
-  'HELIO-3006': 3, // store: a database or blob store that cannot be reached or used
-  'HELIO-3007': 1, // run or store: of a newer Heliotrope than this one
+  'HELIO-3005': 1, // store: locked by another process
+  'HELIO-3006': 3, // store: the database or blob store is unreachable or unusable
+  'HELIO-3007': 1, // run or store: written by a newer version of Heliotrope
   'HELIO-4001': 1, // port in use
   'HELIO-4002': 3, // coordinator unreachable or connection lost
-  'HELIO-4003': 4, // protocol: peer refused us, or speaks another version
+  'HELIO-4003': 4, // protocol: the peer refused the connection, or uses another version
   'HELIO-4004': 4, // protocol: malformed or oversized message
-  'HELIO-4005': 4, // protocol: an island that was banned from the run
-  'HELIO-4006': 4, // protocol: two versions of Heliotrope that have none in common
-  'HELIO-4007': 4, // protocol: a contribution that was left out; its island goes on
-  'HELIO-4008': 4, // protocol: a contribution that is forged, or holds numbers that are not finite
-  'HELIO-4009': 4, // data: the host gives an island none, or others than their hash says
-  'HELIO-4010': 4, // protocol: the run awaits its model, which its first island gives
-  'HELIO-4011': 4, // privacy: the host asked for what would show the update of one island, or for what its site has not approved
-  'HELIO-4012': 4, // question: it is about what this site does not have, or its owner lets it say no more
-  'HELIO-4013': 4, // relay: what cannot go through one, or is none
-  'HELIO-5001': 5, // no island came, or none answered in time
-  'HELIO-5002': 1, // an island could not be kept running
-  'HELIO-5003': 1, // a run of a host ended after an error that nobody foresaw
-  'HELIO-6101': 3, // meter: cannot be reached, or its connection was lost
-  'HELIO-6102': 1, // meter: it answered, but with no value that can be used
-  'HELIO-6103': 2, // meter template: syntax, unknown key, wrong type, a setting that is missing
-  'HELIO-6104': 4, // meter: it refused, as name, password or token are wrong or missing
-  'HELIO-6105': 5, // meter: no answer in time
-  'HELIO-6201': 3, // grid or weather service: cannot be reached, late or busy
-  'HELIO-6202': 1, // grid or weather service: it answered, but with nothing that can be used
-  'HELIO-6203': 2, // grid or weather: a file, zone or token that is wrong or missing
-  'HELIO-6204': 4, // grid or weather service: it refused, as the token is wrong or may not ask this
-  'HELIO-7001': 2, // market: an amount or a message that cannot be
-  'HELIO-7002': 4, // market: not possible in the state that something is in: closed, accepted already, full
-  'HELIO-7003': 4, // ledger: an account does not cover it
-  'HELIO-7004': 1, // ledger: the journal is broken, or the books do not add up
-  'HELIO-7005': 4, // market: a message that is not signed, too old, or about what is somebody else's
-  'HELIO-7006': 4, // market: nobody fits an order, or an offer does not fit it
+  'HELIO-4005': 4, // protocol: the island is banned from the run
+  'HELIO-4006': 4, // protocol: the peers have no protocol version or required feature in common
+  'HELIO-4007': 4, // protocol: an update was excluded from a merge; the island continues
+  'HELIO-4008': 4, // protocol: an update has an invalid signature or non-finite values
+  'HELIO-4009': 4, // data: the host serves no data, or the data do not match their hash
+  'HELIO-4010': 4, // protocol: the run is waiting for its first island to upload the model
+  'HELIO-4011': 4, // privacy: a host request would reveal one island's update, or the site has not approved it
+  'HELIO-4012': 4, // federated analytics: the site lacks a queried column, or the query exceeds its privacy budget
+  'HELIO-4013': 4, // relay: the request cannot be relayed, or the relay is unavailable
+  'HELIO-5001': 5, // timeout: no island joined, or a peer did not respond
+  'HELIO-5002': 1, // an island or coordinator process keeps failing
+  'HELIO-5003': 1, // a hosted run ended with an unexpected error
+  'HELIO-6101': 3, // meter: unreachable or connection lost
+  'HELIO-6102': 1, // meter: the response has no usable value
+  'HELIO-6103': 2, // meter template: syntax error, unknown key, wrong type or missing setting
+  'HELIO-6104': 4, // meter: authentication failed; the user name, password or token is wrong or missing
+  'HELIO-6105': 5, // meter: timeout
+  'HELIO-6201': 3, // grid or weather service: unreachable, timed out or busy
+  'HELIO-6202': 1, // grid or weather service: the response has no usable data
+  'HELIO-6203': 2, // grid or weather settings: wrong or missing file, zone or token
+  'HELIO-6204': 4, // grid or weather service: the token is invalid or lacks permission
+  'HELIO-7001': 2, // market: invalid amount or message
+  'HELIO-7002': 4, // market: not allowed in the current state, such as closed, already accepted or full
+  'HELIO-7003': 4, // ledger: insufficient funds
+  'HELIO-7004': 1, // ledger: the journal is corrupt, or the accounts do not balance
+  'HELIO-7005': 4, // market: the message is unsigned, expired, or concerns another participant's resources
+  'HELIO-7006': 4, // market: no offer matches the order, or this offer does not
 } as const;
 
 export type ErrorCode = keyof typeof ERROR_CODES;
 
 /**
- * Turns a system error of the file system or network into a {@link HelioError} that names the path and a remedy.
+ * Converts a file system or network error into a {@link HelioError} that names the path and a remedy.
  *
- * @param doing what was being done, as a sentence fragment: "write the checkpoint runs/a/model.safetensors"
+ * @param doing the failed action, as a verb phrase: "write the checkpoint runs/a/model.safetensors"
  */
 export function explainSystemError(error: unknown, doing: string): HelioError {
   if (error instanceof HelioError) return error;
@@ -116,21 +116,21 @@ export function explainSystemError(error: unknown, doing: string): HelioError {
       return new HelioError(
         'HELIO-3003',
         `No permission to ${doing} (${code}).`,
-        'Change its owner or mode, or name another folder.',
+        'Change its owner or permissions, or choose another folder.',
         { cause: error },
       );
     case 'EADDRINUSE':
       return new HelioError(
         'HELIO-4001',
         `The port is in use: could not ${doing}.`,
-        'Name another with --port, or --port 0 for any free one.',
+        'Choose another with --port, or use --port 0 for any free port.',
         { cause: error },
       );
     default:
       return new HelioError(
         'HELIO-3004',
         `Could not ${doing}: ${detail}.`,
-        'Mend that and run the same command again.',
+        'Fix the cause and run the same command again.',
         { cause: error },
       );
   }

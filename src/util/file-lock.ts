@@ -1,20 +1,20 @@
 import { DatabaseSync } from 'node:sqlite';
 
-/** How long a look at a lock may keep it from whoever takes it. */
-const LOOK_MS = 1_000;
+/** How long to wait for a lock that another process may be probing. */
+const BUSY_TIMEOUT_MS = 1_000;
 
 /**
- * Takes a lock of the operating system on a file, by SQLite, which knows how to on every system: it ends with the process that has it, also when that is killed or the
- * machine loses its power.
+ * Acquires an exclusive operating-system lock on a file, portably through SQLite. The lock is released when the process
+ * ends, even if it is killed or the machine loses power.
  *
- * @returns lets it go
- * @throws what `isLocked` tells from other errors, where another process has it
+ * @returns a function that releases the lock
+ * @throws an error for which `isLocked` is true if another process holds the lock
  */
 export function lockFile(file: string): () => void {
   const lock = new DatabaseSync(file);
   try {
-    // Not SQLite's exclusive mode: in it several that wait keep what they have of the lock, and none of them gets it.
-    lock.exec(`PRAGMA busy_timeout = ${LOOK_MS}; BEGIN EXCLUSIVE`);
+    // SQLite's exclusive locking mode would deadlock: concurrent waiters keep their shared locks.
+    lock.exec(`PRAGMA busy_timeout = ${BUSY_TIMEOUT_MS}; BEGIN EXCLUSIVE`);
   } catch (error) {
     lock.close();
     throw error;

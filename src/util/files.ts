@@ -15,10 +15,10 @@ import path from 'node:path';
 import { explainSystemError, HelioError } from './errors.ts';
 
 /**
- * Makes a folder and those above it. (Node's own recursive mkdir reports a read-only disk as ENOENT, and never
- * returns on some file systems.)
+ * Creates a folder and its parents. Node's recursive mkdir reports a read-only disk as ENOENT, and hangs on some file
+ * systems.
  *
- * @throws the system's own error
+ * @throws the underlying system error
  */
 export function makeFolder(folder: string): void {
   try {
@@ -26,9 +26,9 @@ export function makeFolder(folder: string): void {
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
     const above = path.dirname(folder);
-    // One step up a time: when the folder above is there and this one still cannot be made, that is the error.
+    // Recurse only while the parent is missing, so that the real error surfaces.
     if (code === 'ENOENT' && above !== folder && !existsSync(above)) makeFolder(above);
-    // Islands that share a machine make the same folders at once: another may have been here since.
+    // Islands on one machine create the same folders concurrently.
     if (!existsSync(folder)) makeIn(folder);
   }
 }
@@ -41,24 +41,24 @@ function makeIn(folder: string): void {
   }
 }
 
-/** How large a file is; 0 where there is none. */
+/** The size of a file in bytes; 0 if it does not exist. */
 export const bytesOf = (file: string): number => statSync(file, { throwIfNoEntry: false })?.size ?? 0;
 
-/** Most bytes of one call: the system takes less than 2 GiB, and smaller ones cost nothing. */
-const WRITE_BYTES = 2 ** 26;
+/** Maximum bytes per write call. The system limit is below 2 GiB, and smaller writes are no slower. */
+const MAX_WRITE_BYTES = 2 ** 26;
 
 /** A rename would replace a device, a pipe or a link such as `/dev/stdout` with a regular file, for every program. */
 function requireReplaceable(file: string): void {
   const found = lstatSync(file, { throwIfNoEntry: false });
   if (found === undefined || found.isFile() || found.isDirectory()) return;
   if (found.isSymbolicLink() && !/^(\/dev\/|\/proc\/|fd\/)/.test(readlinkSync(file))) return;
-  throw new HelioError('HELIO-3004', `${file} is a device or a pipe, not a regular file.`, 'Name a file to write.');
+  throw new HelioError('HELIO-3004', `${file} is a device or a pipe, not a regular file.`, 'Pass a regular file path.');
 }
 
 /**
- * Writes a file whole or not at all: to a temporary name beside it, synced, then renamed.
+ * Writes a file atomically: writes a temporary file beside it, syncs it, then renames it.
  *
- * @param mode who may read it; 0o600: its owner alone
+ * @param mode file permissions; 0o600 restricts access to the owner
  * @throws HelioError HELIO-3002 (no space), HELIO-3003 (no permission), HELIO-3004
  */
 export function writeWhole(file: string, content: string | Uint8Array, mode?: number): void {
@@ -66,9 +66,9 @@ export function writeWhole(file: string, content: string | Uint8Array, mode?: nu
 }
 
 /**
- * The same for what is too large to be held whole: each piece is written before the next one is made.
+ * Writes a large file atomically, one piece at a time.
  *
- * @throws HelioError as {@link writeWhole}, and what making a piece throws; there is no file then
+ * @throws HelioError like {@link writeWhole}, also if the iterator throws; no file is left behind
  */
 export function writePieces(file: string, pieces: Iterable<Uint8Array>, mode = 0o666): void {
   const temporary = `${file}.${process.pid}.tmp`;
@@ -78,7 +78,7 @@ export function writePieces(file: string, pieces: Iterable<Uint8Array>, mode = 0
     const descriptor = openSync(temporary, 'w', mode);
     try {
       for (const piece of pieces)
-        for (let at = 0; at < piece.length; ) at += writeSync(descriptor, piece.subarray(at, at + WRITE_BYTES));
+        for (let at = 0; at < piece.length; ) at += writeSync(descriptor, piece.subarray(at, at + MAX_WRITE_BYTES));
       fsyncSync(descriptor);
     } finally {
       closeSync(descriptor);

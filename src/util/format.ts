@@ -1,4 +1,4 @@
-/** Numbers as people read them. */
+/** Human-readable formatting of numbers, durations and lists. */
 
 export function bytes(count: number): string {
   const units = ['B', 'kB', 'MB', 'GB', 'TB', 'PB'];
@@ -20,7 +20,7 @@ export function duration(seconds: number): string {
   return `${Math.floor(minutes / 60)} h ${String(minutes % 60).padStart(2, '0')} min`;
 }
 
-/** An estimate has no seconds: 3 min, 2 h. */
+/** Formats an estimated duration without seconds: 3 min, 2 h. */
 export function roughly(seconds: number): string {
   if (seconds < 60) return 'a minute';
   return seconds < 5_400 ? `${Math.round(seconds / 60)} min` : `${Math.round(seconds / 3_600)} h`;
@@ -34,7 +34,7 @@ export const gramsCO2e = (g: number): string => scaled(g, ['gCO2e', 'kgCO2e', 't
 
 function scaled(value: number, units: readonly string[]): string {
   let unit = 0;
-  // Sums of many small numbers miss nothing by a little.
+  // Treat accumulated rounding error as zero.
   let left = Math.abs(value) < 1e-6 ? 0 : value;
   while (Math.abs(left) >= 999.5 && unit < units.length - 1) {
     left /= 1000;
@@ -57,16 +57,16 @@ export function compact(value: number): string {
   return integer(value);
 }
 
-/** island-2 before island-10. */
+/** Natural sort order: island-2 before island-10. */
 export const byName = (a: string, b: string): number => a.localeCompare(b, 'en', { numeric: true });
 
-/** 8.9 %, 42 %, 99.7 %; all and nothing have no decimals. */
+/** 8.9 %, 42 %, 99.7 %. 0 % and 100 % have no decimals. */
 export const percent = (share: number): string =>
   `${(100 * share).toFixed(share === 0 || share >= 0.9995 || (share >= 0.1 && share <= 0.995) ? 0 : 1)} %`;
 
-const NAMED = 8;
-/** Names for a sentence: a few of many. */
+const MAX_LISTED = 8;
+/** Joins names with commas, and abbreviates a long list with "and N others". */
 export const severalOf = (names: readonly string[]): string =>
-  names.length <= NAMED + 1
+  names.length <= MAX_LISTED + 1
     ? names.join(', ')
-    : `${names.slice(0, NAMED).join(', ')} and ${names.length - NAMED} others`;
+    : `${names.slice(0, MAX_LISTED).join(', ')} and ${names.length - MAX_LISTED} others`;

@@ -1,10 +1,10 @@
 import { plain } from './terminal-text.ts';
 
-/** Users' text inside a line of Markdown (CommonMark 0.31 with GitHub's tables). */
+/** Escaping of user text for inline Markdown (CommonMark 0.31 with GitHub tables). */
 
 const oneLine = (text: string): string => plain(text).replace(/[\n\t]/g, ' ');
 
-/** Escapes what would start markup or HTML. An underscore inside a word starts none. */
+/** Escapes characters that would start markup or HTML. An underscore inside a word needs no escape. */
 export const markdownText = (text: string): string =>
   oneLine(text).replace(/[\\`*[\]<>&|~$]|(?<![a-z0-9])_|_(?![a-z0-9])/gi, '\\$&');
 

@@ -1,4 +1,4 @@
-/** Outputs that a run can do without: report, model card, samples, trace. Their failure is a warning. */
+/** Optional outputs of a run: report, model card, samples, trace. A failure to write one is only a warning. */
 
 /** @param what names the output, such as "report.html" */
 export const byProductWarning = (what: string, error: unknown): string =>

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 
-/** The package's own folder: where examples and data are, from source and from `dist` alike. */
+/** The package root, which holds examples and data. It is the same from `src` and from `dist`. */
 export const PACKAGE_FOLDER = path.resolve(import.meta.dirname, '../..');
 
 export const VERSION: string = (

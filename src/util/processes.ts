@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { hostname } from 'node:os';
 
-/** Process ids mean something on their own machine (or in their own container) alone: this names it. */
+/** Identifies this machine or container. Process ids are meaningful only within it. */
 export const HOST = createHash('sha256').update(hostname()).digest('hex').slice(0, 8);
 
 export function isAlive(pid: number): boolean {

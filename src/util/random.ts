@@ -1,6 +1,6 @@
 /** A seeded source of random numbers; the same seed gives the same numbers on every machine. */
 export interface Random {
-  /** Uniform in [0, 1), 32 bits of it. */
+  /** Uniform in [0, 1), with 32 bits of randomness. */
   uniform(): number;
   /** Standard normal. */
   normal(): number;

@@ -1,6 +1,6 @@
 import { type ErrorCode, HelioError } from './errors.ts';
 
-/** Calls of one object's methods from another thread, of Node or of a browser, carried out one after the other in the order in which they came. */
+/** A remote procedure call to an object in another Node or browser thread. Calls run sequentially, in arrival order. */
 
 export interface Call {
   readonly id: number;
@@ -15,36 +15,36 @@ interface Reply {
     readonly message: string;
   };
 }
-/** A word from the thread that answers no call. */
+/** A message from the thread that is not a reply to a call. */
 interface Notice {
   readonly notice: unknown;
 }
 
-/** The way to the other thread. */
+/** A message port to the other thread. */
 export interface ThreadPort {
-  /** @param handOver memory that the other side gets and this one loses, instead of a copy */
+  /** @param handOver buffers to transfer instead of copying */
   postMessage(message: unknown, handOver: readonly ArrayBuffer[]): void;
-  /** From now on `take` gets what comes. */
+  /** Registers the handler for incoming messages. */
   listen(take: (message: unknown) => void): void;
 }
 
-/** Another thread, which has one object to call. */
+/** A worker thread that exposes the methods of one object. */
 export interface Thread {
-  /** @param handOver memory that the thread gets and this one loses, instead of a copy */
+  /** @param handOver buffers to transfer instead of copying */
   call<T>(method: string, args: readonly unknown[], handOver?: readonly ArrayBuffer[]): Promise<T>;
   end(): Promise<void>;
 }
 
-/** The caller's side. */
+/** The client side: sends calls and matches replies to them. */
 export class RemoteCalls {
   readonly #port: ThreadPort;
   readonly #what: string;
-  readonly #open = new Map<number, PromiseWithResolvers<unknown>>();
+  readonly #pending = new Map<number, PromiseWithResolvers<unknown>>();
   #calls = 0;
-  /** Why the thread is gone; it may have ended between two calls, when there was nobody to tell. */
-  #gone: HelioError | undefined;
+  /** Set when the thread ends, so that later calls fail with the cause. */
+  #failure: HelioError | undefined;
 
-  /** @param what the thread is, for messages */
+  /** @param what the thread's name in error messages */
   constructor(port: ThreadPort, what: string, onNotice: (notice: unknown) => void = () => {}) {
     this.#port = port;
     this.#what = what;
@@ -52,39 +52,39 @@ export class RemoteCalls {
       const reply = message as Reply | Notice;
       if ('notice' in reply) return onNotice(reply.notice);
       const { id, result, error } = reply;
-      const call = this.#open.get(id);
-      this.#open.delete(id);
+      const call = this.#pending.get(id);
+      this.#pending.delete(id);
       if (error === undefined) call?.resolve(result);
       else call?.reject(revive(error));
     });
   }
 
   call<T>(method: string, args: readonly unknown[], handOver: readonly ArrayBuffer[] = []): Promise<T> {
-    if (this.#gone !== undefined) return Promise.reject(this.#gone);
+    if (this.#failure !== undefined) return Promise.reject(this.#failure);
     const id = this.#calls++;
     const call = Promise.withResolvers<unknown>();
-    this.#open.set(id, call);
+    this.#pending.set(id, call);
     this.#port.postMessage({ id, method, args } satisfies Call, handOver);
     return call.promise as Promise<T>;
   }
 
-  /** The thread is gone: nobody answers any more, neither what was asked nor what will be. */
+  /** Rejects all pending and future calls after the thread has ended. */
   failAll(cause: Error): void {
-    this.#gone ??= new HelioError(
+    this.#failure ??= new HelioError(
       'HELIO-2001',
       `The ${this.#what} thread ended: ${cause.message}.`,
-      'Check the memory that is left (`heliotrope doctor`), and resume the run or join it again.',
+      'Check free memory with `heliotrope doctor`, then resume the run or join it again.',
       { cause },
     );
-    for (const call of this.#open.values()) call.reject(this.#gone);
-    this.#open.clear();
+    for (const call of this.#pending.values()) call.reject(this.#failure);
+    this.#pending.clear();
   }
 }
 
 /**
- * The thread's side.
+ * The server side: runs incoming calls on `target`.
  *
- * @param handOver memory of a result that the caller gets and this thread loses, instead of a copy
+ * @param handOver selects the buffers of a result to transfer instead of copying
  */
 export function answerCalls(
   port: ThreadPort,

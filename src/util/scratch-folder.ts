@@ -4,10 +4,10 @@ import { makeFolder } from './files.ts';
 import { HOST, isAlive } from './processes.ts';
 
 /**
- * Makes a folder for what a command needs while it runs. It is deleted when the process ends, whatever ends it; after one that was killed, by the next
- * that makes one for the same purpose.
+ * Creates a temporary folder that is deleted when the process exits. If the process is killed, the next call with the
+ * same purpose deletes it.
  *
- * @param purpose letters and hyphens
+ * @param purpose a name prefix of letters and hyphens
  */
 export function scratchFolder(parent: string, purpose: string): string {
   makeFolder(parent);

@@ -1,15 +1,18 @@
 import { type MessagePort, parentPort, SHARE_ENV, Worker } from 'node:worker_threads';
 import { RemoteCalls, type Thread, type ThreadPort } from './remote-calls.ts';
 
-/** Worker threads of Node. */
+/** Starts a Node worker thread and calls its methods. */
 export class ThreadClient implements Thread {
   readonly #worker: Worker;
   readonly #calls: RemoteCalls;
 
-  /** @param module of the thread, without its ending @param what it is, for messages */
+  /**
+   * @param module the thread's entry module, without a file extension
+   * @param what the thread's name in error messages
+   */
   constructor(module: URL, what: string, onNotice: (notice: unknown) => void = () => {}) {
     const ending = import.meta.url.endsWith('.ts') ? '.ts' : '.js';
-    // With its own copy of the environment a thread could not turn off what libraries in C++ do by default.
+    // Share the environment: native libraries would not see variables that the thread sets in a private copy.
     this.#worker = new Worker(new URL(`${module.href}${ending}`), { env: SHARE_ENV });
     this.#calls = new RemoteCalls(portOf(this.#worker), what, onNotice);
     this.#worker.on('error', (error) => this.#calls.failAll(error));
@@ -25,7 +28,7 @@ export class ThreadClient implements Thread {
   }
 }
 
-/** From inside a thread: the way to whoever started it. */
+/** Inside a worker thread: the port to the parent thread. */
 export const callerPort = (): ThreadPort => portOf(parentPort!);
 
 const portOf = (port: Worker | MessagePort): ThreadPort => ({

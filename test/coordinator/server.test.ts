@@ -311,7 +311,7 @@ describe('a contribution', () => {
     await back.hello(run.invite());
     expect(await back.hears('refused')).toMatchObject({
       code: 'HELIO-4005',
-      what: expect.stringMatching(/banned from this run: A frame is damaged: it has 3 bytes/),
+      what: expect.stringMatching(/banned from this run: A frame is corrupt: its size of 3 bytes/),
     });
     expect(keysOf(run.server.state.banned)).toEqual([identity.publicKey]);
   });

@@ -142,7 +142,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
     const outcome = await run(['join', 'nonsense'], folder);
     expect([outcome.status, outcome.stderr]).toEqual([
       2,
-      expect.stringMatching(/HELIO-1006.*nonsense is no invitation to a run/s),
+      expect.stringMatching(/HELIO-1006.*nonsense is not an invitation link/s),
     ]);
   });
 

@@ -124,5 +124,5 @@ it('a run without weights says what it waits for', { timeout: 60_000 }, async ()
   const data = path.join(folder, 'data.yaml');
   writeFileSync(data, 'model: { architecture: external }\ndata: x.txt\n');
   const refused = await run(['serve', data], folder);
-  expect([refused.status, refused.stderr]).toEqual([2, expect.stringMatching(/data\.yaml:2:1: data .*leave it out/)]);
+  expect([refused.status, refused.stderr]).toEqual([2, expect.stringMatching(/data\.yaml:2:1: data .*remove it/)]);
 });

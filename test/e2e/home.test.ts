@@ -372,7 +372,7 @@ policy: { mode: always }
 
   it.each([
     [['pause', '--for', '2h', '--until', '18:00'], 'Give one of them'],
-    [['pause', '--until', 'tomorrow'], 'Give it like 18:00'],
+    [['pause', '--until', 'tomorrow'], 'Use HH:MM, such as 18:00'],
     [['drain', '--for', '60d'], 'longer than 31 days'],
   ])('%j says what is wrong', async (args, message) => {
     const outcome = await run(args, scratch());

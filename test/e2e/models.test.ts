@@ -312,7 +312,7 @@ describe('models that cannot be', () => {
       'a key of another architecture',
       { data: novel, model: { architecture: 'gpt2', stages: [8] } },
       2,
-      /refused\.yaml:1:\d+: model\.stages.*does not belong to gpt2, which takes layers, width/,
+      /refused\.yaml:1:\d+: model\.stages.*does not apply to gpt2, which accepts layers, width/,
     ],
     [
       'an unknown architecture',

@@ -34,7 +34,7 @@ it('what is written down of it is the same run again, in words that a person rea
 
 it('noise that is chosen for so many merges needs a last one', () => {
   const noisy = 'inner: { differentialPrivacy: { epsilon: 3 } }\nstop: { minutes: 30 }';
-  expect(() => jobOf(noisy)).toThrow(/stop\.steps.*has to be a number with differentialPrivacy/);
+  expect(() => jobOf(noisy)).toThrow(/stop\.steps.*must be a number with differentialPrivacy/);
 });
 
 it('says where it is, and how far it has to go only where that is known', () => {

@@ -50,6 +50,6 @@ describe('a head that stays at home', () => {
   });
 
   it('is nothing that a language model has', () => {
-    expect(() => job({ model: { personal: 'head' } })).toThrow(/personal is "head": does not belong to llama/);
+    expect(() => job({ model: { personal: 'head' } })).toThrow(/personal is "head": does not apply to llama/);
   });
 });

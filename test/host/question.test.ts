@@ -21,17 +21,17 @@ describe('a run file with a question', () => {
   });
 
   it.each([
-    ['question: { columns: { age: { range: [120, 0] } } }', /age.range: begins above its end/],
+    ['question: { columns: { age: { range: [120, 0] } } }', /age.range: must be \[min, max\]/],
     ['question: { columns: { age: { range: [0, 9], mean: false, deviation: true } } }', /needs the mean/],
-    ['question: { columns: { age: { range: [0, 9], quantiles: [0.5] } } }', /read off a histogram/],
-    ['question: { columns: { sex: { categories: [f, f] } } }', /names one twice/],
-    ['question: { columns: {} }', /names no column/],
+    ['question: { columns: { age: { range: [0, 9], quantiles: [0.5] } } }', /need a histogram/],
+    ['question: { columns: { sex: { categories: [f, f] } } }', /has a duplicate category/],
+    ['question: { columns: {} }', /needs at least one column/],
     [
       '{ question: { columns: { age: { range: [0, 9] } } }, data: a.csv }',
       /data is "a.csv": trains a model.*leave it out/,
     ],
     ['{ question: { columns: { age: { range: [0, 9] } } }, stop: { steps: 9 } }', /stop: trains a model/],
-    ['{ data: a.csv, outer: { secureAggregation: { whole: true } } }', /belongs to a question/],
+    ['{ data: a.csv, outer: { secureAggregation: { whole: true } } }', /applies only with `question`/],
     ['{ data: a.csv, model: { architecture: question } }', /question: is missing/],
   ])('%s is refused', (file, reason) => {
     expect(() => read(file)).toThrow(reason);
@@ -41,7 +41,7 @@ describe('a run file with a question', () => {
     const { secureAggregation: _, ...inTheClear } = job.outer;
     const fewer = { ...job.outer, secureAggregation: { minSites: 3, range: 1 } };
     for (const changed of [{ outer: inTheClear }, { outer: fewer }, { stop: { steps: 2 } }])
-      expect(() => readJob({ ...job, ...changed })).toThrow(/question: does not fit the rest of the run/);
+      expect(() => readJob({ ...job, ...changed })).toThrow(/question: conflicts with the other settings of the run/);
     expect(readJob(job).unknown).toEqual([]);
   });
 });

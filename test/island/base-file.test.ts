@@ -71,7 +71,7 @@ describe('a base on its way', () => {
     const [first, ...rest] = frames();
     first![first!.length - 1]! ^= 1;
     const into = assembler(files());
-    await expect([first!, ...rest].map((frame) => into.accept(frame)).at(-1)).rejects.toThrow(/hash is not the one/);
+    await expect([first!, ...rest].map((frame) => into.accept(frame)).at(-1)).rejects.toThrow(/does not match its hash/);
   });
 
   it('leaves no more than two files, and none at the end', () => {
@@ -130,6 +130,6 @@ describe('what a coordinator may send', () => {
       payload: new Uint8Array(8),
       hash: '0'.repeat(64),
     });
-    expect(() => into.accept(joined(frame!))).toThrow(/announces 8 bytes and at most 0 are expected/);
+    expect(() => into.accept(joined(frame!))).toThrow(/declares 8 bytes, and the limit is 0/);
   });
 });

@@ -177,7 +177,7 @@ describe('a tenant without credits', () => {
     const lease = world.lease('T', 'P', order);
     world.pass(600);
     world.work('P', lease, 600_000);
-    expect(() => world.do('T', { kind: 'resume-group', group })).toThrow('rests for want of credits');
+    expect(() => world.do('T', { kind: 'resume-group', group })).toThrow('is paused because it has no credits');
   });
 
   it('has no group without an order when its hours end meanwhile', () => {
@@ -219,7 +219,7 @@ describe('a lease is not taken over', () => {
     const { world, lease, takeOver } = forSale(1_000);
     world.do('P', { kind: 'reclaim', lease });
     expect(() => world.do('U', takeOver)).toThrow('not for sale');
-    expect(() => world.do('T', { kind: 'resell', lease, premiumMicro: 1 })).toThrow('needs his machine');
+    expect(() => world.do('T', { kind: 'resell', lease, premiumMicro: 1 })).toThrow('has given notice');
   });
 
   it('for hours that the buyer did not order', () => {
@@ -232,7 +232,7 @@ describe('a lease is not taken over', () => {
   it('with credits that its seller has not, and nobody is told what he has', () => {
     const { world, takeOver } = forSale(-1e9);
     expect(() => world.do('U', takeOver)).toThrow(
-      /^The tenant of the lease \w+ has not the credits that he adds to it/,
+      /^The seller of the lease \w+ lacks the credits to pay the negative premium/,
     );
   });
 

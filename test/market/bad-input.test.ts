@@ -41,7 +41,7 @@ describe('the market refuses', () => {
     refused(world, 'T', accept, /accepted already/);
     const back = world.do('Q', { kind: 'bid', bid: bidTerms(order) });
     world.do('Q', { kind: 'withdraw', bid: back });
-    refused(world, 'T', { ...accept, bid: back }, /its provider took it back/);
+    refused(world, 'T', { ...accept, bid: back }, /its provider withdrew it/);
     const late = world.do('Q', { kind: 'bid', bid: bidTerms(order) });
     world.nowS += 61;
     refused(world, 'T', { ...accept, bid: late }, /expired 1 s ago/);
@@ -63,8 +63,8 @@ describe('the market refuses', () => {
       groups: [{ wants: { ...WANTS, ...hours }, biddingS: 30, stands: false }],
     });
     const yesterday = { hours: { fromS: BEGIN_S - 86_400, untilS: BEGIN_S - 80_000 } };
-    refused(world, 'T', deploy(yesterday, 1), /hours that it asks for are over/);
-    refused(world, 'T', deploy({}, 1e9), /has 19 credits to spend, and 1000 are needed/);
+    refused(world, 'T', deploy(yesterday, 1), /requested hours are in the past/);
+    refused(world, 'T', deploy({}, 1e9), /has 19 credits available, and 1000 are needed/);
   });
 });
 

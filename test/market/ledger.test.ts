@@ -194,7 +194,7 @@ describe('a journal', () => {
       '{"number":4,"atS":3,"entries":[{"kind":"split","id":"a","from":"b","to":"c","amountMicro":1,"what":""}]}',
       'this version cannot read it',
     ],
-    ['{"number":2,"atS":3,"entries":[]}', 'its content says that it is record 2'],
+    ['{"number":2,"atS":3,"entries":[]}', 'its content has the record number 2'],
   ])('says of a record like %s what is wrong, though its hashes are right', (text, why) => {
     expect(() => checked([...journal(), withText(journal()[2]!, text)])).toThrow(`record 4: ${why}`);
   });

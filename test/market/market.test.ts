@@ -96,7 +96,7 @@ describe('a lease', () => {
     for (let i = 0; i < 3; i++) world.do('P', { kind: 'work', lease, receipts: [] }, receipts);
     expect(world.market.leases.get(lease)).toMatchObject({ tokens: 2_000, billedMicro: 20 });
     expect(() => world.do('P', { kind: 'work', lease, receipts: [] }, [receiptOf('x', key, 9, 1, world.nowS)])).toThrow(
-      'is of the run x',
+      'is for run x',
     );
     expect(() => world.do('Q', { kind: 'work', lease, receipts: [] }, [])).toThrow('You have no lease');
   });
@@ -267,7 +267,7 @@ describe('a lease', () => {
     world.fund('S', 5);
     const lease = world.lease('S', 'P', world.deploy('S', {}, { hours }).order, { hours });
     expect(() => world.do('S', { kind: 'resell', lease, premiumMicro: 0, fromS: hours.untilS })).toThrow(
-      'no hours both',
+      'outside the hours of the lease',
     );
     world.do('S', { kind: 'resell', lease, premiumMicro: 0, fromS: half });
     world.fund('U', 5);

@@ -98,7 +98,7 @@ describe('an invitation', async () => {
     const beyond = { addresses: ['1.2.3.4:7420', '[::1]:7420'], secure: true, fingerprint: 'cd'.repeat(32) };
     const relayed = writeLink({ ...link, beyond });
     expect(readLink(relayed)).toEqual({ ...link, beyond });
-    expect(() => readLink(relayed.replace('https%3A%2F%2F1', 'ftp%3A%2F%2F1'))).toThrow(/is not whole/);
+    expect(() => readLink(relayed.replace('https%3A%2F%2F1', 'ftp%3A%2F%2F1'))).toThrow(/is incomplete/);
     expect(readLink('http://a:1/join').invitation).toBeNull();
     for (const bad of [
       '',
@@ -127,6 +127,6 @@ describe('an invitation', async () => {
       else expect(() => readLink(part), part).toThrow(expect.objectContaining({ code: 'HELIO-1006' }));
     }
     // What lets people in is shown to nobody who looks over their shoulder.
-    expect(() => readLink(written.slice(0, -1).replace('/join', '/jion'))).toThrow(/^[^#]*#… is no invitation/);
+    expect(() => readLink(written.slice(0, -1).replace('/join', '/jion'))).toThrow(/^[^#]*#… is not an invitation/);
   });
 });

@@ -63,7 +63,7 @@ describe('frames', () => {
     expect(await through(passed.slice(0, 2), assembler)).toBeUndefined();
     expect(assembler.beginnings).toEqual([]);
     // In order it has to be all the same.
-    expect(() => assembler.accept(passed[1]!)).toThrow(/where byte/);
+    expect(() => assembler.accept(passed[1]!)).toThrow(/expected offset/);
     expect(await through(passed.slice(2), assembler)).toBeUndefined();
     expect(await through(await framesOf(wanted, MERGED), assembler)).toMatchObject({ payload: wanted });
     expect(places).toEqual([4]);
@@ -108,8 +108,8 @@ describe('frames', () => {
     expect(whole.beginnings).toEqual([]);
     // Whoever goes on from elsewhere, or with something else, is refused; and a damaged beginning is found out.
     const late = (await sent(2 * PIECE_BYTES))[0]!;
-    expect(() => again().accept(late)).toThrow(/where byte 0/);
-    expect(() => new FrameAssembler({ most: 1e8 }).accept(rest[0]!)).toThrow(/where byte 0/);
+    expect(() => again().accept(late)).toThrow(/expected offset 0/);
+    expect(() => new FrameAssembler({ most: 1e8 }).accept(rest[0]!)).toThrow(/expected offset 0/);
     const damaged = again([{ ...before.beginnings[0]!, payload: payload.with(3, 0) }]);
     await expect(through(rest, damaged)).rejects.toThrow(/hash/);
     // It may also come from its beginning.
@@ -174,12 +174,12 @@ describe('frames', () => {
 
   it.each<[string, (list: Uint8Array[]) => Uint8Array[], RegExp]>([
     ['one flipped bit of the payload', (l) => [l[0]!.with(l[0]!.length - 1, l[0]!.at(-1)! ^ 1), ...l.slice(1)], /hash/],
-    ['a missing piece', (l) => [l[0]!, l[2]!], /where byte/],
-    ['pieces in another order', (l) => [l[1]!], /where byte 0/],
+    ['a missing piece', (l) => [l[0]!, l[2]!], /expected offset/],
+    ['pieces in another order', (l) => [l[1]!], /expected offset 0/],
     ['a piece that is cut short', (l) => [l[0]!.slice(0, -1)], /is not the last one/],
     ['another magic', (l) => [l[0]!.with(0, 0)], /does not begin with "HELI"/],
     ['another version', (l) => [l[0]!.with(4, 9)], /version 9, not 2/],
-    ['a cut header', (l) => [l[0]!.slice(0, 40)], /header of \d+ bytes does not fit/],
+    ['a cut header', (l) => [l[0]!.slice(0, 40)], /header length of \d+ bytes is invalid/],
     ['nothing', () => [new Uint8Array()], /0 bytes/],
     ['a frame that is too long', (l) => [new Uint8Array(2 * l[0]!.length)], /\d{7} bytes/],
   ])('refuse %s', async (_, damage, message) => {
@@ -191,7 +191,7 @@ describe('frames', () => {
   it('do not let a peer announce more than is expected of it', async () => {
     const list = await framesOf(new Uint8Array(101));
     await expect(through(list, new FrameAssembler({ most: 100 }))).rejects.toThrow(
-      /announces 101 bytes and at most 100/,
+      /declares 101 bytes, and the limit is 100/,
     );
   });
 
@@ -201,7 +201,7 @@ describe('frames', () => {
     const header = text.slice(12, -64).replace('"totalBytes":64', `"totalBytes":${2 ** 43}`);
     const bytes = Buffer.from(`${text.slice(0, 8)}____${header}`, 'latin1');
     bytes.writeUInt32LE(header.length, 8);
-    expect(() => new FrameAssembler({ most: 2 ** 43 }).accept(bytes)).toThrow(/no memory for its 8796093022208 bytes/);
+    expect(() => new FrameAssembler({ most: 2 ** 43 }).accept(bytes)).toThrow(/not enough memory for 8796093022208 bytes/);
   });
 
   it('never fail otherwise than with their own error on foreign bytes', async () => {

@@ -3,15 +3,15 @@ import { sourceShares } from '../../report/energy-text.ts';
 import { gramsCO2e, watthours } from '../../util/format.ts';
 import type { LeaseEnergy } from '../terms.ts';
 
-/** What islands used and emitted, as it stands in the receipt of their lease. */
+/** An island's energy use and emissions, for the receipt of its lease. */
 
-interface Counted {
+interface IslandEnergy {
   readonly island: string;
   readonly energy?: IslandShare | undefined;
 }
 
-/** By name. */
-export const energyByIsland = (islands: readonly Counted[]): ReadonlyMap<string, LeaseEnergy> =>
+/** Energy by island name. */
+export const energyByIsland = (islands: readonly IslandEnergy[]): ReadonlyMap<string, LeaseEnergy> =>
   new Map(
     islands.flatMap(({ island, energy }) =>
       energy === undefined ? [] : [[island, { computeWh: energy.computeWh, gCO2e: energy.attributionalG }] as const],
@@ -30,7 +30,7 @@ export const sumOfEnergy = (a: LeaseEnergy, b: LeaseEnergy): LeaseEnergy => ({
 
 const totalWh = ({ computeWh }: LeaseEnergy): number => Object.values(computeWh).reduce((sum, wh) => sum + wh, 0);
 
-/** `  1.2 kWh (sun 80 %, grid 20 %)  34 gCO2e`, to stand after the rest of a receipt. */
+/** Formats the energy suffix of a receipt line: `  1.2 kWh (sun 80 %, grid 20 %)  34 gCO2e`. */
 export const energyWords = (energy: LeaseEnergy | null): string =>
   energy === null
     ? ''

@@ -12,21 +12,21 @@ import type { LeaseView } from '../server/schema.ts';
 /** An island as the coordinator's status lists it. */
 export interface SeenIsland {
   readonly standing: Standing;
-  /** Trained so far, merged or not. */
+  /** Tokens trained so far, merged or not. */
   readonly tokens: number;
 }
 
-/** Leaves a quarter of a minute for new bids within the minute in which a lease is replaced. */
+/** Leaves 15 s for new bids, so that a lease is replaced within a minute. */
 const CONNECT_TIMEOUT_S = 40;
 /** Covers a restart or a reconnect. */
 const PAUSE_TIMEOUT_S = 15;
 /** The default `policy.startDelayS`: every solar home waits this long before its first step, so a replacement would be no faster. */
 const START_DELAY_S = 60;
 const MAX_TIMEOUT_S = 900;
-/** For loading the data and the first step; the download of the model comes on top. */
+/** Covers loading the data and the first step. The model's download time is added. */
 const START_TIMEOUT_S = 900;
 const MIN_DOWNLINK_BITS_PER_S = 1e6;
-/** Replacements in a row, without any island starting, after which all timeouts back off. */
+/** After this many consecutive replacements without a started island, all timeouts back off. */
 const MAX_QUICK_REPLACEMENTS = 2;
 /** After a replacement, its provider cannot replace another lease for this long. */
 const COOLDOWN_S = 45;
@@ -65,7 +65,7 @@ interface Track {
   /** When it was last seen ready, and last seen ready or loading. */
   readyS: number;
   connectedS: number;
-  /** When it was last seen in any other phase than ready. */
+  /** When it was last seen in a phase other than ready. */
   troubledS: number;
   hasTrained: boolean;
 }
@@ -78,16 +78,16 @@ export class LeaseMonitor {
   readonly #replacements = new Map<string, { readonly count: number; readonly atS: number }>();
   #replacedInARow = 0;
 
-  /** @param modelBytes what an island downloads when it joins */
+  /** @param modelBytes the size of an island's initial download */
   constructor(modelBytes: number) {
     this.#startTimeoutS = START_TIMEOUT_S + (8 * modelBytes) / MIN_DOWNLINK_BITS_PER_S;
   }
 
   /**
-   * @param islands those that joined with the lease's invitation
-   * @param nowS of a monotonic clock
-   * @param unixS the same instant in seconds since 1970
-   * @returns undefined while a fault is within its timeout
+   * @param islands the islands that joined with the lease's invitation
+   * @param nowS the time on a monotonic clock
+   * @param unixS the same instant as Unix time
+   * @returns the lease's health; undefined while a fault is within its timeout
    */
   observe(
     { id, provider }: Monitored,
@@ -125,12 +125,12 @@ export class LeaseMonitor {
     return { state: phase, detail: (next?.what ?? reason.replaceAll('-', ' ')).slice(0, MAX_DETAIL_CHARS) };
   }
 
-  /** Restarts the timeouts of a lease that cannot be observed now, or is not expected to train. */
+  /** Resets the timeouts of a lease that cannot be observed now, or is not expected to train. */
   forget(lease: string): void {
     this.#tracks.delete(lease);
   }
 
-  /** May be called repeatedly for one lease. */
+  /** Records a replacement. Idempotent per lease. */
   noteReplaced({ id, provider }: Monitored, nowS: number): void {
     if (this.#replacedLeases.has(id)) return;
     this.#replacedLeases.add(id);
@@ -138,12 +138,12 @@ export class LeaseMonitor {
     this.#replacedInARow++;
   }
 
-  /** Whether a lease of this provider was replaced in this run: other bids go first. */
+  /** Whether a lease of this provider was replaced in this run. Its bids then rank last. */
   wasReplaced(provider: string): boolean {
     return this.#replacements.has(provider);
   }
 
-  /** Whether it is too early to give up a stalled lease for a bid of this provider. */
+  /** Whether it is too early to replace a stalled lease with a bid from this provider. */
   isCoolingDown(provider: string, nowS: number): boolean {
     const last = this.#replacements.get(provider);
     return last !== undefined && nowS < last.atS + Math.min(COOLDOWN_S * 2 ** (last.count - 1), MAX_COOLDOWN_S);

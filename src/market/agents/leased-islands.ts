@@ -7,75 +7,75 @@ import type { LeaseView } from '../server/schema.ts';
 import type { MarketClient } from './market-client.ts';
 import { NewReceipts } from './new-receipts.ts';
 
-/** An island that was started for a lease, in a process of its own. */
+/** The child process of an island that was started for a lease. */
 export interface StartedIsland {
-  /** Resolves when it trains for the first time; never where it does not get that far. */
+  /** Resolves when the island starts training; stays pending if it never does. */
   readonly trains: Promise<void>;
-  /** Its exit status; null: it was killed. */
+  /** The exit status; null if the process was killed. */
   readonly ended: Promise<number | null>;
-  /** Whether its owner's policy pauses it now. */
+  /** Whether the owner's policy currently pauses the island. */
   isPaused?(): boolean;
   stop(): void;
 }
 
 export interface IslandPlace {
   readonly name: string;
-  /** For its key, checkpoints and receipts. */
+  /** Holds the island's key, checkpoints and receipts. */
   readonly folder: string;
-  /** A link of the tenant's: it is as foreign as any other. */
+  /** The tenant's invitation link. Untrusted. */
   readonly invitation: string;
 }
-export type StartIsland = (place: IslandPlace) => StartedIsland;
+export type StartIsland = (spec: IslandPlace) => StartedIsland;
 
-/** Receipts of one message: with more it would be longer than what strangers may send. */
+/** Maximum receipts per message, to stay within the market's request size limit. */
 export const MOST_RECEIPTS = 50;
-/** How often work is handed in while there is more to come: each time makes a payment. */
-const PAYMENT_MS = 60_000;
-/** Starts of an island that never lasts. */
-const MOST_STARTS = 20;
+/** Interval between receipt submissions. Each submission creates a payment. */
+const PAYMENT_INTERVAL_MS = 60_000;
+/** Restart limit for an island that keeps crashing. */
+const MAX_STARTS = 20;
 
-/** One island of a lease: it has a key of its own, is started again when it crashes, and its receipts are handed in as they come. */
+/** Supervises one island of a lease: restarts it after a crash, and submits its receipts to the market. */
 export class LeasedIsland {
   readonly #lease: LeaseView;
-  readonly #place: IslandPlace;
+  readonly #spec: IslandPlace;
   readonly #client: MarketClient;
   readonly #startIsland: StartIsland;
   readonly #receipts: NewReceipts;
   #started: StartedIsland | undefined;
-  /** Receipts that the market has not taken yet. */
-  #waiting: readonly SignedReceipt[] = [];
+  /** Receipts that the market has not accepted yet. */
+  #unsent: readonly SignedReceipt[] = [];
   #starts = 0;
   #paidMs = Number.NEGATIVE_INFINITY;
-  #isNamed = false;
-  /** It hands in again what is from before a restart: most of that is known. */
+  #isRegistered = false;
+  /** True while it resubmits receipts from before a restart, most of which the market already has. */
   #isBehind = false;
-  /** Its run is over for it. */
+  /** The island has exited successfully. */
   #isDone = false;
   #isTraining = false;
-  /** The process that has begun to train, while it runs. */
+  /** The running process, once it has started training. */
   #working: StartedIsland | undefined;
-  /** Time without training that the market has not been told of, counted up to `#countedMs`. */
+  /** Idle time not yet reported to the market, counted up to `#countedMs`. */
   #idleMs = 0;
   #countedMs = performance.now();
 
-  constructor(lease: LeaseView, place: IslandPlace, client: MarketClient, startIsland: StartIsland) {
+  constructor(lease: LeaseView, spec: IslandPlace, client: MarketClient, startIsland: StartIsland) {
     this.#lease = lease;
-    this.#place = place;
+    this.#spec = spec;
     this.#client = client;
     this.#startIsland = startIsland;
-    this.#receipts = new NewReceipts(place.folder);
+    this.#receipts = new NewReceipts(spec.folder);
   }
 
-  /** Whether it was started so often that another time would not help. */
+  /** Whether the restart limit has been reached. */
   get isHopeless(): boolean {
-    return this.#started === undefined && this.#starts >= MOST_STARTS;
+    return this.#started === undefined && this.#starts >= MAX_STARTS;
   }
 
-  /** Starts it where it does not run. */
+  /** Starts the island unless it is running. */
   run(): void {
     if (this.#started !== undefined || this.#isDone || this.isHopeless) return;
     this.#starts++;
-    const started = this.#startIsland(this.#place);
+    const started = this.#startIsland(this.#spec);
     this.#started = started;
     void started.trains.then(() => {
       this.#countIdle();
@@ -97,57 +97,58 @@ export class LeasedIsland {
   }
 
   /**
-   * Tells the market that it is there, and hands in what it was given for its work.
+   * Registers the island's key with the market and submits new receipts.
    *
-   * @returns whether there was anything @throws HelioError what the market refuses for; receipts are handed in again where it did not answer
+   * @returns whether receipts were submitted
+   * @throws HelioError if the market rejects them or is unreachable; the next call retries
    */
   async report(): Promise<boolean> {
     const { id: lease, provider } = this.#lease;
     this.#countIdle();
-    if (!this.#isNamed && (await this.#wasNamed())) {
-      this.#isNamed = true;
+    if (!this.#isRegistered && (await this.#wasRegistered())) {
+      this.#isRegistered = true;
       this.#isBehind = true;
     }
-    if (!this.#isNamed && !this.#isTraining) return false;
-    if (!this.#isNamed) {
+    if (!this.#isRegistered && !this.#isTraining) return false;
+    if (!this.#isRegistered) {
       const identity = await keptIdentity(this.#keyFile);
       const island = { key: identity.publicKey, signature: await identity.sign(islandText(lease, provider)) };
       await this.#client.send({ kind: 'islands', lease, islands: [island] });
-      this.#isNamed = true;
+      this.#isRegistered = true;
     }
-    const isEarly = this.#started !== undefined && performance.now() - this.#paidMs < PAYMENT_MS;
-    if (this.#waiting.length === 0 && !isEarly) this.#waiting = this.#receipts.next(MOST_RECEIPTS);
-    if (this.#waiting.length === 0) return false;
+    const isEarly = this.#started !== undefined && performance.now() - this.#paidMs < PAYMENT_INTERVAL_MS;
+    if (this.#unsent.length === 0 && !isEarly) this.#unsent = this.#receipts.next(MOST_RECEIPTS);
+    if (this.#unsent.length === 0) return false;
     const idleMs = this.#idleMs;
-    await this.#client.send({ kind: 'work', lease, receipts: [...this.#waiting], idleS: Math.round(idleMs) / 1000 });
+    await this.#client.send({ kind: 'work', lease, receipts: [...this.#unsent], idleS: Math.round(idleMs) / 1000 });
     this.#idleMs -= idleMs;
-    // What did not fit in comes at once, and so does the first work after a restart.
-    if (this.#waiting.length < MOST_RECEIPTS) {
+    // Skip the interval after a full batch, and for the first new work after a restart.
+    if (this.#unsent.length < MOST_RECEIPTS) {
       if (!this.#isBehind) this.#paidMs = performance.now();
       this.#isBehind = false;
     }
-    this.#waiting = [];
+    this.#unsent = [];
     return true;
   }
 
   get #keyFile(): string {
-    return path.join(this.#place.folder, 'island.key');
+    return path.join(this.#spec.folder, 'island.key');
   }
 
-  /** Whether the market knows it from before its provider's process ended: what it was given until then is still to be handed in. */
-  async #wasNamed(): Promise<boolean> {
+  /** Whether the island was registered before the provider restarted. Its earlier receipts must then be resubmitted. */
+  async #wasRegistered(): Promise<boolean> {
     const { keys } = this.#lease;
     if (keys.length === 0 || !existsSync(this.#keyFile)) return false;
     return keys.includes((await keptIdentity(this.#keyFile)).publicKey);
   }
 
-  /** Resolves when its process has ended. */
+  /** Resolves when the process has exited. */
   async stop(): Promise<void> {
     const started = this.#started;
     if (started === undefined) return;
     started.stop();
     await started.ended;
-    // One that is stopped has ended in good order, and may go on.
+    // A stopped island exits with status 0, but may be started again.
     this.#isDone = false;
   }
 }

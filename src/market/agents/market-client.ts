@@ -11,14 +11,14 @@ import { signMessage, signReading } from '../message.ts';
 import type { About, MarketPlan, Mine, OfferLine, QuoteAsked, QuoteView, Windows } from '../server/schema.ts';
 import type { Wants } from '../terms.ts';
 
-const REMEDY = 'Look whether the market runs, and whether a firewall is between.';
-/** How often a command is sent again when no answer came: the same message does nothing twice. */
-const TRIES = 4;
-const AGAIN_MS = 1_000;
-/** Longer than the market waits with an answer. */
-const NEWS_MS = 20_000;
+const REMEDY = 'Check that the market is running and that no firewall blocks it.';
+/** Attempts per command when the market is unreachable. Retries are safe, because messages are idempotent. */
+const MAX_ATTEMPTS = 4;
+const RETRY_DELAY_MS = 1_000;
+/** Longer than the market's long-poll timeout. */
+const LONG_POLL_TIMEOUT_MS = 20_000;
 
-/** A market, as one participant speaks with it. */
+/** One participant's HTTP client for a market. */
 export class MarketClient {
   readonly identity: Identity;
   readonly about: About;
@@ -30,24 +30,32 @@ export class MarketClient {
     this.#address = address;
   }
 
-  /** @param url https://HOST:PORT#fingerprint=… @throws HelioError HELIO-1006, 4002 or 4003 when no market is there */
+  /**
+   * @param url https://HOST:PORT#fingerprint=…
+   * @throws HelioError HELIO-1006, 4002 or 4003 if the URL is invalid or no market responds
+   */
   static async open(url: string, identity: Identity): Promise<MarketClient> {
     const address = await addressOfUrl(url, '--market').catch(nameTheMarket);
     const about = await ask<About>(address, { method: 'GET', at: '/v1/market', remedy: REMEDY }).catch(nameTheMarket);
     return new MarketClient(identity, about, address);
   }
 
-  /** What is public of it, as it is now. */
+  /** Fetches the market's current public summary. */
   look(): Promise<About> {
     return this.#ask({ method: 'GET', at: '/v1/market' });
   }
 
-  /** Whether it is on this machine, and its participants may be. */
+  /** Whether the market is on a loopback address. */
   get isHere(): boolean {
     return isLoopback(this.#address.host);
   }
 
-  /** @returns the id of what it made or changed @throws HelioError what the market refuses for, or HELIO-4002 when it does not answer */
+  /**
+   * Signs and sends a command.
+   *
+   * @returns the id of the created or changed object
+   * @throws HelioError if the market rejects it, or HELIO-4002 if the market is unreachable
+   */
   async send(command: Command): Promise<string> {
     if (command.kind === 'deploy') for (const { wants } of command.groups) this.#requireSupported(wants);
     const nonce = randomBytes(16).toString('base64url');
@@ -57,20 +65,24 @@ export class MarketClient {
       try {
         return (await this.#ask<{ readonly id: string }>({ method: 'POST', at: '/v1/market/messages', body })).id;
       } catch (error) {
-        if (tries === TRIES || !(error instanceof HelioError) || error.code !== 'HELIO-4002') throw error;
-        await wait(AGAIN_MS * tries);
+        if (tries === MAX_ATTEMPTS || !(error instanceof HelioError) || error.code !== 'HELIO-4002') throw error;
+        await wait(RETRY_DELAY_MS * tries);
       }
     }
   }
 
-  /** All that concerns this participant. @param after the version that is known: then it is told when there is another, or after a while */
+  /**
+   * Fetches this participant's funds, orders, bids, leases and payments.
+   *
+   * @param after a known version: the request then long-polls until the state changes or it times out
+   */
   mine(after?: string): Promise<Mine> {
     return this.#read(`/v1/market/mine${after === undefined ? '' : `?after=${encodeURIComponent(after)}`}`, {
-      withinMs: NEWS_MS,
+      withinMs: LONG_POLL_TIMEOUT_MS,
     });
   }
 
-  /** The same, or undefined as soon as the signal is aborted. */
+  /** Like `mine`, but resolves to undefined as soon as the signal is aborted. */
   async news(after: string | undefined, signal: AbortSignal): Promise<Mine | undefined> {
     if (signal.aborted) return undefined;
     const { promise: aborted, resolve } = Promise.withResolvers<undefined>();
@@ -115,12 +127,12 @@ export class MarketClient {
     return this.#ask<T>({ method: 'GET', at, authorization, ...more });
   }
 
-  /** A host closes connections of strangers that are old, or have sent much: each question has its own. */
+  /** Uses a new connection per request, because hosts limit the age and traffic of unauthenticated connections. */
   #ask<T>(question: Omit<Question, 'remedy' | 'alone'>): Promise<T> {
     return ask<T>(this.#address, { ...question, alone: true, remedy: REMEDY }).catch(nameTheMarket);
   }
 
-  /** A market of an earlier version would ignore these conditions, and rent out any machine. */
+  /** An older market would ignore these requirements and rent out any machine. */
   #requireSupported({ acceleratorModels, acceleratorCount }: Wants): void {
     if (acceleratorModels === undefined && acceleratorCount === undefined) return;
     if (this.about.features?.includes('accelerator-lists')) return;

@@ -1,6 +1,9 @@
 import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
 
-/** The receipts of the last so many tokens of each fragment, the oldest first: a market takes none that is older than those it has. */
+/**
+ * The newest receipts that cover `tokens` tokens of each fragment, oldest first: the market ignores a receipt that is
+ * older than one it has.
+ */
 export function newestOf(all: readonly SignedReceipt[], keys: readonly string[], tokens: number): SignedReceipt[] {
   const own = all.filter(({ receipt }) => keys.includes(receipt.key));
   const parts = Map.groupBy(own, ({ receipt }) => `${receipt.key} ${receipt.fragment}`);

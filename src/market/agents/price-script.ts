@@ -3,35 +3,37 @@ import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { parseCredits } from '../ledger/money.ts';
 
-/** An order waits for a bid, and others bid meanwhile. */
-const MOST_MS = 2_000;
-const MOST_BYTES = 1_024;
+/** Kept short, because other providers are bidding meanwhile. */
+const TIMEOUT_MS = 2_000;
+const MAX_OUTPUT_BYTES = 1_024;
 
 /**
- * Asks a program of the provider's own what an hour of an island costs for an order.
+ * Runs the provider's price script to get the hourly price of an island for an order.
  *
- * @param asked what it reads as JSON @returns undefined where it says no @throws HelioError HELIO-7001 when it fails, prints something else, or takes too long: then there is no bid
+ * @param asked written to the script's stdin as JSON
+ * @returns micro-credits per hour; undefined if the script prints "no"
+ * @throws HelioError HELIO-7001 if the script fails, times out or prints anything else
  */
 export async function scriptPriceMicro(script: string, asked: object): Promise<number | undefined> {
-  const said = await answerOf(script, JSON.stringify(asked));
-  return said === 'no' ? undefined : parseCredits(said);
+  const output = await runScript(script, JSON.stringify(asked));
+  return output === 'no' ? undefined : parseCredits(output);
 }
 
-function answerOf(script: string, question: string): Promise<string> {
+function runScript(script: string, input: string): Promise<string> {
   return new Promise((resolve, reject) => {
-    const options = { timeout: MOST_MS, killSignal: 'SIGKILL', maxBuffer: MOST_BYTES } as const;
+    const options = { timeout: TIMEOUT_MS, killSignal: 'SIGKILL', maxBuffer: MAX_OUTPUT_BYTES } as const;
     const child = execFile(script, [], options, (error, stdout) => {
       if (error === null) return resolve(stdout.trim());
-      const why = error.killed ? `it took more than ${MOST_MS / 1_000} s` : sanitized(error.message, 200);
+      const why = error.killed ? `it took more than ${TIMEOUT_MS / 1_000} s` : sanitized(error.message, 200);
       reject(
         new HelioError(
           'HELIO-7001',
-          `The price script ${script} gave no price: ${why}.`,
-          'It reads JSON, and prints credits for an hour, or no.',
+          `The price script ${script} returned no price: ${why}.`,
+          'It must read JSON from stdin and print a price in credits per hour, or "no".',
         ),
       );
     });
-    // One that does not read is no error: it may have a price for everybody.
-    child.stdin?.on('error', () => {}).end(question);
+    // A script with a fixed price may exit without reading stdin.
+    child.stdin?.on('error', () => {}).end(input);
   });
 }

@@ -13,51 +13,61 @@ import type { MarketClient } from './market-client.ts';
 
 export interface ProviderOptions {
   readonly client: MarketClient;
-  /** Of his home: his islands are named after it. */
+  /** The home's name, used as the prefix of island names. */
   readonly name: string;
-  /** What he offers now: the sun and its forecast change. Undefined: nothing in the days to come. */
+  /** The current offer, which changes with the solar forecast. Undefined if nothing is available in the coming days. */
   readonly offer: () => OfferTerms | undefined;
-  /** Until when his home keeps its machine from training, in seconds since 1970, though it was offered: the sun went sooner than was forecast. Undefined: it trains, or will soon. */
+  /**
+   * The Unix time until which the energy policy pauses training despite the offer, for example after an early sunset.
+   * Undefined if the machine is training or about to.
+   */
   readonly restsUntilS?: () => number | undefined;
   readonly rules: BiddingRules;
-  /** What an hour of an island costs for this order, where that differs from the offer. Undefined: it is none for him. */
+  /** Overrides the offer's hourly price for one order. Undefined means no bid. */
   readonly priceFor?: (order: OrderView, usualMicro: number) => Promise<number | undefined>;
-  /** For the islands of his leases. */
+  /** Holds the state of leased islands. */
   readonly folder: string;
   readonly startIsland: StartIsland;
   readonly say: (sentence: string) => void;
-  /** Aborted: he takes nothing new, and ends when the notice that he gave has passed. */
+  /** On abort, the agent stops bidding and exits once its notice period has passed. */
   readonly signal: AbortSignal;
 }
 
-const OFFER_MS = 900_000;
-const AGAIN_MS = 5_000;
-const REPORT_MS = 2_000;
-/** An order whose tenant took others is asked again after so long, and each time twice as long. */
-const BID_AGAIN_S = 300;
+const OFFER_INTERVAL_MS = 900_000;
+const RETRY_DELAY_MS = 5_000;
+const REPORT_INTERVAL_MS = 2_000;
+/** Initial backoff before bidding again on an order that was lost. It doubles with each attempt. */
+const REBID_BACKOFF_S = 300;
 
-/** A provider's agent: it offers his machine, bids by his rules, and lets an island train for each lease. It dials out, and nobody has to reach it. */
+/**
+ * A provider's agent: publishes the offer, bids by the provider's rules, and runs islands for each lease. It makes only
+ * outgoing connections.
+ */
 export class Provider {
   readonly #options: ProviderOptions;
   readonly #islands = new Map<string, readonly LeasedIsland[]>();
   readonly #bids = new Map<string, { readonly atS: number; readonly times: number }>();
   #offeredMs = Number.NEGATIVE_INFINITY;
-  /** Its offer is taken back until then. */
-  #restsUntilS = 0;
+  /** The offer is withdrawn until this time. */
+  #pausedUntilS = 0;
   #isLeaving = false;
-  /** When its notice has passed, once it was told to end. */
+  /** The end of the notice period, once the signal is aborted. */
   #leavesAtS = 0;
 
   constructor(options: ProviderOptions) {
     this.#options = options;
   }
 
-  /** Until it is told to end, and its last lease is over. @throws HelioError where the market refuses the offer */
+  /**
+   * Runs until the signal is aborted and the last lease has ended.
+   *
+   * @throws HelioError if the market rejects the offer
+   */
   async run(): Promise<void> {
     const { client, signal, say, rules } = this.#options;
     let version: string | undefined;
-    let news: Promise<Mine | undefined> | undefined;
-    let isSilent = false;
+    let poll: Promise<Mine | undefined> | undefined;
+    let isUnreachable = false;
     const noteLeaving = (): void => {
       this.#leavesAtS = Date.now() / 1000 + rules.noticeS;
     };
@@ -67,27 +77,29 @@ export class Provider {
         try {
           if (!signal.aborted) await this.#offer();
           else if (!this.#isLeaving) await this.#leave(await client.mine());
-          news ??= signal.aborted ? client.mine(version) : client.news(version, signal);
-          await this.#rest();
-          // While nothing is new, islands hand in what they did.
-          const mine = await Promise.race([news, wait(REPORT_MS, 'later' as const)]);
+          poll ??= signal.aborted ? client.mine(version) : client.news(version, signal);
+          await this.#withdrawIfPaused();
+          // Submit receipts while the long poll is pending.
+          const mine = await Promise.race([poll, wait(REPORT_INTERVAL_MS, 'later' as const)]);
           if (mine === 'later') await this.#report([...this.#islands.values()].flat());
           else {
-            news = undefined;
+            poll = undefined;
             if (mine === undefined) continue;
             version = (await this.#follow(mine)) ? undefined : mine.version;
           }
-          if (isSilent) say('the market answers again');
-          isSilent = false;
+          if (isUnreachable) say('the market is reachable again');
+          isUnreachable = false;
         } catch (error) {
-          news = undefined;
-          // Unreachable, busy, or of another time: all of that passes.
+          poll = undefined;
+          // Connection failures, rate limits and clock skew are transient.
           if (!(error instanceof HelioError) || !['HELIO-4002', 'HELIO-7005'].includes(error.code)) throw error;
-          if (!isSilent) say(`${error.what} Islands that have a lease train on; it is asked again`);
-          isSilent = true;
-          // Nobody can be told that it leaves: its islands train on for the notice that was agreed, and no longer.
+          if (!isUnreachable) say(`${error.what} Leased islands keep training; retrying`);
+          isUnreachable = true;
+          // The market cannot be notified, so keep training for the agreed notice period and then exit.
           if (signal.aborted && (this.#islands.size === 0 || Date.now() / 1000 >= this.#leavesAtS)) return;
-          await (signal.aborted ? wait(AGAIN_MS / 5) : wait(AGAIN_MS, undefined, { signal }).catch(() => {}));
+          await (signal.aborted
+            ? wait(RETRY_DELAY_MS / 5)
+            : wait(RETRY_DELAY_MS, undefined, { signal }).catch(() => {}));
         }
       }
     } finally {
@@ -97,21 +109,23 @@ export class Provider {
   }
 
   async #offer(): Promise<void> {
-    const isResting = Date.now() / 1000 < this.#restsUntilS;
-    if (isResting || performance.now() - this.#offeredMs < OFFER_MS) return;
+    const isPaused = Date.now() / 1000 < this.#pausedUntilS;
+    if (isPaused || performance.now() - this.#offeredMs < OFFER_INTERVAL_MS) return;
     await this.#options.client.send({ kind: 'offer', offer: this.#options.offer() ?? null });
     this.#offeredMs = performance.now();
   }
 
   async #leave(mine: Mine): Promise<void> {
     const { say, rules } = this.#options;
-    if ((await this.#takeBack(mine)) > 0)
-      say(`its tenants were told; it trains on for ${rules.noticeS} s, as agreed. Ctrl-C again ends it now`);
+    if ((await this.#withdraw(mine)) > 0)
+      say(
+        `tenants were notified; training continues for the agreed ${rules.noticeS} s. Press Ctrl-C again to stop now`,
+      );
     this.#isLeaving = true;
   }
 
-  /** Takes the offer back, and says to tenants when their islands stop. @returns leases */
-  async #takeBack({ leases, key }: Mine): Promise<number> {
+  /** Withdraws the offer and gives notice on all open leases. Returns the number of those leases. */
+  async #withdraw({ leases, key }: Mine): Promise<number> {
     const { client } = this.#options;
     await client.send({ kind: 'offer', offer: null });
     const own = leases.filter(
@@ -122,27 +136,28 @@ export class Provider {
     return own.length;
   }
 
-  /** A tenant whose island has no sun is told, so that others can take its place. */
-  async #rest(): Promise<void> {
+  /** Gives notice when the energy policy pauses the machine, so that tenants can replace its islands. */
+  async #withdrawIfPaused(): Promise<void> {
     const { restsUntilS, client, say } = this.#options;
-    if (this.#islands.size === 0 || this.#isLeaving || Date.now() / 1000 < this.#restsUntilS) return;
+    if (this.#islands.size === 0 || this.#isLeaving || Date.now() / 1000 < this.#pausedUntilS) return;
     const untilS = restsUntilS?.();
     if (untilS === undefined) return;
-    this.#restsUntilS = untilS;
+    this.#pausedUntilS = untilS;
     this.#offeredMs = Number.NEGATIVE_INFINITY;
-    if ((await this.#takeBack(await client.mine())) > 0)
-      say(`this home has no power to spare; its tenants were told. It is offered again at ${clockOf(untilS)}`);
+    if ((await this.#withdraw(await client.mine())) > 0)
+      say(`this home has no surplus power; tenants were notified. The offer resumes at ${clockOf(untilS)}`);
   }
 
-  /** @returns whether there may be more to do at once */
+  /** Applies the market's state. Returns true if it should be polled again immediately. */
   async #follow(mine: Mine): Promise<boolean> {
     const own = mine.leases.filter(({ provider }) => provider === mine.key);
-    // It was away for so long that its offer was taken from the market.
+    // The market removed the offer after a heartbeat timeout.
     if (mine.offer === null && this.#options.offer() !== undefined) this.#offeredMs = Number.NEGATIVE_INFINITY;
     let isBusy = false;
     for (const lease of own) if (await this.#followLease(lease)) isBusy = true;
-    // The market has forgotten them.
-    for (const id of this.#islands.keys()) if (!own.some((lease) => lease.id === id)) await this.#end(id, 'it is over');
+    // The market has pruned these leases.
+    for (const id of this.#islands.keys())
+      if (!own.some((lease) => lease.id === id)) await this.#end(id, 'it has ended');
     if (!this.#isLeaving) await this.#bid(mine, own);
     return isBusy;
   }
@@ -153,37 +168,36 @@ export class Provider {
     const known = this.#islands.get(id);
     const isOver = standing.state === 'closed';
     if (known === undefined) {
-      // One that ended while he was away may have receipts that nobody has handed in.
+      // A lease that ended while this agent was down may have unsubmitted receipts.
       if (isOver ? !existsSync(this.#folderOf(id)) : beganS > Date.now() / 1000) return false;
       if (!isOver)
         say(`lease ${id}: ${islands === 1 ? 'an island starts' : `${islands} islands start`} for the run ${run.id}`);
       this.#islands.set(id, this.#newIslands(lease));
       return true;
     }
-    // A tenant without credits is not trained for: the islands keep where they are.
+    // Islands stop, keeping their state, while the tenant has no credits.
     if (standing.state === 'active') for (const island of known) island.run();
     else await Promise.all(known.map((island) => island.stop()));
     if (await this.#report(known)) return true;
-    if (isOver)
-      await this.#end(id, `${standing.next?.what ?? ''} It had ${formatCredits(lease.billedMicro)} credits of work`);
+    if (isOver) await this.#end(id, `${standing.next?.what ?? ''} Billed: ${formatCredits(lease.billedMicro)} credits`);
     else if (known.every(({ isHopeless }) => isHopeless)) {
-      say(`lease ${id}: its island does not last; see ${this.#folderOf(id)}`);
+      say(`lease ${id}: its island keeps crashing; see ${this.#folderOf(id)}`);
       await this.#options.client.send({ kind: 'close-lease', lease: id });
     }
     return false;
   }
 
-  /** @returns whether there was anything. What the market refuses is no reason to stop training */
+  /** Returns whether receipts were submitted. A rejection by the market does not stop training. */
   async #report(islands: readonly LeasedIsland[]): Promise<boolean> {
-    let isNews = false;
+    let hasSubmitted = false;
     for (const island of islands)
       try {
-        if (await island.report()) isNews = true;
+        if (await island.report()) hasSubmitted = true;
       } catch (error) {
         if (!(error instanceof HelioError) || error.code === 'HELIO-4002') throw error;
         this.#options.say(`${error.what} ${error.remedy}`);
       }
-    return isNews;
+    return hasSubmitted;
   }
 
   async #end(id: string, why: string): Promise<void> {
@@ -198,8 +212,8 @@ export class Provider {
     const { client, startIsland, name: home } = this.#options;
     return Array.from({ length: lease.islands }, (_, i) => {
       const name = `${home}-${lease.id.slice(0, 6)}-${i + 1}`;
-      const place = { name, folder: path.join(this.#folderOf(lease.id), String(i + 1)), invitation: lease.invitation };
-      return new LeasedIsland(lease, place, client, startIsland);
+      const spec = { name, folder: path.join(this.#folderOf(lease.id), String(i + 1)), invitation: lease.invitation };
+      return new LeasedIsland(lease, spec, client, startIsland);
     });
   }
 
@@ -207,14 +221,14 @@ export class Provider {
 
   async #bid({ asked, bids, key }: Mine, leases: readonly LeaseView[]): Promise<void> {
     const { client, offer, say } = this.#options;
-    // A market of an earlier version would drop the cap, and bill the tenant for the headroom.
+    // An older market would drop the cap, and bill the tenant for the headroom.
     const headroom = client.about.features?.includes('hourly-cap') ? HEADROOMS[0] : undefined;
     const rules = { ...this.#options.rules, headroom };
     const nowS = Math.floor(Date.now() / 1000);
     const own = bids.filter(({ provider, standing }) => provider === key && standing.state === 'open');
     const terms = offer();
-    if (terms === undefined || nowS < this.#restsUntilS) return;
-    // Whoever works tonight is free today.
+    if (terms === undefined || nowS < this.#pausedUntilS) return;
+    // Bids and leases reserve islands only for their own hours.
     const taken = [...own, ...leases.filter(({ standing }) => standing.state !== 'closed')].map(
       ({ islands, hours }) => ({ islands, hours: hours ?? undefined }),
     );
@@ -235,7 +249,7 @@ export class Provider {
     for (const id of this.#bids.keys()) if (!asked.some((order) => callOf(order) === id)) this.#bids.delete(id);
   }
 
-  /** Lowers the headroom until the order's price limit, which is secret, admits the bid. @returns the bid that the market took, if any */
+  /** Lowers the headroom until the bid is within the order's secret price limit. Returns the accepted bid, if any. */
   async #submit(bid: BidTerms): Promise<BidTerms | undefined> {
     const cap = bid.price.maxPerHourMicro;
     const prices = cap === undefined ? [bid.price] : HEADROOMS.map((each) => priceOfWork(cap, bid.tokensPerS, each));
@@ -245,13 +259,13 @@ export class Provider {
         return { ...bid, price };
       } catch (error) {
         if (!(error instanceof HelioError) || !error.code.startsWith('HELIO-7')) throw error;
-        // Any other refusal means that the order was filled meanwhile.
+        // Any other rejection means that the order was filled in the meantime.
         if (error.code !== 'HELIO-7006') break;
       }
     return undefined;
   }
 
-  /** By the provider's own rules. One that cannot be asked gives no price, and so no bid. */
+  /** Applies the provider's pricing rules. If they fail, there is no bid. */
   async #priced(order: OrderView, bid: BidTerms, headroom: number | undefined): Promise<BidTerms | undefined> {
     const { priceFor, say } = this.#options;
     if (priceFor === undefined) return bid;
@@ -271,11 +285,11 @@ export class Provider {
 
   #mayBid(order: string, nowS: number): boolean {
     const before = this.#bids.get(order);
-    return before === undefined || nowS >= before.atS + BID_AGAIN_S * 2 ** Math.min(before.times - 1, 6);
+    return before === undefined || nowS >= before.atS + REBID_BACKOFF_S * 2 ** Math.min(before.times - 1, 6);
   }
 }
 
-/** Names one call for bids: an order that reopens is answered at once, whatever became of earlier bids. */
+/** Identifies one call for bids, so that a reopened order is not subject to the backoff of earlier bids. */
 const callOf = ({ id, reopenings = 0 }: OrderView): string => `${id} ${reopenings}`;
 
 const clockOf = (atS: number): string =>

@@ -24,34 +24,37 @@ export interface TenantOptions {
   readonly client: MarketClient;
   readonly run: RunOfLease;
   readonly wants: Wants;
-  /** Set aside for the run; what is left comes back. */
+  /** Held in escrow for the run; the unused part is refunded. */
   readonly budgetMicro: number;
-  /** Whether bids are accepted by themselves, the cheapest first. */
+  /** Whether bids are accepted automatically. */
   readonly accepts: boolean;
-  /** Of the bids that fit, which are taken first. */
+  /** How matching bids are ranked; default: by price. */
   readonly prefer?: Preference | undefined;
-  /** Whether the order waits for islands as long as the run lasts. Otherwise what nobody offers within two minutes is cancelled. */
+  /** Whether the order stays open for the whole run. Otherwise the unfilled part is cancelled after two minutes. */
   readonly stands: boolean;
-  /** Makes a link that lets so many islands into the run. */
+  /** Creates an invitation link for this many islands. */
   readonly invite: (islands: number, reliability: number) => Promise<string>;
-  /** What the run's host has signed, the newest at least. */
+  /** The receipts signed by the run's host; at least the newest ones. */
   readonly receipts: () => Promise<readonly SignedReceipt[]>;
-  /** What islands have used and emitted so far, by name. */
+  /** Energy use and emissions so far, by island name. */
   readonly energy: () => Promise<ReadonlyMap<string, LeaseEnergy>>;
-  /** Islands that the coordinator has banned, by name, and why. */
+  /** The reason for each ban by the coordinator, by island name. */
   readonly banned: () => Promise<ReadonlyMap<string, string>>;
-  /** Islands whose work was computed again and is false, by key, with the evidence. */
+  /** The evidence against each island that failed verification, by public key. */
   readonly refuted: () => ReadonlyMap<string, string>;
-  /** The islands of each lease as the coordinator sees them now; undefined while it does not answer. Without this option no stalled lease is replaced. */
+  /**
+   * The coordinator's current view of each lease's islands; undefined while it is unreachable. Without this option,
+   * stalled leases are not replaced.
+   */
   readonly islands?: () => Promise<((lease: LeaseView) => readonly SeenIsland[]) | undefined>;
   readonly say: (sentence: string) => void;
-  /** Hears of all that concerns the run's deployment. */
+  /** Called with each new state from the market. */
   readonly onNews?: (deployment: string, mine: Mine) => void;
   /** Aborted when the run is over. */
   readonly signal: AbortSignal;
 }
 
-/** What a run had of the market. */
+/** A summary of a run's leases and their cost. */
 export interface Rented {
   readonly deployment: string;
   readonly leases: readonly Pick<
@@ -62,43 +65,46 @@ export interface Rented {
   readonly billedMicro: number;
 }
 
-/** How long bids are taken for an order, and for a place that somebody left. */
+/** Length of the bidding period, for a new or reopened order. */
 const BIDDING_S = 120;
-/** Others are waited for so long, after the first bid. */
+/** How long to wait for competing bids after the first one. */
 const COMPARE_MS = 4_000;
-const AGAIN_MS = 5_000;
+const RETRY_DELAY_MS = 5_000;
 const HEALTH_CHECK_MS = 2_000;
-/** When the run is over, providers hand in their last receipts: so long is waited for the next, and in all. Later ones are paid all the same. */
+/**
+ * After the run, how long to wait for providers' last receipts: since the latest one, and in total. Later receipts are
+ * still paid.
+ */
 const SETTLE_MS = 6_000;
 const SETTLE_ALL_MS = 30_000;
 
-/** Reasons of an order that explain why the run waits. */
+/** Order status reasons that explain why the run is waiting. */
 const WAITING_ORDER: ReadonlySet<string> = new Set(['nobody-fits', 'replacing', 'no-replacement']);
 
-/** A tenant's agent: orders islands for a run, takes the bids that it needs, and confirms what was merged of them. */
+/** A tenant's agent: orders islands for a run, accepts bids, and confirms merged work. */
 export class Tenant {
   readonly #options: TenantOptions;
   readonly #merged = new MergedTokens();
-  /** As the host last gave them. */
+  /** The receipts last fetched from the host. */
   #receipts: readonly SignedReceipt[] = [];
-  /** Names of islands by their keys. */
+  /** Island names by public key. */
   readonly #names = new Map<string, string>();
-  /** Tokens of leases that are not confirmed yet, and since when they are known. */
+  /** Unconfirmed tokens by lease, with the time and model version at which they were first seen. */
   readonly #unchecked = new Map<string, { readonly tokens: number; readonly atMs: number; readonly merged: number }>();
-  /** The newest version of the model that a receipt names. */
+  /** The newest model version in any receipt. */
   #newest = 0;
-  /** Leases whose energy was told. */
-  readonly #accounted = new Set<string>();
-  /** Leases whose work is not paid. */
+  /** Leases whose energy was reported. */
+  readonly #energyReported = new Set<string>();
+  /** Leases whose work was rejected. */
   readonly #rejected = new Set<string>();
-  readonly #told = new Map<string, string>();
-  /** When the first bid of an order came that is not decided yet. */
+  readonly #logged = new Map<string, string>();
+  /** When the first bid arrived, for each undecided order. */
   readonly #firstBidMs = new Map<string, number>();
   readonly #monitor: LeaseMonitor;
-  /** Of this run, as the market last gave them. */
+  /** This run's leases, as last fetched from the market. */
   #leases: readonly LeaseView[] = [];
   #version: string | undefined;
-  /** The market has closed it: its credits are used up, or somebody closed its last lease. */
+  /** The market has closed the deployment: its credits ran out, or its last lease was closed. */
   #isClosed = false;
 
   constructor(options: TenantOptions) {
@@ -107,10 +113,14 @@ export class Tenant {
     this.#monitor = new LeaseMonitor(Float32Array.BYTES_PER_ELEMENT * parameters);
   }
 
-  /** @throws HelioError what the market refuses the order for: HELIO-7003 where the account does not cover it, HELIO-7006 where nobody offers what it asks for */
+  /**
+   * Runs until the signal is aborted or the deployment is closed.
+   *
+   * @throws HelioError HELIO-7003 if the account has insufficient funds, HELIO-7006 if no offer matches the order
+   */
   async run(): Promise<Rented> {
     const { client, wants, budgetMicro, signal, say } = this.#options;
-    const deployment = (await this.#goOn()) ?? (await this.#deploy());
+    const deployment = (await this.#resumeDeployment()) ?? (await this.#deploy());
     const { sentences } = await client.plan(wants);
     say(
       `ordered ${wants.islands} island${wants.islands === 1 ? '' : 's'} for at most ${formatCredits(budgetMicro)} credits. ${sentences.join(' ')}`,
@@ -118,13 +128,13 @@ export class Tenant {
     const ended = new AbortController();
     const active = AbortSignal.any([signal, ended.signal]);
     const follow = async (): Promise<void> => {
-      while (!active.aborted && !this.#isClosed) await this.#patiently(() => this.#next(deployment));
+      while (!active.aborted && !this.#isClosed) await this.#tolerateErrors(() => this.#next(deployment));
     };
     await Promise.all([follow().finally(() => ended.abort()), this.#watchHealth(active)]).finally(() => ended.abort());
     await this.#settle(deployment);
-    await this.#patiently(async () => {
+    await this.#tolerateErrors(async () => {
       const { leases } = await client.mine();
-      await this.#account(leases.filter((lease) => lease.deployment === deployment));
+      await this.#reportEnergy(leases.filter((lease) => lease.deployment === deployment));
     });
     return this.#close(deployment);
   }
@@ -140,8 +150,8 @@ export class Tenant {
     });
   }
 
-  /** The order of a process that was killed: its islands are there still. */
-  async #goOn(): Promise<string | undefined> {
+  /** Finds the active deployment of an earlier, killed process, and tops it up to the budget. */
+  async #resumeDeployment(): Promise<string | undefined> {
     const { client, run, budgetMicro } = this.#options;
     const { deployments } = await client.mine();
     const before = deployments.find((each) => each.run.id === run.id && each.standing.state === 'active');
@@ -151,17 +161,17 @@ export class Tenant {
     return before.id;
   }
 
-  /** A market that is away for a while ends nothing: the islands train on. */
-  async #patiently(work: () => Promise<void>): Promise<void> {
+  /** Logs market errors and backs off instead of throwing. Islands keep training during a market outage. */
+  async #tolerateErrors(work: () => Promise<void>): Promise<void> {
     const { signal, say } = this.#options;
     try {
       await work();
-      if (this.#told.delete('silence')) say('the market answers again');
+      if (this.#logged.delete('silence')) say('the market is reachable again');
     } catch (error) {
       if (!(error instanceof HelioError) || !/HELIO-(4002|700\d)/.test(error.code)) throw error;
-      if (this.#told.get('silence') !== error.what) say(`${error.what} It is asked again`);
-      this.#told.set('silence', error.what);
-      await wait(AGAIN_MS, undefined, { signal }).catch(() => {});
+      if (this.#logged.get('silence') !== error.what) say(`${error.what} Retrying`);
+      this.#logged.set('silence', error.what);
+      await wait(RETRY_DELAY_MS, undefined, { signal }).catch(() => {});
     }
   }
 
@@ -170,7 +180,7 @@ export class Tenant {
     const mine = await client.news(this.#firstBidMs.size > 0 ? undefined : this.#version, signal);
     if (mine === undefined) return;
     await this.#follow(deployment, mine);
-    // What was not followed to its end is looked at again.
+    // Advance the version only on success, so that a failed update is retried.
     this.#version = mine.version;
   }
 
@@ -179,19 +189,19 @@ export class Tenant {
     const leases = mine.leases.filter((lease) => lease.deployment === deployment);
     this.#leases = leases;
     for (const lease of leases) {
-      this.#tell(`lease ${lease.id}`, lease);
+      this.#logStatus(`lease ${lease.id}`, lease);
       if (lease.standing.reason === 'replaced') this.#monitor.noteReplaced(lease, performance.now() / 1000);
     }
     for (const order of mine.orders) {
       if (order.deployment !== deployment) continue;
-      if (WAITING_ORDER.has(order.standing.reason)) this.#tell(`order ${order.id}`, order);
-      else this.#told.delete(`order ${order.id}`);
+      if (WAITING_ORDER.has(order.standing.reason)) this.#logStatus(`order ${order.id}`, order);
+      else this.#logged.delete(`order ${order.id}`);
       if (order.standing.state !== 'open') this.#firstBidMs.delete(order.id);
     }
     const own = mine.deployments.find(({ id }) => id === deployment);
     this.#isClosed = own?.standing.state === 'closed';
     if (own !== undefined && (this.#isClosed || ['overdrawn', 'credits-low'].includes(own.standing.reason)))
-      this.#tell('deployment', own);
+      this.#logStatus('deployment', own);
     const liars = new Set(leases.flatMap(({ id, provider }) => (this.#rejected.has(id) ? [provider] : [])));
     for (const order of mine.orders)
       if (order.deployment === deployment && order.standing.state === 'open')
@@ -202,21 +212,23 @@ export class Tenant {
         );
     await this.#reject(leases);
     await this.#confirm(leases, false);
-    // Whoever's sun has set need not wait for the end of the run.
-    await this.#account(leases.filter(({ id, standing }) => standing.state === 'closed' && !this.#accounted.has(id)));
-    if (this.#firstBidMs.size > 0) await wait(AGAIN_MS / 10);
+    // Report the energy of closed leases now, not at the end of the run.
+    await this.#reportEnergy(
+      leases.filter(({ id, standing }) => standing.state === 'closed' && !this.#energyReported.has(id)),
+    );
+    if (this.#firstBidMs.size > 0) await wait(RETRY_DELAY_MS / 10);
   }
 
-  #tell(what: string, { standing }: Pick<LeaseView, 'standing'>): void {
-    if (this.#told.get(what) === standing.reason) return;
-    this.#told.set(what, standing.reason);
-    const fix = standing.fix === null ? '' : ` To help: ${standing.fix}`;
+  #logStatus(what: string, { standing }: Pick<LeaseView, 'standing'>): void {
+    if (this.#logged.get(what) === standing.reason) return;
+    this.#logged.set(what, standing.reason);
+    const fix = standing.fix === null ? '' : ` Try: ${standing.fix}`;
     const inS = (standing.next?.atS ?? 0) - Date.now() / 1000;
     const next = `${sanitized(standing.next?.what ?? '')}${inS > 0 ? ` (in ${duration(inS)})` : ''}`;
     this.#options.say(`${what}: ${standing.reason.replaceAll('-', ' ')}. ${next}${fix}`);
   }
 
-  /** Reports to the market what the coordinator sees of each lease's islands, whenever that changes. */
+  /** Reports each lease's health to the market whenever it changes. */
   async #watchHealth(signal: AbortSignal): Promise<void> {
     const { islands } = this.#options;
     while (islands !== undefined && !signal.aborted) {
@@ -234,14 +246,14 @@ export class Tenant {
     const { client, say } = this.#options;
     const health = this.#monitor.observe(lease, islands, performance.now() / 1000, Date.now() / 1000);
     if (health === undefined || health.state === lease.health?.state) return;
-    if (this.#told.get(`health ${lease.id}`) === health.state) return;
+    if (this.#logged.get(`health ${lease.id}`) === health.state) return;
     try {
       await client.send({ kind: 'report-health', lease: lease.id, ...health });
     } catch (error) {
       if (!(error instanceof HelioError)) throw error;
-      // The next check tries again, unless the market is of an earlier version and does not know the command.
+      // The next check retries, unless an older market does not know the command.
       if (error.code !== 'HELIO-7001') return;
-      this.#told.set(`health ${lease.id}`, health.state);
+      this.#logged.set(`health ${lease.id}`, health.state);
       if (isStalled({ health }))
         say(
           `lease ${lease.id}: ${health.state.replaceAll('-', ' ')}. ${sanitized(health.detail ?? 'Its island is not training.')} This market's version cannot replace it; ask its operator to upgrade`,
@@ -249,7 +261,7 @@ export class Tenant {
     }
   }
 
-  /** Bids of providers that were replaced in this run come last, and replace no other lease during their cooldown. */
+  /** Providers that were replaced in this run rank last, and cannot replace another lease during their cooldown. */
   #choose(order: OrderView, bids: readonly BidView[], leases: readonly LeaseView[]): readonly Chosen[] {
     const held = leases.filter((lease) => lease.order === order.id && lease.standing.state !== 'closed');
     const stalled = new Set(held.filter(isStalled).map(({ provider }) => provider));
@@ -270,14 +282,14 @@ export class Tenant {
   async #decide(order: OrderView, all: readonly BidView[], leases: readonly LeaseView[]): Promise<void> {
     const { client, accepts, invite, say, budgetMicro } = this.#options;
     const open = all.filter(({ standing }) => standing.state === 'open');
-    // As if all islands cost that: several who are dear together use up as much as one.
+    // Check affordability as if all wanted islands had this price, because their costs add up.
     const { islands: wanted } = order.wants;
     const bids = accepts
       ? open.filter((bid) => isPaidByWork(bid) && isAffordable({ ...bid, islands: wanted }, budgetMicro))
       : open;
     for (const bid of open) {
-      if (this.#told.has(bid.id)) continue;
-      this.#told.set(bid.id, 'bid');
+      if (this.#logged.has(bid.id)) continue;
+      this.#logged.set(bid.id, 'bid');
       say(`bid ${bid.id} of ${bid.name}: ${priceOf(bid)}${takenHow(bid, accepts, bids.includes(bid))}`);
     }
     const chosen = this.#choose(order, bids, leases);
@@ -298,33 +310,33 @@ export class Tenant {
     }
   }
 
-  /** Says of leases whose islands were found out that nothing of them is to be paid, also what is handed in when this run is long over. */
+  /** Rejects all unpaid and future work of leases whose islands were banned or failed verification. */
   async #reject(leases: readonly LeaseView[]): Promise<void> {
     const { client, say } = this.#options;
     const refuted = this.#options.refuted();
     const banned = await this.#options.banned();
-    const whyNot = (key: string): Omit<CommandOf<'reject'>, 'kind' | 'lease'> | undefined => {
+    const objectionTo = (key: string): Omit<CommandOf<'reject'>, 'kind' | 'lease'> | undefined => {
       const evidence = refuted.get(key);
       if (evidence !== undefined) return { check: 'computed-again', evidence };
       const why = banned.get(this.#names.get(key) ?? '');
       return why === undefined ? undefined : { check: 'banned', evidence: why };
     };
     for (const { id, keys } of leases) {
-      const why = this.#rejected.has(id) ? undefined : keys.map(whyNot).find((each) => each !== undefined);
+      const why = this.#rejected.has(id) ? undefined : keys.map(objectionTo).find((each) => each !== undefined);
       if (why === undefined) continue;
       await client.send({ kind: 'reject', lease: id, ...why });
       this.#rejected.add(id);
-      say(`lease ${id}: what was not paid yet is not paid. ${why.evidence}`);
+      say(`lease ${id}: its unpaid work is rejected. ${why.evidence}`);
     }
   }
 
-  /** Says what the coordinator merged, so that it is paid: when whoever cheated would have been found out, or the run is over. */
+  /** Confirms merged tokens, which releases payment, once the verification hold has passed or the run is over. */
   async #confirm(leases: readonly LeaseView[], isOver: boolean): Promise<void> {
     const { client } = this.#options;
     const open = leases.filter(
       ({ id, tokens, confirmedTokens }) => tokens > confirmedTokens && !this.#rejected.has(id),
     );
-    if (open.length === 0 || !(await this.#count())) return;
+    if (open.length === 0 || !(await this.#countReceipts())) return;
     for (const { id, keys, tokens } of open) {
       const known = this.#unchecked.get(id) ?? { tokens, atMs: performance.now(), merged: this.#newest };
       this.#unchecked.set(id, known);
@@ -332,18 +344,18 @@ export class Tenant {
       if (isHeld && !isOver) continue;
       this.#unchecked.delete(id);
       const checked = isOver ? tokens : known.tokens;
-      // Where receipts say more than the coordinator, somebody has to look.
+      // Do not confirm if the market counts more tokens than the coordinator merged.
       if (this.#merged.of(keys) >= checked) await client.send({ kind: 'confirm', lease: id, tokens: checked });
     }
   }
 
-  /** Puts into the receipt of each lease what its islands used. */
-  async #account(leases: readonly LeaseView[]): Promise<void> {
+  /** Reports the energy use of each lease's islands. */
+  async #reportEnergy(leases: readonly LeaseView[]): Promise<void> {
     if (leases.length === 0) return;
     const energy = await this.#options.energy();
     for (const { id, keys, confirmedTokens } of leases) {
-      this.#accounted.add(id);
-      // An island that lost its key has another one, and its name.
+      this.#energyReported.add(id);
+      // An island that lost its key has a new key under the same name.
       const names = new Set(keys.map((key) => this.#names.get(key) ?? ''));
       const used = [...names].flatMap((name) => energy.get(name) ?? []);
       if (used.length === 0) continue;
@@ -352,8 +364,10 @@ export class Tenant {
     }
   }
 
-  /** Between the end of a run and that of its host nobody answers for a moment: what is missing is counted next time. */
-  async #count(): Promise<boolean> {
+  /**
+   * Fetches and counts the host's receipts. Returns false if the host is unreachable, as it briefly is when a run ends.
+   */
+  async #countReceipts(): Promise<boolean> {
     try {
       this.#receipts = await this.#options.receipts();
       const receipts = this.#receipts.map(({ receipt }) => receipt);
@@ -369,17 +383,17 @@ export class Tenant {
     }
   }
 
-  /** Until every lease has been told of all that was merged, or nobody says anything any more. */
+  /** Waits until providers have submitted receipts for all merged work, or until a timeout. */
   async #settle(deployment: string): Promise<void> {
     let isSettled = false;
     let known = 0;
     let newsMs = performance.now();
     const lastMs = newsMs + SETTLE_ALL_MS;
     while (!isSettled && performance.now() < Math.min(newsMs + SETTLE_MS, lastMs)) {
-      await this.#patiently(async () => {
+      await this.#tolerateErrors(async () => {
         const mine = await this.#options.client.mine();
         const own = mine.leases.filter((lease) => lease.deployment === deployment);
-        const isCounted = await this.#count();
+        const isCounted = await this.#countReceipts();
         await this.#reject(own);
         await this.#confirm(own, true);
         isSettled =
@@ -388,13 +402,16 @@ export class Tenant {
         if (tokens > known) newsMs = performance.now();
         known = tokens;
       });
-      if (!isSettled) await wait(AGAIN_MS / 10);
+      if (!isSettled) await wait(RETRY_DELAY_MS / 10);
     }
-    if (!isSettled) await this.#patiently(() => this.#handIn(deployment));
+    if (!isSettled) await this.#tolerateErrors(() => this.#submitMissingReceipts(deployment));
   }
 
-  /** An island that was killed, or left before it heard of its last merge, has no receipt for that. What was merged is paid all the same. */
-  async #handIn(deployment: string): Promise<void> {
+  /**
+   * Submits receipts that providers lack because an island was killed or left before its last merge, so that all merged
+   * work is paid.
+   */
+  async #submitMissingReceipts(deployment: string): Promise<void> {
     const { client, banned } = this.#options;
     const mine = await client.mine();
     const liars = await banned();
@@ -427,8 +444,8 @@ export class Tenant {
     if (this.#isClosed && leases.length === 0)
       throw new HelioError(
         'HELIO-7006',
-        `Nobody offered what the order asks for within ${BIDDING_S / 60} minutes. Its credits came back.`,
-        'See what excludes the others (`heliotrope market plan RUN.yaml`), or wait for them: --stand.',
+        `No offer matched the order within ${BIDDING_S / 60} minutes. Its credits were refunded.`,
+        'Run `heliotrope market plan RUN.yaml` to see why offers do not match, or use --stand to keep waiting.',
       );
     return {
       deployment,

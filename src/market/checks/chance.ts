@@ -1,29 +1,30 @@
 /**
- * How often work is computed again. Whoever is new is looked at often, and whoever has kept his leases seldom: reputation fades by half in thirty days, and false work costs it
- * at once. Nobody is so well known that nobody looks.
+ * Sampling rates for verifying work by recomputation. New providers are checked often and reliable ones rarely, but
+ * never with probability zero. Reputation has a half-life of 30 days, and failed verification lowers it at once.
  *
- * What makes cheating a loss is that pay is held meanwhile: whoever is found out loses all of that (docs/decisions/0020-computed-again.md).
+ * Cheating is unprofitable because payment is held in the meantime, and a failed check forfeits all of it.
  */
 
 /**
- * How long work waits for its pay while its run goes on: so many rounds have to come after it, in which its island may be found out, and time for a check to end. After a day the market
- * pays by itself (`MarketRules.objectionS`).
+ * While a run is active, payment is held for at least this many merges and seconds, so that verification can finish.
+ * After a day the market pays automatically (`MarketRules.objectionS`).
  */
 export const HELD = { rounds: 120, seconds: 600 } as const;
 
-const LEAST = 0.02;
-/** A new provider: 0.13. One who kept ten leases: 0.03. */
-const STEEP = 0.4;
+const MIN_CHANCE = 0.02;
+/** Gives 0.13 for a new provider, and 0.03 after ten fulfilled leases. */
+const SLOPE = 0.4;
 
-/** Of whom nothing is known (`desk/reputation.ts`). */
+/** The reliability of a provider without history (`reputation.ts`). */
 export const NEWCOMER = 2 / 3;
 
 /**
- * The chance that a contribution is looked at, as a lease begins. The first one of an island always is.
+ * The initial probability that an update is verified. An island's first update always is.
  *
- * @param reliability the chance that its provider keeps a lease, as his leases tell
+ * @param reliability the provider's estimated probability of fulfilling a lease
  */
-export const chanceOfCheck = (reliability: number): number => Math.min(1, Math.max(LEAST, STEEP * (1 - reliability)));
+export const chanceOfCheck = (reliability: number): number =>
+  Math.min(1, Math.max(MIN_CHANCE, SLOPE * (1 - reliability)));
 
-/** The same for an island whose work has stood so many checks in this run. */
-export const chanceAfter = (chance: number, stood: number): number => Math.max(LEAST, chance / (1 + stood / 4));
+/** The verification probability after an island has passed `passed` checks in this run. */
+export const chanceAfter = (chance: number, passed: number): number => Math.max(MIN_CHANCE, chance / (1 + passed / 4));

@@ -2,35 +2,38 @@ import type { CommandOf } from '../commands.ts';
 import type { Market, Offer } from '../state.ts';
 import { type Desk, impossible, note, ownRow } from './context.ts';
 
-/** Somebody rents islands, and signs how fast they were: what a provider measured of himself is measured again. */
+/**
+ * Audits: a tenant attests the throughput of islands that it rented, as an independent check of the provider's claim.
+ */
 
-/** Less work says little of a machine. */
-const LEAST_S = 300;
-/** An offer may claim so much more than was found: a home's machine has other things to do at times. */
+/** A shorter lease does not measure throughput reliably. */
+const MIN_DURATION_S = 300;
+/** An offer may claim this multiple of the audited speed, since a home machine has other load at times. */
 const TOLERANCE = 1.25;
-/** Machines change. */
+/** How long an audit is valid. */
 export const AUDITED_S = 90 * 86_400;
 
-export function audit(desk: Desk, { lease: id }: CommandOf<'audit'>): string {
-  const { market, nowS } = desk;
-  const lease = ownRow(desk, market.leases, 'lease', id, ({ tenant }) => [tenant]);
+export function audit(context: Desk, { lease: id }: CommandOf<'audit'>): string {
+  const { market, nowS } = context;
+  const lease = ownRow(context, market.leases, 'lease', id, ({ tenant }) => [tenant]);
   const untilS = lease.life.state === 'closed' ? lease.life.sinceS : nowS;
   const workedS = untilS - (lease.paidUntilS === null ? untilS : lease.beganS);
-  if (workedS < LEAST_S || lease.tokens === 0)
+  if (workedS < MIN_DURATION_S || lease.tokens === 0)
     throw impossible(
-      `The lease ${id} has worked for ${Math.max(0, workedS)} s, and ${LEAST_S} s are needed to say how fast it is.`,
-      'Let it train on.',
+      `The lease ${id} has run for ${Math.max(0, workedS)} s; an audit needs at least ${MIN_DURATION_S} s and some merged work.`,
+      'Let it train longer.',
     );
   const flopPerToken = market.orders.get(lease.order)?.wants.flopPerToken;
-  if (flopPerToken === undefined) throw impossible(`The order of the lease ${id} is forgotten.`, 'Audit a newer one.');
+  if (flopPerToken === undefined)
+    throw impossible(`The order of the lease ${id} has been pruned.`, 'Audit a newer lease.');
   const flopPerS = (lease.tokens * flopPerToken) / (workedS * lease.islands);
   const { provider, tenant: auditor } = lease;
   market.audits.set(`${provider}/${auditor}`, { provider, auditor, flopPerS, atS: nowS });
-  note(desk, 'provider-audited', provider);
+  note(context, 'provider-audited', provider);
   return id;
 }
 
-/** Whether one of some auditors has found what an offer says of its speed. */
+/** Whether one of the auditors has recently confirmed the speed that the offer claims. */
 export const isAudited = (
   { audits }: Pick<Market, 'audits'>,
   { provider, terms }: Offer,

@@ -4,44 +4,52 @@ import { type Entered, type Entry, enter } from '../ledger/ledger.ts';
 import type { Market } from '../state.ts';
 import type { Table } from '../table.ts';
 
-/** What a command works with while it is carried out. */
+/** The state and outputs of one command while it executes. */
 export interface Desk {
   readonly market: Market;
-  /** Of this command: what it makes is named after it, so that the same command can make it only once. */
+  /** The command's id. Created objects are named after it, which makes commands idempotent. */
   readonly id: string;
   readonly nowS: number;
-  /** The key of who asks; null: the market's clock, or its operator. */
+  /** The sender's public key; null for the market's clock or operator. */
   readonly by: string | null;
-  /** When a provider was last heard of. */
+  /** The time of a participant's last heartbeat. */
   readonly heardS: (provider: string) => number;
   readonly events: JournalEvent[];
   readonly entries: Entered[];
 }
 
-/** Writes into the ledger and the journal. @throws HelioError as {@link enter} */
-export function book(desk: Desk, entry: Entry): void {
-  const entered = enter(desk.market, entry, desk.nowS);
-  if (entered !== undefined) desk.entries.push(entered);
+/**
+ * Records an entry in the ledger and the journal.
+ *
+ * @throws HelioError like {@link enter}
+ */
+export function book(context: Desk, entry: Entry): void {
+  const entered = enter(context.market, entry, context.nowS);
+  if (entered !== undefined) context.entries.push(entered);
 }
 
-export function note(desk: Desk, kind: string, id: string, reason?: string): void {
-  desk.events.push(reason === undefined ? { kind, id } : { kind, id, reason });
+export function note(context: Desk, kind: string, id: string, reason?: string): void {
+  context.events.push(reason === undefined ? { kind, id } : { kind, id, reason });
 }
 
-/** @throws HelioError HELIO-7005 when there is none, or it is somebody else's: the two look alike to him */
+/**
+ * Looks up a row that the sender owns.
+ *
+ * @throws HelioError HELIO-7005 if it is missing or belongs to someone else; the error does not reveal which
+ */
 export function ownRow<Row extends object>(
-  desk: Desk,
+  context: Desk,
   table: Table<Row>,
   name: string,
   id: string,
   owners: (row: Row) => readonly string[],
 ): Row {
   const row = table.get(id);
-  if (row !== undefined && desk.by !== null && owners(row).includes(desk.by)) return row;
+  if (row !== undefined && context.by !== null && owners(row).includes(context.by)) return row;
   throw new HelioError('HELIO-7005', `You have no ${name} ${id}.`, 'Copy its id from `heliotrope market status`.');
 }
 
 export const impossible = (what: string, remedy: string): HelioError => new HelioError('HELIO-7002', what, remedy);
 
 export const hoursOver = (): HelioError =>
-  impossible('The hours that it asks for are over.', 'Ask for hours to come, in seconds since 1970.');
+  impossible('The requested hours are in the past.', 'Request future hours, as Unix times in seconds.');

@@ -1,13 +1,13 @@
 import type { Hours } from '../terms.ts';
 
-/** Islands that are there for some hours. */
+/** A number of islands during a time range. */
 export interface Block {
   readonly islands: number;
   /** Undefined: always. */
   readonly hours: Hours | undefined;
 }
 
-/** The fewest and the most islands that blocks have together at any instant of some hours. */
+/** The minimum and maximum total number of islands at any instant of a time range. */
 export function coverage(
   blocks: readonly Block[],
   within: Hours | undefined,
@@ -35,8 +35,8 @@ export function coverage(
 }
 
 /**
- * Which islands are free when in some hours: first those that are so all the time, then those that are so in parts of it. So a home that works for an hour of the night
- * can be had for the rest.
+ * Splits the free capacity in a time range into blocks, longest first. A machine that is leased for one hour can still
+ * be rented for the other hours.
  */
 export function freeParts(offered: number, taken: readonly Block[], hours: Hours | undefined): readonly Block[] {
   if (hours === undefined) {

@@ -6,20 +6,20 @@ import { formatCredits } from '../ledger/money.ts';
 import { book, type Desk, impossible, note } from './context.ts';
 import { AFTERWARDS_S } from './payments.ts';
 
-/** Credits come in and go out by an operator's word: he has seen the money. */
+/** Top-ups and payouts. The operator confirms each one after the real payment. */
 
-export function topUp(desk: Desk, { account, amountMicro, reference }: CommandOf<'top-up'>): string {
-  // The same reference is the same payment, however often it is entered.
+export function topUp(context: Desk, { account, amountMicro, reference }: CommandOf<'top-up'>): string {
+  // The reference makes a top-up idempotent.
   const id = `top-up:${reference}`;
-  book(desk, { kind: 'pay', id, from: OUTSIDE, to: fundsOf(account), amountMicro, what: `paid in: ${reference}` });
+  book(context, { kind: 'pay', id, from: OUTSIDE, to: fundsOf(account), amountMicro, what: `paid in: ${reference}` });
   return id;
 }
 
-/** Holds the amount until the operator has sent it. */
-export function payout(desk: Desk, { amountMicro, to }: CommandOf<'payout'>): string {
-  const { market, id, nowS } = desk;
-  const key = desk.by!;
-  // Also one that has ended: nobody is sent the same credits twice.
+/** Holds the amount until the operator confirms the payout. */
+export function payout(context: Desk, { amountMicro, to }: CommandOf<'payout'>): string {
+  const { market, id, nowS } = context;
+  const key = context.by!;
+  // Idempotent, even after the payout has completed.
   if (market.transfers.get(`payout:${id}`) !== undefined) return id;
   const haveMicro = availableMicro(market, fundsOf(key));
   if (haveMicro < amountMicro)
@@ -36,17 +36,17 @@ export function payout(desk: Desk, { amountMicro, to }: CommandOf<'payout'>): st
       `Your lease ${last.id} ended less than ${AFTERWARDS_S / 60} minutes ago, and its provider may still submit work.`,
       `Ask again in ${Math.ceil((last.life.sinceS + AFTERWARDS_S - nowS) / 60)} minutes.`,
     );
-  book(desk, { kind: 'pend', id: `payout:${id}`, from: fundsOf(key), to: OUTSIDE, amountMicro, what: 'paid out' });
+  book(context, { kind: 'pend', id: `payout:${id}`, from: fundsOf(key), to: OUTSIDE, amountMicro, what: 'paid out' });
   market.payouts.set(id, { id, key, amountMicro, to, askedS: nowS });
-  note(desk, 'payout-asked', id);
+  note(context, 'payout-asked', id);
   return id;
 }
 
-export function endPayout(desk: Desk, { payout: id, paid }: CommandOf<'end-payout'>): string {
-  const asked = desk.market.payouts.get(id);
-  if (asked === undefined) throw impossible(`Nobody waits for a payout ${id}.`, 'See `heliotrope ledger payouts`.');
-  book(desk, { kind: paid ? 'post' : 'void', id: `payout:${id}`, amountMicro: asked.amountMicro });
-  desk.market.payouts.delete(id);
-  note(desk, 'payout-ended', id, paid ? 'paid' : 'refused');
+export function endPayout(context: Desk, { payout: id, paid }: CommandOf<'end-payout'>): string {
+  const asked = context.market.payouts.get(id);
+  if (asked === undefined) throw impossible(`There is no pending payout ${id}.`, 'See `heliotrope ledger payouts`.');
+  book(context, { kind: paid ? 'post' : 'void', id: `payout:${id}`, amountMicro: asked.amountMicro });
+  context.market.payouts.delete(id);
+  note(context, 'payout-ended', id, paid ? 'paid' : 'refused');
   return id;
 }

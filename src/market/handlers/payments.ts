@@ -7,29 +7,36 @@ import { type Desk, impossible, note, ownRow } from './context.ts';
 import { hold, release, returnRest } from './money.ts';
 import { count } from './reputation.ts';
 
-/** How long after its end receipts of a lease are taken: what was under way is merged, and handed in. */
+/** How long after a lease closes its receipts are still accepted, for updates that were in flight. */
 export const AFTERWARDS_S = 1_800;
-/** By how much the clocks of tenant, provider and market may differ. */
+/** Allowed clock skew between tenant, provider and market. */
 export const SKEW_S = 300;
 
-/** Counts what receipts prove, whoever of the two hands them in, and holds what it costs. Those that were counted before count nothing. */
-export function work(desk: Desk, { lease: id, idleS }: CommandOf<'work'>, receipts: readonly GenuineReceipt[]): string {
-  const { market, nowS } = desk;
-  const lease = ownRow(desk, market.leases, 'lease', id, ({ provider, tenant }) => [provider, tenant]);
+/** Counts the tokens in receipts from either party, and holds their cost. Duplicate receipts are ignored. */
+export function work(
+  context: Desk,
+  { lease: id, idleS }: CommandOf<'work'>,
+  receipts: readonly GenuineReceipt[],
+): string {
+  const { market, nowS } = context;
+  const lease = ownRow(context, market.leases, 'lease', id, ({ provider, tenant }) => [provider, tenant]);
   if (lease.life.state === 'closed' && lease.life.sinceS + AFTERWARDS_S < nowS)
     throw impossible(
       `The lease ${id} was closed more than ${AFTERWARDS_S / 60} minutes ago.`,
-      'Hand receipts in sooner.',
+      'Receipts must be submitted within that time.',
     );
-  // A newer one of a fragment would pass over those before it.
+  // Count in merge order: a fragment's older receipts are ignored after a newer one.
   for (const receipt of receipts.toSorted((a, b) => a.merged - b.merged)) {
     const island = market.islands.get(islandId(id, receipt.key));
     if (island === undefined)
-      throw impossible(`The island ${receipt.key} does not work in the lease ${id}.`, 'Name it first: `islands`.');
+      throw impossible(
+        `The island ${receipt.key} is not registered for the lease ${id}.`,
+        'Register it with the `islands` command first.',
+      );
     if (receipt.run !== lease.run.id)
       throw impossible(
-        `A receipt is of the run ${receipt.run}, and the lease of ${lease.run.id}.`,
-        'Hand in those of this run.',
+        `A receipt is for run ${receipt.run}, but the lease is for run ${lease.run.id}.`,
+        "Submit only receipts of the lease's run.",
       );
     if (receipt.atS >= lease.beganS - SKEW_S && !isCountedElsewhere(market, id, receipt))
       market.islands.set(islandId(id, island.key), withReceipt(island, receipt));
@@ -37,25 +44,25 @@ export function work(desk: Desk, { lease: id, idleS }: CommandOf<'work'>, receip
   const trained = market.islands.of(id).reduce((sum, island) => sum + tokensOf(island), 0);
   const tokens = countedTokens(lease, trained, nowS);
   // Idle time lowers the bill, so only the provider may report it.
-  const idle = idleS === undefined || desk.by !== lease.provider ? {} : { idleS: (lease.idleS ?? 0) + idleS };
+  const idle = idleS === undefined || context.by !== lease.provider ? {} : { idleS: (lease.idleS ?? 0) + idleS };
   const counted = { ...lease, ...idle, tokens };
   const dueMicro = tokens > lease.tokens ? totalCostMicro(counted, nowS) - lease.billedMicro : 0;
   market.leases.set(id, counted);
-  if (dueMicro > 0) hold(desk, counted, dueMicro, tokens);
+  if (dueMicro > 0) hold(context, counted, dueMicro, tokens);
   if (lease.rejected !== undefined) {
     for (const payment of market.payments.of(id))
-      if (payment.life.state === 'pending') objectTo(desk, payment, lease.rejected);
+      if (payment.life.state === 'pending') objectTo(context, payment, lease.rejected);
     return id;
   }
-  // The tenant may have said already that he has it.
+  // The tenant may have confirmed these tokens in advance.
   if (lease.confirmedTokens >= tokens)
-    for (const payment of market.payments.of(id)) if (payment.life.state === 'pending') pay(desk, payment);
+    for (const payment of market.payments.of(id)) if (payment.life.state === 'pending') pay(context, payment);
   return id;
 }
 
 export const islandId = (lease: string, key: string): string => `${lease}/${key}`;
 
-/** An island may come back in another lease of the same run, while receipts of the first are still taken. */
+/** An island may rejoin the same run under a new lease while the old lease still accepts receipts. */
 const isCountedElsewhere = ({ islands }: Market, lease: string, { key, run, fragment, merged }: GenuineReceipt) =>
   islands
     .of(key)
@@ -73,51 +80,51 @@ function withReceipt(island: LeasedIsland, { fragment, merged, tokens }: Genuine
   return { ...island, fragments: [...others, { fragment, merged, tokens: (known?.tokens ?? 0) + tokens }] };
 }
 
-/** Receipts of each fragment are about the same tokens: all that were trained since its last merge. */
+/** Each fragment's receipts cover the same tokens, so take the maximum, not the sum. */
 const tokensOf = ({ fragments }: LeasedIsland): number =>
   fragments.reduce((most, { tokens }) => Math.max(most, tokens), 0);
 
-export const pay = (desk: Desk, payment: Payment): void => end(desk, payment, 'paid');
+export const pay = (context: Desk, payment: Payment): void => end(context, payment, 'paid');
 
-export function end(desk: Desk, payment: Payment, how: PaymentEnd): void {
-  const { market, nowS } = desk;
-  release(desk, payment, how === 'paid');
+export function end(context: Desk, payment: Payment, how: PaymentEnd): void {
+  const { market, nowS } = context;
+  release(context, payment, how === 'paid');
   const life = closed(PAYMENT, payment.id, payment.life, how, nowS);
   market.payments.set(payment.id, { ...payment, life, owedMicro: how === 'paid' ? payment.owedMicro : 0 });
-  note(desk, 'payment-closed', payment.id, how);
+  note(context, 'payment-closed', payment.id, how);
   const deployment = market.deployments.get(payment.deployment);
-  if (deployment !== undefined) returnRest(desk, deployment, payment.id);
+  if (deployment !== undefined) returnRest(context, deployment, payment.id);
 }
 
-/** It is not paid, unless its provider answers and the operator believes him. */
-export function objectTo(desk: Desk, payment: Payment, objection: Objection): void {
-  const { market, nowS } = desk;
+/** Marks a payment as objected. It is voided unless the provider disputes it and the operator agrees. */
+export function objectTo(context: Desk, payment: Payment, objection: Objection): void {
+  const { market, nowS } = context;
   const life = moved(PAYMENT, payment.id, payment.life, 'objected', nowS);
   const dueAtS = nowS + market.rules.disputeS;
   market.payments.set(payment.id, { ...payment, life, dueAtS, objection });
-  note(desk, 'payment-objected', payment.id, objection.check);
+  note(context, 'payment-objected', payment.id, objection.check);
 }
 
-export function dispute(desk: Desk, { payment: id, answer }: CommandOf<'dispute'>): string {
-  const { market, nowS } = desk;
-  const payment = ownRow(desk, market.payments, 'payment', id, ({ provider }) => [provider]);
+export function dispute(context: Desk, { payment: id, answer }: CommandOf<'dispute'>): string {
+  const { market, nowS } = context;
+  const payment = ownRow(context, market.payments, 'payment', id, ({ provider }) => [provider]);
   market.payments.set(id, { ...payment, answer, life: moved(PAYMENT, id, payment.life, 'disputed', nowS) });
-  note(desk, 'payment-disputed', id);
+  note(context, 'payment-disputed', id);
   return id;
 }
 
-/** The operator's word ends a dispute, and whoever was wrong is known for it. */
-export function decide(desk: Desk, { payment: id, paid }: CommandOf<'decide'>): string {
-  const payment = desk.market.payments.get(id);
+/** Applies the operator's decision on a dispute, and updates both reputations. */
+export function decide(context: Desk, { payment: id, paid }: CommandOf<'decide'>): string {
+  const payment = context.market.payments.get(id);
   if (payment?.life.state !== 'disputed' && payment?.life.state !== 'objected')
     throw impossible(`There is no dispute about a payment ${id}.`, 'See `heliotrope ledger disputes`.');
-  end(desk, payment, paid ? 'paid' : 'decided-against');
-  // The lease was closed for it, and counted as broken: once, however many payments it has.
-  const lease = desk.market.leases.get(payment.lease);
+  end(context, payment, paid ? 'paid' : 'decided-against');
+  // The rejection counted as one broken lease, however many payments it had. Undo that once.
+  const lease = context.market.leases.get(payment.lease);
   if (paid && lease?.rejected !== undefined) {
-    desk.market.leases.set(lease.id, { ...lease, rejected: undefined });
-    count(desk, payment.tenant, { wronged: 1 });
-    count(desk, payment.provider, { broken: -1, kept: 1 });
+    context.market.leases.set(lease.id, { ...lease, rejected: undefined });
+    count(context, payment.tenant, { wronged: 1 });
+    count(context, payment.provider, { broken: -1, kept: 1 });
   }
   return id;
 }

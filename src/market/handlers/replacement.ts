@@ -11,24 +11,28 @@ import { closeLease, fill, openLeases, reopen } from './ends.ts';
  * another bid the tenant keeps the island, which may start later.
  */
 
-export function reportHealth(desk: Desk, { lease: id, state, detail }: CommandOf<'report-health'>): string {
-  const { market } = desk;
-  const before = ownRow(desk, market.leases, 'lease', id, ({ tenant }) => [tenant]);
-  // The lease may have ended while the report was under way.
+export function reportHealth(context: Desk, { lease: id, state, detail }: CommandOf<'report-health'>): string {
+  const { market } = context;
+  const before = ownRow(context, market.leases, 'lease', id, ({ tenant }) => [tenant]);
+  // The lease may have ended while the report was in flight.
   if (before.life.state === 'closed') return id;
   const lease = { ...before, health: { state, detail } };
   market.leases.set(id, lease);
   if (isStalled(lease) === isStalled(before)) return id;
-  note(desk, isStalled(lease) ? 'lease-stalled' : 'lease-recovered', id, state);
+  note(context, isStalled(lease) ? 'lease-stalled' : 'lease-recovered', id, state);
   const order = market.orders.get(lease.order)!;
-  if (isStalled(lease)) reopen(desk, order);
-  else if (order.life.state === 'open') fill(desk, order);
+  if (isStalled(lease)) reopen(context, order);
+  else if (order.life.state === 'open') fill(context, order);
   return id;
 }
 
-/** Closes stalled leases until the order has no more islands than it asked for. @param hours of the lease that was just made */
-export function replaceStalled(desk: Desk, { id, wants }: Order, hours: Hours | undefined): void {
-  const { market } = desk;
+/**
+ * Closes stalled leases until the order has no more islands than requested.
+ *
+ * @param hours the hours of the new lease
+ */
+export function replaceStalled(context: Desk, { id, wants }: Order, hours: Hours | undefined): void {
+  const { market } = context;
   for (const lease of openLeases(market, id).filter((each) => isStalled(each) && overlap(each.hours, hours)))
-    if (coverage(openLeases(market, id), lease.hours).most > wants.islands) closeLease(desk, lease, 'replaced');
+    if (coverage(openLeases(market, id), lease.hours).most > wants.islands) closeLease(context, lease, 'replaced');
 }

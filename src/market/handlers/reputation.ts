@@ -1,13 +1,13 @@
 import { HALF_LIFE_S, type Market, type Reputation } from '../state.ts';
 import type { Desk } from './context.ts';
 
-const NOBODY: Reputation = { kept: 0, broken: 0, tokens: 0, promisedTokens: 0, wronged: 0, atS: 0 };
+const NO_HISTORY: Reputation = { kept: 0, broken: 0, tokens: 0, promisedTokens: 0, wronged: 0, atS: 0 };
 type Counts = Omit<Reputation, 'atS'>;
 
-/** Whoever is new counts as somebody who kept two leases of three: better than a liar, and worse than whom one knows. */
-const NEW = { kept: 2, all: 3 };
+/** The prior for a new provider: two of three leases fulfilled. */
+const PRIOR = { kept: 2, all: 3 };
 
-function faded(known: Reputation, nowS: number): Reputation {
+function decayed(known: Reputation, nowS: number): Reputation {
   const share = 0.5 ** (Math.max(0, nowS - known.atS) / HALF_LIFE_S);
   return {
     kept: known.kept * share,
@@ -20,8 +20,8 @@ function faded(known: Reputation, nowS: number): Reputation {
 }
 
 export function count({ market, nowS }: Desk, key: string, more: Partial<Counts>): void {
-  const known = faded(market.reputations.get(key) ?? NOBODY, nowS);
-  // What is taken back may have faded, or never have counted.
+  const known = decayed(market.reputations.get(key) ?? NO_HISTORY, nowS);
+  // A negative correction may exceed the decayed count.
   market.reputations.set(key, {
     ...known,
     kept: Math.max(0, known.kept + (more.kept ?? 0)),
@@ -32,18 +32,18 @@ export function count({ market, nowS }: Desk, key: string, more: Partial<Counts>
   });
 }
 
-/** The chance that a provider keeps a lease, as far as his leases tell; 0 to 1. */
+/** The estimated probability that a provider fulfills a lease. */
 export function reliabilityOf({ reputations }: Pick<Market, 'reputations'>, provider: string): number {
-  const { kept, broken } = reputations.get(provider) ?? NOBODY;
-  return (kept + NEW.kept) / (kept + broken + NEW.all);
+  const { kept, broken } = reputations.get(provider) ?? NO_HISTORY;
+  return (kept + PRIOR.kept) / (kept + broken + PRIOR.all);
 }
 
-/** How much of the promised speed a provider had: measured by what was merged. 1 where nothing is known. */
+/** A provider's merged tokens as a fraction of those promised; 1 without history. */
 export function speedKeptBy({ reputations }: Pick<Market, 'reputations'>, provider: string): number {
-  const { tokens, promisedTokens } = reputations.get(provider) ?? NOBODY;
+  const { tokens, promisedTokens } = reputations.get(provider) ?? NO_HISTORY;
   return promisedTokens === 0 ? 1 : tokens / promisedTokens;
 }
 
-/** In a tenant, 0 to 1: each time that he wronged somebody weighs less than the one before. */
+/** A tenant's trust score, from 0 to 1. Overdrafts and lost disputes lower it, with diminishing effect. */
 export const trustIn = ({ reputations }: Pick<Market, 'reputations'>, tenant: string): number =>
   1 / (1 + (reputations.get(tenant)?.wronged ?? 0));

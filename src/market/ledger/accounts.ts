@@ -1,17 +1,17 @@
 /**
- * Names of accounts. Credits come from `outside` when an operator has confirmed a payment, and go there again; everything else moves between the accounts of this
- * ledger. All balances together are zero at every instant.
+ * Account names. Credits enter and leave through `outside` when the operator confirms a real payment; all other
+ * transfers are internal. The balances always sum to zero.
  */
 export const OUTSIDE = 'outside';
-/** What the market keeps of payments. */
+/** The market's fee income. */
 export const FEES = 'fees';
-/** What a participant has, by his public key. */
+/** A participant's funds, by public key. */
 export const fundsOf = (key: string): string => `funds:${key}`;
-/** What a tenant has set aside for a deployment. */
+/** The credits that a tenant has reserved for a deployment. */
 export const escrowOf = (deployment: string): string => `escrow:${deployment}`;
-/** What a tenant owes and had not set aside, below zero; what a provider has to get of that, above zero. */
+/** A tenant's unpaid debt (a negative balance), and a provider's matching claim (a positive one). */
 export const debtOf = (tenant: string): string => `debt:${tenant}`;
 export const claimOf = (provider: string): string => `claim:${provider}`;
 
-/** Only what stands for somebody's promise may be below zero. */
+/** Whether an account may have a negative balance. */
 export const mayOwe = (account: string): boolean => account === OUTSIDE || account.startsWith('debt:');

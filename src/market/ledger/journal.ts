@@ -4,31 +4,32 @@ import { HelioError } from '../../util/errors.ts';
 import { type Entered, enter, forgetTransfers, imbalanceOf, type Ledger, newLedger } from './ledger.ts';
 
 /**
- * What the market did, one record after the other, each with the hash of all before it. Whoever once saw a hash notices when anything before it is changed. The
- * content has a hash of its own: so the chain can be shown whole to anybody, and each record's content only to those whom it concerns.
+ * A record of the market's journal, which is a hash chain: anyone who has seen a hash can detect later changes to
+ * earlier records. The content is hashed separately, so the chain can be public while each record is shown only to the
+ * parties involved.
  */
 export interface JournalRecord {
-  /** From 1, without gaps. */
+  /** Consecutive, from 1. */
   readonly number: number;
-  /** Seconds since 1970. */
+  /** Unix time in seconds. */
   readonly atS: number;
-  /** Who asked for it; null: the market's clock. */
+  /** The sender's public key; null for the market's clock or operator. */
   readonly by: string | null;
   readonly events: readonly JournalEvent[];
   readonly entries: readonly Entered[];
 }
 
-/** What happened to something of the market, as `{kind: 'lease-closed', id: …, reason: …}`. */
+/** A state change, such as `{kind: 'lease-closed', id: …, reason: …}`. */
 export interface JournalEvent {
   readonly kind: string;
   readonly id: string;
   readonly reason?: string;
 }
 
-/** A record as it is kept: its text is what was hashed. */
+/** A stored record. `text` is the exact string that was hashed. */
 export interface KeptJournalRecord {
   readonly number: number;
-  /** Null where the content is not for whoever asks. */
+  /** Null if the reader may not see the content. */
   readonly text: string | null;
   readonly contentHash: string;
   readonly hash: string;
@@ -50,11 +51,11 @@ export function appendTo(head: ChainHead, content: Omit<JournalRecord, 'number'>
   return { number, text, contentHash, hash: linked(head.hash, contentHash) };
 }
 
-/** Of one's own journal, or one that was checked. */
+/** Parses a trusted record without validating it. */
 export const readRecord = (text: string): JournalRecord => JSON.parse(text) as JournalRecord;
 
-/** Of a journal that somebody else shows: what moves credits has to be known, as whoever checks it would count wrongly. */
-const foreignSchema = z.object({
+/** Schema for untrusted journals. An unknown kind of entry is an error, since ignoring it would give wrong balances. */
+const untrustedRecordSchema = z.object({
   number: z.int(),
   atS: z.number(),
   entries: z.array(
@@ -69,11 +70,14 @@ const foreignSchema = z.object({
   ),
 });
 
-function readForeign(number: number, text: string): z.output<typeof foreignSchema> {
-  const { success, data, error } = foreignSchema.safeParse(parsed(text));
+function readUntrusted(number: number, text: string): z.output<typeof untrustedRecordSchema> {
+  const { success, data, error } = untrustedRecordSchema.safeParse(parsed(text));
   if (!success)
-    throw broken(number, `this version cannot read it (${z.prettifyError(error).replaceAll('\n', ' ').slice(0, 200)})`);
-  if (data.number !== number) throw broken(number, `its content says that it is record ${data.number}`);
+    throw corruptJournal(
+      number,
+      `this version cannot read it (${z.prettifyError(error).replaceAll('\n', ' ').slice(0, 200)})`,
+    );
+  if (data.number !== number) throw corruptJournal(number, `its content has the record number ${data.number}`);
   return data;
 }
 
@@ -85,13 +89,14 @@ function parsed(text: string): unknown {
   }
 }
 
-/** Records after which transfers that ended long ago are forgotten. */
-const TIDY_EVERY = 10_000;
+/** Completed transfers are pruned every this many records. */
+const PRUNE_INTERVAL = 10_000;
 
 /**
- * Checks a journal from its first record on: that it is whole and unchanged, and, where all contents are shown, that each transfer was covered and the books add up.
+ * Verifies a journal from its first record: the hash chain is complete and unmodified and, if all contents are visible,
+ * every transfer was covered and the ledger balances.
  *
- * @throws HelioError HELIO-7004 naming the first record that is wrong
+ * @throws HelioError HELIO-7004 naming the first invalid record
  */
 export class JournalCheck {
   readonly ledger: Ledger = newLedger();
@@ -102,40 +107,40 @@ export class JournalCheck {
     return this.#head;
   }
 
-  /** Whether every content was shown, so that {@link ledger} has all balances. */
+  /** Whether every record's content was visible, so that {@link ledger} has all balances. */
   get isWhole(): boolean {
     return this.#isWhole;
   }
 
   take({ number, text, contentHash, hash }: KeptJournalRecord): void {
-    if (number !== this.#head.number + 1) throw broken(number, `it follows record ${this.#head.number}`);
-    if (text !== null && sha256(text) !== contentHash) throw broken(number, 'its content was changed');
+    if (number !== this.#head.number + 1) throw corruptJournal(number, `it follows record ${this.#head.number}`);
+    if (text !== null && sha256(text) !== contentHash) throw corruptJournal(number, 'its content was changed');
     if (linked(this.#head.hash, contentHash) !== hash)
-      throw broken(number, 'its hash does not follow from those before');
+      throw corruptJournal(number, 'its hash does not match the preceding records');
     this.#head = { number, hash };
     if (text === null) this.#isWhole = false;
     if (!this.#isWhole || text === null) return;
-    const { entries, atS } = readForeign(number, text);
+    const { entries, atS } = readUntrusted(number, text);
     try {
       for (const entry of entries) enter(this.ledger, entry, atS);
     } catch (error) {
-      throw broken(number, error instanceof HelioError ? error.what : String(error));
+      throw corruptJournal(number, error instanceof HelioError ? error.what : String(error));
     }
-    if (number % TIDY_EVERY === 0) forgetTransfers(this.ledger, atS);
+    if (number % PRUNE_INTERVAL === 0) forgetTransfers(this.ledger, atS);
     this.ledger.accounts.keep();
     this.ledger.transfers.keep();
   }
 
-  /** After the last record. */
+  /** Checks the final balances. Call this after the last record. */
   end(): void {
     const wrong = this.#isWhole ? imbalanceOf(this.ledger) : undefined;
-    if (wrong !== undefined) throw broken(this.#head.number, wrong);
+    if (wrong !== undefined) throw corruptJournal(this.#head.number, wrong);
   }
 }
 
-const broken = (number: number, why: string): HelioError =>
+const corruptJournal = (number: number, why: string): HelioError =>
   new HelioError(
     'HELIO-7004',
-    `The journal is broken at record ${number}: ${why}.`,
-    'Do not trust its balances; ask the operator for a copy from before, and keep this one as evidence.',
+    `The journal is corrupt at record ${number}: ${why}.`,
+    'Do not trust its balances. Keep this copy as evidence, and ask the operator for an earlier one.',
   );

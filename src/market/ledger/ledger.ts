@@ -4,12 +4,12 @@ import { escrowOf, mayOwe, OUTSIDE } from './accounts.ts';
 import { formatCredits, plus } from './money.ts';
 
 /**
- * Double entry with transfers in two phases, as TigerBeetle has them: a pending one holds its amount on the account that pays, until it is posted (in whole or in
- * part) or voided. Each entry names its transfer; the same entry again changes nothing.
+ * A double-entry ledger with two-phase transfers, as in TigerBeetle. A pending transfer holds its amount on the paying
+ * account until it is posted (fully or partly) or voided. Entries are idempotent by transfer id.
  */
 export type Entry =
   | ({ readonly kind: 'pay' | 'pend' } & Movement)
-  /** Of a pending one. What it held beyond the amount is released. */
+  /** Posts a pending transfer. Any remainder of the held amount is released. */
   | { readonly kind: 'post'; readonly id: string; readonly amountMicro: number }
   | { readonly kind: 'void'; readonly id: string };
 
@@ -18,33 +18,33 @@ export interface Movement {
   readonly from: string;
   readonly to: string;
   readonly amountMicro: number;
-  /** What for, in a few words. */
+  /** A short description for statements. */
   readonly what: string;
 }
 
-/** As the journal has it: each entry says for itself whose money it moved, held or released. */
+/** An entry as journaled, with both accounts and the amount filled in. */
 export type Entered = { readonly kind: Entry['kind'] } & Movement;
 
 export interface Account {
-  /** What came in, less what went out. */
+  /** Incoming minus outgoing transfers. */
   readonly balanceMicro: number;
-  /** Of that, what pending transfers hold. */
+  /** The part of the balance that pending transfers hold. */
   readonly heldMicro: number;
 }
 
 export interface Transfer {
   readonly from: string;
   readonly to: string;
-  /** As asked for; of a posted one what was moved. */
+  /** The requested amount or, once posted, the amount moved. */
   readonly amountMicro: number;
   readonly state: 'pending' | 'posted' | 'voided';
   readonly what: string;
-  /** When it came into this state. Seconds since 1970. */
+  /** Unix time of the last state change. */
   readonly atS: number;
-  /** The entry that began it: whoever sends another by the same id is mistaken. */
-  readonly asked: Beginning;
+  /** The entry that created the transfer, kept to detect a conflicting reuse of its id. */
+  readonly asked: OpeningEntry;
 }
-type Beginning = Extract<Entry, Movement>;
+type OpeningEntry = Extract<Entry, Movement>;
 
 export interface Ledger {
   readonly accounts: Table<Account>;
@@ -57,23 +57,23 @@ export const newLedger = (): Ledger => ({
 });
 
 const EMPTY: Account = { balanceMicro: 0, heldMicro: 0 };
-/** How long a transfer that has ended is remembered: whoever tries again does it within minutes. */
+/** How long a completed transfer is kept for deduplication. Retries arrive within minutes. */
 export const REMEMBERED_S = 3_600;
 
 export const accountOf = ({ accounts }: Ledger, name: string): Account => accounts.get(name) ?? EMPTY;
 
-/** What can be spent of an account. */
+/** An account's balance minus its held amount. */
 export function availableMicro(ledger: Ledger, name: string): number {
   const { balanceMicro, heldMicro } = accountOf(ledger, name);
   return balanceMicro - heldMicro;
 }
 
 /**
- * Carries an entry out, or nothing of it.
+ * Applies an entry atomically.
  *
- * @returns what the journal keeps of it; undefined when it was carried out before
- * @throws HelioError HELIO-7001 for an amount that cannot be, HELIO-7003 when the account does not cover it, HELIO-7002 when the id is another transfer's or the
- *   transfer has ended otherwise
+ * @returns the entry to journal; undefined if it is a duplicate
+ * @throws HelioError HELIO-7001 for an invalid amount, HELIO-7003 for insufficient funds, HELIO-7002 if the id belongs
+ * to a different transfer or the transfer has already ended differently
  */
 export function enter(ledger: Ledger, entry: Entry, atS: number): Entered | undefined {
   switch (entry.kind) {
@@ -87,30 +87,26 @@ export function enter(ledger: Ledger, entry: Entry, atS: number): Entered | unde
   }
 }
 
-function begin(ledger: Ledger, asked: Beginning, atS: number): Entered | undefined {
+function begin(ledger: Ledger, asked: OpeningEntry, atS: number): Entered | undefined {
   const { id, kind, from, to, amountMicro, what } = asked;
   const known = ledger.transfers.get(id);
   if (known !== undefined) {
     if (isSame(known.asked, asked)) return undefined;
-    throw new HelioError(
-      'HELIO-7002',
-      `The transfer ${id} is there already, and another one.`,
-      'Give this one an id of its own.',
-    );
+    throw new HelioError('HELIO-7002', `A different transfer with the id ${id} already exists.`, 'Use a unique id.');
   }
   if (!Number.isSafeInteger(amountMicro) || amountMicro <= 0)
     throw new HelioError(
       'HELIO-7001',
-      `${amountMicro} micro-credits cannot be moved.`,
-      'Move a whole number above zero.',
+      `${amountMicro} micro-credits is not a valid amount.`,
+      'Use a positive integer.',
     );
   if (from === to) throw new HelioError('HELIO-7001', `${from} cannot pay itself.`, 'Name another account.');
   if (!mayOwe(from) && availableMicro(ledger, from) < amountMicro)
     throw new HelioError(
       'HELIO-7003',
-      `${from} has ${formatCredits(availableMicro(ledger, from))} credits to spend, and ${formatCredits(amountMicro)} are needed (${what}).`,
+      `${from} has ${formatCredits(availableMicro(ledger, from))} credits available, and ${formatCredits(amountMicro)} are needed (${what}).`,
       from.startsWith(escrowOf(''))
-        ? `Set more aside: \`heliotrope ledger deposit ${from.slice(escrowOf('').length)} CREDITS\`.`
+        ? `Add credits: \`heliotrope ledger deposit ${from.slice(escrowOf('').length)} CREDITS\`.`
         : `Choose a smaller amount, or ask the market's operator to top up the account ${from}.`,
     );
   if (kind === 'pend') hold(ledger, from, amountMicro);
@@ -138,8 +134,8 @@ function end(ledger: Ledger, { kind, id }: Entry, amountMicro: number, atS: numb
   )
     throw new HelioError(
       'HELIO-7001',
-      `${amountMicro} micro-credits cannot be posted of ${transfer.amountMicro} that are held.`,
-      'Post what is held or less, or void it.',
+      `Cannot post ${amountMicro} micro-credits of a transfer that holds ${transfer.amountMicro}.`,
+      'Post at most the held amount, or void the transfer.',
     );
   hold(ledger, transfer.from, -transfer.amountMicro);
   if (state === 'posted') move(ledger, transfer.from, transfer.to, amountMicro);
@@ -155,7 +151,7 @@ function hold(ledger: Ledger, name: string, amountMicro: number): void {
 }
 
 function move(ledger: Ledger, from: string, to: string, amountMicro: number): void {
-  // Both sums are there before either is written.
+  // Compute both balances first, since either sum may overflow.
   const payer = accountOf(ledger, from);
   const payee = accountOf(ledger, to);
   const less = plus(payer.balanceMicro, -amountMicro);
@@ -164,17 +160,18 @@ function move(ledger: Ledger, from: string, to: string, amountMicro: number): vo
   ledger.accounts.set(to, { ...payee, balanceMicro: more });
 }
 
-const isSame = (a: Beginning, b: Beginning): boolean =>
+const isSame = (a: OpeningEntry, b: OpeningEntry): boolean =>
   a.kind === b.kind && a.from === b.from && a.to === b.to && a.amountMicro === b.amountMicro;
 
 /**
- * Forgets transfers that ended long ago; the journal has them for ever. Payments from outside are remembered: people enter them, and may enter one again after weeks.
+ * Prunes old completed transfers; the journal keeps them. Top-ups are never pruned, because an operator may enter one
+ * again weeks later.
  */
 export function forgetTransfers({ transfers }: Ledger, nowS: number): void {
   for (const { asked, atS } of transfers.of('ended')) if (atS < nowS - REMEMBERED_S) transfers.delete(asked.id);
 }
 
-/** What is wrong with the books as a whole; undefined: nothing. */
+/** Checks the ledger's invariants. Returns the first violation, or undefined. */
 export function imbalanceOf(ledger: Ledger): string | undefined {
   let sum = 0n;
   const held = new Map<string, number>();
@@ -183,8 +180,8 @@ export function imbalanceOf(ledger: Ledger): string | undefined {
   for (const [name, { balanceMicro, heldMicro }] of ledger.accounts.entries()) {
     sum += BigInt(balanceMicro);
     if (heldMicro !== (held.get(name) ?? 0))
-      return `${name} holds ${heldMicro}, and its pending transfers ${held.get(name) ?? 0}`;
+      return `${name} holds ${heldMicro}, but its pending transfers total ${held.get(name) ?? 0}`;
     if (!mayOwe(name) && balanceMicro < heldMicro) return `${name} has ${balanceMicro} and holds ${heldMicro}`;
   }
-  return sum === 0n ? undefined : `all balances together are ${sum}, and not 0`;
+  return sum === 0n ? undefined : `the balances sum to ${sum} instead of 0`;
 }

@@ -1,12 +1,16 @@
 import { HelioError } from '../../util/errors.ts';
 
 /**
- * Amounts are whole micro-credits: a credit has a million of them. Up to 2⁵³ (nine thousand million credits) they are exact; whatever would leave that range is
- * refused, and nothing is ever rounded on the way.
+ * Micro-credits per credit. Amounts are integer micro-credits, exact up to 2⁵³ (about nine billion credits). An
+ * operation that would exceed this range throws instead of rounding.
  */
 export const MICRO = 1_000_000;
 
-/** @throws HelioError HELIO-7001 when the sum cannot be held exactly */
+/**
+ * Adds two amounts.
+ *
+ * @throws HelioError HELIO-7001 on overflow
+ */
 export function plus(a: number, b: number): number {
   const sum = a + b;
   if (Number.isSafeInteger(sum)) return sum;
@@ -18,33 +22,39 @@ export function plus(a: number, b: number): number {
 }
 
 /**
- * What a quantity costs, rounded down. Whoever bills again and again bills the difference to what was billed, so that nothing is lost by rounding.
+ * The cost of a quantity, rounded down. For repeated billing, compute the cumulative cost and bill the difference, so
+ * that rounding errors do not add up.
  *
- * @param quantity tokens or seconds @param priceMicro for `per` of them
+ * @param quantity tokens or seconds
+ * @param priceMicro the price of `per` units
  */
 export function costMicro(quantity: number, priceMicro: number, per: number): number {
   const cost = Number((BigInt(Math.floor(quantity)) * BigInt(priceMicro)) / BigInt(per));
   if (Number.isSafeInteger(cost)) return cost;
   throw new HelioError(
     'HELIO-7001',
-    `${quantity} at ${formatCredits(priceMicro)} credits for ${per} cost more than an account can hold.`,
+    `${quantity} units at ${formatCredits(priceMicro)} credits per ${per} cost more than an account can hold.`,
     'Use a smaller price or quantity.',
   );
 }
 
-/** `20`, `0.02`: at most six digits after the point, and no exponent. @throws HelioError HELIO-7001 */
+/**
+ * Parses `20` or `0.02` into micro-credits: at most six decimals, no exponent.
+ *
+ * @throws HelioError HELIO-7001
+ */
 export function parseCredits(text: string): number {
   const [, whole, part = ''] = /^(\d{1,10})(?:\.(\d{1,6}))?$/.exec(text.trim()) ?? [];
   const micro = whole === undefined ? Number.NaN : Number(whole) * MICRO + Number(part.padEnd(6, '0'));
   if (Number.isSafeInteger(micro)) return micro;
   throw new HelioError(
     'HELIO-7001',
-    `${text.trim() === '' ? 'An empty text' : text.slice(0, 40)} is no amount of credits.`,
-    'Give it like 20 or 0.02: not negative, with at most six digits after the point.',
+    `${text.trim() === '' ? 'An empty string' : text.slice(0, 40)} is not a valid amount of credits.`,
+    'Use a non-negative number with at most six decimals, such as 20 or 0.02.',
   );
 }
 
-/** `-0.02`; whole credits without a point. */
+/** Formats micro-credits as credits, without trailing zeros: `-0.02`, `20`. */
 export function formatCredits(micro: number): string {
   const digits = String(Math.abs(micro)).padStart(7, '0');
   const part = digits.slice(-6).replace(/0+$/, '');

@@ -2,24 +2,24 @@ import { csvOf } from './csv.ts';
 import type { JournalRecord } from './journal.ts';
 import { formatCredits, plus } from './money.ts';
 
-/** One movement of an account, as its owner reads it. */
+/** One transfer in an account statement. */
 export interface StatementLine {
-  /** Of the journal. */
+  /** The journal record number. */
   readonly record: number;
   readonly atS: number;
   readonly what: string;
   /** The other account. */
   readonly with: string;
-  /** Above zero what came in. */
+  /** Positive for incoming credits. */
   readonly amountMicro: number;
   readonly balanceMicro: number;
   readonly transfer: string;
 }
 
 /**
- * What came into an account and went out. What is only held has not moved yet, and is no line.
+ * The posted transfers of an account, with a running balance. Pending transfers are omitted.
  *
- * @param records all that name the account, the oldest first
+ * @param records all journal records that involve the account, oldest first
  */
 export function statementOf(account: string, records: readonly JournalRecord[]): readonly StatementLine[] {
   const lines: StatementLine[] = [];

@@ -1,6 +1,6 @@
 import type { Kind, Life } from './life.ts';
 
-/** Islands of one kind that a deployment wants. */
+/** A group is a deployment's request for islands with the same requirements. */
 export type GroupState = 'open' | 'paused' | 'insufficient-funds';
 export type GroupEnd = 'deployment-closed' | 'closed-by-tenant' | 'not-filled' | 'hours-over' | 'leases-over';
 export type GroupLife = Life<GroupState, GroupEnd>;
@@ -16,10 +16,10 @@ export const GROUP: Kind<GroupState, GroupEnd> = {
     'deployment-closed': { said: 'its deployment is closed', fix: null },
     'closed-by-tenant': { said: 'its tenant closed it', fix: null },
     'not-filled': {
-      said: 'nobody offered what it asks for in time',
+      said: 'no matching offer arrived in time',
       fix: 'heliotrope market plan RUN.yaml',
     },
-    'hours-over': { said: 'the hours that it asked for are over', fix: null },
+    'hours-over': { said: 'the requested hours are over', fix: null },
     'leases-over': { said: 'its leases are over', fix: null },
   },
 };

@@ -1,6 +1,6 @@
 /**
- * The health of a lease: what its tenant's coordinator sees of its islands. The tenant reports it, so it never changes a payment or a reputation. It
- * decides only whether the order takes bids for a replacement.
+ * The health of a lease, as its tenant's coordinator sees the islands. Because the tenant reports it, it never affects
+ * payments or reputation. It only decides whether the order takes bids for a replacement.
  */
 
 /** No island of the lease is working, and the grace period has passed. */

@@ -1,6 +1,6 @@
 import type { Kind, Life } from './life.ts';
 
-/** Islands of a provider that train for a tenant, at a fixed price. */
+/** A lease is an accepted bid: a provider's islands train for a tenant at a fixed price. */
 export type LeaseState = 'active' | 'insufficient-funds';
 export type LeaseEnd =
   | 'run-is-over'
@@ -24,24 +24,24 @@ export const LEASE: Kind<LeaseState, LeaseEnd> = {
   ends: {
     'run-is-over': { said: 'its run is over', fix: null },
     'closed-by-tenant': { said: 'its tenant closed it', fix: null },
-    'closed-by-provider': { said: 'its provider closed it before its time', fix: null },
-    reclaimed: { said: 'its provider needed the machine, and had said so in time', fix: null },
-    'hours-over': { said: 'the hours that were agreed are over', fix: null },
+    'closed-by-provider': { said: 'its provider closed it early', fix: null },
+    reclaimed: { said: 'its provider reclaimed the machine after giving notice', fix: null },
+    'hours-over': { said: 'the agreed hours are over', fix: null },
     'group-paused': { said: 'its tenant paused the group', fix: 'heliotrope market resume GROUP' },
     overdrawn: {
-      said: 'the credits that were set aside are used up',
+      said: 'the credits in escrow ran out',
       fix: 'heliotrope ledger deposit DEPLOYMENT CREDITS',
     },
     'never-joined': { said: 'none of its islands reached the run in time', fix: 'heliotrope doctor' },
-    'provider-silent': { said: 'its provider was not heard of any more', fix: 'heliotrope provide --market URL' },
-    'tenant-silent': { said: 'its tenant was not heard of any more', fix: null },
-    'false-work': { said: 'a check found work that was not done', fix: 'heliotrope market lease ID' },
+    'provider-silent': { said: 'the market lost contact with its provider', fix: 'heliotrope provide --market URL' },
+    'tenant-silent': { said: 'the market lost contact with its tenant', fix: null },
+    'false-work': { said: 'its work failed verification', fix: 'heliotrope market lease ID' },
     'taken-over': { said: 'another tenant took it over', fix: null },
     replaced: { said: 'its island was not training, and the tenant accepted another bid', fix: null },
   },
 };
 
-/** Ends that count against a provider: he had promised otherwise. */
+/** Close reasons that count against the provider's reliability. */
 export const BROKEN: ReadonlySet<LeaseEnd> = new Set([
   'closed-by-provider',
   'never-joined',

@@ -2,28 +2,32 @@ import type { Standing } from '../../protocol/standing.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /**
- * Where something of the market is in its life. What is closed says why, and stays closed.
+ * The lifecycle state of a market object. `closed` is final and carries a reason.
  *
- * The states and their names are those of Akash (deployment, group, order, bid, lease, escrow account).
+ * The objects and their states follow Akash (deployment, group, order, bid, lease, escrow account).
  */
 export type Life<State extends string, End extends string> =
   | { readonly state: State; readonly sinceS: number }
   | { readonly state: 'closed'; readonly end: End; readonly sinceS: number };
 
-/** Which states follow which; each may also be closed. */
+/** The allowed transitions. Every state may also move to `closed`. */
 export type Ways<State extends string> = Readonly<Record<State, readonly State[]>>;
 
-/** What an end means to whom it concerns, and the command that helps. */
+/** For each close reason: its explanation, and a command that helps. */
 export type Ends<End extends string> = Readonly<Record<End, { readonly said: string; readonly fix: string | null }>>;
 
-/** The life of one kind of thing. */
+/** The state machine of one kind of object. */
 export interface Kind<State extends string, End extends string> {
   readonly name: string;
   readonly ways: Ways<State>;
   readonly ends: Ends<End>;
 }
 
-/** @throws HelioError HELIO-7002 when this state does not follow from the one it is in */
+/**
+ * Moves to another state.
+ *
+ * @throws HelioError HELIO-7002 if the transition is not allowed
+ */
 export function moved<State extends string, End extends string>(
   kind: Kind<State, End>,
   id: string,
@@ -32,7 +36,7 @@ export function moved<State extends string, End extends string>(
   nowS: number,
 ): Life<State, End> {
   if (life.state === state) return life;
-  if (life.state === 'closed') throw over(kind, id, life);
+  if (life.state === 'closed') throw closedError(kind, id, life);
   if (kind.ways[life.state as State].includes(state)) return { state, sinceS: nowS };
   throw new HelioError(
     'HELIO-7002',
@@ -41,7 +45,11 @@ export function moved<State extends string, End extends string>(
   );
 }
 
-/** @throws HelioError HELIO-7002 when it is closed already */
+/**
+ * Moves to `closed`.
+ *
+ * @throws HelioError HELIO-7002 if the object is already closed
+ */
 export function closed<State extends string, End extends string>(
   kind: Kind<State, End>,
   id: string,
@@ -49,11 +57,11 @@ export function closed<State extends string, End extends string>(
   end: End,
   nowS: number,
 ): Life<State, End> {
-  if (life.state === 'closed') throw over(kind, id, life);
+  if (life.state === 'closed') throw closedError(kind, id, life);
   return { state: 'closed', end, sinceS: nowS };
 }
 
-function over<State extends string, End extends string>(
+function closedError<State extends string, End extends string>(
   { name, ends }: Kind<State, End>,
   id: string,
   life: Life<State, End>,
@@ -66,28 +74,28 @@ function over<State extends string, End extends string>(
   );
 }
 
-/** The standing of what is closed; `alive` says that of the rest. */
+/** The display status of an object. `alive` supplies it for states other than `closed`. */
 export function standingOf<State extends string, End extends string>(
   { ends }: Kind<State, End>,
   life: Life<State, End>,
   alive: (state: State) => Told,
 ): Standing {
-  if (life.state !== 'closed') return told(life.state, alive(life.state as State));
+  if (life.state !== 'closed') return toStatus(life.state, alive(life.state as State));
   const { end } = life as { readonly end: End };
   const { said, fix } = ends[end];
-  return told('closed', { reason: end, next: `It is closed: ${said}.`, fix });
+  return toStatus('closed', { reason: end, next: `It is closed: ${said}.`, fix });
 }
 
-/** A standing in fewer words. */
+/** Shorthand for a status. */
 export interface Told {
   readonly reason: string;
-  /** What happens next; `atS` where it is known. */
+  /** What happens next; `atS` is its time, if known. */
   readonly next: string;
   readonly atS?: number | null;
   readonly fix?: string | null;
 }
 
-const told = (state: string, { reason, next, atS = null, fix = null }: Told): Standing => ({
+const toStatus = (state: string, { reason, next, atS = null, fix = null }: Told): Standing => ({
   state,
   reason,
   next: { what: next, atS },

@@ -1,6 +1,6 @@
 import type { Kind, Life } from './life.ts';
 
-/** Credits for work that was merged. They are held until the work has stood its checks. */
+/** A payment holds the credits for merged work until the tenant confirms it or the objection period ends. */
 export type PaymentState = 'pending' | 'objected' | 'disputed';
 export type PaymentEnd = 'paid' | 'found-false' | 'decided-against';
 export type PaymentLife = Life<PaymentState, PaymentEnd>;
@@ -11,7 +11,7 @@ export const PAYMENT: Kind<PaymentState, PaymentEnd> = {
   ends: {
     paid: { said: 'it was paid', fix: null },
     'found-false': {
-      said: 'the tenant showed that the work was not done, and the provider did not dispute it',
+      said: 'the work failed verification, and the provider did not dispute the objection',
       fix: null,
     },
     'decided-against': { said: 'the operator decided against the provider', fix: null },

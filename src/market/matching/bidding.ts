@@ -11,32 +11,36 @@ import {
   type Window,
 } from '../terms.ts';
 
-/** How a provider answers an order: by his own offer and rules, so that he need not be there. */
+/** Automatic bidding from a provider's offer and rules. */
 
 export interface BiddingRules {
-  /** How long before he stops he says so. */
+  /** The notice period that the provider gives before stopping. */
   readonly noticeS: number;
-  /** How long a bid keeps his islands free. */
+  /** How long a bid is valid and reserves its islands. */
   readonly validS: number;
-  /** See {@link priceOfWork}. Left out: bids have no hourly cap. */
+  /** See {@link priceOfWork}. If omitted, bids have no hourly cap. */
   readonly headroom?: number | undefined;
 }
 
 /**
- * No estimate foresees a slow link, a slower island that the run waits for, or other load. With the first of these factors a provider earns its hourly
- * price down to half of the estimated throughput. The others are tried when the order's price limit refuses that.
+ * Price headroom for throughput that no estimate foresees: slow links, stragglers or other load. With the first factor,
+ * a provider earns its hourly price down to half of the estimated throughput. The others are tried if the bid exceeds
+ * the order's price limit.
  */
 export const HEADROOMS = [2, 1.4, 1] as const;
 
-/** Less than this is not worth a lease: an island has to load the model and catch up. */
+/** Minimum useful lease duration: an island first has to load the model and catch up. */
 export const SHORTEST_S = 300;
 export const isWorthIt = ({ fromS, untilS }: Hours, nowS: number): boolean =>
   untilS - Math.max(fromS, nowS) >= SHORTEST_S;
 
-/** Of one provider on one order: others want to be heard, too. */
+/** Maximum open bids per provider and order. */
 export const MOST_OWN_BIDS = 20;
 
-/** @param taken islands of his that somebody has @returns one for each time in which he is there for it; none where he has nothing for it now */
+/**
+ * @param taken the provider's reserved islands
+ * @returns one bid for each time range in which the provider has free islands for the order
+ */
 export function bidsOn(
   { id, wants, room }: { readonly id: string; readonly wants: Wants; readonly room: number },
   offer: OfferTerms,
@@ -67,9 +71,9 @@ export function bidsOn(
 }
 
 /**
- * The price of tokens that earns an hourly price.
+ * Converts an hourly price to a token price.
  *
- * @param headroom the tokens earn it already at the throughput divided by this; an hourly cap keeps a faster island from costing more
+ * @param headroom the hourly price is earned at the throughput divided by this; an hourly cap then limits the cost
  */
 export const priceOfWork = (perHourMicro: number, tokensPerS: number, headroom?: number): Price => ({
   perMTokensMicro: Math.ceil(
@@ -79,19 +83,24 @@ export const priceOfWork = (perHourMicro: number, tokensPerS: number, headroom?:
   ...(headroom === undefined ? {} : { maxPerHourMicro: perHourMicro }),
 });
 
-/** What an hour of one island costs at the throughput of a bid or lease. */
+/** The hourly cost of one island at the throughput of a bid or lease. */
 export const perHourMicroOf = ({ price, tokensPerS }: Pick<BidTerms, 'price' | 'tokensPerS'>): number =>
   price.perHourMicro +
   Math.min((price.perMTokensMicro * tokensPerS * 3_600) / 1e6, price.maxPerHourMicro ?? Number.POSITIVE_INFINITY);
 
-type There = Pick<Window, 'islands' | 'perHourMicro' | 'gPerKWh' | 'chance'> & { readonly hours: Hours | undefined };
+type Availability = Pick<Window, 'islands' | 'perHourMicro' | 'gPerKWh' | 'chance'> & {
+  readonly hours: Hours | undefined;
+};
 
-/** When he is there for an order, the soonest first: the sun's end is known before, and is no failure. */
-function timesFor(offer: OfferTerms, wants: Wants, nowS: number): readonly There[] {
+/**
+ * The offer's availability windows for an order, earliest first. A lease ends with its window, so sunset does not count
+ * as a failure.
+ */
+function timesFor(offer: OfferTerms, wants: Wants, nowS: number): readonly Availability[] {
   const { windows, islands, perHourMicro, gPerKWh } = offer;
   const { hours: wanted, maxGPerKWh = Number.POSITIVE_INFINITY } = wants;
   if (windows.length === 0) return [{ islands, perHourMicro, gPerKWh, chance: 1, hours: wanted }];
-  // Whoever names no hours wants islands now.
+  // An order without hours wants islands now.
   const asked = wanted ?? { fromS: nowS, untilS: nowS + SHORTEST_S };
   return windows
     .filter((window) => overlap(window, asked) && window.gPerKWh <= maxGPerKWh)

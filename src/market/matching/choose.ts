@@ -3,7 +3,7 @@ import { coverage } from '../handlers/coverage.ts';
 import type { Hours } from '../terms.ts';
 import { SHORTEST_S } from './bidding.ts';
 
-/** Which bids a tenant takes, where he leaves that to his rules. */
+/** Automatic selection of bids for a tenant. */
 
 export interface Choosable {
   readonly id: string;
@@ -17,7 +17,7 @@ export interface Choosable {
 export interface Chosen {
   readonly bid: string;
   readonly islands: number;
-  /** Of those of the bid; null: all. */
+  /** The accepted part of the bid's hours; null for all of them. */
   readonly hours: Hours | null;
 }
 interface Taken {
@@ -25,21 +25,23 @@ interface Taken {
   readonly hours: Hours | undefined;
 }
 
-const worth = ({ perMTokensMicro, reliability }: Choosable): number => perMTokensMicro / Math.max(reliability, 0.01);
+const riskAdjustedPrice = ({ perMTokensMicro, reliability }: Choosable): number =>
+  perMTokensMicro / Math.max(reliability, 0.01);
 
-/** Less is better. Where two are alike, the cheaper one is. */
+/** Lower ranks first. Ties are broken by price. */
 const RANKS: Readonly<Record<Preference, (bid: Choosable) => number>> = {
-  price: worth,
+  price: riskAdjustedPrice,
   carbon: ({ gPerKWh }) => gPerKWh,
   reliability: ({ reliability }) => -reliability,
   speed: ({ tokensPerS }) => -tokensPerS,
 };
 
 /**
- * The cheapest first, or as the tenant prefers, until the order has all islands in every hour: of one sun that follows another, the hours that are missing. A lease that breaks costs its
- * tenant time, so that a price counts for more the less its provider is known to keep.
+ * Greedily accepts bids, best first, until the order is filled in every hour. A bid may be accepted for only the hours
+ * that are still missing. Prices are divided by reliability, because a broken lease costs the tenant time.
  *
- * @param wanted islands @param leased what the order has
+ * @param wanted the number of islands
+ * @param leased the order's existing leases
  */
 export function choose(
   bids: readonly Choosable[],
@@ -48,7 +50,9 @@ export function choose(
   prefer: Preference = 'price',
 ): readonly Chosen[] {
   const rank = RANKS[prefer];
-  const ranked = bids.toSorted((a, b) => rank(a) - rank(b) || worth(a) - worth(b) || a.gPerKWh - b.gPerKWh);
+  const ranked = bids.toSorted(
+    (a, b) => rank(a) - rank(b) || riskAdjustedPrice(a) - riskAdjustedPrice(b) || a.gPerKWh - b.gPerKWh,
+  );
   const taken: Taken[] = leased.map(({ islands, hours }) => ({ islands, hours: hours ?? undefined }));
   const chosen: Chosen[] = [];
   for (const { id, hours, islands: offered } of ranked) {
@@ -63,7 +67,7 @@ export function choose(
   return chosen;
 }
 
-/** Of the hours in which islands are missing those, one after the other, that a bid fills best. */
+/** The contiguous part of a bid's hours that fills the most missing island-seconds. */
 function missingPart(taken: readonly Taken[], wanted: number, offered: number, hours: Hours): Taken | undefined {
   const ends = taken.flatMap((each) => (each.hours === undefined ? [] : [each.hours.fromS, each.hours.untilS]));
   const inside = ends.filter((atS) => atS > hours.fromS && atS < hours.untilS);
@@ -72,15 +76,15 @@ function missingPart(taken: readonly Taken[], wanted: number, offered: number, h
     .slice(0, -1)
     .map((fromS, i) => Math.min(offered, wanted - coverage(taken, { fromS, untilS: cuts[i + 1]! }).most));
   let best: Taken | undefined;
-  let most = 0;
+  let bestIslandS = 0;
   for (let from = 0; from < room.length; from++) {
     let islands = offered;
     for (let until = from; until < room.length; until++) {
       islands = Math.min(islands, room[until]!);
       const part = { fromS: cuts[from]!, untilS: cuts[until + 1]! };
       const lengthS = part.untilS - part.fromS;
-      if (lengthS < SHORTEST_S || islands * lengthS <= most) continue;
-      most = islands * lengthS;
+      if (lengthS < SHORTEST_S || islands * lengthS <= bestIslandS) continue;
+      bestIslandS = islands * lengthS;
       best = { islands, hours: part };
     }
   }

@@ -1,15 +1,18 @@
-/** What somebody would earn who has no machine on the market yet: as often as islands are rented there, at the prices that are asked there, less his power. */
+/** Estimated earnings of a new provider, from the market's current utilization and prices, minus electricity. */
 
 export interface Earnings {
-  /** Of the islands on offer, the share that is rented; his would be one more to rent. */
+  /** The fraction of offered islands that is rented, counting the new one as offered. */
   readonly rented: number;
-  /** Credits a day that are left after power, at a low, a middle and a high price of those that are asked now: a quarter asks less than the first, and a quarter more than the last. */
+  /** Daily earnings after electricity, at the 25th, 50th and 75th percentile of current prices. */
   readonly dayMicro: readonly [low: number, middle: number, high: number];
-  /** The same at the middle price, if it were rented all of its time. */
+  /** Daily earnings at the median price and full utilization. */
   readonly mostMicro: number;
 }
 
-/** @param perHourMicro prices of those who offer now @returns undefined where nobody does */
+/**
+ * @param perHourMicro the prices of current offers
+ * @returns undefined if there are no offers
+ */
 export function earningsOf(
   perHourMicro: readonly number[],
   islands: { readonly offered: number; readonly rented: number },

@@ -9,46 +9,48 @@ import { isWorthIt, MOST_OWN_BIDS } from './bidding.ts';
 import { type Choosable, type Chosen, choose } from './choose.ts';
 import { fittingIn, mostWorth, screenAll, workPriceMicro } from './screen.ts';
 
-/** What an order would have now for exactly its hours: who would be taken, what that costs, and what more islands would. Nobody is asked, and nothing is kept free. */
+/**
+ * A non-binding quote for an order's hours: which offers would be accepted, their cost, and the price of more islands.
+ */
 export interface Quote extends Hours {
-  /** Of the islands that are wanted in all of these hours, the share that can be had. */
+  /** The fraction of the requested island-hours that is available. */
   readonly filled: number;
-  /** As forecasts have it. */
+  /** Expected tokens, weighted by forecast probability. */
   readonly tokens: number;
   readonly costMicro: number;
-  /** All that fits, from the cheapest on: what the next island costs. */
+  /** Market depth: all matching capacity, cheapest first. */
   readonly depth: readonly Level[];
 }
 
-/** Islands of one provider for some of the hours. */
+/** One provider's islands in one time range. */
 export interface Level extends Hours {
   readonly name: string;
   readonly islands: number;
   readonly perMTokensMicro: number;
   readonly gPerKWh: number;
   readonly chance: number;
-  /** Of its islands, those that the order would take. */
+  /** The number of these islands that the order would accept. */
   readonly taken: number;
 }
 
-/** Of an order that names no hours. */
-const USUAL_S = 3_600;
-/** Anybody may ask, and twice as many take four times as long. */
-const MOST_LEVELS = 500;
+/** The quoted duration for an order without hours. */
+const DEFAULT_DURATION_S = 3_600;
+/** Limits the cost of this unauthenticated request, which is quadratic in the number of levels. */
+const MAX_LEVELS = 500;
 
 export function quoteFor(market: Market, wants: Wants, nowS: number, prefer?: Preference): Quote {
-  const { fromS, untilS } = wants.hours ?? { fromS: nowS, untilS: nowS + USUAL_S };
+  const { fromS, untilS } = wants.hours ?? { fromS: nowS, untilS: nowS + DEFAULT_DURATION_S };
   if (untilS <= nowS) throw hoursOver();
-  // What is over of them is nobody's any more.
+  // Exclude hours in the past.
   const hours = { fromS: Math.max(fromS, nowS), untilS };
   const { fit } = screenAll(market, wants, nowS);
   const asked = mostWorth(market, fit, ({ offer }) => offer.provider);
   const all = asked.flatMap(({ offer: { provider, terms }, expected }) => {
     const kept = takenOf(market, provider);
-    // As he would bid: for each of his times by its own price.
+    // Price each window separately, as the provider's bids would.
     return fittingIn(terms, { ...wants, hours }, nowS)
       .slice(0, MOST_OWN_BIDS)
-      .map((window): Time => {
+      .map((window): Slot => {
         const there = { fromS: Math.max(window.fromS, hours.fromS), untilS: Math.min(window.untilS, hours.untilS) };
         return {
           name: terms.name,
@@ -63,7 +65,7 @@ export function quoteFor(market: Market, wants: Wants, nowS: number, prefer?: Pr
         };
       });
   });
-  const times = all.filter((time) => isWorthIt(time.hours, nowS) && freeAtMost(time) > 0).slice(0, MOST_LEVELS);
+  const times = all.filter((time) => isWorthIt(time.hours, nowS) && freeAtMost(time) > 0).slice(0, MAX_LEVELS);
   const taken = chosenOf(times, wants.islands, prefer);
   let [islandS, tokens, costMicro] = [0, 0, 0];
   for (const { bid, islands, hours: part } of taken) {
@@ -91,20 +93,20 @@ export function quoteFor(market: Market, wants: Wants, nowS: number, prefer?: Pr
   };
 }
 
-/** One time in which a provider is there for the order. */
-interface Time extends Omit<Choosable, 'id' | 'islands'> {
+/** One availability window of a provider. */
+interface Slot extends Omit<Choosable, 'id' | 'islands'> {
   readonly name: string;
   readonly hours: Hours;
   readonly offered: number;
-  /** Of his islands, those that others have. */
+  /** The provider's reserved islands. */
   readonly kept: readonly Block[];
   readonly chance: number;
 }
 
-const freeAtMost = ({ offered, kept, hours }: Time): number => offered - coverage(kept, hours).least;
+const freeAtMost = ({ offered, kept, hours }: Slot): number => offered - coverage(kept, hours).least;
 
-/** Whoever has islands that were not taken bids again, until the order has all. */
-function chosenOf(times: readonly Time[], wanted: number, prefer: Preference | undefined): readonly Chosen[] {
+/** Simulates bidding rounds until the order is filled or no free islands remain. */
+function chosenOf(times: readonly Slot[], wanted: number, prefer: Preference | undefined): readonly Chosen[] {
   const taken: Chosen[] = [];
   for (;;) {
     const bids = times.flatMap((time, i) => {

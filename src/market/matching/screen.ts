@@ -5,7 +5,8 @@ import type { Market, Offer } from '../state.ts';
 import { type OfferTerms, overlap, perMTokensMicro, speedFor, type Wants, type Window } from '../terms.ts';
 
 /**
- * Which offers fit an order, and which condition excluded the others: whoever finds nobody learns what to ask less of (as Akash's bid screening does, AEP-67).
+ * Bid screening, as in Akash's AEP-67: which offers match an order, and which requirement excluded each of the others,
+ * so that a tenant knows what to relax.
  */
 export const CONDITIONS = [
   'speed',
@@ -22,10 +23,9 @@ export const CONDITIONS = [
 ] as const;
 export type Condition = (typeof CONDITIONS)[number];
 
-/** What others found of providers. */
-type Known = Pick<Market, 'reputations' | 'audits'>;
+type TrackRecords = Pick<Market, 'reputations' | 'audits'>;
 
-/** What an offer comes to for one order: its price for a million tokens, all in all. */
+/** An offer's expected throughput, total price and carbon intensity for one order. */
 export interface Expected {
   readonly tokensPerS: number;
   readonly perMTokensMicro: number;
@@ -39,29 +39,31 @@ export type Screened =
 
 const NOW_S = 1;
 
-/** When an offer is there in the hours of an order, or now. */
-function thereIn({ windows, islands, perHourMicro, gPerKWh }: OfferTerms, wants: Wants, nowS: number) {
+/** The offer's windows that overlap the order's hours or, without hours, the present. */
+function windowsIn({ windows, islands, perHourMicro, gPerKWh }: OfferTerms, wants: Wants, nowS: number) {
   const hours = wants.hours ?? { fromS: nowS, untilS: nowS + NOW_S };
   if (windows.length === 0) return [{ ...hours, islands, perHourMicro, gPerKWh, chance: 1 }];
   return windows.filter((window) => overlap(window, hours));
 }
 
-/** Of these hours those that are cheap and clean enough: a cloudy day excludes nobody whose sun shines on the next. */
+/**
+ * The overlapping windows within the order's price and carbon limits. One cloudy day does not exclude the whole offer.
+ */
 export const fittingIn = (terms: OfferTerms, wants: Wants, nowS: number): readonly Window[] =>
-  thereIn(terms, wants, nowS).filter(
+  windowsIn(terms, wants, nowS).filter(
     ({ perHourMicro, gPerKWh }) =>
       isClean(wants, gPerKWh) &&
       isCheap(wants, { perHourMicro, perMTokensMicro: workPriceMicro(terms, wants, perHourMicro) }),
   );
 
-/** He is paid by work, and so by the speed of his machine: a run that makes it wait does not make a token dearer. */
+/** The token price, from the machine's own throughput. Time spent waiting for the run does not raise it. */
 export const workPriceMicro = (terms: OfferTerms, wants: Wants, perHourMicro: number): number =>
   perMTokensMicro({ price: { perMTokensMicro: 0, perHourMicro }, tokensPerS: speedFor(terms, wants) });
 
-export function expectedOf(market: Known, { provider, terms }: Offer, wants: Wants, nowS: number): Expected {
+export function expectedOf(market: TrackRecords, { provider, terms }: Offer, wants: Wants, nowS: number): Expected {
   const fitting = fittingIn(terms, wants, nowS);
-  const there = fitting.length > 0 ? fitting : thereIn(terms, wants, nowS);
-  // The dearest and the dirtiest of its hours: a promise that holds for each of them.
+  const there = fitting.length > 0 ? fitting : windowsIn(terms, wants, nowS);
+  // Use the highest price and carbon intensity of all windows, so that the figures hold for each.
   const [perHourMicro, gPerKWh] =
     there.length === 0
       ? [terms.perHourMicro, terms.gPerKWh]
@@ -74,8 +76,8 @@ export function expectedOf(market: Known, { provider, terms }: Offer, wants: Wan
   };
 }
 
-interface Asked {
-  readonly market: Known;
+interface Candidate {
+  readonly market: TrackRecords;
   readonly offer: Offer;
   readonly wants: Wants;
   readonly expected: Expected;
@@ -93,7 +95,7 @@ function hasAccelerators(offer: OfferTerms, { accelerator, acceleratorModels, ac
   );
 }
 
-const HOLDS: Readonly<Record<Condition, (asked: Asked) => boolean>> = {
+const CHECKS: Readonly<Record<Condition, (asked: Candidate) => boolean>> = {
   speed: ({ expected, wants }) => atLeast(expected.tokensPerS, wants.tokensPerS),
   memory: ({ offer, wants }) => atLeast(offer.terms.memoryGB, wants.memoryGB),
   accelerator: ({ offer, wants }) => hasAccelerators(offer.terms, wants),
@@ -109,20 +111,20 @@ const HOLDS: Readonly<Record<Condition, (asked: Asked) => boolean>> = {
   carbon: ({ wants, expected }) => isClean(wants, expected.gPerKWh),
   reliability: ({ market, offer, wants }) =>
     wants.minReliability === undefined ||
-    // In percent, as people read it: 0.67 takes whoever is new, who has two thirds.
+    // Compare whole percentages, so that 0.67 admits a new provider with 2/3.
     Math.round(100 * reliabilityOf(market, offer.provider)) >= Math.round(100 * wants.minReliability),
   audits: ({ market, offer, wants, nowS }) =>
     wants.signedBy === undefined || isAudited(market, offer, wants.signedBy, nowS),
-  hours: ({ offer, wants, nowS }) => thereIn(offer.terms, wants, nowS).length > 0,
+  hours: ({ offer, wants, nowS }) => windowsIn(offer.terms, wants, nowS).length > 0,
 };
 
-export function screen(market: Known, offer: Offer, wants: Wants, nowS: number): Screened {
+export function screen(market: TrackRecords, offer: Offer, wants: Wants, nowS: number): Screened {
   const expected = expectedOf(market, offer, wants, nowS);
   const asked = { market, offer, wants, expected, nowS };
-  return { offer, fails: CONDITIONS.filter((each) => !HOLDS[each](asked)), expected };
+  return { offer, fails: CONDITIONS.filter((each) => !CHECKS[each](asked)), expected };
 }
 
-/** Whether a price is none above what is paid at most. */
+/** Whether a price is within the order's limits. */
 export const isCheap = (
   { maxPerMTokensMicro, maxPerHourMicro }: Pick<Wants, 'maxPerMTokensMicro' | 'maxPerHourMicro'>,
   { perMTokensMicro: perMTokens, perHourMicro }: Pick<Expected, 'perMTokensMicro' | 'perHourMicro'>,
@@ -133,16 +135,16 @@ export const isCheap = (
 const isClean = ({ maxGPerKWh }: Pick<Wants, 'maxGPerKWh'>, gPerKWh: number): boolean =>
   maxGPerKWh === undefined || gPerKWh <= maxGPerKWh;
 
-/** How an order fares with all offers. */
+/** The result of screening all offers against an order. */
 export interface Screening {
   readonly offers: number;
   /** The cheapest first. */
   readonly fit: readonly Screened[];
-  /** Of each condition that excluded somebody: how many it did, and how many would fit without it. */
+  /** For each requirement: the offers that fail it, and those that fail only it. */
   readonly excluded: readonly { readonly condition: Condition; readonly offers: number; readonly alone: number }[];
 }
 
-export function screenAll(market: Known & Pick<Market, 'offers'>, wants: Wants, nowS: number): Screening {
+export function screenAll(market: TrackRecords & Pick<Market, 'offers'>, wants: Wants, nowS: number): Screening {
   const screened = [...market.offers.entries()].map(([, offer]) => screen(market, offer, wants, nowS));
   const fit = screened
     .filter(({ fails }) => fails.length === 0)
@@ -154,33 +156,40 @@ export function screenAll(market: Known & Pick<Market, 'offers'>, wants: Wants, 
   return { offers: screened.length, fit, excluded };
 }
 
-/** Providers who are asked to bid on an order at most. */
-const MOST_ASKED = 200;
+/** Maximum providers invited to bid on an order. */
+const MAX_INVITED = 200;
 
-/** Of many who fit, the cheapest first, half are asked for that, and half for having kept their leases: keys cost nothing, and many that seem cheap keep nobody else out. */
-export function mostWorth<Fit>(market: Known, fit: readonly Fit[], providerOf: (each: Fit) => string): readonly Fit[] {
-  if (fit.length <= MOST_ASKED) return fit;
-  const cheap = fit.slice(0, MOST_ASKED / 2);
+/**
+ * Shortlists providers from a list sorted by price: half by price and half by reliability. Keys are free, so a flood of
+ * cheap fake offers must not displace established providers.
+ */
+export function mostWorth<Fit>(
+  market: TrackRecords,
+  fit: readonly Fit[],
+  providerOf: (each: Fit) => string,
+): readonly Fit[] {
+  if (fit.length <= MAX_INVITED) return fit;
+  const cheap = fit.slice(0, MAX_INVITED / 2);
   const known = fit
-    .slice(MOST_ASKED / 2)
+    .slice(MAX_INVITED / 2)
     .map((each) => ({ each, reliability: reliabilityOf(market, providerOf(each)) }))
     .sort((a, b) => b.reliability - a.reliability);
-  return [...cheap, ...known.slice(0, MOST_ASKED / 2).map(({ each }) => each)];
+  return [...cheap, ...known.slice(0, MAX_INVITED / 2).map(({ each }) => each)];
 }
 
-/** Those who are asked to bid. Of thousands most fail early, and nobody has to know why. */
-export function whoFits(market: Known & Pick<Market, 'offers'>, wants: Wants, nowS: number): readonly string[] {
+/** The providers to invite for bids. Stops at each offer's first failed requirement, for speed. */
+export function whoFits(market: TrackRecords & Pick<Market, 'offers'>, wants: Wants, nowS: number): readonly string[] {
   const fit: { readonly provider: string; readonly price: number }[] = [];
   for (const [provider, offer] of market.offers.entries()) {
     const expected = expectedOf(market, offer, wants, nowS);
     const asked = { market, offer, wants, expected, nowS };
-    if (CONDITIONS.every((each) => HOLDS[each](asked))) fit.push({ provider, price: expected.perMTokensMicro });
+    if (CONDITIONS.every((each) => CHECKS[each](asked))) fit.push({ provider, price: expected.perMTokensMicro });
   }
   fit.sort((a, b) => a.price - b.price);
   return mostWorth(market, fit, ({ provider }) => provider).map(({ provider }) => provider);
 }
 
-const ASKS: Readonly<Record<Condition, (wants: Wants) => string>> = {
+const DESCRIPTIONS: Readonly<Record<Condition, (wants: Wants) => string>> = {
   speed: ({ tokensPerS }) => `at least ${tokensPerS} tokens/s`,
   memory: ({ memoryGB }) => `at least ${memoryGB} GB of memory`,
   accelerator: ({ accelerator, acceleratorModels, acceleratorCount = 1 }) =>
@@ -193,13 +202,13 @@ const ASKS: Readonly<Record<Condition, (wants: Wants) => string>> = {
       .join(', '),
   price: ({ maxPerMTokensMicro: tokens, maxPerHourMicro: hour }) =>
     [
-      ...(tokens === undefined ? [] : [`${formatCredits(tokens)} credits for a million tokens`]),
-      ...(hour === undefined ? [] : [`${formatCredits(hour)} credits an hour`]),
+      ...(tokens === undefined ? [] : [`${formatCredits(tokens)} credits per million tokens`]),
+      ...(hour === undefined ? [] : [`${formatCredits(hour)} credits per hour`]),
     ].join(' or '),
   carbon: ({ maxGPerKWh }) => `${maxGPerKWh} g/kWh`,
-  reliability: ({ minReliability }) => `${Math.round(100 * (minReliability ?? 0))} % of leases kept`,
-  audits: () => 'the signature of an auditor whom you trust',
-  hours: () => 'the hours that are asked for',
+  reliability: ({ minReliability }) => `a reliability of ${Math.round(100 * (minReliability ?? 0))} %`,
+  audits: () => "a trusted auditor's signature",
+  hours: () => 'availability in the requested hours',
 };
 
 /** An offer exceeds an upper limit, and lacks anything else. */
@@ -210,13 +219,13 @@ function verbOf(condition: Condition, offers: number): string {
 
 /** `3 of 40 offers fit. 30 lack at least 500 tokens/s; 7 would fit without that.` */
 export function screeningSentences({ offers, fit, excluded }: Screening, wants: Wants): readonly string[] {
-  if (offers === 0) return ['Nobody offers an island now; an order that stands (--stand) waits for them.'];
+  if (offers === 0) return ['No islands are on offer now. Use --stand to keep the order open until some are.'];
   const first = `${fit.length} of ${offers} offer${offers === 1 ? '' : 's'} fit${fit.length === 1 || offers === 1 ? 's' : ''}.`;
   const others = excluded
     .toSorted((a, b) => b.alone - a.alone || b.offers - a.offers)
     .map(
       ({ condition, offers: out, alone }) =>
-        `${out} ${verbOf(condition, out)} ${ASKS[condition](wants)}; ${alone} would fit without that.`,
+        `${out} ${verbOf(condition, out)} ${DESCRIPTIONS[condition](wants)}; ${alone} would fit without that.`,
     );
   return [first, ...others];
 }

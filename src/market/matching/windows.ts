@@ -2,12 +2,12 @@ import { freeIslandsOf } from '../handlers/ends.ts';
 import type { Market } from '../state.ts';
 import { type Hours, overlap } from '../terms.ts';
 
-/** What can be had in each of the hours to come, from the cheapest on: a tenant sees when the sun of others makes islands cheap. */
+/** Free capacity and prices in one future hour, so that tenants can see when solar power makes islands cheap. */
 export interface HourAhead extends Hours {
   readonly islands: number;
-  /** Expected, as a forecast may fail. */
+  /** Islands weighted by forecast probability. */
   readonly expectedIslands: number;
-  /** Of an hour of an island; null where there is none. */
+  /** Price per island-hour; null if no island is free. */
   readonly cheapestMicro: number | null;
   readonly medianMicro: number | null;
   readonly cleanestGPerKWh: number | null;

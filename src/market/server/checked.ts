@@ -4,11 +4,16 @@ import { HelioError } from '../../util/errors.ts';
 import { type CommandOf, islandText } from '../commands.ts';
 import type { GenuineReceipt, Market } from '../state.ts';
 
-/** Signatures inside a command, which the pure machine takes for granted. */
+/** Verification of the signatures inside commands, which the pure state machine takes as given. */
 
-/** Each island has to have signed that it works for this provider: nobody is paid for the islands of others. @throws HelioError HELIO-7005 */
+/**
+ * Checks that each island has signed that it works for this provider, so that no provider is paid for another's
+ * islands.
+ *
+ * @throws HelioError HELIO-7005
+ */
 export async function requireIslands(market: Market, provider: string, command: CommandOf<'islands'>): Promise<void> {
-  // Whoever has no such lease is told so, without a signature being looked at.
+  // The handler rejects an unknown lease, so skip the signature checks.
   if (market.leases.get(command.lease)?.provider !== provider) return;
   const text = islandText(command.lease, provider);
   const signed = await Promise.all(command.islands.map(({ key, signature }) => isSignedBy(key, text, signature)));
@@ -17,11 +22,15 @@ export async function requireIslands(market: Market, provider: string, command: 
   throw new HelioError(
     'HELIO-7005',
     `The island ${wrong.key} has not signed that it works in the lease ${command.lease}.`,
-    'Sign it with the key of the island.',
+    "Sign it with the island's key.",
   );
 }
 
-/** Those that the host of the lease's run has signed, and the island what it handed in. @param by who hands them in: nobody's else are looked at */
+/**
+ * The receipts with valid signatures of the run's host and the island.
+ *
+ * @param by the sender; nothing is verified unless it is the lease's tenant or provider
+ */
 export async function genuineReceipts(
   market: Market,
   by: string,

@@ -21,43 +21,46 @@ import type { About, Mine } from './schema.ts';
 import { mineOf } from './views.ts';
 import { Watchers } from './watchers.ts';
 
-/** The folder of a host's market, beside its runs. */
+/** The market's folder, inside the host's runs folder. */
 export const marketFolder = (runs: string): string => path.join(runs, '.market');
 
 export interface MarketHostOptions {
   readonly folder: string;
-  /** postgres://…; left out, a file in its folder. */
+  /** A postgres:// URL; default: a SQLite file in `folder`. */
   readonly store: string | undefined;
-  /** Where they are not the usual ones. */
+  /** Overrides of the default rules. */
   readonly rules?: Partial<MarketRules> | undefined;
-  /** Hears of what nobody asked for and failed. */
+  /** Receives errors of background work. */
   readonly onFault: (error: unknown, place: string) => void;
-  /** Seconds since 1970. */
+  /** Unix time in seconds. */
   readonly nowS?: () => number;
 }
 
 const TICK_MS = 1_000;
-const TIDY_TICKS = 600;
-/** Commands of one participant. */
+const PRUNE_INTERVAL_TICKS = 600;
+/** Rate limit per participant. */
 const COMMANDS: Rate = { burst: 300, perS: 20 };
-/** Participants who are new, of one address: a key costs nothing. */
+/** Rate limit on new participants per IP address, since keys are free. */
 const NEWCOMERS: Rate = { burst: 50, perS: 0.05 };
-/** How long whoever asks for what is his waits for a change. Connections of strangers are closed soon after. */
-const WAIT_MS = 8_000;
-const MOST_RECORDS = 1_000;
+/** Long-poll timeout. Unauthenticated connections are closed soon after it. */
+const LONG_POLL_MS = 8_000;
+const MAX_RECORDS = 1_000;
 
-/** The clock, store and keys around the market's pure machine. One command is carried out after the other, and answered when it outlives a power cut. */
+/**
+ * The I/O shell of the market's state machine: clock, store and keys. Commands execute one at a time, and are
+ * acknowledged once they are durable.
+ */
 export class MarketHost {
   readonly #identity: Identity;
   readonly #store: MarketStore;
   readonly #options: MarketHostOptions;
   readonly #nowS: () => number;
   readonly #beganS: number;
-  /** Undefined: it has to be read again, as something could not be written. */
+  /** Undefined after a failed write, so that the state is reloaded. */
   #loaded: Promise<Market> | undefined;
-  readonly #heard = new Map<string, number>();
-  /** By the ids of messages: one that comes again is answered as it was, and does nothing. */
-  readonly #answers = new Map<string, { readonly atS: number; readonly id: Promise<string> }>();
+  readonly #heartbeats = new Map<string, number>();
+  /** Responses by message id, so that a repeated message gets the same response and has no effect. */
+  readonly #responses = new Map<string, { readonly atS: number; readonly id: Promise<string> }>();
   readonly #commands = new RateByAddress(COMMANDS);
   readonly #newcomers = new RateByAddress(NEWCOMERS);
   readonly #watchers: Watchers;
@@ -74,7 +77,7 @@ export class MarketHost {
     this.#ticker = setInterval(() => void this.pass(), TICK_MS).unref();
   }
 
-  /** @throws HelioError HELIO-3001 to 3006 when its memory cannot be used, or another process has it */
+  /** @throws HelioError HELIO-3001 to 3006 if the store is unusable or locked by another process */
   static async open(options: MarketHostOptions): Promise<MarketHost> {
     const { folder, store } = options;
     makeFolder(folder);
@@ -87,7 +90,7 @@ export class MarketHost {
     return host;
   }
 
-  /** Its public key. */
+  /** The market's public key. */
   get key(): string {
     return this.#identity.publicKey;
   }
@@ -96,18 +99,27 @@ export class MarketHost {
     return Math.floor(this.#nowS());
   }
 
-  /** What a participant asks for and has signed. @returns the id of what it made or changed @throws HelioError why not; then nothing has changed */
+  /**
+   * Verifies and executes a participant's message.
+   *
+   * @returns the id of the created or changed object
+   * @throws HelioError if it is rejected; the market is then unchanged
+   */
   async take(message: Message, address: string): Promise<string> {
-    const asking = await readMessage(message, this.key, this.nowS);
-    const before = this.#answers.get(asking.id);
+    const verified = await readMessage(message, this.key, this.nowS);
+    const before = this.#responses.get(verified.id);
     if (before !== undefined) return before.id;
-    if (OPERATORS.has(asking.command.kind))
-      throw new HelioError('HELIO-7005', 'Only the operator of this market does that.', 'Ask him.');
-    const id = this.#take(asking, address);
-    this.#answers.set(asking.id, { atS: this.nowS, id });
-    // What failed for reasons of ours may be tried again.
+    if (OPERATORS.has(verified.command.kind))
+      throw new HelioError(
+        'HELIO-7005',
+        'Only the operator of this market may send this command.',
+        'Contact the operator.',
+      );
+    const id = this.#take(verified, address);
+    this.#responses.set(verified.id, { atS: this.nowS, id });
+    // Do not cache server-side failures, so that the client can retry.
     id.catch((error: unknown) => {
-      if (!(error instanceof HelioError && error.code.startsWith('HELIO-7'))) this.#answers.delete(asking.id);
+      if (!(error instanceof HelioError && error.code.startsWith('HELIO-7'))) this.#responses.delete(verified.id);
     });
     return id;
   }
@@ -117,27 +129,27 @@ export class MarketHost {
     const nowMs = 1000 * this.#nowS();
     const isNew = market.offers.get(by) === undefined && market.accounts.get(fundsOf(by)) === undefined;
     if (!this.#commands.take(by, nowMs) || (isNew && !this.#newcomers.take(address, nowMs)))
-      throw new HelioError('HELIO-7005', 'You ask too much at once.', 'Try again in a minute.');
-    this.#heard.set(by, this.nowS);
+      throw new HelioError('HELIO-7005', 'Too many requests.', 'Try again in a minute.');
+    this.#heartbeats.set(by, this.nowS);
     if (command.kind === 'islands') await requireIslands(market, by, command);
     const receipts = command.kind === 'work' ? await genuineReceipts(market, by, command) : [];
-    return this.#carryOut({ command, id, by, receipts });
+    return this.#execute({ command, id, by, receipts });
   }
 
-  /** What the operator asks for. @param id of what he asks: the same one twice does it once */
+  /** Executes an operator command. Repeating an `id` has no further effect. */
   operate(command: Command, id: string): Promise<string> {
-    return this.#carryOut({ command, id, by: null });
+    return this.#execute({ command, id, by: null });
   }
 
-  async #carryOut(asked: Pick<Asked, 'command' | 'id' | 'by' | 'receipts'>): Promise<string> {
+  async #execute(asked: Pick<Asked, 'command' | 'id' | 'by' | 'receipts'>): Promise<string> {
     const done = await this.#write((market) => carryOut(market, { ...asked, nowS: this.nowS, heardS: this.#heardS }));
     return done.id;
   }
 
-  /** Whatever happens because time has passed. */
+  /** Applies timeouts and periodic billing. */
   async pass(): Promise<void> {
-    const isTidy = ++this.#ticks % TIDY_TICKS === 0;
-    for (const [id, { atS }] of this.#answers) if (atS < this.nowS - 2 * MESSAGE_S) this.#answers.delete(id);
+    const isTidy = ++this.#ticks % PRUNE_INTERVAL_TICKS === 0;
+    for (const [id, { atS }] of this.#responses) if (atS < this.nowS - 2 * MESSAGE_S) this.#responses.delete(id);
     await this.#write((market) => tick(market, this.nowS, this.#heardS, isTidy)).catch((error: unknown) =>
       this.#options.onFault(error, "the market's clock"),
     );
@@ -173,13 +185,13 @@ export class MarketHost {
     if (wrong === undefined) return market;
     throw new HelioError(
       'HELIO-7004',
-      `The books of this market do not add up: ${wrong}.`,
-      `Something was lost of what is in ${this.#options.store === undefined ? this.#options.folder : 'its database'}: restore a copy. Nothing was changed.`,
+      `The ledger of this market does not balance: ${wrong}.`,
+      `Data in ${this.#options.store === undefined ? this.#options.folder : 'its database'} were lost: restore a backup. Nothing was changed.`,
     );
   }
 
-  /** Nobody was silent while the market itself was. */
-  readonly #heardS = (key: string): number => this.#heard.get(key) ?? this.#beganS;
+  /** Heartbeat timeouts start when the market does, so its own downtime does not count against participants. */
+  readonly #heardS = (key: string): number => this.#heartbeats.get(key) ?? this.#beganS;
 
   about(): Promise<About> {
     return this.look((market) => ({
@@ -197,29 +209,37 @@ export class MarketHost {
     }));
   }
 
-  /** Whether he has something to lose here: credits, or a lease. */
+  /** Whether this key has an account or a lease. */
   isParticipant(key: string): Promise<boolean> {
     return this.look((market) => market.accounts.get(fundsOf(key)) !== undefined || market.leases.of(key).length > 0);
   }
 
-  /** Looks at the market as it is now. */
+  /** Runs a read-only query on the current state. */
   async look<T>(at: (market: Market, nowS: number) => T): Promise<T> {
     return at(await this.#market(), this.nowS);
   }
 
-  /** All that concerns a participant. @param after the version that he has: then it waits a while for another */
+  /**
+   * A participant's view of the market.
+   *
+   * @param after a known version: the call then long-polls until the view changes or it times out
+   */
   async mine(by: string, after: string | undefined, address: string): Promise<Mine> {
-    // Whoever waits for news is there for his leases; a look at them shows only that somebody wonders.
+    // Only a long poll counts as a heartbeat. A plain read may come from `market status`.
     if (after !== undefined) {
-      this.#heard.set(by, this.nowS);
-      await this.#watchers.wait(by, after, address, WAIT_MS);
-      this.#heard.set(by, this.nowS);
+      this.#heartbeats.set(by, this.nowS);
+      await this.#watchers.wait(by, after, address, LONG_POLL_MS);
+      this.#heartbeats.set(by, this.nowS);
     }
     const version = this.#watchers.versionOf(by);
     return this.look((market, nowS) => ({ version, ...mineOf(market, by, nowS) }));
   }
 
-  /** What came into an account and went out. @param deployment its escrow account; left out: the participant's funds */
+  /**
+   * An account statement.
+   *
+   * @param deployment selects this deployment's escrow; default: the participant's funds
+   */
   async statement(by: string, deployment: string | undefined): Promise<readonly StatementLine[]> {
     const isOwn =
       deployment === undefined || (await this.look(({ deployments }) => deployments.get(deployment)?.tenant === by));
@@ -229,9 +249,9 @@ export class MarketHost {
     return statementOf(account, await this.#store.recordsOf(account));
   }
 
-  /** @param reader whose records are shown with their content; null: the operator, who sees all; undefined: nobody's */
+  /** @param reader whose records include their content; null for the operator, who sees all; undefined for none */
   async journal(after: number, reader: string | null | undefined): Promise<readonly KeptJournalRecord[]> {
-    const records = await this.#store.journal(after, MOST_RECORDS);
+    const records = await this.#store.journal(after, MAX_RECORDS);
     if (reader === null) return records;
     const own = reader === undefined ? [] : [fundsOf(reader), debtOf(reader), claimOf(reader)];
     const concerns = ({ text }: KeptJournalRecord): boolean => {

@@ -12,15 +12,16 @@ import type { Done } from '../market.ts';
 import { type MarketChange, TABLES as TABLE_NAMES } from '../state.ts';
 
 /**
- * A market's memory: its rows as they are now, and its journal since the beginning. What one command did is in one transaction, so that no crash comes between a
- * lease and its payment. Many commands share a transaction, and one wait for the disk.
+ * Persistence of a market: its current rows and its complete journal. A command's effects are written in one
+ * transaction, so a crash cannot separate a lease from its payment. Concurrent commands share a transaction (group
+ * commit).
  */
 const TABLES = [
   `CREATE TABLE IF NOT EXISTS helio_market_rows (market TEXT NOT NULL, kind TEXT NOT NULL, id TEXT NOT NULL, value TEXT NOT NULL,
     PRIMARY KEY (market, kind, id))`,
   `CREATE TABLE IF NOT EXISTS helio_market_journal (market TEXT NOT NULL, number BIGINT NOT NULL, text TEXT NOT NULL,
     content_hash TEXT NOT NULL, hash TEXT NOT NULL, PRIMARY KEY (market, number))`,
-  // Which records name an account.
+  // An index of journal records by account.
   `CREATE TABLE IF NOT EXISTS helio_market_accounts (market TEXT NOT NULL, account TEXT NOT NULL, number BIGINT NOT NULL,
     PRIMARY KEY (market, account, number))`,
 ];
@@ -37,7 +38,7 @@ export class MarketStore {
   readonly #market: string;
   #waiting: Waiting[] = [];
   #writing: Promise<void> | undefined;
-  /** Why nothing more is written: what comes after a gap would stand on what is not there. */
+  /** The write error that blocks all further writes, since they would depend on the lost one. */
   #failed: unknown;
 
   private constructor(database: Database, market: string) {
@@ -45,13 +46,16 @@ export class MarketStore {
     this.#market = market;
   }
 
-  /** @param market its name: a database may hold several @throws HelioError HELIO-3001 when a newer version has written it */
+  /**
+   * @param market the market's name; a database may hold several
+   * @throws HelioError HELIO-3001 if a newer version wrote the store
+   */
   static async open(database: Database, market: string): Promise<MarketStore> {
     await database.transact((transaction) => prepare(transaction, database.place));
     return new MarketStore(database, market);
   }
 
-  /** Everything that was committed. From then on it writes again. */
+  /** Loads the committed state, and enables writes again after a failure. */
   async load(): Promise<{ readonly rows: readonly MarketChange[]; readonly head: ChainHead }> {
     const loaded = await this.#read();
     this.#failed = undefined;
@@ -75,9 +79,9 @@ export class MarketStore {
   }
 
   /**
-   * Resolves when it outlives a power cut: nobody is told of it before. Commands are written in the order in which they were carried out.
+   * Persists a command's effects, in execution order. Resolves once they are durable.
    *
-   * @throws HelioError when it could not be written; then nothing after it is either, and the market has to be loaded again
+   * @throws HelioError if the write fails; all later writes then fail until `load` is called
    */
   write(done: Done): Promise<void> {
     if (this.#failed !== undefined) return Promise.reject(this.#failed);
@@ -91,7 +95,7 @@ export class MarketStore {
 
   async #writeAll(): Promise<void> {
     while (this.#waiting.length > 0) {
-      // Whatever is asked in the same turn of the event loop comes along.
+      // Batch the commands of the same event loop turn.
       await new Promise(setImmediate);
       const batch = this.#waiting;
       this.#waiting = [];
@@ -112,19 +116,19 @@ export class MarketStore {
     }
   }
 
-  /** Records after one, the oldest first. */
-  journal(after: number, most: number): Promise<readonly KeptJournalRecord[]> {
+  /** Records after the given number, oldest first. */
+  journal(after: number, limit: number): Promise<readonly KeptJournalRecord[]> {
     return this.#database.transact(async (transaction) => {
       const rows = await transaction.query(
         `SELECT number, text, content_hash, hash FROM helio_market_journal WHERE market = $1 AND number > $2
-          ORDER BY number LIMIT ${most}`,
+          ORDER BY number LIMIT ${limit}`,
         [this.#market, after],
       );
       return rows.map(recordOf);
     });
   }
 
-  /** The records that name an account, the oldest first. */
+  /** The records that involve an account, oldest first. */
   recordsOf(account: string): Promise<readonly JournalRecord[]> {
     return this.#database.transact(async (transaction) => {
       const rows = await transaction.query(
@@ -142,7 +146,7 @@ export class MarketStore {
   }
 }
 
-/** @throws HelioError HELIO-3001 where it cannot be read: without it people would have other credits than they have */
+/** @throws HelioError HELIO-3001 for an unreadable row; skipping it would give wrong balances */
 function changeOf({ kind, id, value }: Row, place: string): MarketChange {
   const table = TABLE_NAMES.find((each) => each === kind);
   const row = rowOf(String(value));
@@ -150,7 +154,7 @@ function changeOf({ kind, id, value }: Row, place: string): MarketChange {
   throw new HelioError(
     'HELIO-3001',
     `The market in ${place} has a row that cannot be read: ${String(kind)} ${String(id)}.`,
-    'Install the newer Heliotrope that wrote it, or restore a copy. Nothing was changed.',
+    'Install the newer Heliotrope that wrote it, or restore a backup. Nothing was changed.',
   );
 }
 
@@ -193,7 +197,7 @@ async function insertAll(transaction: Transaction, market: string, batch: readon
   );
   const named = records.flatMap(({ number, text }) => accountsIn(text!).map((account) => [market, account, number]));
   await insertRows(transaction, 'INSERT INTO helio_market_accounts (market, account, number)', named);
-  // Of a row that changed several times only the last state is written.
+  // Write only the last state of each row.
   const last = new Map(batch.flatMap(({ changes }) => changes.map((each) => [`${each.table} ${each.id}`, each])));
   const kept = [...last.values()].filter(({ row }) => row !== undefined);
   await insertRows(

@@ -6,38 +6,40 @@ import { CONDITIONS } from '../matching/screen.ts';
 import { hoursSchema, leaseEnergySchema, offerSchema, priceSchema, runSchema, wantsSchema } from '../terms.ts';
 
 /**
- * What a market answers. Amounts are whole micro-credits, times are seconds since 1970, people are their public keys; each standing says the state, the reason, what
- * comes next, and the command that helps.
+ * Response schemas of the market API. Amounts are integer micro-credits, times are Unix seconds, and participants are
+ * identified by public key.
  */
 
 const micro = z.int();
 const seconds = z.number();
 const count = z.int().min(0);
 
-/** GET /v1/market: for everybody. */
+/** GET /v1/market: the public summary. */
 export const aboutSchema = z.object({
-  /** Its public key, which every message to it names. */
+  /** The market's public key, which every signed message includes. */
   key: z.string(),
-  /** Of a thousand micro-credits that are paid for work, it keeps so many. */
+  /** The fee on payments for work, in thousandths. */
   feePermille: count,
-  /** `hourly-cap`: it honours `maxPerHourMicro` of a price; `accelerator-lists`: `acceleratorModels` and `acceleratorCount`. Markets of earlier versions do not say. */
+  /**
+   * `hourly-cap`: supports `maxPerHourMicro` in prices. `accelerator-lists`: supports `acceleratorModels` and
+   * `acceleratorCount`. Absent in older markets.
+   */
   features: z.array(z.string()).optional(),
   offers: count,
   openOrders: count,
   leases: count,
-  /** On offer, and rented now. */
   islands: z.object({ offered: count, rented: count }),
-  /** The last record of its journal: whoever keeps this notices when anything before it is changed. */
+  /** The last journal record. Keep it to detect later changes to the history. */
   head: z.object({ number: count, hash: z.string() }),
 });
 
 export type About = z.output<typeof aboutSchema>;
 
-/** An offer, and what it would come to for a model: null where none was named. */
+/** An offer, with its throughput and token price for a given model; these are null without a model. */
 export const offerLineSchema = z.object({
   provider: z.string(),
   offer: offerSchema,
-  /** The share of leases that he kept, as far as is known. */
+  /** The estimated probability that the provider fulfills a lease. */
   reliability: z.number(),
   freeIslands: count,
   tokensPerS: z.number().nullable(),
@@ -45,7 +47,7 @@ export const offerLineSchema = z.object({
 });
 export type OfferLine = z.output<typeof offerLineSchema>;
 
-/** POST /v1/market/plan: what an order would find now. */
+/** POST /v1/market/plan: the offers that an order would match now. */
 export const planSchema = z.object({
   offers: count,
   /** The cheapest first. */
@@ -64,16 +66,16 @@ export const planSchema = z.object({
 });
 export type MarketPlan = z.output<typeof planSchema>;
 
-/** GET /v1/market/windows: the hours to come, and the leases that others sell. */
+/** GET /v1/market/windows: capacity in the coming hours, and leases for sale. */
 export const windowsSchema = z.object({
   hours: z.array(
     z.object({
       fromS: seconds,
       untilS: seconds,
-      /** Free ones; and how many of them there will be, as a forecast of sun may fail. */
+      /** Free islands, and their expected number given the solar forecast. */
       islands: count,
       expectedIslands: z.number(),
-      /** Of an hour of an island. */
+      /** Price per island-hour. */
       cheapestMicro: micro.nullable(),
       medianMicro: micro.nullable(),
       cleanestGPerKWh: z.number().nullable(),
@@ -87,26 +89,26 @@ export const windowsSchema = z.object({
       tokensPerS: z.number(),
       gPerKWh: z.number(),
       hours: hoursSchema.nullable(),
-      /** What its tenant wants for it; below zero he pays that. */
+      /** The seller's premium. If it is negative, the seller pays the buyer. */
       premiumMicro: micro,
     }),
   ),
 });
 export type Windows = z.output<typeof windowsSchema>;
 
-/** What is asked of POST /v1/market/quote: an order, and whom its tenant would take first. */
+/** The request of POST /v1/market/quote: an order's requirements and ranking preference. */
 export const quoteAskedSchema = wantsSchema.extend({ prefer: z.enum(PREFERENCES).optional() });
 export type QuoteAsked = z.output<typeof quoteAskedSchema>;
 
-/** POST /v1/market/quote: what an order would have now for its hours, or the next one. Nothing is ordered. */
+/** POST /v1/market/quote: a non-binding quote for the order's hours, or for the next hour. */
 export const quoteSchema = z.object({
   fromS: seconds,
   untilS: seconds,
-  /** Of the islands in all of these hours, the share that can be had; and what they would train and cost, as forecasts have it. */
+  /** The fraction of the requested island-hours that is available, with their expected tokens and cost. */
   filled: z.number(),
   tokens: count,
   costMicro: micro,
-  /** From the cheapest on: what the next island costs. `taken` are those that the order would have. */
+  /** Market depth, cheapest first. `taken` is the number of islands that the order would accept. */
   depth: z.array(
     z.object({
       name: z.string(),
@@ -125,7 +127,7 @@ export type QuoteView = z.output<typeof quoteSchema>;
 const deployment = z.object({
   id: z.string(),
   run: runSchema,
-  /** What is set aside for it and not held; how long that lasts at what its leases cost now, null where nothing is spent. */
+  /** Available escrow, and how long it lasts at the current cost of the leases; null if nothing is being spent. */
   availableMicro: micro,
   lastsS: seconds.nullable(),
   standing: standingSchema,
@@ -136,12 +138,12 @@ const order = z.object({
   deployment: z.string(),
   run: runSchema,
   wants: wantsSchema,
-  /** Islands that it can still take. */
+  /** The number of islands still missing. */
   room: z.int(),
-  /** Of its tenant, 0 to 1: less for each time that he ran out of credits, or was wrong about work. */
+  /** The tenant's trust score, from 0 to 1. Overdrafts and lost disputes lower it. */
   trust: z.number(),
   bidsUntilS: seconds.nullable(),
-  /** How often it has called for bids again. Markets of earlier versions do not say. */
+  /** How often the order has reopened for bids. Absent in older markets. */
   reopenings: count.optional(),
   standing: standingSchema,
 });
@@ -150,12 +152,12 @@ const bid = z.object({
   id: z.string(),
   order: z.string(),
   provider: z.string(),
-  /** Of the offer behind it. */
+  /** The name of the provider's offer. */
   name: z.string(),
   islands: count,
   price: priceSchema,
   tokensPerS: z.number(),
-  /** All in all. */
+  /** The total price, including any hourly part. */
   perMTokensMicro: z.number(),
   gPerKWh: z.number(),
   hours: hoursSchema.nullable(),
@@ -174,7 +176,7 @@ const lease = z.object({
   run: runSchema,
   invitation: z.string(),
   islands: count,
-  /** Of the islands that its provider has named. */
+  /** Public keys of the registered islands. */
   keys: z.array(z.string()),
   price: priceSchema,
   tokensPerS: z.number(),
@@ -182,13 +184,13 @@ const lease = z.object({
   hours: hoursSchema.nullable(),
   beganS: seconds,
   reclaimedAtS: seconds.nullable(),
-  /** Of the receipts; of them, what the tenant confirmed; and what that costs. */
+  /** Tokens proven by receipts, tokens confirmed by the tenant, and the amount billed. */
   tokens: count,
   confirmedTokens: count,
   billedMicro: micro,
-  /** What its islands drew and emitted, as its tenant says; null while he has not. */
+  /** Energy use and emissions as reported by the tenant; null before the first report. */
   energy: leaseEnergySchema.nullable(),
-  /** What its tenant last reported of its islands; absent before the first report. */
+  /** The health last reported by the tenant; absent before the first report. */
   health: z.object({ state: z.enum(HEALTH_STATES), detail: z.string().optional() }).optional(),
   standing: standingSchema,
 });
@@ -197,7 +199,7 @@ export type LeaseView = z.output<typeof lease>;
 /** GET /v1/runs/RUN/rental: the islands that a run rents, for its operator. */
 export const rentalSchema = z.object({
   deployment,
-  /** Open ones. */
+  /** Open bids only. */
   bids: z.array(bid),
   leases: z.array(lease.omit({ invitation: true, keys: true }).extend({ name: z.string() })),
 });
@@ -207,7 +209,7 @@ const payment = z.object({
   lease: z.string(),
   upToTokens: count,
   coveredMicro: micro,
-  /** What the tenant had not set aside, and still owes. */
+  /** The part that escrow did not cover, and that the tenant still owes. */
   owedMicro: micro,
   dueAtS: seconds,
   objection: z.object({ check: z.string(), evidence: z.string() }).nullable(),
@@ -215,9 +217,12 @@ const payment = z.object({
   standing: standingSchema,
 });
 
-/** GET /v1/market/mine: all that concerns one participant, as tenant or as provider. The newest first, of each kind {@link MOST_SHOWN} at most. */
+/**
+ * GET /v1/market/mine: one participant's view, as tenant and as provider. Lists are newest first, with at most {@link
+ * MOST_SHOWN} entries.
+ */
 export const mineSchema = z.object({
-  /** Changes when anything below does. */
+  /** Changes whenever the view does. */
   version: z.string(),
   key: z.string(),
   funds: z.object({ availableMicro: micro, heldMicro: micro, owedMicro: micro, claimedMicro: micro }),
@@ -225,9 +230,9 @@ export const mineSchema = z.object({
   deployments: z.array(deployment),
   groups: z.array(group),
   orders: z.array(order),
-  /** Open orders of others that his offer fits. */
+  /** Other tenants' open orders that this participant's offer matches. */
   asked: z.array(order),
-  /** His own, and those for his orders. */
+  /** This participant's own bids, and the bids on its orders. */
   bids: z.array(bid),
   leases: z.array(lease),
   payments: z.array(payment),
@@ -235,7 +240,7 @@ export const mineSchema = z.object({
 export type Mine = z.output<typeof mineSchema>;
 export const MOST_SHOWN = 500;
 
-/** What was made, or is concerned. */
+/** The id of the created or changed object. */
 export const doneSchema = z.object({ id: z.string() });
 
 export const statementSchema = z.array(
@@ -250,12 +255,12 @@ export const statementSchema = z.array(
   }),
 );
 
-/** GET /v1/market/journal: the chain, whole for everybody; each record's text for those whom it concerns, and for operators. */
+/** GET /v1/market/journal: the public hash chain. `text` is shown only to the parties involved and the operator. */
 export const journalSchema = z.array(
   z.object({ number: count, text: z.string().nullable(), contentHash: z.string(), hash: z.string() }),
 );
 
-/** GET /v1/market/operator/desk: what waits for the operator. */
+/** GET /v1/market/operator/desk: payouts and disputes that await the operator. */
 export const deskSchema = z.object({
   payouts: z.array(z.object({ id: z.string(), key: z.string(), amountMicro: micro, to: z.string(), askedS: seconds })),
   disputes: z.array(payment.extend({ tenant: z.string(), provider: z.string() })),

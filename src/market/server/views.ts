@@ -30,7 +30,7 @@ import {
   type Windows,
 } from './schema.ts';
 
-/** The rows of a market as those see them whom they concern. */
+/** Builds a participant's view from the market's rows. */
 
 export function mineOf(market: Market, key: string, nowS: number): Omit<Mine, 'version'> {
   const funds = accountOf(market, fundsOf(key));
@@ -59,8 +59,8 @@ export function mineOf(market: Market, key: string, nowS: number): Omit<Mine, 'v
       standing: groupStanding(group),
     })),
     orders: own.map((order) => orderOf(market, order, order.wants, nowS)),
-    // What a tenant would pay at most is his own matter.
-    asked: mostFunded(
+    // Hide the tenant's price limits from providers.
+    asked: bestFunded(
       market,
       orders.filter(({ tenant }) => tenant !== key),
     ).map((order) =>
@@ -72,15 +72,15 @@ export function mineOf(market: Market, key: string, nowS: number): Omit<Mine, 'v
   };
 }
 
-/** Orders cost next to nothing: many that cannot pay are not to hide one that can. */
-const mostFunded = (market: Market, orders: readonly Order[]): readonly Order[] =>
+/** Orders are nearly free to create, so rank by escrow: unfunded orders must not push funded ones off the list. */
+const bestFunded = (market: Market, orders: readonly Order[]): readonly Order[] =>
   orders
     .map((order) => ({ order, fundsMicro: availableMicro(market, escrowOf(order.deployment)) }))
     .sort((a, b) => isOver(a.order) - isOver(b.order) || b.fundsMicro - a.fundsMicro)
     .slice(0, MOST_SHOWN)
     .map(({ order }) => order);
 
-/** First what is not over, however old: an agent takes a lease that it does not see for one that is forgotten. */
+/** Open rows come first, however old, because an agent treats a missing lease as pruned. */
 const newest = <Row extends { readonly life: { readonly state: string; readonly sinceS: number } }>(
   rows: readonly Row[],
 ): readonly Row[] =>
@@ -153,7 +153,7 @@ const paymentOf = (payment: Payment): Mine['payments'][number] => ({
   standing: paymentStanding(payment),
 });
 
-/** @param flopPerToken of a model for which the offers are compared; null: of none */
+/** @param flopPerToken the model for which offers are compared; null for none */
 export const offersOf = (market: Market, flopPerToken: number | null, nowS: number): readonly OfferLine[] =>
   [...market.offers.entries()]
     .map(([provider, offer]) => {

@@ -2,9 +2,11 @@ import { HelioError } from '../../util/errors.ts';
 import { fundsOf } from '../ledger/accounts.ts';
 import type { MarketChange, Offer, Order } from '../state.ts';
 
-/** Participants who wait for a change of what is theirs. A request that waits goes through every proxy, and shows that its sender lives. */
-const MOST = 12_000;
-const MOST_OF_ADDRESS = 200;
+/**
+ * Long polls of participants that wait for changes. Long polling works through any proxy and doubles as a heartbeat.
+ */
+const MAX_WATCHERS = 12_000;
+const MAX_WATCHERS_PER_ADDRESS = 200;
 
 interface Watcher {
   readonly address: string;
@@ -12,27 +14,35 @@ interface Watcher {
 }
 
 export class Watchers {
-  readonly #life: string;
+  readonly #epoch: string;
   readonly #versions = new Map<string, number>();
   readonly #waiting = new Map<string, Set<Watcher>>();
   readonly #ofAddress = new Map<string, number>();
   #count = 0;
 
-  /** @param life tells the versions of this process from those of the one before */
-  constructor(life: string) {
-    this.#life = life;
+  /** @param epoch distinguishes this process's versions from those of earlier processes */
+  constructor(epoch: string) {
+    this.#epoch = epoch;
   }
 
   versionOf(key: string): string {
-    return `${this.#life}.${this.#versions.get(key) ?? 0}`;
+    return `${this.#epoch}.${this.#versions.get(key) ?? 0}`;
   }
 
-  /** Resolves when there is another version than the one that is known, or after a while. @throws HelioError HELIO-7005 when too many wait */
+  /**
+   * Resolves when the participant's version differs from `known`, or after `forMs`.
+   *
+   * @throws HelioError HELIO-7005 if too many requests are waiting
+   */
   async wait(key: string, known: string, address: string, forMs: number): Promise<void> {
     if (known !== this.versionOf(key)) return;
     const ofAddress = this.#ofAddress.get(address) ?? 0;
-    if (this.#count >= MOST || ofAddress >= MOST_OF_ADDRESS)
-      throw new HelioError('HELIO-7005', 'Too many wait for news of this market.', 'Ask without `after`.');
+    if (this.#count >= MAX_WATCHERS || ofAddress >= MAX_WATCHERS_PER_ADDRESS)
+      throw new HelioError(
+        'HELIO-7005',
+        'The market has too many open long polls.',
+        'Send the request without `after`.',
+      );
     this.#count++;
     this.#ofAddress.set(address, ofAddress + 1);
     const { promise, resolve } = Promise.withResolvers<void>();
@@ -50,7 +60,7 @@ export class Watchers {
     else this.#ofAddress.set(address, left);
   }
 
-  /** Tells those whom the rows concern. */
+  /** Wakes the participants that the changed rows involve. */
   changed(changes: readonly MarketChange[]): void {
     const concerned = new Set(changes.flatMap(concernedBy));
     for (const key of concerned) {

@@ -127,7 +127,7 @@ describe('a run whose first island gives its model', () => {
   });
 
   it.each<[string, Gift, number, RegExp]>([
-    ['without an invitation', { headers: { authorization: 'Bearer none' } }, 401, /invitation is not whole/],
+    ['without an invitation', { headers: { authorization: 'Bearer none' } }, 401, /invitation is incomplete/],
     ['without its hash', { headers: { 'repr-digest': 'md5=:AA==:' } }, 400, /Repr-Digest/],
     ['with the hash of another', { headers: { 'repr-digest': `sha-256=:${'A'.repeat(43)}=:` } }, 400, /damaged/],
     ['that is no safetensors file', { bytes: Buffer.from('PK\u0003\u0004 a pickle') }, 422, /not a whole safetensors/],

@@ -10,7 +10,7 @@ it('a bid that is paid by the hour, whatever it does, is taken by hand alone', (
   const bid = { id: 'b', price: { perMTokensMicro: 0, perHourMicro: 2_000_000 } };
   expect(isPaidByWork(bid)).toBe(false);
   expect(takenHow(bid, true, false)).toBe(
-    '; 2 credits an hour of each island are due also where it does nothing, and so it is not taken',
+    '; it also charges 2 credits per island-hour, even when idle, so it is not accepted',
   );
   expect(takenHow(bid, false, false)).toMatch(/does nothing; to take it: heliotrope market accept b$/);
 });

@@ -9,7 +9,7 @@ import type { Command } from '../../../src/market/commands.ts';
 import { receiptOf } from '../../market/world.ts';
 import { VirtualMarket } from './virtual-market.ts';
 
-/** The provider asks 0.036 credits an hour, and estimates 1,000 tokens a second: 0.01 credits for a million. */
+/** The provider asks 0.036 credits an hour, and estimates 1,000 tokens a second: 0.01 credits per million. */
 async function leaseOn(market: VirtualMarket, maxPerMTokensMicro?: number) {
   market.provide('A', () => undefined);
   await market.pass(1);
@@ -28,7 +28,7 @@ it.each([
   expect(price.maxPerHourMicro).toBe(36_000);
   // Prices are rounded up.
   expect([expected, expected + 1]).toContain(price.perMTokensMicro);
-  expect(market.said.join('\n')).toMatch(/0\.036 credits an hour of training, at most 0\.0\d+ credits for a million/);
+  expect(market.said.join('\n')).toMatch(/0\.036 credits per hour of training, at most 0\.0\d+ credits per million/);
 });
 
 it('on a market without hourly caps a provider adds no headroom', async () => {

@@ -28,11 +28,11 @@ describe('a run file with a question', () => {
     ['question: { columns: {} }', /needs at least one column/],
     [
       '{ question: { columns: { age: { range: [0, 9] } } }, data: a.csv }',
-      /data is "a.csv": trains a model.*leave it out/,
+      /data is "a.csv": applies only to training.*remove it/,
     ],
-    ['{ question: { columns: { age: { range: [0, 9] } } }, stop: { steps: 9 } }', /stop: trains a model/],
+    ['{ question: { columns: { age: { range: [0, 9] } } }, stop: { steps: 9 } }', /stop: applies only to training/],
     ['{ data: a.csv, outer: { secureAggregation: { whole: true } } }', /applies only with `question`/],
-    ['{ data: a.csv, model: { architecture: question } }', /question: is missing/],
+    ['{ data: a.csv, model: { architecture: question } }', /question: is required/],
   ])('%s is refused', (file, reason) => {
     expect(() => read(file)).toThrow(reason);
   });

@@ -36,7 +36,7 @@ const PROGRAM = path.join(import.meta.dirname, 'two-runs.ts');
 describe('of two runs on one host, one', { timeout: 300_000 }, () => {
   it.for<[string, Fault, RegExp, RegExp]>([
     ['fills its disk', 'full disk', /No space left/, /Free some space/],
-    ['loses its store', 'store gone', /Could not (write|delete) .*victim.blobs/, /Mend that/],
+    ['loses its store', 'store gone', /Could not (write|delete) .*victim.blobs/, /Fix the cause/],
     ['has a state machine that throws', 'state machine throws', /nobody foresaw \(TypeError/, /run resume victim/],
     ['has a bug in a callback', 'uncaught error', /nobody foresaw \(Error: a bug in a callback/, /run resume victim/],
     ['is paused', 'pause', /Its islands wait/, /run resume victim/],

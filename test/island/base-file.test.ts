@@ -71,7 +71,9 @@ describe('a base on its way', () => {
     const [first, ...rest] = frames();
     first![first!.length - 1]! ^= 1;
     const into = assembler(files());
-    await expect([first!, ...rest].map((frame) => into.accept(frame)).at(-1)).rejects.toThrow(/does not match its hash/);
+    await expect([first!, ...rest].map((frame) => into.accept(frame)).at(-1)).rejects.toThrow(
+      /does not match its hash/,
+    );
   });
 
   it('leaves no more than two files, and none at the end', () => {

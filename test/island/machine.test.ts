@@ -77,7 +77,7 @@ it('hands in as it is asked over a thin link, and tells its owner once; what the
   island.steps(10);
   const pull = { kind: 'pull', fragment: 0, version: 0 } as const;
   const thin = { codec: 'int2', merges: 3, upBitsPerS: 50_000 } as const;
-  const sentence = 'upload bandwidth is 50 kbit/s: updates are sent in int2; one in 3 merges has one';
+  const sentence = 'upload bandwidth is 50 kbit/s: updates are sent in int2; uploads once every 3 merges';
   const asked = island.told({ ...pull, thin });
   expect(asked).toEqual([{ kind: 'say', sentence }, expect.objectContaining({ kind: 'contribute', thrifty: 'int2' })]);
   expect(island.told({ ...pull, thin: { ...thin, upBitsPerS: 51_000 } }).map(({ kind }) => kind)).toEqual([

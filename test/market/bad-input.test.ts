@@ -36,7 +36,7 @@ describe('the market refuses', () => {
     const { world, order } = begun();
     const bid = world.do('P', { kind: 'bid', bid: bidTerms(order) });
     const accept = { kind: 'accept', bid, islands: 1, invitation: 'x' } as const;
-    refused(world, 'T', { ...accept, islands: 2 }, /the bid has 1, and 2 are accepted/);
+    refused(world, 'T', { ...accept, islands: 2 }, /Cannot accept 2 islands: .* the bid has 1/);
     world.do('T', accept);
     refused(world, 'T', accept, /accepted already/);
     const back = world.do('Q', { kind: 'bid', bid: bidTerms(order) });

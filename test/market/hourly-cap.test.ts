@@ -65,7 +65,9 @@ it("an order's hourly limit holds against the cap, however slow the bid claims t
   const world = new World();
   world.fund('T', 20);
   const { order } = world.deploy('T', {}, { maxPerHourMicro: HOURLY_MICRO - 1 });
-  expect(() => world.lease('T', 'P', order, { price: PRICE, tokensPerS: 1 })).toThrow(/exceeds the order's price limit/);
+  expect(() => world.lease('T', 'P', order, { price: PRICE, tokensPerS: 1 })).toThrow(
+    /exceeds the order's price limit/,
+  );
 });
 
 const SPEEDS = [

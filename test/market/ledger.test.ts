@@ -63,7 +63,7 @@ describe('a ledger', () => {
     expect(enter(ledger, post, 3)).toBeUndefined();
     expect([availableMicro(ledger, 'a'), availableMicro(ledger, 'b')]).toEqual([50, 50]);
     expect(() => enter(ledger, { kind: 'void', id: 'p' }, 3)).toThrow('posted already');
-    expect(() => enter(ledger, pay('in', 'outside', 'a', 101), 3)).toThrow('another one');
+    expect(() => enter(ledger, pay('in', 'outside', 'a', 101), 3)).toThrow('A different transfer');
   });
 
   it('forgets transfers that ended, but none that is pending and none from outside', () => {

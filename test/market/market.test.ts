@@ -21,7 +21,7 @@ describe('an order', () => {
     const { world, order } = begun();
     expect(world.market.orders.get(order)!.asked).toEqual([keyOf('P'), keyOf('Q')]);
     const other = world.do('Q', { kind: 'bid', bid: bidTerms(order, { islands: 2 }) });
-    expect(() => world.do('Q', { kind: 'bid', bid: bidTerms(order) })).toThrow('You have 0 islands free');
+    expect(() => world.do('Q', { kind: 'bid', bid: bidTerms(order) })).toThrow('you have 0 free');
     world.lease('T', 'P', order);
     expect(world.market.orders.get(order)!.life.state).toBe('active');
     expect(world.market.bids.get(other)!.life.state).toBe('lost');
@@ -227,7 +227,7 @@ describe('a lease', () => {
     const { market } = world;
     const wants = { ...WANTS, signedBy: [keyOf('T')] };
     const audit = { kind: 'audit', lease } as const;
-    expect(() => world.do('T', audit)).toThrow('has worked for 0 s, and 300 s are needed');
+    expect(() => world.do('T', audit)).toThrow('has run for 0 s; an audit needs at least 300 s');
     expect(whoFits(market, wants, world.nowS)).toEqual([]);
     world.pass(1_000);
     world.work('P', lease, 900_000);
@@ -328,5 +328,5 @@ it('a payout is held until the operator has sent it, or given back', () => {
   world.do(null, { kind: 'end-payout', payout: first!, paid: true });
   world.do(null, { kind: 'end-payout', payout: second!, paid: false });
   expect(world.funds('P')).toBe(2);
-  expect(() => world.do(null, { kind: 'end-payout', payout: first!, paid: true })).toThrow('Nobody waits');
+  expect(() => world.do(null, { kind: 'end-payout', payout: first!, paid: true })).toThrow('no pending payout');
 });

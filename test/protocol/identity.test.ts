@@ -66,7 +66,7 @@ describe('an invitation', async () => {
   it('is read by its own run, until it expires', async () => {
     expect(await read(text)).toEqual(invitation);
     await expect(read(text, 'r-1', NOW + 60)).rejects.toThrow(/expired at 2027-01-15 08:01 UTC/);
-    await expect(read(text, 'r-2')).rejects.toThrow(/for the run r-1, and this is r-2/);
+    await expect(read(text, 'r-2')).rejects.toThrow(/for run r-1, but this is run r-2/);
   });
 
   it('cannot be made or changed by anyone else', async () => {

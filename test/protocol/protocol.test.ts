@@ -201,7 +201,9 @@ describe('frames', () => {
     const header = text.slice(12, -64).replace('"totalBytes":64', `"totalBytes":${2 ** 43}`);
     const bytes = Buffer.from(`${text.slice(0, 8)}____${header}`, 'latin1');
     bytes.writeUInt32LE(header.length, 8);
-    expect(() => new FrameAssembler({ most: 2 ** 43 }).accept(bytes)).toThrow(/not enough memory for 8796093022208 bytes/);
+    expect(() => new FrameAssembler({ most: 2 ** 43 }).accept(bytes)).toThrow(
+      /not enough memory for 8796093022208 bytes/,
+    );
   });
 
   it('never fail otherwise than with their own error on foreign bytes', async () => {

@@ -12,5 +12,5 @@ it('a bid that is paid by the hour, whatever it does, is taken by hand alone', (
   expect(takenHow(bid, true, false)).toBe(
     '; it also charges 2 credits per island-hour, even when idle, so it is not accepted',
   );
-  expect(takenHow(bid, false, false)).toMatch(/does nothing; to take it: heliotrope market accept b$/);
+  expect(takenHow(bid, false, false)).toMatch(/even when idle; to accept it: heliotrope market accept b$/);
 });

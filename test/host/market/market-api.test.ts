@@ -135,7 +135,7 @@ it('refuses what is forged, stale, meant for another market or for operators, an
   const topUp: Command = { kind: 'top-up', account: other!.publicKey, amountMicro: 1e9, reference: 'mine' };
   expect(await say(await sign(other!, topUp))).toMatch('Only the operator');
   const negative = { kind: 'payout', amountMicro: -5, to: 'me' } as const;
-  expect(await say(await sign(tenant!, negative))).toMatch(/cannot be.*amountMicro/s);
+  expect(await say(await sign(tenant!, negative))).toMatch(/invalid command.*amountMicro/s);
 
   const [first, again] = await Promise.all([say(message), say(message)]);
   expect(again).toBe(first);

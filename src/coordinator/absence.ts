@@ -10,43 +10,47 @@ import type { Island, RunState } from './state.ts';
 import type { Step } from './step.ts';
 
 /**
- * Islands that are away by their owners' rules: the sun has set, the owner is at the machine. That is normal life and no failure. Nobody waits for them, a run
- * does not fail because all of them sleep, and each comes back by itself to its name and its shard.
+ * Islands that are away: paused by their owner's policy, e.g. after sunset or while the owner uses the machine. This is
+ * not a failure. Merges do not wait for them, the run does not fail while all are away, and each returns to its own
+ * name and shard.
  */
 
-/** How much later than it said an island may come back: clouds are no clockwork. */
-const LATE_MS = 24 * 3_600_000;
-/** How long one is believed to come back that does not say when, and the longest absence that is believed. */
-const UNSAID_MS = 3 * 24 * 3_600_000;
-const LONGEST_MS = 14 * 24 * 3_600_000;
+/** How long after its announced return time an island is still expected. Solar forecasts are inexact. */
+const RETURN_GRACE_MS = 24 * 3_600_000;
+/** The assumed absence if the island announces no return time, and the longest absence that is accepted. */
+const DEFAULT_ABSENCE_MS = 3 * 24 * 3_600_000;
+const MAX_ABSENCE_MS = 14 * 24 * 3_600_000;
 
-/** What an island says of itself. Only that it is away, or is no longer, changes anything. */
+/** Handles an island's status report. Only a change to or from `away` affects the run. */
 export function islandStands(step: Step, event: Event & { readonly kind: 'standing' }): void {
   const { island: name, standing, atS } = event;
   const island = step.islandOf(name);
-  // It says it again when that rest is over, and it connects anew.
+  // A pause ordered by the coordinator takes precedence. The island reports again when it reconnects.
   if (island.rest?.isOrdered) return;
   step.island(name, { told: standing, ...(atS === undefined ? {} : { toldS: atS }) });
   const isAway = standing.state === 'away';
   if (island.status === 'training' && isAway) goAway(step, name, event);
   else if (island.status === 'away' && isAway)
-    step.island(name, { rest: { ...island.rest!, untilMs: believedUntilMs(step.nowMs, event) } });
+    step.island(name, { rest: { ...island.rest!, untilMs: expectedUntilMs(step.nowMs, event) } });
   else if (island.status === 'away') comeBack(step, island);
 }
 
-/** What it has trained it can hand in while it is connected: it names it. */
+/** Marks an island as away. While it stays connected, it can still upload its unmerged work. */
 function goAway(step: Step, name: string, event: Event & { readonly kind: 'standing' }): void {
   const { nowMs } = step;
   step.island(name, {
     status: 'away',
-    rest: { sinceMs: nowMs, untilMs: believedUntilMs(nowMs, event), connected: true },
+    rest: { sinceMs: nowMs, untilMs: expectedUntilMs(nowMs, event), connected: true },
     overdue: false,
   });
   releaseEvaluation(step, name);
-  step.record({ kind: 'island', island: name, status: 'away', reason: why(event.standing) });
+  step.record({ kind: 'island', island: name, status: 'away', reason: describeAbsence(event.standing) });
 }
 
-/** It was connected all the time, and has what was merged meanwhile. As a newcomer it is not waited for before its next merge. */
+/**
+ * Resumes an island that stayed connected and so has all merges. Like a new island, it is not awaited until its next
+ * merge.
+ */
 function comeBack(step: Step, { name, paces, rest: _, ...island }: Island): void {
   step.put({
     ...island,
@@ -58,18 +62,18 @@ function comeBack(step: Step, { name, paces, rest: _, ...island }: Island): void
   });
   step.update({ aloneSinceMs: null });
   wakeEvaluation(step);
-  step.record({ kind: 'island', island: name, status: 'training', reason: 'back by its own rules' });
+  step.record({ kind: 'island', island: name, status: 'training', reason: "resumed by its owner's policy" });
   if (step.state.phase !== 'training' && step.state.phase !== 'paused') return;
   if (!isPicked(step, 0, name)) return waitForTurn(step, 0, name);
   step.send(name, { kind: 'start' });
-  askToo(step, name);
+  joinOpenPulls(step, name);
 }
 
-/** A merge that is under way would take the place of what it trains from now on: it is asked for that, as the others were. */
-function askToo(step: Step, name: string): void {
+/** Adds a returning island to the pulls in progress; otherwise those merges would overwrite its new work. */
+function joinOpenPulls(step: Step, name: string): void {
   if (step.settings.outer.pull === 'due') return;
   for (const [fragment, { stage, late }] of step.state.fragments.entries()) {
-    // Who was not asked with the others has no mask with them.
+    // An island cannot join a secure sum late: it shares no masks with the other participants.
     if (stage.kind !== 'pulling' || stage.sum !== undefined || has(stage.asked, name)) continue;
     if (late !== undefined && has(late, name)) continue;
     step.fragment(fragment, { stage: { ...stage, asked: withEntry(stage.asked, name, true), open: stage.open + 1 } });
@@ -79,28 +83,37 @@ function askToo(step: Step, name: string): void {
 
 const LOST: ReadonlySet<Reason> = new Set(['connection-lost', 'lease-expired', 'coordinator-restarted']);
 
-/** An island that is away may sleep: its connection ends, and it stays what it is. What it had not handed in it keeps. */
+/**
+ * Handles a lost connection of an away island, which stays away and keeps its unmerged work. @returns whether it
+ * applied
+ */
 export function fallsAsleep(step: Step, { name, status, rest, due }: Island, because: Reason): boolean {
   if (status !== 'away' || rest === undefined || !LOST.has(because)) return false;
   step.island(name, { rest: { ...rest, connected: false }, due: due.map(() => null) });
   return true;
 }
 
-/** After a restart nobody knows for how long the coordinator was gone. */
-export const asleepAfterRestart = (nowMs: number) => ({ sinceMs: nowMs, untilMs: nowMs + LATE_MS, connected: false });
+/** The absence record after a coordinator restart, when the length of the downtime is unknown. */
+export const asleepAfterRestart = (nowMs: number) => ({
+  sinceMs: nowMs,
+  untilMs: nowMs + RETURN_GRACE_MS,
+  connected: false,
+});
 
-/** Whether somebody is away who is believed to come back: then a run without islands waits, and does not fail. */
+/** Whether an away island is expected to return. If so, a run without training islands waits instead of failing. */
 export const isAnyoneExpectedBack = ({ islands }: RunState, nowMs: number): boolean =>
   keysOf(islands.away).some((name) => islandOf(islands, name)!.rest!.untilMs > nowMs);
 
-const why = ({ reason, next }: Standing): string => next?.what ?? reason.replaceAll('-', ' ');
+const describeAbsence = ({ reason, next }: Standing): string => next?.what ?? reason.replaceAll('-', ' ');
 
-const believedUntilMs = (nowMs: number, { backInMs }: Event & { readonly kind: 'standing' }): number =>
-  nowMs + (backInMs === undefined ? UNSAID_MS : Math.min(LONGEST_MS, Math.max(0, backInMs) + LATE_MS));
+const expectedUntilMs = (nowMs: number, { backInMs }: Event & { readonly kind: 'standing' }): number =>
+  nowMs +
+  (backInMs === undefined ? DEFAULT_ABSENCE_MS : Math.min(MAX_ABSENCE_MS, Math.max(0, backInMs) + RETURN_GRACE_MS));
 
 /**
- * When an island that is away says it will be back, from now: the machine's own clock is no calendar.
- * @param nowS seconds since 1970
+ * Converts an away island's announced return time to a delay, because the state machine only has a monotonic clock.
+ *
+ * @param nowS Unix time
  */
 export function backIn({ state, next }: Standing, nowS: number): { readonly backInMs?: number } {
   const atS = next?.atS ?? null;

@@ -9,34 +9,45 @@ import type { Island, Merged, RunSettings } from './state.ts';
 import type { Step } from './step.ts';
 
 /**
- * How an island hands in whose uplink is thinner than the others': in a codec that is smaller than the run's; and where even that would keep the others waiting, earlier in the round, so
- * that its update is there when theirs are, or over several rounds. Where all links are alike nobody waits for one of them: then the run's own codec counts, which its host chooses
- * (`heliotrope plan`).
+ * Adapts uploads to an island whose uplink is slower than the others'. The island first gets a smaller codec. If that
+ * would still delay the merge, it uploads earlier in the round or across several rounds. When all links are similar,
+ * the run's own codec is used (see `heliotrope plan`).
  */
 
-/** So much longer than usual an update may take: a second of a round at least, and a fifth of it; of many fragments less, as the others may have to wait for each. */
-const LEAST_MS = 1_000;
+/**
+ * Tolerated extra upload time: at least one second per round, or a fifth of a round. Less with many fragments, as each
+ * can delay the other islands.
+ */
+const MIN_TOLERANCE_MS = 1_000;
 const ROUND_SHARE = 0.2;
 const FRAGMENT_SHARE = 0.25;
-/** In the run's own codec also by this share of what it usually takes: where the host's own link is the narrow one, islands have unequal shares of it. */
-const ALIKE = 0.5;
-/** What is better has to fit by so much: so nothing goes back and forth. */
-const CLEARLY = 0.7;
-/** A link is another when it carries so much more or less. */
-const NEWS = 0.1;
-/** An update has so much more time than it should need. Below that share of a round's steps it is not worth its way: it takes another round. */
-const RESERVE = 1.2;
+/**
+ * Extra tolerance for the run's own codec, as a share of the median upload time: islands share a saturated host link
+ * unevenly.
+ */
+const MEDIAN_SHARE = 0.5;
+/** Hysteresis: a better codec must fit within this share of the tolerance. */
+const UPGRADE_MARGIN = 0.7;
+/** Relative change in bandwidth that is worth an event. */
+const MIN_CHANGE = 0.1;
+/**
+ * Safety factor on the upload time, and the smallest share of a round that is worth uploading; below it, the upload
+ * spans one more round.
+ */
+const SAFETY_FACTOR = 1.2;
 const LEAST_ROUND = 0.25;
-/** Another number of rounds has to be one by so much. */
-const APART = 0.1;
-/** Merges in a row: fewer may be bad luck. */
+/** Hysteresis for the number of rounds that an upload spans. */
+const ROUNDS_MARGIN = 0.1;
+/** Consecutive missed merges after which an island is excluded from the median upload time. */
 const MOST_MISSED = 3;
 
-/** What islands may be asked for beside the run's own codec. */
+/** The manifest entry for the smaller codecs that islands may be asked to use. */
 export const thriftyCodecs = ({ upCodecs = [] }: RunSettings): Pick<Manifest, 'thriftyCodecs'> =>
   upCodecs.length < 2 ? {} : { thriftyCodecs: upCodecs.slice(1).map(({ codec }) => codec as NumberCodecName) };
 
-/** What an uplink carries, as the coordinator has measured it. It is known of thin ones alone: so a run on good links does as if nobody measured. */
+/**
+ * Records a measured uplink bandwidth. Only slow links are recorded, so measuring does not affect a run on fast links.
+ */
 export function linkMeasured(step: Step, { island: name, upBitsPerS, isCap }: Event & { readonly kind: 'link' }): void {
   if (isNews(step.settings, step.islandOf(name), upBitsPerS))
     step.island(name, { upBitsPerS: upBitsPerS ?? undefined, ...(isCap ? { seemsThin: true } : {}) });
@@ -51,26 +62,26 @@ export function isNews(
   if (usual === undefined) return false;
   if (upBitsPerS === null) return before !== undefined;
   return before === undefined
-    ? sendMs(usual, upBitsPerS) > LEAST_MS / usual.bytes.length
-    : Math.abs(upBitsPerS - before) > NEWS * Math.max(before, upBitsPerS);
+    ? sendMs(usual, upBitsPerS) > MIN_TOLERANCE_MS / usual.bytes.length
+    : Math.abs(upBitsPerS - before) > MIN_CHANGE * Math.max(before, upBitsPerS);
 }
 
-/** Decides it for all who train, once a merge, and records what is new. */
+/** Chooses each island's codec and upload schedule, once per merge, and records the changes. */
 export function followLinks(step: Step, index: number, islands: readonly Island[]): readonly Island[] {
   const { upCodecs = [] } = step.settings;
   if (upCodecs.length === 0 || islands.every(({ upBitsPerS, thin }) => upBitsPerS === undefined && thin === undefined))
     return islands;
-  // Where merges go on without most islands, usual is what the others do.
+  // Islands that keep missing merges do not count for the median.
   const inTime = islands.filter(({ missed }) => missed < MOST_MISSED);
   const usualMs = lowerMedian(
     (inTime.length > 0 ? inTime : islands).map(({ upBitsPerS }) => sendMs(upCodecs[0]!, upBitsPerS)),
   );
-  // Islands that exchange directly begin once all that goes to the coordinator is there.
+  // A butterfly exchange starts only after all uploads to the coordinator have arrived.
   const areDirect = 2 * islands.filter(({ reach }) => reach !== undefined).length > islands.length;
   const times = { usualMs, waitedMs: areDirect ? 0 : usualMs, roundMs: roundMsOf(step, index, islands) };
   for (const island of islands) {
-    const { thin, earlyShare } = wayOf(step.settings, island, times);
-    // One that exchanges directly may have been measured while it sent to others as well: once is no proof.
+    const { thin, earlyShare } = planUpload(step.settings, island, times);
+    // A butterfly island may have been measured while it also sent to peers, so one slow measurement is not enough.
     const seemsThin =
       thin !== undefined && island.thin === undefined && island.reach !== undefined && !island.seemsThin;
     if (seemsThin !== (island.seemsThin ?? false)) step.island(island.name, { seemsThin });
@@ -90,7 +101,11 @@ export function relayMeasured(step: Step, { relay, upBitsPerS }: Event & { reado
   });
 }
 
-/** The same for regions: a relay packs its sum smaller where it would take longer than the whole way of most contributions. @returns the codecs of those that do */
+/**
+ * Chooses a smaller codec for each relay whose upload would take longer than the median island-to-coordinator path.
+ *
+ * @returns the codec by relay; undefined for the run's own
+ */
 export function followRelays(
   step: Step,
   index: number,
@@ -110,7 +125,7 @@ export function followRelays(
   const times = { usualMs, waitedMs: usualMs, roundMs: roundMsOf(step, index, islands) };
   const relays = before.map((relay) => {
     const beforeAt = upCodecs.findIndex(({ codec }) => codec === relay.codec);
-    const at = fittingAt(step.settings, relay.upBitsPerS, beforeAt, times);
+    const at = firstFittingCodec(step.settings, relay.upBitsPerS, beforeAt, times);
     const codec = at === 0 ? undefined : (upCodecs.at(at)!.codec as NumberCodecName);
     if (codec === relay.codec) return relay;
     const thin = codec === undefined ? null : { codec, merges: 1, upBitsPerS: relay.upBitsPerS! };
@@ -123,59 +138,63 @@ export function followRelays(
 
 function roundMsOf(step: Step, index: number, islands: readonly Island[]): number {
   const passedMs = lowerMedian(islands.map(({ paces }) => step.nowMs - (paces[index]!.receivedMs ?? step.nowMs)));
-  // The first round of a fragment is shorter, and the last one may be.
+  // Scales to a full round: a fragment's first round is shorter, and its last may be.
   const { nextStep, runStep } = step.state.fragments[index]!;
   return (passedMs * innerStepsAt(step.settings.outer, runStep)) / Math.max(1, nextStep - runStep);
 }
 
 interface Times {
-  /** Of most updates on their way; and how long a merge waits for that anyway, beside a smaller one. */
+  /** The median upload time, and the time that a merge waits for uploads anyway. */
   readonly usualMs: number;
   readonly waitedMs: number;
   readonly roundMs: number;
 }
 
-/** Place of the first codec in which an update is there about when the others are; −1 where there is none. @param better how many are better than what it does now */
-function fittingAt(
+/**
+ * Index of the first codec whose upload arrives about when the others do, or −1.
+ *
+ * @param better the number of codecs that are better than the current one
+ */
+function firstFittingCodec(
   { upCodecs = [], outer }: RunSettings,
   upBitsPerS: number | undefined,
   better: number,
   { usualMs, waitedMs, roundMs }: Times,
 ): number {
   const fittingMs = Math.max(
-    LEAST_MS / outer.fragments,
+    MIN_TOLERANCE_MS / outer.fragments,
     roundMs * Math.min(ROUND_SHARE, FRAGMENT_SHARE / outer.fragments),
   );
   return upCodecs.findIndex((codec, i) => {
-    const [freeMs, slackMs] = i === 0 ? [usualMs, Math.max(fittingMs, ALIKE * usualMs)] : [waitedMs, fittingMs];
-    return sendMs(codec, upBitsPerS) <= freeMs + (i < better ? CLEARLY : 1) * slackMs;
+    const [freeMs, slackMs] = i === 0 ? [usualMs, Math.max(fittingMs, MEDIAN_SHARE * usualMs)] : [waitedMs, fittingMs];
+    return sendMs(codec, upBitsPerS) <= freeMs + (i < better ? UPGRADE_MARGIN : 1) * slackMs;
   });
 }
 
-type Way = Pick<Island, 'thin' | 'earlyShare'>;
-const USUAL: Way = { thin: undefined, earlyShare: undefined };
+type UploadPlan = Pick<Island, 'thin' | 'earlyShare'>;
+const DEFAULT_PLAN: UploadPlan = { thin: undefined, earlyShare: undefined };
 
-function wayOf(settings: RunSettings, { upBitsPerS, thin: before, earlyShare }: Island, times: Times): Way {
-  if (upBitsPerS === undefined) return USUAL;
+function planUpload(settings: RunSettings, { upBitsPerS, thin: before, earlyShare }: Island, times: Times): UploadPlan {
+  if (upBitsPerS === undefined) return DEFAULT_PLAN;
   const { upCodecs = [], outer } = settings;
   const beforeAt = before === undefined ? 0 : upCodecs.findIndex(({ codec }) => codec === before.codec);
-  const at = fittingAt(settings, upBitsPerS, beforeAt + (earlyShare === undefined ? 0 : 1), times);
-  if (at === 0) return USUAL;
+  const at = firstFittingCodec(settings, upBitsPerS, beforeAt + (earlyShare === undefined ? 0 : 1), times);
+  if (at === 0) return DEFAULT_PLAN;
   const chosen = at < 0 ? upCodecs.at(-1)! : upCodecs[at]!;
-  // Only the run's own is none of the thrifty ones.
+  // The run's own codec is not named as a fallback.
   const codec = chosen === upCodecs[0] ? {} : { codec: chosen.codec as NumberCodecName };
   if (at > 0 || !mayBeLate(outer)) return { thin: { ...codec, merges: 1, upBitsPerS }, earlyShare: undefined };
   const { roundMs } = times;
-  // All fragments go over the same link in a round.
+  // All fragments share one link within a round.
   const allMs = sendMs(chosen, upBitsPerS) * chosen.bytes.length;
-  const rounds = (RESERVE * (allMs > roundMs ? allMs : sendMs(chosen, upBitsPerS))) / Math.max(1, roundMs);
+  const rounds = (SAFETY_FACTOR * (allMs > roundMs ? allMs : sendMs(chosen, upBitsPerS))) / Math.max(1, roundMs);
   const spare = earlyShare === undefined ? 0 : before!.merges - rounds;
-  const isAsBefore = spare >= LEAST_ROUND - APART && spare <= 1 + LEAST_ROUND + APART;
+  const isAsBefore = spare >= LEAST_ROUND - ROUNDS_MARGIN && spare <= 1 + LEAST_ROUND + ROUNDS_MARGIN;
   const merges = isAsBefore ? before!.merges : Math.min(MOST_MERGES, Math.ceil(rounds + LEAST_ROUND));
   return { thin: { ...codec, merges, upBitsPerS }, earlyShare: Math.min(1, Math.max(LEAST_ROUND, merges - rounds)) };
 }
 
-/** Of a fragment, on average. Nobody has measured a good link. */
+/** Mean upload time of a fragment. An unmeasured link counts as infinitely fast. */
 const sendMs = (codec: UpCodec, upBitsPerS = Number.POSITIVE_INFINITY): number =>
   (8_000 * bytesOf(codec)) / codec.bytes.length / upBitsPerS;
 

@@ -8,28 +8,28 @@ import { isKnown, type Newcomer, objectionTo } from './membership.ts';
 import { allIslands } from './roster.ts';
 import type { RunState } from './state.ts';
 
-/** Whether an island may join, decided from its hello. */
+/** Decides from an island's hello message whether it may join. */
 
 export interface AdmissionContext {
   readonly run: string;
-  /** The key that invitations are signed with. */
+  /** The public key that verifies invitations. */
   readonly hostKey: string;
   /** The challenge that the island had to sign. */
   readonly nonce: string;
-  /** Seconds since 1970. */
+  /** Unix time. */
   readonly nowS: number;
 }
 
 export type Admission =
-  /** With an invitation whose uses are still to be counted, or null: the run knows it. */
+  /** `invitation` is null for a known island; otherwise its use has yet to be counted. */
   | { readonly kind: 'admitted'; readonly invitation: Newcomer['invitation'] }
-  /** Unknown, and without an invitation: its host may let it in. */
+  /** The island is unknown and has no invitation, so the host must approve it. */
   | { readonly kind: 'ask-host' };
 
 /**
- * Where updates are added up under masks, each island has a key for them: one that nobody can agree on a mask with would stop the sum for all.
+ * With secure aggregation, every island needs a valid masking key: one unusable key would block the sum for all.
  *
- * @throws HelioError HELIO-4006 when it has none, HELIO-4003 when it is not signed by its island, or no key
+ * @throws HelioError HELIO-4006 if the key is missing, HELIO-4003 if it is invalid or not signed by the island
  */
 export async function requireMasking(
   run: string,
@@ -38,19 +38,22 @@ export async function requireMasking(
   if (masking === undefined)
     throw new HelioError(
       'HELIO-4006',
-      'This run has secure aggregation, and the island cannot hand in under masks.',
-      'Join with a Heliotrope that can: `heliotrope join`, of the version that the host has.',
+      'This run uses secure aggregation, which this island does not support.',
+      "Install the host's version of Heliotrope, and join with `heliotrope join`.",
     );
   const text = maskingKeyText(run, island, masking.masking);
   if (isMaskingKey(masking.masking) && (await isSignedBy(key, text, masking.signature))) return;
   throw new HelioError(
     'HELIO-4003',
-    `The island ${island} has no masking key that it signed.`,
-    'Sign it for this run.',
+    `The masking key of island ${island} is invalid or not signed by the island.`,
+    'Sign the masking key for this run.',
   );
 }
 
-/** Under masks each site is one that others hide among: two that are one machine would be none. @throws HelioError HELIO-4003 */
+/**
+ * Secure aggregation needs distinct participants: two names on one machine add no privacy. @throws HelioError
+ * HELIO-4003
+ */
 export function requireOwnKey(
   { islands }: Pick<RunState, 'islands'>,
   { island, key }: Pick<IslandMessage & { readonly kind: 'hello' }, 'island' | 'key'>,
@@ -67,8 +70,10 @@ export function requireOwnKey(
 }
 
 /**
- * @param state read again after each wait: another island may have joined in between
- * @throws HelioError HELIO-4003 when it is not who it says, or its invitation is worth nothing, HELIO-4005 when it was banned
+ * Verifies an island's signature and invitation.
+ *
+ * @param state is read again after each await, because another island may have joined meanwhile
+ * @throws HelioError HELIO-4003 if the signature or invitation is invalid, HELIO-4005 if the island is banned
  */
 export async function admission(
   { run, hostKey, nonce, nowS }: AdmissionContext,
@@ -78,18 +83,18 @@ export async function admission(
   if (!(await isSignedBy(hello.key, helloText(nonce, run, hello.island), hello.signature))) {
     throw new HelioError(
       'HELIO-4003',
-      `The island ${hello.island} did not show that it holds its key.`,
+      `The island ${hello.island} did not prove that it owns its key.`,
       'Sign the challenge of this connection.',
     );
   }
-  const objecting = (invitation: Newcomer['invitation']): void => {
+  const requireAllowed = (invitation: Newcomer['invitation']): void => {
     const objection = objectionTo(state(), { island: hello.island, key: hello.key, invitation });
     if (objection !== null) throw new HelioError(objection.code, objection.what, objection.remedy);
   };
-  objecting(null);
+  requireAllowed(null);
   if (isKnown(state(), hello.island)) return { kind: 'admitted', invitation: null };
   if (hello.invitation === null) return { kind: 'ask-host' };
   const { id, uses } = await readInvitation(hello.invitation, hostKey, run, nowS);
-  objecting({ id, uses });
+  requireAllowed({ id, uses });
   return { kind: 'admitted', invitation: { id, uses } };
 }

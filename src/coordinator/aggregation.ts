@@ -29,101 +29,103 @@ export type AggregationSettings = MergeRule &
   Pick<OuterSettings, 'downCodec' | 'errorFeedback' | 'pull' | 'differentialPrivacy' | 'tailAverage'> &
   Partial<Pick<OuterSettings, 'fragments'>>;
 
-/** A fragment of the run: its parameters, outer optimizer state, and the state of its downward codec. */
+/** One fragment's global parameters, outer optimizer state and downlink codec state. */
 interface GlobalState {
   readonly layout: Fragment;
-  /** Those that contributions may come in, the run's own first. */
+  /** Codecs that updates may use, the run's own first. */
   readonly up: readonly [Codec, ...Codec[]];
   readonly down: Codec;
   readonly global: GlobalFragment;
   readonly residual: Float32Array;
   readonly memory: Float32Array;
-  /** From θ to the mean of all merged models (`outer.tailAverage`); empty where none is kept. */
+  /** Offset from θ to the running average of all merged models (`outer.tailAverage`); empty if disabled. */
   readonly tail: Float32Array;
 }
 
-/** Stores encoded contributions until their merge. */
+/** Stores encoded updates until their merge. */
 export interface PayloadBuffer {
-  /** @returns fetches the payload again, as often as wanted, until {@link clear} */
+  /** @returns a function that reads the payload back; valid until {@link clear} */
   put(payload: EncodedFragment['payload']): () => EncodedFragment['payload'];
   clear(): void;
 }
 
-/** Islands whose directions are told, of one merge. */
+/** Maximum number of islands per merge for which cosine similarity is reported. */
 const MOST_SAMPLED = 64;
 
-/** In memory. */
 const memoryBuffer = (): PayloadBuffer => ({ put: (payload) => () => payload, clear: () => {} });
 
-/** What a secure sum is made of: whose payloads, and the masks that are left in their sum. */
+/** The inputs of a secure sum: its contributors, and the masks that do not cancel. */
 export interface OpenedSum {
   readonly islands: readonly string[];
   readonly masks: readonly Mask[];
-  /** For how many sites the numbers leave room. */
+  /** Number of participants for which the fixed-point encoding leaves headroom. */
   readonly sites: number;
-  /** Of an adaptive clip: what the numbers are told in. */
+  /** With adaptive clipping: the scale factor of the encoded values. */
   readonly clipScale?: number | undefined;
 }
 
-/** The same, or with its masks added up. */
+/** A secure sum whose remaining masks may already be summed into one array. */
 export type LeftSum = Omit<OpenedSum, 'masks'> & { readonly masks: readonly Mask[] | Uint32Array };
 
-interface Waiting {
+interface PendingUpdate {
   readonly form: EncodedFragment['form'];
   readonly codec: Codec;
   readonly payload: () => EncodedFragment['payload'];
   readonly squares: number;
 }
 
-/** A chunk of a fragment, as the island sends it that has added it up (`outer.topology: butterfly`). */
+/** The sum of one chunk of a fragment, computed by an island (`outer.topology: butterfly`). */
 export interface ChunkSum {
   readonly chunk: number;
   readonly count: number;
   readonly codec: NumberCodecName;
   readonly payload: Uint8Array<ArrayBuffer>;
-  /** No sum of its parts is longer. */
+  /** Upper bound on the sum's norm, from the norms of its parts. */
   readonly mostLength: number;
 }
 
-/** What came of a contribution: its length ‖Δₘ‖, and whether it waits for its merge. */
+/** The norm ‖Δₘ‖ of an update, and whether the update was stored for the merge. */
 export interface Measured {
   readonly length: number;
   readonly kept: boolean;
 }
 
-/** What to send, the averaged pseudo-gradient that led to it, and how islands agreed on it. */
+/** The encoded broadcast, the averaged pseudo-gradient, and statistics on how well the updates agreed. */
 interface Merged {
   readonly encoded: EncodedFragment;
   readonly delta: Float32Array;
   readonly agreement: Agreement;
-  /** Share of the updates that were within an adaptive clip. */
+  /** Share of updates within the adaptive clipping norm. */
   readonly within?: number;
 }
 
-/** Of one island, where it may be known. */
+/** Sampled coordinates of one island's update. Not available under secure aggregation. */
 interface Sampled {
   readonly island: string;
   readonly squares: number;
   readonly sample: Sample;
 }
 
-/** The run's tensors, and the contributions that wait, still encoded, for their merge. */
+/** Holds the run's tensors and the pending, still encoded updates, and computes merges. */
 export class Aggregation {
   readonly fragments: readonly Fragment[];
   readonly #settings: AggregationSettings;
   readonly #states: GlobalState[];
   readonly #buffers: readonly PayloadBuffer[];
-  /** Updates under masks, of the sum that is under way. */
-  readonly #masked: { session: string; readonly payloads: Map<string, Waiting['payload']> }[];
-  readonly #waiting: Map<string, Waiting>[];
-  /** Of each fragment, what islands have added up among each other of the merge that is under way. */
+  /** Masked updates of the current secure sum, by fragment. */
+  readonly #masked: { session: string; readonly payloads: Map<string, PendingUpdate['payload']> }[];
+  readonly #pending: Map<string, PendingUpdate>[];
+  /** The butterfly sum of the current merge, by fragment. */
   readonly #reduced: (Float32Array | undefined)[] = [];
-  /** Of the newest merge of each fragment. */
+  /** A sample of the latest pseudo-gradient, by fragment. */
   readonly #directions: Sample[] = [];
   /** Scratch for θ before it is encoded; as large as the largest fragment. */
   readonly #scratch: Float32Array;
 
-  /** @param state what is left out is as before the first merge; parameters are zero then, and written through {@link array} */
+  /**
+   * @param state missing parts get their initial values; missing parameters are zero, to be filled through {@link
+   * array}
+   */
   constructor(
     fragments: readonly Fragment[],
     settings: AggregationSettings,
@@ -131,7 +133,7 @@ export class Aggregation {
     newBuffer: () => PayloadBuffer = memoryBuffer,
   ) {
     const exact = sendsWhole(settings);
-    const thrifty = upCodecsOf(settings, fragments).slice(1);
+    const fallbacks = upCodecsOf(settings, fragments).slice(1);
     this.fragments = fragments;
     this.#settings = settings;
     this.#states = fragments.map((layout, i) => {
@@ -141,7 +143,7 @@ export class Aggregation {
       const down = codecFor(exact ? 'f32' : settings.downCodec, layout);
       return {
         layout,
-        up: [codecFor(settings.upCodec, layout), ...thrifty.map(({ codec }) => codecFor(codec, layout))],
+        up: [codecFor(settings.upCodec, layout), ...fallbacks.map(({ codec }) => codecFor(codec, layout))],
         down,
         global: {
           ...fresh,
@@ -156,17 +158,17 @@ export class Aggregation {
       };
     });
     this.#scratch = new Float32Array(exact ? 0 : Math.max(...fragments.map(({ elements }) => elements)));
-    this.#waiting = fragments.map(() => new Map());
+    this.#pending = fragments.map(() => new Map());
     this.#masked = fragments.map(() => ({ session: '', payloads: new Map() }));
     this.#buffers = fragments.map(newBuffer);
   }
 
-  /** The codec that contributions to a fragment usually have. */
+  /** The default codec for updates to a fragment. */
   codec(fragment: number): Codec {
     return this.#states[fragment]!.up[0];
   }
 
-  /** Bytes that a contribution to a fragment may have at most. */
+  /** Maximum size in bytes of an update to a fragment. */
   static mostBytes(
     layout: Fragment,
     { upCodec, secureAggregation }: Pick<OuterSettings, 'upCodec' | 'secureAggregation'>,
@@ -176,11 +178,12 @@ export class Aggregation {
   }
 
   /**
-   * Keeps what an island contributes to a fragment until its merge; a later contribution replaces an earlier one.
+   * Stores an island's update until the merge, replacing any earlier one.
    *
-   * @param encoded the difference to a version of the fragment that is not too old: the caller's check
-   * @param mostLength a longer one is measured and not kept (`length-bound.ts`)
-   * @throws HelioError HELIO-4004 when it cannot be read, HELIO-4008 when it is not finite; HELIO-3002 and the like when the coordinator cannot keep it
+   * @param encoded a difference to a recent version of the fragment; the caller checks staleness
+   * @param maxNorm an update with a larger norm is measured but not stored (`norm-outliers.ts`)
+   * @throws HelioError HELIO-4004 if it cannot be decoded, HELIO-4008 if it is not finite, HELIO-3002 to 3004 if it
+   * cannot be stored
    */
   contribute(
     fragment: number,
@@ -191,12 +194,14 @@ export class Aggregation {
     const { up, global } = this.#states[fragment]!;
     const codec = up.find(({ name }) => name === encoded.codec);
     if (codec === undefined)
-      throw malformed(`it comes in ${encoded.codec}, and the run has ${up.map(({ name }) => name).join(', ')}`);
+      throw malformed(
+        `it uses the codec ${encoded.codec}, but the run accepts only ${up.map(({ name }) => name).join(', ')}`,
+      );
     const gradient = openContribution(encoded, codec, global.parameters);
     const length = Math.sqrt(gradient.squares);
     if (length > mostLength) return { length, kept: false };
     const payload = this.#buffers[fragment]!.put(encoded.payload);
-    this.#waiting[fragment]!.set(island, {
+    this.#pending[fragment]!.set(island, {
       form: encoded.form,
       codec,
       payload,
@@ -206,16 +211,16 @@ export class Aggregation {
   }
 
   /**
-   * Merges what the named islands contributed, in their order, and forgets it.
+   * Averages the named islands' updates in the given order, takes the outer step, and drops the updates.
    *
-   * @param later whose contributions are for the next merge, where they have come
+   * @param later islands whose updates are kept for the next merge
    */
   merge(
     fragment: number,
     weights: readonly { readonly island: string; readonly weight: number }[],
     later: readonly string[] = [],
   ): Merged {
-    const waiting = this.#waiting[fragment]!;
+    const waiting = this.#pending[fragment]!;
     const state = this.#states[fragment]!;
     const samples: Sampled[] = [];
     const contributions = weights.map(({ island, weight }) => {
@@ -233,7 +238,7 @@ export class Aggregation {
   }
 
   #keepOnly(fragment: number, later: readonly string[]): void {
-    const waiting = this.#waiting[fragment]!;
+    const waiting = this.#pending[fragment]!;
     const kept = later.flatMap((island) => {
       const one = waiting.get(island);
       return one === undefined ? [] : [{ island, one, payload: one.payload().slice() }];
@@ -245,15 +250,15 @@ export class Aggregation {
   }
 
   /**
-   * Keeps the sum of one chunk until the merge.
+   * Stores the sum of one chunk until the merge.
    *
-   * @returns false where no sum of its parts can be so long
-   * @throws HelioError HELIO-4004 when its size is wrong
+   * @returns false if its norm exceeds the bound
+   * @throws HelioError HELIO-4004 if its size is wrong
    */
   takeChunk(fragment: number, { chunk, count, codec, payload, mostLength }: ChunkSum): boolean {
     const { elements } = this.fragments[fragment]!;
     const { begin, end } = chunkBounds(elements, count, chunk);
-    // Not finite is not shorter either.
+    // The negated comparison also rejects NaN.
     if (!(Math.sqrt(squaresIn(codec, end - begin, payload)) <= mostLength)) return false;
     this.#reduced[fragment] ??= new Float32Array(elements);
     const place = this.#reduced[fragment].subarray(begin, end);
@@ -262,19 +267,21 @@ export class Aggregation {
     return true;
   }
 
-  /** What came of chunks is for a merge that will not be. */
+  /** Discards the chunks of an abandoned merge. */
   dropChunks(fragment: number): void {
     this.#reduced[fragment] = undefined;
   }
 
-  /** Merges what islands have added up among each other, and what others have handed in here: to the outer optimizer it is one contribution. */
+  /**
+   * Merges the butterfly sum and the directly uploaded updates. The outer optimizer sees them as one pseudo-gradient.
+   */
   mergeReduced(
     fragment: number,
     others: readonly { readonly island: string; readonly scale: number }[],
     later: readonly string[] = [],
   ): Merged {
     const { global, layout } = this.#states[fragment]!;
-    const waiting = this.#waiting[fragment]!;
+    const waiting = this.#pending[fragment]!;
     const sum = this.#reduced[fragment] ?? new Float32Array(layout.elements);
     for (const { island, scale } of others) {
       const { form, codec, payload } = waiting.get(island)!;
@@ -297,8 +304,8 @@ export class Aggregation {
   }
 
   /**
-   * Lets θ move, and the mean of all merged models with it: the n-th weighs n^γ. It is kept as a difference to θ, which is nothing at first, and
-   * nothing too where a run goes on that had none.
+   * Runs `move`, which changes θ, and updates the running average of all merged models; the n-th has weight n^γ. The
+   * average is stored as an offset from θ, so zero is the right initial value, also for a run resumed without one.
    */
   #averaging<T>(fragment: number, move: () => T): T {
     const { tail, global } = this.#states[fragment]!;
@@ -311,7 +318,7 @@ export class Aggregation {
     return result;
   }
 
-  /** Takes the mean of all merged models as the newest: what a run ends with. */
+  /** Replaces θ with the running average of all merged models: the run's final model. */
   settle(): void {
     for (const [fragment, state] of this.#states.entries()) {
       const { tail, global } = state;
@@ -337,7 +344,7 @@ export class Aggregation {
     };
   }
 
-  /** Remembers where a merge went, for the next one. */
+  /** Stores a sample of the pseudo-gradient, to correlate it with the next one. */
   #direct(fragment: number, delta: Float32Array): Sample {
     const direction = new Sample(delta.length);
     direction.take(delta.subarray(0, statisticsOffset(this.fragments[fragment]!)), 0);
@@ -346,14 +353,14 @@ export class Aggregation {
   }
 
   /**
-   * Keeps an update under masks. What was handed in for an earlier sum is forgotten, as its masks fit no other.
+   * Stores a masked update. Updates of an earlier session are dropped, because their masks fit no other sum.
    *
-   * @throws HelioError HELIO-4004 when it has another length than the fragment
+   * @throws HelioError HELIO-4004 if its size does not match the fragment
    */
   contributeMasked(fragment: number, session: string, island: string, payload: MaskedFragment['payload']): void {
     const masked = this.#masked[fragment]!;
     const bytes = maskedBytes(this.fragments[fragment]!.elements);
-    if (payload.length !== bytes) throw malformed(`it has ${payload.length} bytes under masks instead of ${bytes}`);
+    if (payload.length !== bytes) throw malformed(`it has ${payload.length} masked bytes instead of ${bytes}`);
     if (masked.session !== session) {
       masked.payloads.clear();
       this.#buffers[fragment]!.clear();
@@ -362,23 +369,26 @@ export class Aggregation {
     masked.payloads.set(island, this.#buffers[fragment]!.put(payload));
   }
 
-  /** Merges the mean of a secure sum (of a question the sum itself), which is all that is ever known of its updates: to the outer optimizer it is one contribution. */
+  /**
+   * Unmasks a secure sum and merges its mean (for federated analytics, the sum itself) as one pseudo-gradient. The
+   * individual updates stay hidden.
+   */
   mergeSum(fragment: number, { islands, masks, sites, clipScale = 1 }: LeftSum): Merged {
     const { payloads } = this.#masked[fragment]!;
     const { secureAggregation, differentialPrivacy } = this.#settings;
     const { elements } = this.fragments[fragment]!;
-    const handedIn = islands.map((island) => payloads.get(island)!);
+    const uploaded = islands.map((island) => payloads.get(island)!);
     const fixed = fixedPointOf({ secureAggregation: secureAggregation!, differentialPrivacy }, sites);
     const opened = secureAggregation!.whole
-      ? { mean: openWhole(handedIn, elements, masks as readonly Mask[]) }
+      ? { mean: openWhole(uploaded, elements, masks as readonly Mask[]) }
       : differentialPrivacy?.adaptiveClip
-        ? openWithinClip(handedIn, elements, masks, fixed)
-        : { mean: openSum(handedIn, elements, masks, fixed) };
+        ? openWithinClip(uploaded, elements, masks, fixed)
+        : { mean: openSum(uploaded, elements, masks, fixed) };
     payloads.clear();
     this.#buffers[fragment]!.clear();
-    const { mean, ...said } = opened;
+    const { mean, ...statistics } = opened;
     if (clipScale !== 1) for (let i = 0; i < mean.length; i++) mean[i] = mean[i]! * clipScale;
-    return { ...this.#merge(fragment, [contributionOf(mean, 1)]), ...said };
+    return { ...this.#merge(fragment, [contributionOf(mean, 1)]), ...statistics };
   }
 
   /** Replays the outer step of an earlier merge from its averaged pseudo-gradient. */
@@ -391,7 +401,10 @@ export class Aggregation {
     );
   }
 
-  /** Where the outer step goes: over what it starts from, but for θ where that is still needed to send the difference. */
+  /**
+   * Output buffers of the outer step. It works in place, except for θ when the old value is needed to encode the
+   * difference.
+   */
   #target({ global }: GlobalState): Target {
     const { parameters, velocity, second } = global;
     const exact = sendsWhole(this.#settings);
@@ -399,10 +412,10 @@ export class Aggregation {
   }
 
   /**
-   * Makes what was merged the fragment's state. With a lossy codec the coordinator takes as its own what the islands will have, and keeps the
-   * rest for the next merge: all sides hold the same bits.
+   * Makes the merge result the fragment's state. With a lossy codec, the coordinator adopts the decoded value and
+   * carries the residual to the next merge, so that all sides hold the same bits.
    *
-   * @returns what to send to everyone who has the previous version
+   * @returns the broadcast for islands that have the previous version
    */
   #adopt(fragment: number, state: GlobalState, merged: GlobalFragment): EncodedFragment {
     if (sendsWhole(this.#settings)) {
@@ -427,12 +440,12 @@ export class Aggregation {
     return this.#states[fragment]!.global.steps;
   }
 
-  /** The whole fragment as it is now, for islands that join. */
+  /** The full current fragment, for joining islands. */
   whole(fragment: number): EncodedFragment {
     return packWhole(this.#states[fragment]!.global.parameters);
   }
 
-  /** The numbers of a part of a fragment where they lie; none where nothing of the kind is kept. */
+  /** The live array, not a copy, of one part of a fragment's state; empty if that part is unused. */
   array(part: StatePart, fragment: number): Float32Array {
     const { global, residual, memory, tail } = this.#states[fragment]!;
     switch (part) {

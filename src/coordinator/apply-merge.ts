@@ -16,7 +16,7 @@ import { askSlow, mayBeSlow } from './slow-downlinks.ts';
 import type { Island, Merged } from './state.ts';
 import type { Step } from './step.ts';
 
-/** What a merge does to the run, once it is decided (`merging.ts`). */
+/** Applies a decided merge (`merging.ts`) to the run's state. */
 
 const voteOf = (island: Island, index: number, length: number, steps: number): LengthVote => ({
   island: island.name,
@@ -26,7 +26,7 @@ const voteOf = (island: Island, index: number, length: number, steps: number): L
   claimedTokensPerS: claimedSpeedOf(island),
 });
 
-/** As it was just decided, or as its record says. */
+/** A merge that was just decided, or read from a committed record. */
 export interface MergeDecision {
   readonly fragment: number;
   readonly contributions: readonly Merged[];
@@ -35,7 +35,7 @@ export interface MergeDecision {
   readonly nextStep: number;
 }
 
-/** @param asked islands that were asked for a contribution */
+/** @param asked islands that were asked for an update */
 export function applyMerge(step: Step, decision: MergeDecision, asked: readonly string[]): void {
   const { fragment: index, contributions, runStep, progress, nextStep } = decision;
   const { outer } = step.settings;
@@ -62,27 +62,27 @@ export function applyMerge(step: Step, decision: MergeDecision, asked: readonly 
   });
   const late = lateOf(step.state.fragments[index]!);
   const before = keysOf(step.state.fragments[index]!.round?.picked ?? emptyMap);
-  const there = receiversOf(
+  const receivers = receiversOf(
     step,
     index,
     asked.filter((name) => contributors.has(name)),
   );
-  for (const name of there) {
+  for (const name of receivers) {
     const island = step.islandOf(name);
-    const news = { sent: island.sent.with(index, version), shown: island.shown.with(index, version) };
+    const versions = { sent: island.sent.with(index, version), shown: island.shown.with(index, version) };
     if (island.status !== 'training') {
-      // One that is away has handed in, or has let it pass.
-      step.island(name, { ...news, due: island.due.with(index, null) });
+      // An away island has either uploaded or missed this merge.
+      step.island(name, { ...versions, due: island.due.with(index, null) });
       continue;
     }
     step.island(name, {
-      ...news,
+      ...versions,
       expected: island.expected.with(index, !has(late, name)),
       due: island.due.with(index, null),
       paces: island.paces.with(index, { ...island.paces[index]!, receivedMs: step.nowMs }),
     });
   }
-  // Also of those who are gone: they may come back with it.
+  // Includes disconnected islands, so that a round they bring back is not merged twice.
   for (const { island, round, steps } of contributions) {
     if (mayBeSlow(outer)) countEmpty(step, island, steps);
     const { merged, fellBehind } = step.islandOf(island);
@@ -100,17 +100,17 @@ export function applyMerge(step: Step, decision: MergeDecision, asked: readonly 
     version,
     weights: addedUp(contributions),
     contributions,
-    receivers: there,
+    receivers: receivers,
     ...(late.size === 0 ? {} : { waiting: keysOf(late) }),
   });
-  if (outer.sampling !== undefined) takeTurns(step, index, before, there);
+  if (outer.sampling !== undefined) startNextRound(step, index, before, receivers);
   const missing = asked.filter((name) => !contributors.has(name));
   const epsilon = spentEpsilon(outer, step.state);
   const spent = epsilon === undefined ? {} : { epsilon };
   step.record({ kind: 'merge', fragment: index, version, runStep, contributions, missing, ...spent });
 }
 
-/** Who is sent the result: those who train on with it. */
+/** The islands that receive the merge result and continue training from it. */
 function receiversOf(step: Step, index: number, merged: readonly string[]): readonly string[] {
   const { pull: who, sampling } = step.settings.outer;
   if (sampling !== undefined) return pickRound(step, index);
@@ -118,8 +118,8 @@ function receiversOf(step: Step, index: number, merged: readonly string[]): read
   return all.filter((name) => isConnected(step.islandOf(name)) && keepsUp(step, step.islandOf(name)));
 }
 
-/** After a merge that the next ones are sent: the last ones rest. */
-function takeTurns(step: Step, index: number, before: readonly string[], next: readonly string[]): void {
+/** With client sampling: starts the next round's islands and pauses the others. */
+function startNextRound(step: Step, index: number, before: readonly string[], next: readonly string[]): void {
   for (const name of before)
     if (!isPicked(step, index, name) && isConnected(step.islandOf(name))) waitForTurn(step, index, name);
   for (const name of next) step.send(name, { kind: 'start' });

@@ -7,30 +7,33 @@ import type { Island } from './state.ts';
 import type { Step } from './step.ts';
 
 /**
- * Islands to which merges come faster than their downlinks carry them. Whatever they train is to a model that is gone, so they hold. One that has missed merges connects anew for the
- * newest model, as it may have been a moment's trouble. If it falls behind again it rests, each time for longer: every try costs it and the host a whole model.
+ * Backpressure for islands whose downlink is slower than the stream of merges. Their work would be stale, so they stop
+ * training until they catch up. An island that has missed merges reconnects to fetch the latest model. If it falls
+ * behind again, it is paused with exponential backoff, because each retry transfers the whole model.
  */
 
-/** So many merges are sent to one that still receives. Further behind, the newest model is shorter than all that it has missed. */
+/** Maximum number of merges queued for one island. Beyond this, the whole model is smaller than the backlog. */
 const MOST_MERGES = 8;
-/** What it trains one round behind still counts, a merge later. */
+/** Work that is one round behind can still be merged, one merge later. */
 const ROUNDS_BEHIND = 2;
-const LEAST_REST_MS = 10 * 60_000;
-const MOST_REST_MS = 12 * 3_600_000;
+const MIN_BACKOFF_MS = 10 * 60_000;
+const MAX_BACKOFF_MS = 12 * 3_600_000;
 
-const WHY = 'Merges come faster than its downlink carries them';
-const HELP = 'A faster link helps; so do more outer.innerSteps or a smaller outer.downCodec in the run file.';
-export const CATCHES_UP = standing('holding', 'thin-downlink', `${WHY}. It trains again once it has caught up.`);
+const WHY = 'Merges arrive faster than this island can download them';
+const HELP = 'Use a faster link, or raise outer.innerSteps or choose a smaller outer.downCodec in the run file.';
+export const CATCHES_UP = standing('holding', 'thin-downlink', `${WHY}. Training resumes once it has caught up.`);
 
-/** Whether it is sent what is merged now. */
+/** Whether an island's backlog is short enough to send it the current merge. */
 export const keepsUp = ({ settings, state }: Step, { downlink }: Island): boolean =>
   downlink?.is !== 'receiving' || state.merges - downlink.sinceMerges < mostMerges(settings.outer);
 
 const mergesUntilHold = ({ fragments }: OuterSettings): number => Math.min(MOST_MERGES, ROUNDS_BEHIND * fragments);
-/** Where each is as long as the model, more of them help nobody who holds. */
+/** If each broadcast holds the full parameters, a longer queue does not help an island that has stopped training. */
 const mostMerges = (outer: OuterSettings): number => (sendsWhole(outer) ? mergesUntilHold(outer) : MOST_MERGES);
 
-/** Before a merge is sent, so that it does not hear of it behind one more. */
+/**
+ * Stops an island that is too far behind. Called before the broadcast, so that the message does not queue behind it.
+ */
 export function holdIfBehind(step: Step, { name, downlink }: Island): void {
   if (downlink?.is !== 'receiving' || downlink.holds === true) return;
   const behind = step.state.merges + 1 - downlink.sinceMerges;
@@ -40,7 +43,7 @@ export function holdIfBehind(step: Step, { name, downlink }: Island): void {
   step.send(name, { kind: 'standing', ...CATCHES_UP });
 }
 
-/** All that it was sent is there. @param island as it was while it received */
+/** Handles an island that has finished downloading its backlog. @param island its state while it was downloading */
 export function hasReceived(step: Step, { name, sent, downlink, fellBehind = 0 }: Island): void {
   if (step.state.fragments.every(({ version }, index) => version === sent[index])) {
     if (downlink!.holds === true) step.send(name, { kind: 'start' });
@@ -49,14 +52,14 @@ export function hasReceived(step: Step, { name, sent, downlink, fellBehind = 0 }
   step.island(name, { fellBehind: fellBehind + 1 });
   const { quorum } = step.settings.outer;
   const isNeeded = step.state.islands.training.size <= (quorum === 'all' ? 1 : quorum);
-  if (fellBehind === 0 || isNeeded) return connectAnew(step, name);
+  if (fellBehind === 0 || isNeeded) return forceReconnect(step, name);
   const { nowMs } = step;
   const triedMs = nowMs - downlink!.sinceMs;
-  const restMs = Math.min(MOST_REST_MS, 2 ** (fellBehind - 1) * Math.max(LEAST_REST_MS, 4 * triedMs));
-  const what = `${WHY}. It rests for ${Math.round(restMs / 60_000)} min, and then tries again. ${HELP}`;
+  const backoffMs = Math.min(MAX_BACKOFF_MS, 2 ** (fellBehind - 1) * Math.max(MIN_BACKOFF_MS, 4 * triedMs));
+  const what = `${WHY}. It pauses for ${Math.round(backoffMs / 60_000)} min and then retries. ${HELP}`;
   const told = standing('away', 'thin-downlink', what);
-  const rest = { sinceMs: nowMs, untilMs: nowMs + restMs, connected: true, isOrdered: true } as const;
-  // Still behind: so it is sent nothing, and asked for nothing.
+  const rest = { sinceMs: nowMs, untilMs: nowMs + backoffMs, connected: true, isOrdered: true } as const;
+  // Keeping `downlink` excludes the island from broadcasts and pulls.
   step.island(name, { status: 'away', told, rest, downlink });
   releaseEvaluation(step, name);
   step.send(name, { kind: 'wait' });
@@ -64,15 +67,15 @@ export function hasReceived(step: Step, { name, sent, downlink, fellBehind = 0 }
   step.record({ kind: 'island', island: name, status: 'away', reason: what });
 }
 
-/** A rest is over at its time, or as soon as the run cannot go on without that island. */
+/** Ends backoff pauses that have expired, or all of them if the run is below quorum. */
 export function endRests(step: Step): void {
   for (const name of keysOf(step.state.islands.away)) {
     const { isOrdered, connected, untilMs } = step.islandOf(name).rest!;
-    if (isOrdered && connected && (step.nowMs >= untilMs || step.state.phase === 'paused')) connectAnew(step, name);
+    if (isOrdered && connected && (step.nowMs >= untilMs || step.state.phase === 'paused')) forceReconnect(step, name);
   }
 }
 
-function connectAnew(step: Step, name: string): void {
-  leave(step, name, 'connects anew for the newest model', 'connected-again');
+function forceReconnect(step: Step, name: string): void {
+  leave(step, name, 'reconnects to fetch the latest model', 'connected-again');
   step.effect({ kind: 'disconnect', island: name });
 }

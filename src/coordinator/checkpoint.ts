@@ -3,14 +3,14 @@ import { canHandIn, trainingNames } from './roster.ts';
 import type { PendingCheckpoint } from './state.ts';
 import type { Step } from './step.ts';
 
-/** However slow a disk is, a checkpoint ends after so many leases. */
+/** Upper bound on a checkpoint's duration, in heartbeat timeouts. */
 const MOST_LEASES = 20;
-/** Who needs so many times as long as half of the islands did is left out. */
-const PATIENCE = 4;
+/** An island that takes this many times the median to save is left out. */
+const STRAGGLER_FACTOR = 4;
 
 /**
- * A checkpoint is one cut through the run: the coordinator saves its state at once, and each island saves its own
- * when the request reaches it, before anything that is sent later. It is complete when all have answered.
+ * Starts a consistent snapshot: the coordinator saves its state now, and each island saves its own when the request
+ * arrives, before any later message. The checkpoint is complete when all have answered.
  */
 export function beginCheckpoint(step: Step, thenStop: boolean): void {
   const id = `${String(step.state.checkpoints + 1).padStart(6, '0')}`;
@@ -43,9 +43,9 @@ export function islandSaved(step: Step, island: string, checkpoint: string): voi
 }
 
 /**
- * Whether a checkpoint is still open: an island saves its model in seconds, one of hundreds of millions of parameters
- * in minutes. How long that takes the islands themselves say: half of them have answered, and the others get four
- * times as long, at least a lease. While fewer have answered they are waited for; one that is gone counts no longer.
+ * Whether the checkpoint still waits for islands. Saving takes seconds to minutes depending on model size, so the
+ * timeout adapts: once half have answered, the rest get four times as long, and at least one heartbeat timeout.
+ * Disconnected islands are not awaited.
  */
 export function waitsForIslands(step: Step, checkpoint: PendingCheckpoint): boolean {
   const { open, asked, sinceMs } = checkpoint;
@@ -55,5 +55,5 @@ export function waitsForIslands(step: Step, checkpoint: PendingCheckpoint): bool
   if (halfMs !== checkpoint.halfMs) step.update({ checkpoint: { ...checkpoint, halfMs } });
   const { leaseMs } = step.settings;
   const mostMs = MOST_LEASES * leaseMs;
-  return waitedMs < (halfMs === null ? mostMs : Math.min(mostMs, Math.max(leaseMs, PATIENCE * halfMs)));
+  return waitedMs < (halfMs === null ? mostMs : Math.min(mostMs, Math.max(leaseMs, STRAGGLER_FACTOR * halfMs)));
 }

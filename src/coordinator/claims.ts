@@ -3,52 +3,60 @@ import { type LengthVote, longestAllowed } from './norm-outliers.ts';
 import type { FragmentState, Pace, RunSettings } from './state.ts';
 
 /**
- * What is believed of what islands claim. A count that an island names is `claimed…` until it was bounded here: by the time that has passed on the
- * coordinator's clock, at a pace that several islands have shown, and by what the run's own settings allow. Weights, tokens that a stop rule counts, and the
- * run's step rest on bounded counts alone.
+ * Bounds the step and token counts that islands report. A count is named `claimed…` until it has been bounded by the
+ * elapsed time on the coordinator's clock, the median training speed, and the run's settings. Merge weights, stop rules
+ * and the run's step use only bounded counts.
  *
- * An island's pace is measured by the coordinator: steps until it was due, by the time since it was sent the fragment. Each has one vote, and the median
- * is the usual pace; so one that lies makes nobody else slower or faster.
+ * The coordinator measures each island's speed (`pace`) as steps per time from broadcast to due. Using the median keeps
+ * one malicious island from changing the bounds of the others.
  */
 
 export const UNKNOWN_PACE: Pace = { workSinceMs: null, receivedMs: null, stepsPerMs: null };
 
-/** An island begins a round from the fragment as it is now. */
+/** The timing of an island that starts a round now. */
 export const startingAt = ({ stepsPerMs }: Pace, nowMs: number): Pace => ({
   workSinceMs: nowMs,
   receivedMs: nowMs,
   stepsPerMs,
 });
 
-/** How many times faster than usual an island can be: a GPU beside small computers. */
-const FASTEST = 64;
-/** With `stepsBySpeed`: how many times the usual speed an island may claim. The steps of the others shrink by at most this factor. */
-const BESIDE = 8;
-/** How many times sooner than usual an island may be due where all are merged together, as it would shorten the rounds of the others. */
-const EARLIEST = 4;
-/** Rounds that an island may have trained through in one, where nobody knows a pace. */
-const ROUNDS = 4;
-/** A merge may advance the run by at most this many times the mean steps of its islands, without the fastest quarter. */
-const LEAP = 4;
-/** Islands needed for a usual pace and a usual number of steps. */
-const CROWD = 3;
+/** Maximum speed relative to the median, e.g. a GPU among small CPUs. */
+const MAX_SPEEDUP = 64;
+/**
+ * With `stepsBySpeed`: maximum claimed speed relative to the median. The other islands' steps shrink by at most this
+ * factor.
+ */
+const MAX_CLAIMED_SPEEDUP = 8;
+/**
+ * In synchronous merges, an island may be due at most this many times sooner than the median, as it shortens everyone's
+ * round.
+ */
+const MAX_SYNC_SPEEDUP = 4;
+/** Maximum rounds of work in one update while no median speed is known. */
+const MAX_UNTIMED_ROUNDS = 4;
+/** A merge advances the run by at most this multiple of the mean steps, excluding the fastest quarter of islands. */
+const MAX_PROGRESS_FACTOR = 4;
+/** Minimum number of islands for a meaningful median. */
+const MIN_ISLANDS = 3;
 
-/** @returns null while too few have shown theirs */
+/** Median steps per millisecond; null while too few islands have been measured. */
 export function usualPace(votes: readonly LengthVote[]): number | null {
   const paces = votes.flatMap(({ stepsPerMs }) => (typeof stepsPerMs === 'number' ? [stepsPerMs] : []));
-  return paces.length < CROWD ? null : paces.toSorted((a, b) => a - b)[paces.length >> 1]!;
+  return paces.length < MIN_ISLANDS ? null : paces.toSorted((a, b) => a - b)[paces.length >> 1]!;
 }
 
 /**
- * Tokens a second of the fastest, by what islands say of themselves: no more than so many times what is usual. The others take fewer steps beside it.
+ * The highest reported throughput in tokens per second, capped at a multiple of the median. Slower islands take
+ * proportionally fewer steps.
  *
- * @returns null while nobody has said
+ * @returns null if no island has reported one
  */
 export function fastestSpeed(votes: readonly LengthVote[]): number | null {
-  const said = votes.flatMap(({ claimedTokensPerS = 0 }) => (claimedTokensPerS > 0 ? [claimedTokensPerS] : []));
-  if (said.length === 0) return null;
-  const sorted = said.toSorted((a, b) => a - b);
-  const most = sorted.length < CROWD ? Number.POSITIVE_INFINITY : BESIDE * sorted[(sorted.length - 1) >> 1]!;
+  const claimed = votes.flatMap(({ claimedTokensPerS = 0 }) => (claimedTokensPerS > 0 ? [claimedTokensPerS] : []));
+  if (claimed.length === 0) return null;
+  const sorted = claimed.toSorted((a, b) => a - b);
+  const most =
+    sorted.length < MIN_ISLANDS ? Number.POSITIVE_INFINITY : MAX_CLAIMED_SPEEDUP * sorted[(sorted.length - 1) >> 1]!;
   return Math.min(sorted.at(-1)!, most);
 }
 
@@ -57,7 +65,7 @@ export interface Claim {
   readonly claimedTokens: number;
 }
 
-/** The steps and tokens of a claim, as far as there was time for them. */
+/** Caps the claimed steps and tokens at what the elapsed time allows. */
 export function boundedClaim(
   { outer, tokensPerStep }: Pick<RunSettings, 'outer' | 'tokensPerStep'>,
   { pace: usual, isMomentum }: Pick<FragmentState, 'pace' | 'isMomentum'>,
@@ -67,10 +75,10 @@ export function boundedClaim(
 ): { readonly steps: number; readonly tokens: number } {
   const timeFor =
     usual === null || workSinceMs === null
-      ? ROUNDS * (mostInnerSteps(outer) * (isMomentum ? outer.shareMomentumEvery! : 1) + outer.overlapSteps)
-      : Math.ceil(FASTEST * usual * Math.max(0, nowMs - workSinceMs));
+      ? MAX_UNTIMED_ROUNDS * (mostInnerSteps(outer) * (isMomentum ? outer.shareMomentumEvery! : 1) + outer.overlapSteps)
+      : Math.ceil(MAX_SPEEDUP * usual * Math.max(0, nowMs - workSinceMs));
   const steps = Math.min(claimedSteps, Math.max(1, timeFor));
-  // Logs of earlier versions do not say how many tokens a step has.
+  // Logs from earlier versions lack `tokensPerStep`.
   const share = claimedSteps === 0 ? 0 : steps / claimedSteps;
   return {
     steps,
@@ -78,7 +86,7 @@ export function boundedClaim(
   };
 }
 
-/** The largest norm that a contribution may have, given its bounded steps. */
+/** The largest norm that an update may have, given its bounded steps. */
 export function mostLength(
   settings: Pick<RunSettings, 'outer' | 'tokensPerStep'>,
   fragment: Pick<FragmentState, 'pace' | 'lengths'>,
@@ -89,13 +97,13 @@ export function mostLength(
   return longestAllowed(fragment.lengths, boundedClaim(settings, fragment, pace, claim, nowMs).steps);
 }
 
-/** Whether so many tokens are in so many steps: a contribution that claims more is left out. */
+/** Whether the claimed tokens fit into the claimed steps. An update that claims more is not merged. */
 export const isConsistent = (
   { tokensPerStep }: Pick<RunSettings, 'tokensPerStep'>,
   { claimedSteps, claimedTokens }: Claim,
 ): boolean => tokensPerStep === undefined || claimedTokens <= claimedSteps * tokensPerStep;
 
-/** From when on an island counts as due that has `planned` steps to take: now, or as soon as that can be. */
+/** The earliest time, from now on, at which an island with `planned` steps can plausibly be due. */
 export function dueFromMs(
   { outer }: Pick<RunSettings, 'outer'>,
   { pace: usual }: Pick<FragmentState, 'pace'>,
@@ -104,20 +112,20 @@ export function dueFromMs(
   nowMs: number,
 ): number {
   if (usual === null || receivedMs === null) return nowMs;
-  const sooner = outer.pull === 'due' ? FASTEST : EARLIEST;
+  const sooner = outer.pull === 'due' ? MAX_SPEEDUP : MAX_SYNC_SPEEDUP;
   return Math.max(nowMs, receivedMs + planned / (sooner * usual));
 }
 
-/** @param steps that it has taken since it was sent the fragment */
+/** Updates an island's measured speed. @param steps taken since it received the fragment */
 export const measured = (pace: Pace, steps: number, nowMs: number): Pace =>
   pace.receivedMs === null || steps === 0
     ? pace
     : { ...pace, stepsPerMs: steps / Math.max(1, nowMs - pace.receivedMs) };
 
-/** Steps that a merge of islands may move the run by: it does not run ahead of what most of them have trained. */
+/** The most steps by which a merge may advance the run, so that the run does not get ahead of most islands. */
 export function mostProgress(steps: readonly number[]): number {
   const sorted = steps.toSorted((a, b) => a - b);
-  if (sorted.length < CROWD) return sorted.at(-1) ?? 0;
+  if (sorted.length < MIN_ISLANDS) return sorted.at(-1) ?? 0;
   const most = sorted.slice(0, -Math.max(1, Math.floor(sorted.length / 4)));
-  return (LEAP * most.reduce((sum, each) => sum + each, 0)) / most.length;
+  return (MAX_PROGRESS_FACTOR * most.reduce((sum, each) => sum + each, 0)) / most.length;
 }

@@ -8,9 +8,9 @@ import { canHandIn, islandOf, trainingNames } from './roster.ts';
 import type { FragmentState, Island, RunSettings, RunState } from './state.ts';
 import type { Step } from './step.ts';
 
-/** When fragments are due, for the run and for each island, and whether an island's message about a version still counts. */
+/** The merge schedule: when each fragment is due, and whether an island's update is still accepted. */
 
-/** All training islands. Costs time in their number: for use once a merge, not with every event. */
+/** All training islands. O(islands): call it once per merge, not once per event. */
 export const training = ({ islands }: Pick<RunState, 'islands'>): readonly Island[] =>
   trainingNames(islands).map((name) => islandOf(islands, name)!);
 
@@ -18,13 +18,13 @@ export const countTraining = ({ islands }: Pick<RunState, 'islands'>): number =>
 
 export type Pulling = FragmentState['stage'] & { readonly kind: 'pulling' };
 
-/** The step of a round at which a fragment is due. */
+/** The step within a round at which a fragment is due. */
 export const dueStepOf = (
   { innerSteps, fragments }: Pick<OuterSettings, 'innerSteps' | 'fragments'>,
   fragment: number,
 ): number => Math.max(1, Math.round(((fragment + 1) * innerSteps) / fragments));
 
-/** When a fragment is first due after the run's step `from`: spread evenly over H steps. */
+/** When a fragment is first due after step `from`. Fragments are staggered evenly over the H inner steps. */
 export function firstDue(settings: RunSettings, fragment: number, from: number): number {
   const { outer, steps } = settings;
   if (isMomentum(outer, fragment)) return momentumDue(settings, from);
@@ -40,7 +40,7 @@ export function nextDue(settings: RunSettings, fragment: number, runStep: number
   return Math.min(settings.steps, runStep + innerStepsAt(settings.outer, runStep));
 }
 
-/** The momentum is due together with the model's last fragment, so many of its rounds later. */
+/** The shared momentum is due with the model's last fragment, every `shareMomentumEvery` rounds. */
 function momentumDue(settings: RunSettings, from: number): number {
   const { fragments, shareMomentumEvery } = settings.outer;
   let due = from;
@@ -48,13 +48,13 @@ function momentumDue(settings: RunSettings, from: number): number {
   return due;
 }
 
-/** Whether a message about this version of a fragment still counts. */
+/** Whether version `base` of a fragment is within `maxStaleness`. */
 export const isAdmitted = ({ outer }: RunSettings, { version }: FragmentState, base: number): boolean =>
   base <= version && version - base <= outer.maxStaleness;
 
 type Claim = Pick<Event & { readonly kind: 'contributed' }, 'island' | 'fragment' | 'version' | 'round'>;
 
-/** Whether a contribution is one that was asked for, of a round of work that was not merged before. */
+/** Whether an update was requested, and its round has not been merged yet. */
 export function isAwaited(settings: RunSettings, state: RunState, claim: Claim): boolean {
   const { island, fragment, version, round } = claim;
   const known = state.fragments[fragment];
@@ -64,18 +64,18 @@ export function isAwaited(settings: RunSettings, state: RunState, claim: Claim):
     return round > merged[fragment]! && isLateAwaited(late, version, settings.outer);
   }
   if (known?.stage.kind !== 'pulling' || !has(known.stage.asked, island)) return false;
-  // One a pull: a repeated one would only fill the buffer.
+  // One update per pull: a duplicate would only fill the buffer.
   if (has(known.stage.arrived, island)) return false;
   const from = islandOf(state.islands, island)!;
-  // A contribution that was too late for a merge which the island was sent is part of its next round.
+  // An update that missed a merge which the island has since received is part of the island's next round.
   const { carryOver, exactOverlap } = settings.outer;
   if ((carryOver || exactOverlap) && version < from.sent[fragment]!) return false;
   return isNext(settings, known, from, claim);
 }
 
 /**
- * Whether what an island begins to send is taken: it is asked for now, or may be by the time that it is here. A wait that ends with nothing is followed by another in a moment, and whoever
- * is sending does not begin again.
+ * Whether to accept an upload that is starting: it is requested now, or may be by the time it completes. A pull that
+ * times out empty is retried at once, and the island does not restart its upload for that.
  */
 export function mayCome(settings: RunSettings, state: RunState, begun: Claim): boolean {
   if (isAwaited(settings, state, begun)) return true;
@@ -84,11 +84,11 @@ export function mayCome(settings: RunSettings, state: RunState, begun: Claim): b
   return known?.stage.kind === 'open' && from !== undefined && isNext(settings, known, from, begun);
 }
 
-/** Work that was not merged before, on a model that is not too old. */
+/** Whether the round is unmerged and its base version is recent enough. */
 const isNext = (settings: RunSettings, known: FragmentState, from: Island, { fragment, version, round }: Claim) =>
   canHandIn(from) && round > from.merged[fragment]! && isAdmitted(settings, known, version);
 
-/** The newest round of an island's work on a fragment that the coordinator has. Its next one has a higher number. */
+/** The latest round that the coordinator has received from an island for a fragment. */
 function newestRound({ fragments, islands }: RunState, fragment: number, island: string): number {
   const { stage, ...rest } = fragments[fragment]!;
   const arrived = 'arrived' in stage ? (entryOf(stage.arrived, island)?.round ?? 0) : 0;
@@ -97,9 +97,9 @@ function newestRound({ fragments, islands }: RunState, fragment: number, island:
 }
 
 /**
- * Inner steps until an island that receives a fragment now is to report it due: to the fragment's next merge, and with
- * `stepsBySpeed` as much less as it is slower than the fastest (dynamic local updates, arXiv 2401.09135, section 5); less also where its update is long on
- * its way (`thin-links.ts`). 0 when the run needs no more of it.
+ * Inner steps until an island that receives a fragment now must report it due; 0 if the fragment is finished. With
+ * `stepsBySpeed`, slower islands take proportionally fewer (dynamic local updates, arXiv 2401.09135, section 5). An
+ * island with a slow uplink also takes fewer (`earlyShare`).
  */
 export function stepsUntilDue(settings: RunSettings, state: RunState, fragment: number, island: string): number {
   const { nextStep, runStep, fastest } = state.fragments[fragment]!;
@@ -110,28 +110,28 @@ export function stepsUntilDue(settings: RunSettings, state: RunState, fragment: 
   return own === 0 ? steps : Math.max(1, Math.min(steps, Math.round((steps * own) / fastest)));
 }
 
-/** No computer is so fast. The bound keeps claimed numbers finite, for sums and for JSON. */
+/** Keeps reported throughput finite, for sums and JSON. */
 const MOST_SPEED = 1e12;
 
-/** Tokens a second of computing since it connected, as it says; 0 when it has not said. */
+/** The island's reported tokens per second of compute since it connected; 0 if it has reported none. */
 export const claimedSpeedOf = ({ progress }: Island): number =>
   progress === null || progress.computeS === 0 ? 0 : Math.min(MOST_SPEED, progress.tokens / progress.computeS);
 
-/** The run's step after a merge of some islands: on average over those that train. */
+/** The run's step after an asynchronous merge: the merged steps are averaged over all training islands. */
 export function partOfRound(step: Step, index: number, { arrived }: Pick<Pulling, 'arrived'>): number {
   const steps = valuesOf(arrived).reduce((sum, contribution) => sum + contribution.steps, 0);
   const { progress } = step.state.fragments[index]!;
   return Math.min(step.settings.steps, progress + steps / Math.max(1, countTraining(step.state)));
 }
 
-/** The run's step after a merge of all: as planned, unless they have not trained as much. */
+/** The run's step after a synchronous merge: as scheduled, unless the islands trained fewer steps. */
 export function wholeRound(step: Step, index: number, { arrived }: Pick<Pulling, 'arrived'>): number {
   const { progress, nextStep, runStep } = step.state.fragments[index]!;
   const trained = mostProgress(valuesOf(arrived).map(({ steps }) => steps));
   return Math.min(Math.max(nextStep, runStep), Math.max(progress, runStep) + trained);
 }
 
-/** What an island is told of a fragment together with its parameters. */
+/** The schedule that is sent to an island along with a fragment's parameters. */
 export function placeOf(settings: RunSettings, state: RunState, fragment: number, island: string) {
   const { version } = state.fragments[fragment]!;
   return {

@@ -1,11 +1,11 @@
 import { NO_TOTALS, sumOfTotals } from '../energy/accounting/index.ts';
 import type { EnergyTotals } from '../protocol/energy.ts';
 
-/** What a run knows of the energy of an island that keeps books. */
+/** The energy that an island has reported to the run. */
 export interface IslandEnergy {
-  /** It counts in another when its files were lost. They are added up; the newest stands last. */
+  /** One entry per energy log, newest last. An island starts a new log when it loses its files. */
   readonly accounts: readonly EnergyAccount[];
-  /** Why its newest claim is not in the sums. */
+  /** Why its latest report was rejected. */
   readonly refused?: Refusal;
 }
 
@@ -14,11 +14,11 @@ export interface EnergyAccount {
   readonly totals: EnergyTotals;
 }
 
-/** What an island claims to have used for the run so far. */
+/** An island's report of its cumulative energy use for the run. */
 export interface EnergyClaim extends EnergyAccount {
-  /** What runs it. */
+  /** The island's platform. */
   readonly host: 'process' | 'tab' | 'cluster';
-  /** The coordinator's time of day when it came, in seconds since 1970. */
+  /** Unix time of arrival, by the coordinator's clock. */
   readonly atS: number;
 }
 
@@ -27,6 +27,6 @@ export interface Refusal {
   readonly reason: string;
 }
 
-/** All accounts of an island. */
+/** The sum over all of an island's energy logs. */
 export const islandTotals = ({ accounts }: IslandEnergy): EnergyTotals =>
   accounts.length === 0 ? NO_TOTALS : accounts.map(({ totals }) => totals).reduce(sumOfTotals);

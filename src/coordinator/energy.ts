@@ -6,11 +6,11 @@ import type { Event } from './events.ts';
 import type { Step } from './step.ts';
 
 /**
- * Energy that islands claim. They hand in sums that only grow, so one that comes twice changes nothing and one that is lost is in the next. Where a claim is refused the
- * sums before it stay, and its island is told; the next claim that can be is taken again.
+ * Reports are cumulative, so duplicates and lost reports are harmless. After a rejected report the previous totals
+ * stay, the island is notified, and its next plausible report is accepted.
  */
 
-/** Takes an island's claim into the sums, or refuses it. */
+/** Accepts or rejects an island's energy report. */
 export function islandClaimsEnergy(step: Step, claim: Event & { readonly kind: 'energy' }): void {
   const { island: name, account, totals } = claim;
   const { energy, sinceS } = step.islandOf(name);
@@ -25,7 +25,7 @@ export function islandClaimsEnergy(step: Step, claim: Event & { readonly kind: '
   step.record({ kind: 'energy', island: name, totals: islandTotals(after) });
 }
 
-/** It is told once, and not of each claim that breaks the same rule. */
+/** Rejects a report. The island is notified only when the violated rule changes. */
 function refuse(
   step: Step,
   name: string,
@@ -38,11 +38,7 @@ function refuse(
   step.record({ kind: 'energy-refused', island: name, rule: refused.rule, reason: refused.reason });
   step.send(name, {
     kind: 'standing',
-    ...standing(
-      'training',
-      'energy-refused',
-      `What this island hands in of its energy is not counted: ${refused.reason}`,
-    ),
+    ...standing('training', 'energy-refused', `This island's energy report is not counted: ${refused.reason}`),
   });
 }
 

@@ -3,9 +3,10 @@ import { type MeasuredSite, withMeasured } from './site-quality.ts';
 import type { Step } from './step.ts';
 
 /**
- * Keeps what each site has found. With differential privacy nothing is kept of single sites: a loss says something about their data, and none of ε covers it.
+ * Stores each federation site's validation result. Nothing is stored under differential privacy: a site's loss leaks
+ * information that ε does not cover.
  *
- * @returns them, for the evaluation's record; none where examples are everybody's, or that is not to be known
+ * @returns the results for the evaluation record; empty if the data is shared or differentially private
  */
 export function noteSites(
   step: Step,

@@ -1,27 +1,27 @@
-/** A validation under way, as part of the run's state: plain JSON. What is done with it: `evaluation.ts`. */
+/** The state of a validation in progress, as plain JSON. The logic is in `evaluation.ts`. */
 
 export interface Evaluation {
   readonly id: number;
   readonly label: 'before' | 'during' | 'after';
-  /** Value of `RunState.merges` when it began: parts of one evaluation are of one model. */
+  /** `RunState.merges` at the start, which identifies the model being evaluated. */
   readonly merges: number;
   readonly runStep: number;
   readonly parts: readonly EvaluationPart[];
-  /** When it is given up. */
+  /** The deadline, after which the evaluation is abandoned. */
   readonly untilMs: number;
-  /** Nothing changes by itself before this time; 0 after an event. */
+  /** The next time at which a timeout can change anything; 0 after a relevant event. */
   readonly nextLookMs: number;
-  /** A merge has come since: who has been asked may still answer, and nobody else is asked. */
+  /** A merge has happened since the start: pending requests may still be answered, but no new ones are sent. */
   readonly isPast?: true;
 }
 
 export interface EvaluationPart {
-  /** How many islands are to measure this part. */
+  /** The number of islands that should evaluate this part. */
   readonly wanted: number;
-  /** Who is waited for. */
+  /** Pending requests. */
   readonly asked: readonly EvaluationRequest[];
   readonly answers: readonly PartAnswer[];
-  /** Islands that are not waited for and not asked again: they missed the deadline, or gave an impossible answer. */
+  /** Islands that are not asked again, because they timed out or gave an impossible result. */
   readonly passed: readonly string[];
 }
 
@@ -29,7 +29,7 @@ export interface EvaluationRequest {
   readonly island: string;
   readonly sinceMs: number;
   readonly untilMs: number;
-  /** Its position among the parts that were asked for at once, for its deadline. */
+  /** Position in the island's batch of parts, which scales the timeout. */
   readonly nth: number;
 }
 
@@ -37,11 +37,11 @@ export interface PartAnswer {
   readonly island: string;
   readonly lossSum: number;
   readonly tokens: number;
-  /** Examples that were right; null where that is not counted. */
+  /** Correctly classified examples; null if the task has no accuracy. */
   readonly correct: number | null;
 }
 
-/** Says that a validation loss is not the plain weighted mean: unconfirmed outliers were limited. */
+/** Present if unconfirmed outliers were clamped, so that the validation loss is not the plain weighted mean. */
 export interface LimitedLoss {
   readonly parts: number;
   readonly unlimitedLoss: number;

@@ -8,15 +8,16 @@ import type { Island, RunState } from './state.ts';
 import type { Step } from './step.ts';
 
 /**
- * Validation of the merged model, done by the islands: the held-out batches are dealt out in parts. Whoever missed a merge is sent it first; as
- * messages and fragments to an island arrive in order, all parts asked for between two merges measure the same model.
+ * Starts a validation of the merged model. The held-out batches are split into parts and assigned to islands. An island
+ * that missed a merge is sent it first; messages arrive in order, so all parts requested between two merges evaluate
+ * the same model.
  *
- * No island can block it: if one does not answer in time, another is asked; if nobody answers, the evaluation is skipped and the run goes on. A late
- * answer still counts. What is believed of the answers: `evaluation-answers.ts`.
+ * No island can block the run: after a timeout another is asked, and if none answers, the evaluation is skipped. Late
+ * results still count. `evaluation-answers.ts` cross-checks the results.
  */
 export function beginEvaluation(step: Step, label: Evaluation['label']): void {
   const { settings, state } = step;
-  // Of a question there is nothing to measure.
+  // Federated analytics has no model to evaluate.
   if (settings.evaluation.parts === 0) return;
   const id = state.evaluations + 1;
   const runStep = Math.min(...state.fragments.flatMap((f) => (f.isMomentum ? [] : f.runStep)));
@@ -35,93 +36,94 @@ export function beginEvaluation(step: Step, label: Evaluation['label']): void {
       merges: state.merges,
       runStep,
       parts: Array.from({ length: count }, () => part),
-      untilMs: step.nowMs + Math.max(settings.gatherMs, LEASES * settings.leaseMs),
+      untilMs: step.nowMs + Math.max(settings.gatherMs, MIN_LEASES * settings.leaseMs),
       nextLookMs: 0,
     },
   });
   advanceEvaluation(step);
 }
 
-/** Leases after which an evaluation that nobody has finished is given up, at the earliest. */
-const LEASES = 8;
-/** The deadline of an island: this many times the usual time, and at least so long. */
+/** Minimum deadline of a whole evaluation, in heartbeat timeouts. */
+const MIN_LEASES = 8;
+/** An island's timeout is this multiple of the usual evaluation time, with a lower bound. */
 const WAIT_FACTOR = 4;
-const LEAST_PATIENCE_MS = 2_000;
+const MIN_TIMEOUT_MS = 2_000;
 
-const NOBODY_CAN =
-  "no island that is there measures the model: all were joined with --no-evaluate, hold out no data, or the run's data are private and stay on the host's disk";
+const NO_EVALUATOR =
+  "no connected island can evaluate the model: all joined with --no-evaluate, have no validation data, or the run's data are private and stay on the host's disk";
 
-const NOTHING_COUNTS =
-  'nothing of the held-out data counts: prompts, or what comes before the answers, fill the whole context';
+const NO_SCORED_TOKENS =
+  'the validation data have no tokens to score: the prompts, or the text before the answers, fill the whole context';
 
-/** Not those who still receive an earlier merge, as long as others can measure in their place. */
+/** The islands that can evaluate. Those still downloading a merge are skipped if others can replace them. */
 function evaluators(step: Step): readonly Island[] {
   const able = training(step.state).filter(({ evaluates }) => evaluates);
   const prompt = able.filter(({ downlink }) => downlink?.is !== 'receiving');
   return panelOf(step, prompt.length === 0 || step.settings.evaluation.own === true ? able : prompt);
 }
 
-/** Advances the evaluation as far as possible. Most events change nothing of it; then no island is looked at. */
+/** Advances the evaluation as far as possible. For most events this returns in O(1). */
 export function advanceEvaluation(step: Step): void {
   const before = step.state.evaluation;
   if (before === null || step.nowMs < before.nextLookMs) return;
-  if (step.nowMs >= before.untilMs) return giveUp(step, before, 'nobody did in time');
+  if (step.nowMs >= before.untilMs) return giveUp(step, before, 'no island answered in time');
   expireRequests(step);
-  // Those who can are looked for when somebody is to be asked: while all are, answers come and islands join without that.
-  if (isUnderWay(step.state.evaluation!)) return lookLater(step);
+  // Avoids listing the evaluators, which is O(islands), while every part is assigned.
+  if (isUnderWay(step.state.evaluation!)) return scheduleCheck(step);
   const able = evaluators(step);
   if (before.isPast === true) return concludePast(step, able.length);
-  if (able.length === 0 && countTraining(step.state) > 0) return giveUp(step, before, NOBODY_CAN);
+  if (able.length === 0 && countTraining(step.state) > 0) return giveUp(step, before, NO_EVALUATOR);
   ask(step, able);
   const { parts } = step.state.evaluation!;
-  if (parts.some(isOpen)) return lookLater(step);
-  const doubted = withDoubts(step, parts, able.length);
+  if (parts.some(isOpen)) return scheduleCheck(step);
+  const doubted = withRechecks(step, parts, able.length);
   if (doubted.every((part, i) => part.wanted === parts[i]!.wanted)) return conclude(step);
   setParts(step, doubted);
   ask(step, able);
-  if (step.state.evaluation!.parts.some(isOpen)) return lookLater(step);
-  // Nobody else is there who could measure again.
+  if (step.state.evaluation!.parts.some(isOpen)) return scheduleCheck(step);
+  // No other island is available for a second opinion.
   conclude(step);
 }
 
 /**
- * A merge has come. Whoever was asked before it measures the model of before, as messages keep their order; nobody else can be asked for that one. Where
- * fragments are merged one after the other, there may be no pause that is long enough to measure in.
+ * Handles a merge during an evaluation. Requests already sent still evaluate the previous model, as messages keep their
+ * order, but no new request can. They must be allowed to finish: with streamed fragments, no gap between merges may be
+ * long enough.
  */
 export function passEvaluation(step: Step): void {
   const { evaluation } = step.state;
   if (evaluation !== null) step.update({ evaluation: isUnderWay(evaluation) ? { ...evaluation, isPast: true } : null });
 }
 
-/** All have answered, or somebody will not: then it is let go, and the next one is not far. */
+/** Finishes an evaluation that a merge has overtaken, or drops it if results are missing. */
 function concludePast(step: Step, islands: number): void {
   const { parts } = step.state.evaluation!;
   const isWhole =
-    !parts.some(isOpen) && withDoubts(step, parts, islands).every((part, i) => part.wanted === parts[i]!.wanted);
-  // What is an island's own nobody measures in its place: it counts without that.
+    !parts.some(isOpen) && withRechecks(step, parts, islands).every((part, i) => part.wanted === parts[i]!.wanted);
+  // No island can evaluate another's private data, so a partial result is accepted.
   const isGood = isWhole || (step.settings.evaluation.own === true && parts.some(({ answers }) => answers.length > 0));
   if (isGood) conclude(step);
   else step.update({ evaluation: null });
 }
 
-/** What is an island's own nobody else can measure again. */
-const withDoubts = (step: Step, parts: readonly EvaluationPart[], islands: number): readonly EvaluationPart[] =>
+/** Requests second opinions, except on private data. */
+const withRechecks = (step: Step, parts: readonly EvaluationPart[], islands: number): readonly EvaluationPart[] =>
   step.settings.evaluation.own === true ? parts : doubting(parts, islands, tokensKnown(step));
 
 const isOpen = ({ wanted, answers }: EvaluationPart): boolean => answers.length < wanted;
-/** Whether somebody else is to be asked. */
+/** Whether a part needs another evaluator. */
 const isLacking = ({ wanted, answers, asked }: EvaluationPart): boolean => answers.length + asked.length < wanted;
 
-/** Whether everybody who is wanted was asked, and some have not answered. */
+/** Whether every part is assigned and some results are pending. */
 const isUnderWay = ({ parts }: Evaluation): boolean => parts.some(isOpen) && !parts.some(isLacking);
 
-/** Something has happened that may take it further. */
+/** Makes the next transition re-examine the evaluation. */
 export function wakeEvaluation(step: Step): void {
   const { evaluation } = step.state;
   if (evaluation !== null && evaluation.nextLookMs > 0) step.update({ evaluation: { ...evaluation, nextLookMs: 0 } });
 }
 
-function lookLater(step: Step): void {
+function scheduleCheck(step: Step): void {
   const evaluation = step.state.evaluation!;
   const deadlines = evaluation.parts.flatMap(({ asked }) => asked.map(({ untilMs }) => untilMs));
   step.update({ evaluation: { ...evaluation, nextLookMs: Math.min(evaluation.untilMs, ...deadlines) } });
@@ -130,7 +132,7 @@ function lookLater(step: Step): void {
 const setParts = (step: Step, parts: readonly EvaluationPart[]): void =>
   step.update({ evaluation: { ...step.state.evaluation!, parts } });
 
-/** Waits no more for those whose time is over. */
+/** Drops requests that have timed out. */
 function expireRequests(step: Step): void {
   const late = new Set<string>();
   const parts = step.state.evaluation!.parts.map((part) => {
@@ -140,7 +142,7 @@ function expireRequests(step: Step): void {
   });
   if (late.size === 0) return;
   setParts(step, parts);
-  for (const island of late) doubt(step, island, 'it did not answer in time');
+  for (const island of late) recordLapse(step, island, 'it did not answer in time');
 }
 
 const withoutRequests = (part: EvaluationPart, islands: readonly string[]): EvaluationPart => ({
@@ -149,22 +151,25 @@ const withoutRequests = (part: EvaluationPart, islands: readonly string[]): Eval
   passed: [...part.passed, ...islands],
 });
 
-function doubt(step: Step, island: string, reason: string): void {
+function recordLapse(step: Step, island: string, reason: string): void {
   step.island(island, { lapses: step.islandOf(island).lapses + 1 });
   step.record({ kind: 'doubted', island, reason });
 }
 
-/** Assigns open parts to islands that were right so far and have the fewest parts. A part for which no island is left stays open. */
+/**
+ * Assigns open parts, preferring islands with the fewest failures and then the fewest parts. A part stays open if no
+ * island is left.
+ */
 function ask(step: Step, able: readonly Island[]): void {
   const evaluation = step.state.evaluation!;
   if (!evaluation.parts.some(isLacking)) return;
   const load = new Map<string, number>(able.map(({ name }) => [name, 0]));
   for (const { island } of evaluation.parts.flatMap(({ asked }) => asked))
     load.set(island, (load.get(island) ?? 0) + 1);
-  const dealt = new Map<string, number[]>();
+  const assigned = new Map<string, number[]>();
   const { own = false } = step.settings.evaluation;
   const taken = new Set(own ? evaluation.parts.flatMap(islandsOf) : []);
-  // Each has a part of its own: thousands are not compared with one another.
+  // With private data each island gets one part, so one sort replaces a search per part.
   const free = own ? able.filter(({ name }) => !taken.has(name)).toSorted((a, b) => a.lapses - b.lapses) : [];
   let asking = 0;
   const parts = evaluation.parts.map((part, index) => {
@@ -172,33 +177,33 @@ function ask(step: Step, able: readonly Island[]): void {
     for (let missing = part.wanted - part.answers.length - asked.length; missing > 0; missing--) {
       const known = new Set(islandsOf({ ...part, asked }));
       const first = part.answers.length + asked.length === 0;
-      // Who measures again must not be predictable.
+      // The choice of a second evaluator must not be predictable.
       const turn = first ? 0 : Math.floor(step.nowMs * 997 + index * 61);
-      const island = own ? free[asking++]?.name : nextOf(able, known, load, turn);
+      const island = own ? free[asking++]?.name : pickEvaluator(able, known, load, turn);
       if (island === undefined) break;
       load.set(island, load.get(island)! + 1);
-      const mine = [...(dealt.get(island) ?? []), index];
-      dealt.set(island, mine);
+      const mine = [...(assigned.get(island) ?? []), index];
+      assigned.set(island, mine);
       asked.push(requestOf(step, island, mine.length));
     }
-    const nobody = asked.length === 0 && (own || part.answers.length > 0) && part.answers.length < part.wanted;
-    return { ...part, asked, wanted: nobody ? part.answers.length : part.wanted };
+    const isExhausted = asked.length === 0 && (own || part.answers.length > 0) && part.answers.length < part.wanted;
+    return { ...part, asked, wanted: isExhausted ? part.answers.length : part.wanted };
   });
   setParts(step, parts);
-  for (const [island, mine] of dealt) {
-    showNewest(step, island);
+  for (const [island, mine] of assigned) {
+    sendLatest(step, island);
     step.send(island, { kind: 'evaluate', evaluation: evaluation.id, parts: mine, of: parts.length });
   }
 }
 
-/** Who was asked for a part, whatever came of it. */
+/** All islands that were ever asked for a part. */
 const islandsOf = ({ asked, answers, passed }: EvaluationPart): readonly string[] => [
   ...[...asked, ...answers].map(({ island }) => island),
   ...passed,
 ];
 
-/** Whoever measures has the newest of every fragment: where islands are merged one by one, most have missed something. */
-function showNewest(step: Step, island: string): void {
+/** Sends an evaluator the fragments that it lacks. With asynchronous merges, most islands are behind. */
+function sendLatest(step: Step, island: string): void {
   const versions = step.state.fragments.map(({ version }) => version);
   const { shown } = step.islandOf(island);
   const fragments = versions.flatMap((version, index) => (shown[index] === version ? [] : [index]));
@@ -207,7 +212,7 @@ function showNewest(step: Step, island: string): void {
   step.effect({ kind: 'show', island, fragments, state: step.state });
 }
 
-function nextOf(
+function pickEvaluator(
   able: readonly Island[],
   known: ReadonlySet<string>,
   load: ReadonlyMap<string, number>,
@@ -228,11 +233,11 @@ function nextOf(
 
 function requestOf({ nowMs, settings, state }: Step, island: string, nth: number): EvaluationRequest {
   const usualMs = state.evaluateMs ?? Number.POSITIVE_INFINITY;
-  const patienceMs = Math.min(settings.leaseMs, Math.max(LEAST_PATIENCE_MS, WAIT_FACTOR * nth * usualMs));
-  return { island, sinceMs: nowMs, untilMs: nowMs + patienceMs, nth };
+  const timeoutMs = Math.min(settings.leaseMs, Math.max(MIN_TIMEOUT_MS, WAIT_FACTOR * nth * usualMs));
+  return { island, sinceMs: nowMs, untilMs: nowMs + timeoutMs, nth };
 }
 
-/** Does not wait for an island that is gone, so that others are asked; if it comes back it may be asked again. */
+/** Cancels the requests of an island that left, so that others are asked. It may be asked again if it returns. */
 export function releaseEvaluation(step: Step, island: string): void {
   const { evaluation } = step.state;
   if (evaluation === null) return;
@@ -247,7 +252,7 @@ export function releaseEvaluation(step: Step, island: string): void {
   wakeEvaluation(step);
 }
 
-/** Of those that were asked for this part, once each. */
+/** Accepts one result per part from each island that was asked for it. */
 export function answerEvaluation(step: Step, event: Event & { readonly kind: 'evaluated' }): void {
   const { evaluation } = step.state;
   const part = evaluation?.parts[event.part];
@@ -259,36 +264,36 @@ export function answerEvaluation(step: Step, event: Event & { readonly kind: 'ev
   const asked = part.asked.filter((other) => other !== request);
   const answer = { island, lossSum, tokens, correct };
   if (isPlausible(answer)) {
-    if (request !== undefined) measure(step, request);
+    if (request !== undefined) recordDuration(step, request);
     const changed = { ...part, asked, answers: [...part.answers, answer] };
     setParts(step, evaluation.parts.with(event.part, changed));
   } else {
     setParts(step, evaluation.parts.with(event.part, { ...part, asked, passed: [...part.passed, island] }));
-    doubt(step, island, `a loss of ${lossSum} over ${tokens} cannot be`);
+    recordLapse(step, island, `a loss of ${lossSum} over ${tokens} tokens is impossible`);
   }
   wakeEvaluation(step);
 }
 
-/** Up at once, down slowly, as with contributions. */
-function measure(step: Step, { sinceMs, nth }: EvaluationRequest): void {
+/** Updates the usual evaluation time. The estimate rises at once and decays slowly. */
+function recordDuration(step: Step, { sinceMs, nth }: EvaluationRequest): void {
   const tookMs = (step.nowMs - sinceMs) / nth;
   const before = step.state.evaluateMs ?? 0;
   step.update({ evaluateMs: Math.max(tookMs, 0.75 * before + 0.25 * tookMs) });
 }
 
-/** What earlier evaluations found that parts hold. */
+/** The token count of each part in the previous evaluation. */
 const tokensKnown = ({ state, settings }: Step): readonly number[] =>
   state.partTokens.length === settings.evaluation.parts ? state.partTokens : [];
 
 function conclude(step: Step): void {
   const { parts: all, label, runStep, merges } = step.state.evaluation!;
-  // Of what is an island's own there is no answer where it has left.
+  // A private part has no result if its island has left.
   const parts = all.filter(({ answers }) => answers.length > 0);
   const result = overall(parts, step.settings.evaluation.own);
-  if (result === undefined) return giveUp(step, step.state.evaluation!, NOTHING_COUNTS);
+  if (result === undefined) return giveUp(step, step.state.evaluation!, NO_SCORED_TOKENS);
   const { loss, tokens, accuracy, robustLoss, limited } = result;
   const apart = new Set(parts.flatMap(outliers).map(({ island }) => island));
-  for (const island of apart) doubt(step, island, 'others measured something else');
+  for (const island of apart) recordLapse(step, island, 'its result differs from that of other islands');
   step.update({
     evaluation: null,
     partTokens: parts.map((part) => acceptedAnswer(part).tokens),

@@ -9,50 +9,52 @@ import type { Evaluation, LimitedLoss } from './evaluation-state.ts';
 import type { MeasuredSite } from './site-quality.ts';
 import type { Held, Island, KnownRelay, Merged, Phase, RunState } from './state.ts';
 
-/** What the coordinator's machine is told, and what it answers: effects for the shell around it, and records of what happened. */
+/**
+ * The state machine's inputs (events) and outputs (effects, and records for the run's history). Events are stored and
+ * replayed, so their kinds and fields must not change.
+ */
 
-/** How an island receives what is merged, beside the others: one that is slow may still be receiving the last merge (`slow-downlinks.ts`). */
+/** An island's download speed relative to the others. `receiving`: slow, and still downloading an earlier merge. */
 export type Downlink = 'receiving' | 'slow' | 'usual';
 
 export type Event =
-  /** Empty `holds`: it has nothing of this run. */
+  /** `holds` is empty if the island has no state from this run. */
   | {
       readonly kind: 'joined';
       readonly island: string;
       readonly key: string;
-      /** Null for one that the host let in himself, or that the run knows. */
+      /** Null for a known island, or one that the host approved. */
       readonly invitation: { readonly id: string; readonly uses: number } | null;
-      /** Whether it can measure the model; one that does not say so can. */
+      /** Whether the island can run validation; true by default. */
       readonly evaluates?: boolean;
       readonly holds: readonly Held[];
-      /** When, in seconds since 1970; logs of earlier versions do not say. */
+      /** Unix time; absent in logs from earlier versions. */
       readonly atS?: number;
       readonly masking?: MaskingKey | undefined;
     }
-  /** It did what no honest island does: a broken frame, a foreign signature, numbers that are not finite. */
+  /** A protocol violation, such as a malformed frame, a wrong signature or non-finite values. */
   | {
       readonly kind: 'offended';
       readonly island: string;
       readonly reason: string;
-      /** Once is enough: its work was computed again, and is false. */
+      /** Bans at once: recomputation has shown the island's work to be false. */
       readonly bans?: boolean;
     }
   | { readonly kind: 'ready'; readonly island: string; readonly restored: string | null }
   | { readonly kind: 'progress'; readonly island: string; readonly progress: Progress }
-  /** What its uplink carries, as it was measured: of those who can hand in as their link allows. Null: it is thin no more. */
+  /** The measured uplink bandwidth of an island that supports fallback codecs; null if the link is no longer slow. */
   | { readonly kind: 'link'; readonly island: string; readonly upBitsPerS: number | null; readonly isCap?: boolean }
   | { readonly kind: 'relay-link'; readonly relay: string; readonly upBitsPerS: number | null }
-  /** How an island receives what it is sent, beside the others. */
   | { readonly kind: 'downlink'; readonly island: string; readonly is: Downlink }
   | {
       readonly kind: 'due';
       readonly island: string;
       readonly fragment: number;
       readonly version: number;
-      /** How long the island can train on before it holds. */
+      /** How long the island can keep training before it blocks on the merge. */
       readonly slackMs: number;
     }
-  /** Steps and tokens as the island claims them, and the length as it was measured. */
+  /** An update has arrived. `steps` and `tokens` are the island's claims; `length` is the measured norm. */
   | {
       readonly kind: 'contributed';
       readonly island: string;
@@ -62,29 +64,29 @@ export type Event =
       readonly steps: number;
       readonly tokens: number;
       readonly length?: number | undefined;
-      /** It stays with the island, and its length is what the island says. */
+      /** Butterfly: the update stays on the island, and its norm is self-reported. */
       readonly isOffered?: true;
-      /** The relay that has it, where it did not come here itself. */
+      /** The relay that holds the update, if any. */
       readonly relay?: string | undefined;
     }
-  /** Islands have added up what they offered among each other, but for that of `lost` ones; null: they could not. */
+  /** The butterfly reduction has finished without the updates of the `lost` islands; null if it failed. */
   | {
       readonly kind: 'reduced';
       readonly fragment: number;
       readonly version: number;
       readonly lost: readonly string[] | null;
     }
-  /** Whether other islands reach this one, and which; null: it hands in to the coordinator. */
+  /** Which peers can connect to this island; null if it must upload to the coordinator. */
   | { readonly kind: 'reachable'; readonly island: string; readonly reach: NonNullable<Island['reach']> | null }
-  /** The sums of a merge's relays are here, but for those of `lost` islands. */
+  /** The relays' partial sums have arrived, without the updates of the `lost` islands. */
   | { readonly kind: 'summed'; readonly fragment: number; readonly session: string; readonly lost: readonly string[] }
-  /** At the end of a merge's wait: how much has come of what islands are still sending, from 0 to 1. */
+  /** Sent when a pull times out: the progress, from 0 to 1, of the uploads in flight. */
   | {
       readonly kind: 'arriving';
       readonly fragment: number;
       readonly shares: readonly { readonly island: string; readonly share: number }[];
     }
-  /** A contribution of this round is not merged, through no offence; with its length, where that was the reason. */
+  /** An update is rejected without penalty. `length` is set if its norm was the reason. */
   | {
       readonly kind: 'left-out';
       readonly island: string;
@@ -104,74 +106,77 @@ export type Event =
       readonly correct?: number | undefined;
     }
   | { readonly kind: 'saved'; readonly island: string; readonly checkpoint: string }
-  /** It has another masking key from now on. */
+  /** The island has rotated its masking key. */
   | { readonly kind: 'masking'; readonly island: string; readonly masking: MaskingKey }
-  /** The committee of a secure sum has answered; `masks` says whether with enough that is true. */
+  /** The committee of a secure sum has answered; `masks` tells whether the masks could be recovered. */
   | { readonly kind: 'unmasked'; readonly fragment: number; readonly session: string; readonly masks: boolean }
-  /** Of the updates of a sum, the share that was within an adaptive clip. */
+  /** The share of a secure sum's updates that were within the adaptive clipping norm. */
   | { readonly kind: 'clip-measured'; readonly within: number }
   | { readonly kind: 'left'; readonly island: string; readonly reason: string; readonly because?: Reason }
-  /** An island says where it is: away by its owner's rules, for example. */
+  /** An island reports its status, e.g. that its owner's policy has paused it. */
   | {
       readonly kind: 'standing';
       readonly island: string;
       readonly standing: Standing;
-      /** When it came, in seconds since 1970. */
+      /** Unix time of arrival. */
       readonly atS?: number | undefined;
-      /** When it says that it comes back, from now; nothing where it does not say. */
+      /** The delay until the island expects to return, if it announced one. */
       readonly backInMs?: number | undefined;
-      /** Of what it has steps that it hands in at the next merge, where it is away. */
+      /** For an away island: the fragments for which it has unmerged steps. */
       readonly due?: readonly { readonly fragment: number; readonly version: number }[] | undefined;
     }
   | ({ readonly kind: 'energy'; readonly island: string } & EnergyClaim)
-  /** A relay was let in: it may come back when its invitation is over. */
+  /** A relay was admitted. It may reconnect after its invitation expires. */
   | { readonly kind: 'relay-came'; readonly relay: KnownRelay }
-  /** The host takes an invitation back; with `islands`, also those that came with it. */
+  /** The host revokes an invitation. With `islands`, the islands that used it are removed too. */
   | { readonly kind: 'revoked'; readonly invitation: string; readonly islands: boolean }
-  /** The coordinator begins again after it ended, by itself or not: nobody is there, and nothing is under way. */
+  /** The coordinator has restarted: no island is connected, and nothing is in progress. */
   | { readonly kind: 'recovered'; readonly trainedMs: number }
-  /** The run was moved to another host without anyone's keys. */
+  /** The run was moved to another host without the islands' keys. */
   | { readonly kind: 'keys-forgotten' }
   | { readonly kind: 'stop-requested' }
-  /** The host is about to save the model and exit, while its islands train on. */
+  /** The host is about to save the model and exit, while its islands keep training. */
   | { readonly kind: 'validation-requested' }
   | { readonly kind: 'tick' };
 
-/** What of a merge lies at one relay. */
+/** The updates of a merge that one relay holds. */
 export interface Region {
   readonly relay: string;
-  /** Of its sum, where that is not the run's own. */
+  /** The codec for the relay's sum, if not the run's own. */
   readonly codec?: ThinLink['codec'];
   readonly members: readonly { readonly island: string; readonly weight: number }[];
 }
 
-/** What the machine itself says; what an island is welcomed with is put together where the model is. */
+/** A message that the state machine can build. The welcome needs the model, so the server builds it. */
 export type Word = Exclude<CoordinatorMessage, { readonly kind: 'welcome' }>;
 
 export type Effect =
   | { readonly kind: 'send'; readonly island: string; readonly message: Word }
-  /** Welcomes an island, and sends it these fragments as they are now; a fresh one also what its data and model need. */
+  /** Sends an island the welcome and these fragments; if `fresh`, also the preprocessing settings and base weights. */
   | {
       readonly kind: 'send-state';
       readonly island: string;
       readonly fresh: boolean;
       readonly fragments: readonly number[];
-      /** As they are: a merge that the same event decides comes after this. */
+      /** The state at this point, before any merge that the same event decides. */
       readonly state: RunState;
     }
-  /** Merges what arrived, with these weights and in this order, and sends the result to all `receivers`. */
+  /** Merges the updates with these weights, in this order, and broadcasts the result to `receivers`. */
   | {
       readonly kind: 'merge';
       readonly fragment: number;
       readonly version: number;
       readonly weights: readonly { readonly island: string; readonly weight: number }[];
-      /** All that arrived, for the record of it. */
+      /** All updates that arrived, for the merge record. */
       readonly contributions: readonly Merged[];
       readonly receivers: readonly string[];
-      /** Whose contributions are for the next merge, as far as they have come. */
+      /** Islands whose late updates are kept for the next merge. */
       readonly waiting?: readonly string[];
     }
-  /** Has islands add up what they offered among each other; answered by `reduced`. With what others have handed in, as shares are of all. */
+  /**
+   * Starts a butterfly reduction; answered by `reduced`. Lists uploaded updates too, since weights are normalized over
+   * all.
+   */
   | {
       readonly kind: 'reduce';
       readonly fragment: number;
@@ -183,14 +188,14 @@ export type Effect =
         readonly isOffered: boolean;
       }[];
     }
-  /** Asks relays for the averages of what lies with them; answered by `summed`. */
+  /** Asks relays for the averages of the updates that they hold; answered by `summed`. */
   | {
       readonly kind: 'sum';
       readonly fragment: number;
       readonly session: string;
       readonly regions: readonly Region[];
     }
-  /** Asks the committee of a secure sum for the masks that are left in it; answered by `unmasked`. */
+  /** Asks the committee of a secure sum for the masks that do not cancel; answered by `unmasked`. */
   | {
       readonly kind: 'unmask';
       readonly fragment: number;
@@ -198,7 +203,7 @@ export type Effect =
       readonly sum: Sum;
       readonly contributors: readonly Contributor[];
     }
-  /** Sends an island fragments as they are now to measure, and not to train on. */
+  /** Sends an island the current fragments for evaluation, not for training. */
   | {
       readonly kind: 'show';
       readonly island: string;
@@ -207,14 +212,14 @@ export type Effect =
     }
   | { readonly kind: 'disconnect'; readonly island: string }
   | { readonly kind: 'save'; readonly checkpoint: string }
-  /** The mean of all merged models is the newest version of each fragment. */
+  /** Replaces each fragment with the running average of all merged models. */
   | { readonly kind: 'settle' }
-  /** Of a checkpoint; `missing` are islands that were asked to save theirs, and did not. */
+  /** Completes a checkpoint. `missing` lists the islands that did not save their state. */
   | { readonly kind: 'commit'; readonly checkpoint: string; readonly missing: readonly string[] }
   | { readonly kind: 'record'; readonly record: RunRecord }
   | { readonly kind: 'end'; readonly status: 'finished' | 'interrupted' | 'failed'; readonly reason: string };
 
-/** What happened, for metrics.jsonl, events.log and whoever watches. */
+/** An entry of the run's history, for metrics.jsonl, events.log and the dashboard. */
 export type RunRecord =
   | { readonly kind: 'phase'; readonly phase: Phase; readonly reason: string }
   | { readonly kind: 'island'; readonly island: string; readonly status: Island['status']; readonly reason: string }
@@ -226,10 +231,10 @@ export type RunRecord =
       readonly runStep: number;
       readonly contributions: readonly Merged[];
       readonly missing: readonly string[];
-      /** What all sums so far say of a single island, where the run has differential privacy. */
+      /** The privacy budget spent so far per island, under differential privacy. */
       readonly epsilon?: number;
     }
-  /** How the islands of a merge agreed. */
+  /** How well the updates of a merge agreed in direction. */
   | ({ readonly kind: 'agreement'; readonly fragment: number; readonly version: number } & Agreement)
   | {
       readonly kind: 'evaluation';
@@ -237,31 +242,34 @@ export type RunRecord =
       readonly runStep: number;
       readonly loss: number;
       readonly tokens: number;
-      /** Of a classifier: share of examples that were right. */
+      /** For classifiers only. */
       readonly accuracy?: number;
       readonly limited?: LimitedLoss;
-      /** Where each measures on examples of its own: what each has found. For the host alone. */
+      /** Each federation site's result on its own data. Visible to the host only. */
       readonly sites?: readonly MeasuredSite[];
     }
-  /** Nobody could validate, or nobody did in time: the run goes on. */
+  /** No island could validate in time. The run continues. */
   | {
       readonly kind: 'evaluation-given-up';
       readonly label: Evaluation['label'];
       readonly runStep: number;
       readonly reason: string;
     }
-  /** Merges were committed that this version of Heliotrope would have decided otherwise: they stand as they are, from this one on. */
+  /**
+   * Replay found committed merges, starting with this one, that this version would decide differently. They are kept as
+   * committed.
+   */
   | { readonly kind: 'took-records'; readonly merges: number; readonly fragment: number; readonly version: number }
-  /** What an island has used for the run so far: its own claim, within the rules of `energy-rules.ts`. */
+  /** An island's cumulative energy use: self-reported, and checked for plausibility. */
   | { readonly kind: 'energy'; readonly island: string; readonly totals: EnergyTotals }
-  /** A claim that cannot be, and so is not in the sums. */
+  /** An implausible energy report, which is not counted. */
   | {
       readonly kind: 'energy-refused';
       readonly island: string;
       readonly rule: Refusal['rule'];
       readonly reason: string;
     }
-  /** When the islands take power from the grid was planned anew, or cannot be: `rule` names what forbids it. */
+  /** The grid energy plan was recomputed. If no plan is feasible, `rule` names the violated constraint. */
   | {
       readonly kind: 'plan';
       readonly rule: string | null;
@@ -272,28 +280,28 @@ export type RunRecord =
       readonly tokensLeft: number;
       readonly sunTokens: number;
       readonly gridTokens: number;
-      /** g or currency. */
+      /** In gCO2e or currency, depending on `objective`. */
       readonly gridTotal: number;
       readonly islands: number;
     }
-  /** An island let its part of an evaluation pass, or measured what others do not. */
+  /** An island timed out on an evaluation, or reported a result that others contradict. */
   | { readonly kind: 'doubted'; readonly island: string; readonly reason: string }
   | { readonly kind: 'left-out'; readonly island: string; readonly fragment: number; readonly reason: string }
-  /** An island hands in otherwise from now on, as its link is thin, or (null) as the others do. */
+  /** An island's upload plan changed because its link is slow; null: back to the default. */
   | { readonly kind: 'link'; readonly island: string; readonly thin: ThinLink | null }
   | { readonly kind: 'relay-link'; readonly relay: string; readonly thin: ThinLink | null }
-  /** Nobody waits for an island any more that receives slowly, or it is waited for again. */
+  /** Merges stop, or resume, waiting for an island with a slow downlink. */
   | { readonly kind: 'downlink'; readonly island: string; readonly isSlow: boolean }
-  /** An island exchanges directly from now on, or (null) by the coordinator. */
+  /** An island now exchanges updates with peers directly; null: through the coordinator. */
   | { readonly kind: 'reach'; readonly island: string; readonly reach: Island['reach'] | null }
   | {
       readonly kind: 'checkpoint';
       readonly checkpoint: string;
       readonly runStep: number;
-      /** Islands that did not save theirs. */
+      /** Islands that did not save their state. */
       readonly missing: readonly string[];
     }
-  /** What the model wrote when that checkpoint was made. */
+  /** Text that the model generated at this checkpoint. */
   | {
       readonly kind: 'sample';
       readonly checkpoint: string;

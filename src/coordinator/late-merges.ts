@@ -8,9 +8,7 @@ import { pullFor } from './secure-sum.ts';
 import type { Arrived, LateUpdate } from './state.ts';
 import type { Step } from './step.ts';
 
-/** Late updates from one merge to the next: who is asked for one, what comes of it, and what a merge leaves (`late-updates.ts`). */
-
-/** The others do not wait for them any more. @param thin how they hand in this once */
+/** Requests updates that the current merge will not wait for. @param thin overrides the upload plan for this request */
 export function askLate(step: Step, index: number, names: readonly string[], thin?: ThinLink): void {
   const fragment = step.state.fragments[index]!;
   const asked = { sinceMs: step.nowMs, version: fragment.version };
@@ -36,9 +34,10 @@ export function lateArrives(
 }
 
 /**
- * A merge waits no longer. Who was waited for in vain is late from now on, and not only from the merge on: its update may come while relays or islands add up the others.
+ * Marks the islands that missed a pull as late. This happens at the timeout, not at the merge, because their updates
+ * may arrive while relays or peers still aggregate the others.
  *
- * @param missing who was asked to hand in, and has not
+ * @param missing islands that were asked for an update and have not delivered it
  */
 export function turnOutLate(step: Step, index: number, missing: readonly string[], sinceMs: number): void {
   if (missing.length === 0 || !mayBeLate(step.settings.outer)) return;
@@ -46,12 +45,12 @@ export function turnOutLate(step: Step, index: number, missing: readonly string[
   const asked = { sinceMs, version: fragment.version };
   const late = mayComeLate(step.settings)
     ? missing.map((name) => [name, asked] as const)
-    : thinOf(step, index, missing, asked);
+    : lateOnSlowLinks(step, index, missing, asked);
   if (late.length > 0) step.fragment(index, { late: mapFrom([...entriesOf(lateOf(fragment)), ...late]) });
 }
 
-/** Where the others hand in parameters: those whose link has turned out to be thin. */
-function thinOf(
+/** For runs that upload full parameters: only islands whose link has turned out slow may be late. */
+function lateOnSlowLinks(
   step: Step,
   index: number,
   missing: readonly string[],
@@ -65,7 +64,7 @@ function thinOf(
   );
 }
 
-/** A merge that was decided: what is in it is late no more, nor what took too long. */
+/** After a merge, drops the late updates that it included and those that are too stale. */
 export function settleLate(step: Step, index: number, merged: ReadonlySet<string>): void {
   const fragment = step.state.fragments[index]!;
   const isOver = (name: string, one: LateUpdate): boolean =>
@@ -74,7 +73,10 @@ export function settleLate(step: Step, index: number, merged: ReadonlySet<string
   if (before.length > 0) step.fragment(index, { late: mapFrom(before.filter(([name, one]) => !isOver(name, one))) });
 }
 
-/** Late updates that came to nothing. Their islands are due: they may have said so while they were late, and do not say it twice. */
+/**
+ * Drops failed late updates and marks their islands as due: an island reports that only once, possibly while it was
+ * late.
+ */
 export function reopenLate(step: Step, index: number, names: readonly string[]): void {
   for (const name of names) {
     const late = lateOf(step.state.fragments[index]!);
@@ -84,7 +86,10 @@ export function reopenLate(step: Step, index: number, names: readonly string[]):
   }
 }
 
-/** Its connection is gone, and with it what was on its way. What lay at its relay may be, and a sum fails that lacks one part. */
+/**
+ * Drops a disconnected island's late updates that were in flight or held by its relay, as one missing part would fail
+ * the relay's sum.
+ */
 export function forgetLate(step: Step, name: string): void {
   for (const [index, fragment] of step.state.fragments.entries()) {
     const entry = entryOf(lateOf(fragment), name);

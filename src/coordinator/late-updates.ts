@@ -4,20 +4,21 @@ import { emptyMap, entriesOf, type PersistentMap, withEntry } from './persistent
 import type { Arrived, FragmentState, LateUpdate, RunSettings } from './state.ts';
 
 /**
- * Updates that take longer than a merge waits. Islands with thin links (`thin-links.ts`) are asked for them as soon as they are due, which is before the others; what has
- * come counts for the next merge, as the difference to its own base. Until it has come the island is not asked again: more would only wait behind it.
+ * Late updates: uploads that take longer than a merge waits. A late update enters the next merge as a difference to its
+ * own base version. The island is not asked again until it has arrived, since further uploads would only queue behind
+ * it.
  */
 
 /**
- * Whether an update may come to a later merge than the one after it was asked for. Not where islands are merged one by one or keep a timetable of their own; nor where they keep what no
- * merge has of them, as it would be merged twice.
+ * Whether the run's settings permit late updates. They do not with asynchronous merges or a fixed schedule, nor when
+ * islands carry unmerged work over, which would merge it twice.
  */
 export const mayBeLate = ({ pull, exactOverlap, oneStepDelay, carryOver }: OuterSettings): boolean =>
   pull === 'present' && !exactOverlap && !oneStepDelay && !carryOver;
 
 /**
- * Whether whoever was waited for in vain may hand in for the next merge. Not where islands hand in the parameters themselves, which a merge later would take back what was merged since; nor
- * where all have to do the same (`outer/up-codecs.ts`).
+ * Whether any island that times out may deliver for the next merge. Not if updates are full parameters, which would
+ * undo later merges, or if all islands must use one codec (`outer/up-codecs.ts`).
  */
 export const mayComeLate = ({ outer, upCodecs = [] }: Pick<RunSettings, 'outer' | 'upCodecs'>): boolean =>
   mayBeLate(outer) &&
@@ -28,14 +29,14 @@ export const lateOf = ({ late }: Pick<FragmentState, 'late'>): PersistentMap<Lat
 
 export const hasArrivedLate = (fragment: FragmentState): boolean => withLate(fragment, emptyMap).size > 0;
 
-/** Whether it is one that was asked for, to the base that the island had then. */
+/** Whether this late update is still pending, and its base version is recent enough. */
 export const isLateAwaited = (
   { version, arrived }: LateUpdate,
   base: number,
   { maxStaleness }: { readonly maxStaleness: number },
 ): boolean => arrived === undefined && base <= version && version - base <= maxStaleness;
 
-/** What is merged now: what came to be, and what has come since the last merge. */
+/** The inputs of a merge: the updates that arrived in time, plus the late ones that arrived since the last merge. */
 export function withLate(fragment: FragmentState, arrived: PersistentMap<Arrived>): PersistentMap<Arrived> {
   return entriesOf(lateOf(fragment)).reduce((all, [island, late]) => {
     if (late.arrived === undefined || isTooOld(late, fragment)) return all;

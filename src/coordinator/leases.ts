@@ -1,15 +1,15 @@
 import { ListeningClock } from '../protocol/listening-clock.ts';
 
-/** A tick that is later than this is a stall of the coordinator: no more than this is counted as silence. */
+/** A longer gap between ticks is a coordinator stall, and the excess does not count against islands. */
 const MOST_TICK_MS = 1_000;
-/** A browser runs the timers of a hidden tab once a minute. */
+/** Browsers run the timers of a hidden tab only once a minute. */
 const TAB_LEASE_MS = 90_000;
-/** After this share of its lease without a whole message, an island's received bytes count as a sign of life. */
+/** After this share of the timeout without a complete message, any received bytes count as a heartbeat. */
 const QUIET = 1 / 3;
 
 interface Lease {
   readonly leaseMs: number;
-  /** On the listening clock. */
+  /** On the {@link ListeningClock}, which skips coordinator stalls. */
   seenMs: number;
 }
 
@@ -19,15 +19,15 @@ export interface Silent {
 }
 
 /**
- * When each connected island was last heard of. Heartbeats are many, and decide nothing until they stay away: so they are no events.
- * Silence counts by what could be read: a stall of the coordinator is nobody's silence.
+ * Tracks the heartbeat timeout (lease) of each connected island. Heartbeats are not state machine events: they are
+ * frequent, and only their absence matters.
  */
 export class Leases {
   readonly #leaseMs: number;
   readonly #leases = new Map<string, Lease>();
   #clock: ListeningClock | undefined;
 
-  /** @param leaseMs of an island that says nothing else */
+  /** @param leaseMs the default heartbeat timeout */
   constructor(leaseMs: number) {
     this.#leaseMs = leaseMs;
   }
@@ -45,9 +45,9 @@ export class Leases {
   }
 
   /**
-   * To be called at each tick, once what waited in the sockets was read. Names islands that were silent for longer than their lease, each once.
+   * Returns the islands that have timed out, each once. Call it on every tick, after reading the sockets.
    *
-   * @param isHeard whether something came of an island that said nothing whole for a while: a large piece over a thin link
+   * @param isHeard whether bytes have arrived from an island, e.g. part of a large frame on a slow link
    */
   expire(nowMs: number, isHeard: (island: string) => boolean = () => false): readonly Silent[] {
     this.#clock ??= new ListeningClock(MOST_TICK_MS, nowMs);
@@ -65,9 +65,9 @@ export class Leases {
   }
 }
 
-/** How long an island may keep silent, by what runs it. */
+/** The heartbeat timeout for an island's platform. */
 export const leaseOf = (host: 'process' | 'tab' | 'cluster', leaseMs: number): number =>
   host === 'tab' ? Math.max(leaseMs, TAB_LEASE_MS) : leaseMs;
 
-/** Why an island that was silent for so long is gone. */
+/** The reason that is logged for a heartbeat timeout. */
 export const silence = (silentMs: number): string => `silent for ${Math.round(silentMs / 1000)} s`;

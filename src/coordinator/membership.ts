@@ -13,19 +13,19 @@ import { abandonedShard, freeShard, MAX_SCANNED_ISLANDS } from './shards.ts';
 import type { Held, Island, KnownRelay, RunState } from './state.ts';
 import type { Step } from './step.ts';
 
-/** Islands a run remembers, gone ones included; more where it expects more. */
+/** Maximum islands per run, including those that left, unless the run expects more. */
 const MAX_ISLANDS = 32_000;
 
 export const isConnected = ({ status, rest }: Island): boolean =>
   status !== 'gone' && (status !== 'away' || rest?.connected === true);
 
-/** All that are connected: they get every merged fragment, also while they join. */
+/** All connected islands, including those still joining. */
 export const present = (state: RunState): readonly Island[] => allIslands(state.islands).filter(isConnected);
 
-/** Offences at which a key is banned from the run. */
+/** Protocol violations after which a key is banned. */
 const MAX_OFFENCES = 3;
 
-/** Who wants to come in, and with which invitation that the host has signed; null where the run may know it, or the host was asked. */
+/** An island that asks to join. `invitation` is null if the island may be known, or the host approved it. */
 export interface Newcomer {
   readonly island: string;
   readonly key: string;
@@ -38,11 +38,16 @@ export interface Objection {
   readonly remedy: string;
 }
 
-/** Whether the run knows an island by its name and key. A name without a key, in a run that was moved, is free for whoever is let in. */
+/**
+ * Whether the run has a key for this name. After a run is moved without keys, any admitted island can claim the name.
+ */
 export const isKnown = ({ islands }: Pick<RunState, 'islands'>, name: string): boolean =>
   (islandOf(islands, name)?.key ?? '') !== '';
 
-/** Why an island may not join, or null. Checked at the handshake and again when it joins, as the host may have revoked its invitation in between. */
+/**
+ * Why an island may not join, or null. Checked at the handshake and again on joining, as its invitation may be revoked
+ * in between.
+ */
 export function objectionTo(
   state: Pick<RunState, 'islands' | 'banned' | 'revoked'>,
   { island: name, key, invitation }: Newcomer,
@@ -54,8 +59,8 @@ export function objectionTo(
     return {
       code: 'HELIO-4005',
       what: `The island ${name} was banned from this run: ${offence}`,
-      // It is its key that is: the host may let the machine in anew.
-      remedy: "Ask the run's host. With a new invitation of his it may come anew, under another --name and --state.",
+      // The ban applies to the key, so the host can admit the machine under a new one.
+      remedy: "Ask the run's host for a new invitation, and join with a different --name and --state.",
     };
   const refused = (what: string, remedy: string): Objection => ({ code: 'HELIO-4003', what, remedy });
   const named = islandOf(islands, name);
@@ -63,19 +68,22 @@ export function objectionTo(
     if (named.key !== key)
       return refused(
         `The name ${name} belongs to another island of this run.`,
-        'Join under another --name, or with the --state folder that this one had.',
+        'Join with a different --name, or with the --state folder that this island used before.',
       );
     if (named.sentAway !== true) return null;
     return refused(
-      'The host has taken the invitation back that this island came with.',
-      'Ask the host for another, and join with it under another --name.',
+      'The host has revoked the invitation that this island joined with.',
+      'Ask the host for a new invitation, and join with a different --name.',
     );
   }
   if (named === undefined && islands.all.size >= most)
-    return refused(`The run knows ${most} islands already.`, 'Join under the name of an island that is gone.');
+    return refused(
+      `The run has reached its limit of ${most} islands.`,
+      'Rejoin under the name of an island that has left.',
+    );
   if (invitation === null) return null;
   if (Object.hasOwn(revoked, invitation.id))
-    return refused('The host has taken this invitation back.', 'Ask the host for another.');
+    return refused('The host has revoked this invitation.', 'Ask the host for a new one.');
   const used = countOf(islands.byInvitation, invitation.id);
   if (used < invitation.uses) return null;
   return refused(
@@ -84,7 +92,7 @@ export function objectionTo(
   );
 }
 
-/** Takes an island in, or back under its name; the newcomer replaces a connection that is still open. */
+/** Admits a new or returning island. It replaces any open connection under the same name. */
 export function admit(step: Step, event: Event & { readonly kind: 'joined' }): void {
   const { island: name, key, invitation, holds, evaluates, masking } = event;
   const objection = objectionTo(step.state, event, Math.max(MAX_ISLANDS, step.settings.expectedIslands));
@@ -95,7 +103,7 @@ export function admit(step: Step, event: Event & { readonly kind: 'joined' }): v
   const known = islandOf(step.state.islands, name);
   const { fragments } = step.state;
   const merged = known?.merged ?? fragments.map(() => 0);
-  const kept = fragments.map((_, index) => keeps(step, index, holds[index], merged[index]!));
+  const kept = fragments.map((_, index) => canResume(step, index, holds[index], merged[index]!));
   const island: Island = {
     name,
     status: 'joining',
@@ -106,7 +114,7 @@ export function admit(step: Step, event: Event & { readonly kind: 'joined' }): v
     lapses: known?.lapses ?? 0,
     shard: known?.shard ?? takeShard(step, name),
     merged,
-    // Where it begins anew, its time counts from when it is told to start.
+    // For a fragment that restarts from the global model, timing starts again.
     paces: fragments.map((_, index) => {
       const pace = known?.paces[index] ?? UNKNOWN_PACE;
       return kept[index] ? pace : startingAt(pace, step.nowMs);
@@ -118,7 +126,7 @@ export function admit(step: Step, event: Event & { readonly kind: 'joined' }): v
     sent: fragments.map(({ version }, index) => (kept[index] ? holds[index]!.version : version)),
     shown: fragments.map(({ version }, index) => (kept[index] ? holds[index]!.newest : version)),
     due: fragments.map(() => null),
-    // A process counts from its own beginning.
+    // Progress counters restart with the island's process.
     ...(holds.length > 0 && known !== undefined
       ? { progress: known.progress, past: known.past }
       : { progress: null, past: known === undefined ? null : totalProgress(known) }),
@@ -142,23 +150,23 @@ export function admit(step: Step, event: Event & { readonly kind: 'joined' }): v
   });
 }
 
-/** Of one that came to an earlier version nobody knows since when. */
+/** The time of the first join; unknown for islands that joined under an earlier version. */
 function sinceOf(known: Island | undefined, { atS }: Event & { readonly kind: 'joined' }): Pick<Island, 'sinceS'> {
   const sinceS = known === undefined ? atS : known.sinceS;
   return sinceS === undefined ? {} : { sinceS };
 }
 
 /**
- * Whether an island that comes back may go on with a fragment from where it is: its work was not merged yet, its base is not too old,
- * and it can read what will be merged next.
+ * Whether a returning island can keep its local state of a fragment: its work is unmerged, its base is recent enough,
+ * and it can decode the next broadcast.
  */
-function keeps({ settings, state }: Step, index: number, held: Held | undefined, merged: number): boolean {
+function canResume({ settings, state }: Step, index: number, held: Held | undefined, merged: number): boolean {
   const fragment = state.fragments[index]!;
   if (held === undefined || held.round <= merged || !isAdmitted(settings, fragment, held.version)) return false;
   return held.newest === fragment.version || (sendsWhole(settings.outer) && held.newest <= fragment.version);
 }
 
-/** Counts what no honest island does; the third time its key is banned from the run, or at once where that `bans`. */
+/** Counts a protocol violation. The third bans the island's key; with `bans`, the first does. */
 export function offend(step: Step, name: string, reason: string, bans = false): void {
   const { key, offences: before } = step.islandOf(name);
   const offences = before + 1;
@@ -171,7 +179,7 @@ export function offend(step: Step, name: string, reason: string, bans = false): 
   step.effect({ kind: 'disconnect', island: name });
 }
 
-/** Relays that a run remembers: one that was forgotten needs an invitation that is still good. */
+/** Maximum relays remembered per run. A forgotten relay needs a valid invitation again. */
 const MOST_RELAYS = 1_000;
 
 export function rememberRelay(step: Step, relay: KnownRelay): void {
@@ -179,22 +187,22 @@ export function rememberRelay(step: Step, relay: KnownRelay): void {
   step.update({ relays: [...others, relay].slice(-MOST_RELAYS) });
 }
 
-/** An invitation lets nobody in any more; who came with it stays, unless they are to go as well. */
+/** Revokes an invitation. Islands that joined with it stay, unless `islands` is set. */
 export function revoke(step: Step, invitation: string, islands: boolean): void {
   step.update({ revoked: { ...step.state.revoked, [invitation]: true } });
   if (!islands) return;
   const { relays } = step.state;
   if (relays !== undefined) step.update({ relays: relays.filter((relay) => relay.invitation !== invitation) });
-  // The machine may have come in another way as well, under another name: that is not taken back.
+  // The same machine may also have joined under another name and invitation; that membership is unaffected.
   for (const { name, status } of allIslands(step.state.islands).filter((island) => island.invitation === invitation)) {
     step.island(name, { sentAway: true, left: 'invitation-revoked' });
     if (status === 'gone') continue;
-    leave(step, name, 'the host has taken its invitation back', 'invitation-revoked');
+    leave(step, name, 'the host revoked its invitation', 'invitation-revoked');
     step.effect({ kind: 'disconnect', island: name });
   }
 }
 
-/** Of a run that another host goes on with: neither are islands known by their keys, nor is any invitation of before worth anything. */
+/** Drops all island keys and invitations, for a run that moves to another host. */
 export function forgetKeys(step: Step): void {
   const anonymous = { key: '', sentAway: false, invitation: null } as const;
   const islands = mapIslands(step.state.islands, (island) => ({ ...island, ...anonymous }));
@@ -220,7 +228,7 @@ function takeShard(step: Step, name: string): number {
   return abandonedShard(allIslands(islands), shards) ?? shard;
 }
 
-/** Counters of an island over all its connections. */
+/** An island's counters, summed over all its connections. */
 export function totalProgress({ progress, past }: Pick<Island, 'progress' | 'past'>): Progress | null {
   if (progress === null || past === null) return progress ?? past;
   return {

@@ -9,13 +9,13 @@ import { afterMerge } from './state-machine.ts';
 import { Step } from './step.ts';
 import type { CommittedMerge, MergeRecord } from './store/run-store.ts';
 
-/** The record of a merge: how it is made, whether a replayed decision agrees with it, and how it is applied. */
-
 type Merge = Effect & { readonly kind: 'merge' };
 
 /**
- * @param state as the merge left it
- * @param sha256Of the content hash of what an island contributed
+ * Builds the record that is committed for a merge.
+ *
+ * @param state the state after the merge
+ * @param sha256Of the content hash of an island's update
  */
 export function recordOf(
   { fragment, contributions }: Merge,
@@ -35,7 +35,7 @@ export function recordOf(
   };
 }
 
-/** Whether a merge that was decided is the one that was committed: of the same rounds of the same islands, weighed alike, and to the same steps. */
+/** Whether a replayed merge matches the committed one in islands, rounds, weights and steps. */
 export function isAsRecorded(decided: Merge, state: RunState, { fragment, version, what }: CommittedMerge): boolean {
   if (decided.fragment !== fragment || decided.version !== version) return false;
   if (what === null) return true;
@@ -60,9 +60,10 @@ export function isAsRecorded(decided: Merge, state: RunState, { fragment, versio
 }
 
 /**
- * The state as if exactly what the record says had been merged, whatever the machine would have decided.
+ * Applies a committed merge exactly as recorded, whatever the state machine would decide.
  *
- * @throws HelioError HELIO-3001 when it cannot follow on the state: a version is missing, or a round was merged before
+ * @throws HelioError HELIO-3001 if the record contradicts the state: a version is missing, or a round was already
+ * merged
  */
 export function applyRecord(
   settings: RunSettings,
@@ -72,11 +73,11 @@ export function applyRecord(
 ): { readonly state: RunState; readonly effects: readonly Effect[] } {
   const before = state.fragments[fragment];
   if (before?.version !== version - 1)
-    throw inconsistent(fragment, version, `it follows on version ${before?.version}`);
+    throw inconsistent(fragment, version, `the previous version is ${before?.version}`);
   const step = new Step(settings, state, nowMs);
   const { contributions, ...steps } = what;
   for (const { island, key, round } of contributions) {
-    // One that this version would not have let in was there, and its round is over.
+    // The record may name an island that this version would have rejected. Its round still counts as merged.
     if (islandOf(step.state.islands, island) === undefined) {
       admit(step, { kind: 'joined', island, key, invitation: null, holds: [] });
       if (islandOf(step.state.islands, island) === undefined)

@@ -41,7 +41,7 @@ import type { FragmentState, Island, RunSettings, RunState } from './state.ts';
 import { NEVER_MS, type Step } from './step.ts';
 import { isMerging } from './stop-rules.ts';
 
-/** A fragment from one merge to the next: who is due, who is asked, how long a merge waits, and what is merged (Decoupled DiLoCo, arXiv 2604.21428). */
+/** Handles an island's report that it has finished its inner steps for a fragment. */
 
 export function islandDue(step: Step, { island, fragment, version, slackMs }: Event & { readonly kind: 'due' }): void {
   const { settings, state, nowMs } = step;
@@ -50,32 +50,32 @@ export function islandDue(step: Step, { island, fragment, version, slackMs }: Ev
   const { paces, due, status, sent } = step.islandOf(island);
   if (has(lateOf(known), island)) return;
   if (status === 'away') return partlyDue(step, island, fragment);
-  // A merge has crossed it on its way: all would be asked for a round that has only begun.
+  // The report crossed a broadcast in flight. Counting it would pull a round that has only just begun.
   if (version < sent[fragment]! && mayBeLate(settings.outer)) return;
   const key = `${island} ${fragment}`;
-  // Once a version is enough: what is said again would fill the log.
+  // Ignores duplicates, which would fill the event log.
   if (due[fragment] !== null || entryOf(state.early, key)?.version === known.version) return;
   const fromMs = dueFromMs(settings, known, paces[fragment]!, plannedOf(step, island, fragment), nowMs);
   if (fromMs > nowMs) {
     const early = { island, fragment, version: known.version, fromMs, holdsMs: nowMs + slackMs };
     return step.update({
       early: withEntry(state.early, key, early),
-      earlyFromMs: Math.min(state.earlyFromMs, nextLookMs(fromMs)),
+      earlyFromMs: Math.min(state.earlyFromMs, nextCheckMs(fromMs)),
     });
   }
-  showPace(step, island, fragment);
+  recordPace(step, island, fragment);
   countDue(step, island, fragment, nowMs + slackMs);
 }
 
-function showPace(step: Step, island: string, fragment: number): void {
+function recordPace(step: Step, island: string, fragment: number): void {
   const { paces } = step.islandOf(island);
   const pace = measured(paces[fragment]!, plannedOf(step, island, fragment), step.nowMs);
   step.island(island, { paces: paces.with(fragment, pace) });
 }
 
 /**
- * An island that its owner's rules have stopped hands in what it has, however little: one step, if there was time for it. It holds already, so no window
- * closes for it.
+ * Marks an away island as due with whatever it has trained, if it had time for at least one step. It has already
+ * stopped, so it does not shorten the grace window.
  */
 function partlyDue(step: Step, island: string, index: number): void {
   const { paces, due } = step.islandOf(island);
@@ -87,44 +87,43 @@ function partlyDue(step: Step, island: string, index: number): void {
   countDue(step, island, index, NEVER_MS);
 }
 
-/** Steps from when an island writes a fragment to when it is due: with an exact overlap it has gone on for that since it read it. */
+/** Steps from applying a merge until the fragment is due. With exact overlap, the overlap steps are already done. */
 function plannedOf({ settings, state }: Step, island: string, fragment: number): number {
   const { exactOverlap, overlapSteps } = settings.outer;
   const steps = stepsUntilDue(settings, state, fragment, island);
   return exactOverlap && state.fragments[fragment]!.version > 0 ? Math.max(1, steps - overlapSteps) : steps;
 }
 
-/** All who were due too early are looked at together, so many times a second at most: they may be many, each with a time of its own. */
-const nextLookMs = (fromMs: number): number => Math.min(NEVER_MS, Math.ceil(fromMs / EARLY_LOOK_MS) * EARLY_LOOK_MS);
-const EARLY_LOOK_MS = 250;
+/** Rounds a time up, so that the many early reports are re-examined in batches. */
+const nextCheckMs = (fromMs: number): number => Math.min(NEVER_MS, Math.ceil(fromMs / EARLY_CHECK_MS) * EARLY_CHECK_MS);
+const EARLY_CHECK_MS = 250;
 
 function countDue(step: Step, island: string, fragment: number, holdsMs: number): void {
   const { stage } = step.state.fragments[fragment]!;
   const isAsked = 'asked' in stage && has(stage.asked, island);
-  // By the time that the others are due its update should be here.
   if (step.islandOf(island).earlyShare !== undefined && !isAsked) return askLate(step, fragment, [island]);
   step.island(island, { due: step.islandOf(island).due.with(fragment, holdsMs), overdue: false });
   if (stage.kind === 'grace')
     step.fragment(fragment, { stage: { ...stage, holdsMs: Math.min(stage.holdsMs, holdsMs) } });
 }
 
-/** Whoever was due too early is due now. What was said before a merge, or by one that has left since, is forgotten. */
+/** Counts the early reports whose time has come. Drops those that precede a merge, or whose island has left. */
 function countEarly(step: Step): void {
   const { early, earlyFromMs, fragments } = step.state;
   if (early.size === 0 || step.nowMs < earlyFromMs) return;
-  const standing = valuesOf(early).filter(
+  const current = valuesOf(early).filter(
     ({ island, fragment, version }) =>
       fragments[fragment]!.version === version && step.islandOf(island).status === 'training',
   );
-  const waiting = standing.filter(({ fromMs }) => fromMs > step.nowMs);
+  const waiting = current.filter(({ fromMs }) => fromMs > step.nowMs);
   step.update({
     early: mapFrom(waiting.map((one) => [`${one.island} ${one.fragment}`, one])),
-    earlyFromMs: nextLookMs(waiting.reduce((first, { fromMs }) => Math.min(first, fromMs), NEVER_MS)),
+    earlyFromMs: nextCheckMs(waiting.reduce((first, { fromMs }) => Math.min(first, fromMs), NEVER_MS)),
   });
-  for (const { island, fragment, fromMs, holdsMs } of standing) {
+  for (const { island, fragment, fromMs, holdsMs } of current) {
     if (fromMs > step.nowMs) continue;
-    // All may be faster than they were: then each round shows it a little more.
-    showPace(step, island, fragment);
+    // If all islands have become faster, the median speed catches up a little each round.
+    recordPace(step, island, fragment);
     countDue(step, island, fragment, holdsMs);
   }
 }
@@ -133,7 +132,7 @@ export function contributed(step: Step, event: Event & { readonly kind: 'contrib
   const fragment = step.state.fragments[event.fragment];
   if (fragment === undefined || !isAwaited(step.settings, step.state, event)) return;
   const late = entryOf(lateOf(fragment), event.island);
-  // It answers an earlier request: the update itself follows.
+  // This offer answers an earlier pull; the update itself will follow.
   if (late !== undefined && event.isOffered) return;
   const { sinceMs } = late ?? (fragment.stage as Pulling);
   const { island, round, steps: claimedSteps, tokens: claimedTokens, length, isOffered, relay } = event;
@@ -142,7 +141,7 @@ export function contributed(step: Step, event: Event & { readonly kind: 'contrib
   const claim = { claimedSteps, claimedTokens };
   const { steps, tokens } = boundedClaim(step.settings, fragment, pace, claim, step.nowMs);
   const behind = fragment.version - event.version;
-  // One that was not due shows its pace by what it hands in.
+  // An island that was pulled before it was due is timed by the steps in its update.
   const { stepsPerMs } = step.islandOf(island).due[event.fragment] === null ? measured(pace, steps, sinceMs) : pace;
   const arrived = {
     round,
@@ -154,7 +153,7 @@ export function contributed(step: Step, event: Event & { readonly kind: 'contrib
     ...(relay === undefined ? {} : { relay }),
   };
   if (late !== undefined) {
-    // How long it took says nothing of those that are waited for, nor how much it did of a round.
+    // A late update says nothing about normal response times or training speed.
     step.island(island, { paces: paces.with(event.fragment, { ...pace, workSinceMs: sinceMs }) });
     return lateArrives(step, event, arrived);
   }
@@ -164,7 +163,7 @@ export function contributed(step: Step, event: Event & { readonly kind: 'contrib
   });
   const before = step.islandOf(island).answerMs ?? 0;
   const answerMs = step.nowMs - sinceMs;
-  // Up at once, down slowly: a deadline should rather be late than early.
+  // The response time estimate rises at once and decays slowly, so that timeouts err on the long side.
   step.island(island, {
     missed: 0,
     paces: paces.with(event.fragment, { ...pace, stepsPerMs, workSinceMs: sinceMs }),
@@ -173,15 +172,15 @@ export function contributed(step: Step, event: Event & { readonly kind: 'contrib
 }
 
 /**
- * A contribution that is not merged, and no offence. Its round is over: the island connects anew, and goes on from the fragment as it is now. Nobody waits
- * for it, and its length has its vote.
+ * Handles an update that is rejected without penalty. The island reconnects and restarts from the current fragment. The
+ * merge does not wait for it, but its norm still counts toward the median.
  */
 export function leftOut(step: Step, event: Event & { readonly kind: 'left-out' }): void {
   const { island, fragment: index, round, steps, length, reason } = event;
   const fragment = step.state.fragments[index];
   const { merged } = step.islandOf(island);
   if (fragment !== undefined && has(lateOf(fragment), island) && round > merged[index]!)
-    return beginAnew(step, island, index, round, reason);
+    return discardRound(step, island, index, round, reason);
   if (fragment?.stage.kind !== 'pulling' || !has(fragment.stage.asked, island) || round <= merged[index]!) return;
   const { stage, lengths } = fragment;
   step.fragment(index, {
@@ -192,25 +191,25 @@ export function leftOut(step: Step, event: Event & { readonly kind: 'left-out' }
       open: stage.open - (canHandIn(step.islandOf(island)) && !has(stage.arrived, island) ? 1 : 0),
     },
   });
-  beginAnew(step, island, index, round, reason);
+  discardRound(step, island, index, round, reason);
 }
 
-function beginAnew(step: Step, island: string, index: number, round: number, reason: string): void {
+function discardRound(step: Step, island: string, index: number, round: number, reason: string): void {
   const { merged } = step.islandOf(island);
   step.island(island, { merged: merged.with(index, round) });
   step.record({ kind: 'left-out', island, fragment: index, reason });
   if (!isConnected(step.islandOf(island))) return;
-  const what = `HELIO-4007: a contribution to fragment ${index} was left out: ${reason}.`;
+  const what = `HELIO-4007: an update to fragment ${index} was left out: ${reason}.`;
   step.send(island, { kind: 'standing', ...standing('joining', 'contribution-left-out', what) });
-  leave(step, island, 'connects anew, as a contribution was left out', 'contribution-left-out');
+  leave(step, island, 'reconnects because its update was left out', 'contribution-left-out');
   step.effect({ kind: 'disconnect', island });
 }
 
 /**
- * Takes every fragment as far as it goes. One merge an event at most, so that each is committed with the event that decided it; the next event, a tick
- * at the latest, decides the next.
+ * Advances every fragment, but decides at most one merge per event, so that each merge is committed with the event that
+ * caused it. The next event or tick decides the next.
  *
- * @returns whether there was one
+ * @returns whether a merge was decided
  */
 export function advanceFragments(step: Step): boolean {
   const { merges, fragments } = step.state;
@@ -222,16 +221,16 @@ export function advanceFragments(step: Step): boolean {
   return false;
 }
 
-/** open → (quorum is due) grace → (everybody is due, or the window closed) pulling → merged, and open again. */
+/** open → grace (a quorum is due) → pulling (all are due, or the window closed) → merged, and open again. */
 function advanceFragment(step: Step, index: number): void {
   const { stage, runStep } = step.state.fragments[index]!;
   if (runStep >= step.settings.steps || step.state.checkpoint?.thenStop === true) return;
-  // A stop waits until no merge is under way. Of several fragments one always may be, unless no other begins.
+  // A stop waits until no merge is in progress. With several fragments, that requires not starting new ones.
   if (step.state.stopRequested && !('arrived' in stage) && isMerging(step)) {
     if (stage.untilMs !== undefined) step.fragment(index, { stage: { kind: 'open' } });
     return;
   }
-  const { quorum, graceS, pull: who } = step.settings.outer;
+  const { quorum, graceS, pull: pullMode } = step.settings.outer;
   const { due: dueNow, lacking } = step.state.islands.tallies[index]!;
   const due = dueNow.size;
   const allDue = due > 0 && lacking === 0;
@@ -239,11 +238,11 @@ function advanceFragment(step: Step, index: number): void {
   switch (stage.kind) {
     case 'open':
       if (isBelowMinimum(step)) return;
-      // The others have gone, and what came of those with thin links is all that there is.
+      // All other islands have left, so only late updates remain to be merged.
       if (due === 0 && lacking === 0 && hasArrivedLate(step.state.fragments[index]!))
         return pull(step, index, training(step.state));
       if (step.settings.outer.sampling !== undefined) return advanceRound(step, index, stage, allDue);
-      if (who === 'due') {
+      if (pullMode === 'due') {
         if (allDue || (enough && quorum !== 'all')) return pull(step, index, dueFor(step, index));
         return waitForOthers(step, index, stage);
       }
@@ -270,52 +269,52 @@ function advanceFragment(step: Step, index: number): void {
       if (stage.isReduced && step.mayMerge) merge(step, index, stage);
       return;
     case 'unmasking':
-      if (step.nowMs >= stage.untilMs) dropSum(step, index, stage, 'too few of its committee answered in time');
+      if (step.nowMs >= stage.untilMs) dropSum(step, index, stage, 'too few committee members answered in time');
       return;
   }
 }
 
-/** All have answered, or their time is over. */
+/** Ends a pull, once all islands have answered or it has timed out. */
 function endPull(step: Step, index: number, stage: Pulling): void {
   const missing = unanswered(step, stage);
   for (const name of missing) step.island(name, { missed: step.islandOf(name).missed + 1 });
-  if (stage.sum !== undefined) return sumUp(step, index, stage.sum, stage);
+  if (stage.sum !== undefined) return endSecurePull(step, index, stage.sum, stage);
   const all = { ...stage, arrived: withLate(step.state.fragments[index]!, stage.arrived) };
   const contributions = weighed(step, all.arrived);
-  // An offer is good for this merge alone; and where nothing is merged, all are asked again.
+  // A butterfly offer is valid for this merge only. If nothing is merged, all islands are asked again.
   const sending = missing.filter((name) => stage.direct?.includes(name) !== true);
   if (contributions.some(({ weight }) => weight > 0)) turnOutLate(step, index, sending, stage.sinceMs);
   if (!askForSums(step, index, all, contributions)) summedUp(step, index, all);
 }
 
-/** Where some of the islands train a round. */
+/** Advances an open fragment under client sampling. */
 function advanceRound(step: Step, index: number, stage: Open, allDue: boolean): void {
   if (lacksIslands(step, index)) {
     pickMore(step, index);
     const { differentialPrivacy } = step.settings.outer;
-    if (differentialPrivacy !== undefined && lacksIslands(step, index)) return waitInVain(step, index, stage);
+    if (differentialPrivacy !== undefined && lacksIslands(step, index)) return waitForBudget(step, index, stage);
   } else if (allDue) return pull(step, index, dueFor(step, index));
   const names = handingIn(step, index);
   if (names === undefined) return waitForOthers(step, index, stage);
   return pull(step, index, names.map((name) => step.islandOf(name)).filter(canHandIn));
 }
 
-/** Those who are there have said all that they may. Others may come back; if none does, the run ends with what it has. */
-function waitInVain(step: Step, index: number, stage: Open): void {
+/** The connected islands have spent their privacy budget. Waits for others to return, and otherwise ends the run. */
+function waitForBudget(step: Step, index: number, stage: Open): void {
   const { untilMs = step.nowMs + step.settings.gatherMs } = stage;
   if (step.nowMs >= untilMs) step.update({ isSpent: true });
   else if (stage.untilMs === undefined) step.fragment(index, { stage: { kind: 'open', untilMs } });
 }
 
-/** Where fewer handed in than a sum needs, nothing is opened, and they are asked again. */
-function sumUp(step: Step, index: number, sum: Sum, stage: Pulling): void {
+/** Starts unmasking. With too few real updates to hide each other, the sum stays masked and the pull is repeated. */
+function endSecurePull(step: Step, index: number, sum: Sum, stage: Pulling): void {
   const { outer } = step.settings;
   const { secureAggregation, sampling, graceS } = outer;
   const { runStep } = step.state.fragments[index]!;
   const steps = valuesOf(stage.arrived).map((contribution) => contribution.steps);
   if (countHiding(steps, innerStepsAt(outer, runStep)) < secureAggregation!.minSites) {
     const { round } = step.state.fragments[index]!;
-    // Whoever was asked holds for the grace, and then needs time to train on: asked before, it would send the same again.
+    // Pulled islands block for the grace window and then need time to train; an earlier pull would get the same update.
     const untilMs = step.nowMs + 1000 * (graceS + (sampling?.deadlineS ?? 0));
     return step.fragment(index, {
       stage: { kind: 'open' },
@@ -325,37 +324,40 @@ function sumUp(step: Step, index: number, sum: Sum, stage: Pulling): void {
   askForMasks(step, index, sum, stage);
 }
 
-/** The masks are off, or cannot be taken off. */
+/** Merges a secure sum whose masks were recovered, or drops it. */
 export function unmasked(step: Step, { fragment, session, masks }: Event & { readonly kind: 'unmasked' }): void {
   const { stage } = step.state.fragments[fragment]!;
   if (stage.kind !== 'unmasking' || stage.sum.session !== session) return;
   if (masks) merge(step, fragment, stage);
-  else dropSum(step, fragment, stage, 'what one of its sites or some of its committee gave does not fit');
-}
-
-/** A sum that was not opened may be known to the coordinator all the same: so none of its rounds is handed in again. */
-function dropSum(step: Step, index: number, { arrived }: Unmasking, why: string): void {
-  step.fragment(index, { stage: { kind: 'open' } });
-  for (const [island, { round }] of entriesOf(arrived))
-    beginAnew(step, island, index, round, `the secure sum could not be opened: ${why}`);
-}
-
-/** The quorum counts connected islands; one that is overdue does not block the others. */
-function quorumNow({ islands }: RunState, quorum: number): number {
-  const there = islands.training.size;
-  return there < quorum ? quorum : Math.max(1, Math.min(quorum, there - islands.overdue));
+  else dropSum(step, fragment, stage, 'the shares from a participant or from committee members are inconsistent');
 }
 
 /**
- * Somebody is due, and too few others are. They are waited for while they may just be slow; after that, who is not due counts as overdue until it is:
- * one that is there and never says that it is due stops nobody.
+ * Drops a secure sum and its rounds. The coordinator may have learned the sum anyway, so no round may be uploaded
+ * again.
+ */
+function dropSum(step: Step, index: number, { arrived }: Unmasking, why: string): void {
+  step.fragment(index, { stage: { kind: 'open' } });
+  for (const [island, { round }] of entriesOf(arrived))
+    discardRound(step, island, index, round, `the secure sum could not be unmasked: ${why}`);
+}
+
+/** The effective quorum: overdue islands lower it, so that they do not block the others. */
+function quorumNow({ islands }: RunState, quorum: number): number {
+  const connected = islands.training.size;
+  return connected < quorum ? quorum : Math.max(1, Math.min(quorum, connected - islands.overdue));
+}
+
+/**
+ * Waits for a quorum after the first island is due. At the timeout, the islands that are not due are marked overdue, so
+ * that a connected island which never reports cannot stall the run.
  */
 function waitForOthers(step: Step, index: number, stage: Open): void {
-  const { tallies, training: there } = step.state.islands;
+  const { tallies, training: connected } = step.state.islands;
   const { leaseMs, outer } = step.settings;
-  // Without enough connected islands for a quorum, the wait has no limit.
-  const isThere = outer.quorum === 'all' || there.size >= outer.quorum;
-  if (tallies[index]!.due.size === 0 || !isThere) {
+  // With fewer connected islands than the quorum, there is no timeout.
+  const canReachQuorum = outer.quorum === 'all' || connected.size >= outer.quorum;
+  if (tallies[index]!.due.size === 0 || !canReachQuorum) {
     if (stage.untilMs !== undefined) step.fragment(index, { stage: { kind: 'open' } });
     return;
   }
@@ -364,7 +366,7 @@ function waitForOthers(step: Step, index: number, stage: Open): void {
       const { receivedMs } = paces[index]!;
       return receivedMs === null ? most : Math.max(most, step.nowMs - receivedMs);
     }, 0);
-    const waitMs = Math.max(leaseMs, 1000 * outer.graceS, SLOWER * tookMs);
+    const waitMs = Math.max(leaseMs, 1000 * outer.graceS, STRAGGLER_FACTOR * tookMs);
     return step.fragment(index, { stage: { ...stage, untilMs: step.nowMs + waitMs } });
   }
   if (step.nowMs < stage.untilMs) return;
@@ -374,19 +376,19 @@ function waitForOthers(step: Step, index: number, stage: Open): void {
   advanceFragment(step, index);
 }
 
-/** How many times as long as the first due island another may take, on a slow machine. */
-const SLOWER = 8;
+/** How many times as long as the first due island the others may take. */
+const STRAGGLER_FACTOR = 8;
 
 /**
- * When a grace window closes: with overlap already before the first island would hold (Decoupled DiLoCo, arXiv 2604.21428: the grace is
- * no longer than the overlap that is left). With an exact overlap whoever is ahead holds, so that all are merged as of the same step.
+ * When a grace window closes. With overlap, it closes before the first island would block (Decoupled DiLoCo, arXiv
+ * 2604.21428). With exact overlap, faster islands block instead, so that all merge at the same step.
  */
 const closesMs = (
   { outer }: RunSettings,
   { untilMs, holdsMs }: FragmentState['stage'] & { readonly kind: 'grace' },
 ): number => (outer.overlapSteps === 0 || outer.exactOverlap ? untilMs : Math.min(untilMs, holdsMs));
 
-/** When time alone decides something next, if it does: a grace window or the wait for contributions ends. Whoever drives the machine ticks then. */
+/** The next time at which a timeout expires, if any. The caller should send a tick then. */
 export function deadlineMs(
   settings: RunSettings,
   { fragments, early, earlyFromMs, islands }: RunState,
@@ -394,7 +396,7 @@ export function deadlineMs(
   let first = early.size === 0 ? NEVER_MS : earlyFromMs;
   for (const [index, { stage, round }] of fragments.entries()) {
     if (stage.kind === 'open') first = Math.min(first, stage.untilMs ?? NEVER_MS);
-    // The time of a round is over once somebody has finished.
+    // A round's deadline applies only once an island has finished.
     if (stage.kind === 'open' && islands.tallies[index]!.due.size > 0)
       first = Math.min(first, round?.untilMs ?? NEVER_MS);
     if (stage.kind === 'grace') first = Math.min(first, closesMs(settings, stage));
@@ -403,27 +405,28 @@ export function deadlineMs(
   return first === NEVER_MS ? undefined : first;
 }
 
-/** Those that train, and those that are away and have something to hand in. */
+/** Training islands, plus away islands with unmerged work. */
 const islandsWithWork = (step: Step, index: number): readonly Island[] => [
   ...training(step.state),
   ...dueFor(step, index).filter(({ status }) => status === 'away'),
 ];
 
-/** Those that are due: for what is done once a merge of them. */
+/** The islands that are due. O(due islands): call it once per merge. */
 const dueFor = (step: Step, index: number): readonly Island[] =>
   keysOf(step.state.islands.tallies[index]!.due).map((name) => step.islandOf(name));
 
-/** Of those that were asked, who could answer and has not. */
+/** Pulled islands that could have answered but have not. */
 const unanswered = (step: Step, { asked, arrived, open }: Pulling): readonly string[] =>
   open === 0 ? [] : keysOf(asked).filter((name) => !has(arrived, name) && canHandIn(step.islandOf(name)));
 
 function pull(step: Step, index: number, due: readonly Island[]): void {
   const sum = sumOf(step, index, due);
-  // Islands leave a coordinator that asks so few: somebody was lost since the first were due.
+  // Islands refuse a sum with too few participants. This happens if one disconnects after the first is due.
   if (sum !== undefined && sum.sites.length < step.settings.outer.secureAggregation!.minSites)
     return step.fragment(index, { stage: { kind: 'open' } });
-  const islands = sum === undefined ? askedNow(step, index, due) : sum.sites.map(({ island }) => step.islandOf(island));
-  // Updates of all who are there are on their way.
+  const islands =
+    sum === undefined ? islandsToAwait(step, index, due) : sum.sites.map(({ island }) => step.islandOf(island));
+  // All connected islands are already uploading late updates.
   if (islands.length === 0 && !hasArrivedLate(step.state.fragments[index]!))
     return step.fragment(index, { stage: { kind: 'open' } });
   const direct = directIslands(step.settings.outer, islands);
@@ -442,8 +445,11 @@ function pull(step: Step, index: number, due: readonly Island[]): void {
   for (const island of islands) step.send(island.name, pullFor(step.state.fragments[index]!, index, island)!);
 }
 
-/** All but those whose update is on its way, or has come for this merge; and those that nobody is to wait for. */
-function askedNow(step: Step, index: number, islands: readonly Island[]): readonly Island[] {
+/**
+ * The islands that the merge waits for. Skips those with a pending late update, and asks slow ones for a late update
+ * instead.
+ */
+function islandsToAwait(step: Step, index: number, islands: readonly Island[]): readonly Island[] {
   const followed = followLinks(
     step,
     index,
@@ -464,7 +470,6 @@ function askedNow(step: Step, index: number, islands: readonly Island[]): readon
   return free.filter((island) => !slow.includes(island));
 }
 
-/** What lay at relays is here: what islands offer is added up next, if there is any. */
 function summedUp(step: Step, index: number, stage: Pick<Pulling, 'asked' | 'arrived'>): void {
   if (valuesOf(stage.arrived).some(({ isOffered }) => isOffered)) reduce(step, index, stage);
   else merge(step, index, stage);
@@ -477,7 +482,7 @@ function merge(step: Step, index: number, stage: Pick<Pulling, 'asked' | 'arrive
     reopenLate(step, index, keysOf(stage.arrived));
     return step.fragment(index, { stage: { kind: 'open' } });
   }
-  // A sum of thirds is a whole number again.
+  // The tolerance absorbs rounding errors, e.g. in a sum of thirds.
   const runStep = Math.floor(progress + 1e-6);
   const nextStep = nextDue(step.settings, index, runStep);
   applyMerge(step, { fragment: index, contributions, runStep, progress, nextStep }, keysOf(stage.asked));

@@ -1,54 +1,54 @@
 /**
- * How long a contribution may be. The bound is a multiple of the median length of what different islands handed in: each has one vote, its newest, so that
- * nobody moves the bound alone, however often he is merged or whatever he is merged with. It rests on lengths as they are; steps, which are claimed, can
- * only widen it.
+ * Rejects updates with an outlying norm. The bound is a multiple of the median norm. Each island counts once, with its
+ * latest update, so no single island can move the bound. Claimed steps can only widen it.
  *
- * The votes are part of a fragment's state: a snapshot holds them, and a replay of the log leads to them again.
+ * The norms are part of the fragment's state, so snapshots and log replay restore them.
  */
 
-/** The newest contribution of an island to a fragment. */
+/** Statistics of an island's latest update to a fragment. */
 export interface LengthVote {
   readonly island: string;
-  /** ‖Δₘ‖, as the coordinator measured it. */
+  /** The norm ‖Δₘ‖, as measured by the coordinator. */
   readonly length: number;
   readonly steps: number;
-  /** How fast it trained (`claims.ts`); null where that was not measured. */
+  /** Measured training speed (`claims.ts`); null if unknown. */
   readonly stepsPerMs?: number | null;
-  /** How fast it computes, as it says itself; 0 when it has not. */
+  /** Self-reported throughput; 0 if not reported. */
   readonly claimedTokensPerS?: number;
 }
 
-/** How many times longer than the median a contribution may be: no honest one is. */
-const ABSURD = 1_000;
-/** Islands whose votes make a bound. With fewer, one that lies could be the median. */
-const CROWD = 3;
-/** Votes that are kept; those of islands that were merged longest ago go first. */
+/** Maximum norm relative to the median, far above any honest update. */
+const MAX_NORM_FACTOR = 1_000;
+/** Minimum islands for a bound. With fewer, a malicious island could be the median. */
+const MIN_ISLANDS = 3;
+/** Maximum stored entries; the oldest are dropped first. */
 const MAX_VOTES = 256;
 
-/** With the votes of a merge, or of one contribution that was left out: what is too long for the others counts as well, lest few keep out many. */
+/** Adds new norms. Rejected updates count too, so that a few islands with small norms cannot lock out a majority. */
 export function withVotes(votes: readonly LengthVote[], fresh: readonly LengthVote[]): readonly LengthVote[] {
   const voted = new Set(fresh.map(({ island }) => island));
-  return [...votes.filter(({ island }) => !voted.has(island)), ...thinned(fresh)].slice(-MAX_VOTES);
+  return [...votes.filter(({ island }) => !voted.has(island)), ...subsample(fresh)].slice(-MAX_VOTES);
 }
 
-/** Of many, as many as are kept, evenly by length: their median stays what it is, whatever their names are. */
-function thinned(votes: readonly LengthVote[]): readonly LengthVote[] {
+/** Subsamples evenly by norm, which preserves the median regardless of island names. */
+function subsample(votes: readonly LengthVote[]): readonly LengthVote[] {
   if (votes.length <= MAX_VOTES) return votes;
   const byLength = votes.toSorted((a, b) => a.length - b.length);
   return Array.from({ length: MAX_VOTES }, (_, i) => byLength[Math.floor(((i + 0.5) * votes.length) / MAX_VOTES)]!);
 }
 
 /**
- * @param steps that it took, as far as the coordinator believes it
- * @returns ‖Δₘ‖ that a contribution may have; infinite while too few islands have voted
+ * The largest allowed ‖Δₘ‖; infinite while too few norms are known.
+ *
+ * @param steps the update's bounded step count
  */
 export function longestAllowed(votes: readonly LengthVote[], steps: number): number {
-  const usual = votes.length < CROWD ? 0 : upperMedian(votes.map((vote) => vote.length));
+  const usual = votes.length < MIN_ISLANDS ? 0 : upperMedian(votes.map((vote) => vote.length));
   if (usual === 0) return Number.POSITIVE_INFINITY;
   const usualSteps = upperMedian(votes.map((vote) => vote.steps));
-  return ABSURD * usual * Math.max(1, steps / Math.max(1, usualSteps));
+  return MAX_NORM_FACTOR * usual * Math.max(1, steps / Math.max(1, usualSteps));
 }
 
-/** Of an even number the larger of the two in the middle: a bound is rather too wide. */
+/** Takes the larger middle value, so that the bound errs on the wide side. */
 const upperMedian = (values: readonly number[]): number =>
   values.toSorted((a, b) => a - b)[Math.floor(values.length / 2)]!;

@@ -5,13 +5,13 @@ import { canHandIn } from './roster.ts';
 import type { Island, RunState } from './state.ts';
 import { NEVER_MS, type Step } from './step.ts';
 
-/** How long a merge waits for what it asked for: as usual at first, and longer for what is on its way. */
+/** The timeout of a pull: based on past response times, and extended for uploads that make progress. */
 
-const LEAST_PATIENCE_MS = 1_000;
+const MIN_TIMEOUT_MS = 1_000;
 
 /**
- * Several times as long as the slowest of them usually takes, and no longer than the lease. One that did not answer the last time may, but is not waited for
- * longer than the others.
+ * Four times the slowest island's usual response time, up to the heartbeat timeout. Islands that missed the last pull
+ * do not lengthen it.
  */
 export function patienceMs({ settings }: Step, islands: readonly Island[]): number {
   const answering = islands.filter(({ missed }) => missed === 0);
@@ -19,27 +19,28 @@ export function patienceMs({ settings }: Step, islands: readonly Island[]): numb
     (slowest, { answerMs }) => Math.max(slowest, answerMs ?? Number.POSITIVE_INFINITY),
     0,
   );
-  return Math.min(settings.leaseMs, Math.max(LEAST_PATIENCE_MS, 4 * slowestMs));
+  return Math.min(settings.leaseMs, Math.max(MIN_TIMEOUT_MS, 4 * slowestMs));
 }
 
-/** Fragments whose merge would wait no longer, though not all have answered. */
+/** Fragments whose pull has timed out with answers outstanding. */
 export const waitsThatEnd = ({ fragments }: RunState, nowMs: number): readonly number[] =>
   fragments.flatMap(({ stage }, index) =>
     stage.kind === 'pulling' && stage.open > 0 && nowMs >= stage.untilMs ? [index] : [],
   );
 
-/** A link is not always as fast as it was until now. */
-const SLACK = 1.25;
+/** Safety factor for varying bandwidth. */
+const SAFETY_FACTOR = 1.25;
 
 /**
- * An update may take longer than any lease: 100 M parameters are 50 MB, which a home sends in 20 seconds or in minutes. Who is sending is waited for as long
- * as the rest will take, within {@link mostWaitMs}. Left out, it would send as much again for the next merge, and be late again.
+ * Extends a pull by the estimated remaining upload time, up to {@link maxWaitMs}. An upload can outlast the heartbeat
+ * timeout: 100 M parameters are 50 MB, which takes a home uplink 20 seconds to minutes. Without the extension, the
+ * island would miss every merge.
  */
 export function waitForArriving(step: Step, { fragment: index, shares }: Event & { readonly kind: 'arriving' }): void {
   const fragment = step.state.fragments[index];
   if (fragment?.stage.kind !== 'pulling') return;
   const { stage, version } = fragment;
-  // A transfer that is stuck is none that arrives.
+  // A stalled upload earns no extension.
   const cameShares = shares.reduce((sum, { share }) => sum + Math.min(1, share), stage.arrived.size);
   if (cameShares < (stage.cameShares ?? 0) + LEAST_PROGRESS) return;
   const passedMs = step.nowMs - stage.sinceMs;
@@ -54,16 +55,16 @@ export function waitForArriving(step: Step, { fragment: index, shares }: Event &
   const worthMs = [...needMs]
     .filter(([island, ms]) => ms <= mostMs && isHopeful(step.islandOf(island), version))
     .map(([, ms]) => ms);
-  const untilMs = stage.sinceMs + Math.min(mostMs, SLACK * Math.max(0, ...worthMs));
+  const untilMs = stage.sinceMs + Math.min(mostMs, SAFETY_FACTOR * Math.max(0, ...worthMs));
   if (untilMs > Math.max(step.nowMs, stage.untilMs)) step.fragment(index, { stage: { ...stage, untilMs, cameShares } });
 }
 
-/** Of one contribution, from one look to the next. */
+/** Minimum progress between two checks, as a share of one update. */
 const LEAST_PROGRESS = 0.02;
 
 /**
- * As long as the work took that is being merged, so that nobody who dawdles can more than halve the run's pace; and twice as long as half of them need, as then
- * it is not one who dawdles, but the links are thin.
+ * The longest wait: the duration of the round, so that a straggler can at most halve the run's speed, or twice the
+ * median upload time, which covers runs where all links are slow.
  */
 function mostWaitMs(
   step: Step,
@@ -82,13 +83,14 @@ function mostWaitMs(
 const lowerMedian = (values: readonly number[]): number =>
   values.toSorted((a, b) => a - b)[Math.floor((values.length - 1) / 2)]!;
 
-/** A newcomer has nothing yet, once or twice. */
+/** A new island may have no steps in its first rounds. */
 const MOST_EMPTY = 2;
 
 /**
- * One that is asked as soon as it has the last merge answers with no step, merge after merge, and all go at the pace of its downlink. That counts as no answer.
+ * Counts repeated updates without steps as missed pulls. They come from an island that is pulled as soon as it has
+ * downloaded the last merge, and would slow all islands to the speed of its downlink.
  *
- * @param steps of its part in a merge
+ * @param steps the island's steps in this merge
  */
 export function countEmpty(step: Step, name: string, steps: number): void {
   const { empty: before = 0 } = step.islandOf(name);
@@ -99,6 +101,6 @@ export function countEmpty(step: Step, name: string, steps: number): void {
 
 const MOST_DOUBLINGS = 6;
 
-/** One that did not finish is given another chance, and after each that it misses half as often. */
+/** Whether to wait for an island at this version, with exponential backoff after each missed pull. */
 export const isHopeful = ({ missed }: Island, version: number): boolean =>
   version % 2 ** Math.min(missed, MOST_DOUBLINGS) === 0;

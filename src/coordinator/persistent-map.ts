@@ -1,7 +1,7 @@
 /**
- * A persistent (immutable) map as plain data: a change makes a new map, which shares all but a few small nodes with the old one. An event of a run with ten
- * thousand islands copies some hundred references, and a snapshot is JSON. It is a B+ tree ordered by key: no choice of names can degrade it, as collisions
- * degrade a hash table, and keys are never property names, so `constructor` is a name like any other.
+ * A persistent (immutable) map as plain JSON. A change shares all but a few small nodes with the old map, so an event
+ * in a run of 10,000 islands copies about a hundred references. It is a B+ tree: unlike a hash table, it cannot be
+ * degraded by chosen keys, and keys are never property names, so `constructor` is safe.
  */
 export interface PersistentMap<T> {
   readonly size: number;
@@ -13,13 +13,13 @@ interface Leaf<T> {
   readonly values: readonly T[];
 }
 interface Branch<T> {
-  /** Of each child a key that is not above its first. */
+  /** For each child, a lower bound on its keys. */
   readonly from: readonly string[];
   readonly children: readonly Node<T>[];
 }
 
-/** Entries of a leaf, and children of a branch. */
-const MOST = 32;
+/** Maximum entries of a leaf, and children of a branch. */
+const MAX_NODE_SIZE = 32;
 
 export const emptyMap: PersistentMap<never> = { size: 0, root: { keys: [], values: [] } };
 
@@ -40,34 +40,34 @@ export function withEntry<T>(table: PersistentMap<T>, key: string, value: T): Pe
   return { size, root: nodes.length === 1 ? nodes[0]! : branchOf(nodes) };
 }
 
-/** @returns the node, or its two halves */
+/** @returns the updated node, or its two halves after a split */
 function put<T>(node: Node<T>, key: string, value: T): readonly Node<T>[] {
   if (isLeaf(node)) {
     const { keys, values } = node;
     const at = lastUpTo(keys, key);
     if (keys[at] === key) return [{ keys, values: values.with(at, value) }];
     const longer = { keys: keys.toSpliced(at + 1, 0, key), values: values.toSpliced(at + 1, 0, value) };
-    return longer.keys.length <= MOST ? [longer] : halves(longer.keys, longer.values).map(leafOf);
+    return longer.keys.length <= MAX_NODE_SIZE ? [longer] : halves(longer.keys, longer.values).map(leafOf);
   }
   const { from, children } = node;
   const at = childFor(node, key);
   const nodes = put(children[at]!, key, value);
   if (nodes.length === 1 && key >= from[at]!) return [{ from, children: children.with(at, nodes[0]!) }];
   const longer = { from: from.toSpliced(at, 1, ...nodes.map(firstKey)), children: children.toSpliced(at, 1, ...nodes) };
-  return longer.from.length <= MOST
+  return longer.from.length <= MAX_NODE_SIZE
     ? [longer]
     : halves(longer.from, longer.children).map(([firsts, part]) => ({ from: firsts, children: part }));
 }
 
 export function withoutEntry<T>(table: PersistentMap<T>, key: string): PersistentMap<T> {
   if (!has(table, key)) return table;
-  let root = take(table.root, key) ?? emptyMap.root;
+  let root = remove(table.root, key) ?? emptyMap.root;
   while (!isLeaf(root) && root.children.length === 1) root = root.children[0]!;
   return { size: table.size - 1, root };
 }
 
-/** Nodes may become small, but not empty. */
-function take<T>(node: Node<T>, key: string): Node<T> | undefined {
+/** Removes a key. Underfull nodes are not rebalanced; empty ones are dropped. */
+function remove<T>(node: Node<T>, key: string): Node<T> | undefined {
   if (isLeaf(node)) {
     const at = lastUpTo(node.keys, key);
     if (node.keys.length === 1) return undefined;
@@ -75,12 +75,12 @@ function take<T>(node: Node<T>, key: string): Node<T> | undefined {
   }
   const { from, children } = node;
   const at = childFor(node, key);
-  const child = take(children[at]!, key);
+  const child = remove(children[at]!, key);
   if (child !== undefined) return { from, children: children.with(at, child) };
   return children.length === 1 ? undefined : { from: from.toSpliced(at, 1), children: children.toSpliced(at, 1) };
 }
 
-/** All at once, which is cheaper than one after the other. Of two values for one key the later counts. */
+/** Bulk-loads a map, faster than repeated inserts. For a duplicate key, the last value wins. */
 export function mapFrom<T>(entries: Iterable<readonly [string, T]>): PersistentMap<T> {
   const sorted = [...new Map(entries)].sort(([a], [b]) => (a < b ? -1 : 1));
   if (sorted.length === 0) return emptyMap;
@@ -91,24 +91,23 @@ export function mapFrom<T>(entries: Iterable<readonly [string, T]>): PersistentM
   return { size: sorted.length, root: nodes[0]! };
 }
 
-/** In the order of the keys, the first `most`: of those that are left out nothing is looked at. */
+/** Entries in key order. With a limit, the remaining nodes are not visited. */
 export function entriesOf<T>(
   { root }: PersistentMap<T>,
-  most = Number.POSITIVE_INFINITY,
+  limit = Number.POSITIVE_INFINITY,
 ): readonly (readonly [string, T])[] {
   const found: (readonly [string, T])[] = [];
   const walk = (node: Node<T>): void => {
     if (isLeaf(node)) for (const [i, key] of node.keys.entries()) found.push([key, node.values[i]!]);
-    else for (const child of node.children) if (found.length < most) walk(child);
+    else for (const child of node.children) if (found.length < limit) walk(child);
   };
   walk(root);
-  return found.length > most ? found.slice(0, most) : found;
+  return found.length > limit ? found.slice(0, limit) : found;
 }
 
 export const keysOf = (table: PersistentMap<unknown>): readonly string[] => entriesOf(table).map(([key]) => key);
 export const valuesOf = <T>(table: PersistentMap<T>): readonly T[] => entriesOf(table).map(([, value]) => value);
 
-/** With each value changed; the keys stay. */
 export function mapValues<T, U>(
   { size, root }: PersistentMap<T>,
   change: (value: T, key: string) => U,
@@ -133,12 +132,12 @@ function halves<K, V>(keys: readonly K[], values: readonly V[]): readonly (reado
   ];
 }
 
-/** With room for more in each. */
+/** Splits into nodes that are three quarters full, leaving room for inserts. */
 const pieces = <T>(all: readonly T[]): readonly (readonly T[])[] =>
-  Array.from({ length: Math.ceil(all.length / ROOMY) }, (_, i) => all.slice(i * ROOMY, (i + 1) * ROOMY));
-const ROOMY = (3 * MOST) / 4;
+  Array.from({ length: Math.ceil(all.length / FILL_SIZE) }, (_, i) => all.slice(i * FILL_SIZE, (i + 1) * FILL_SIZE));
+const FILL_SIZE = (3 * MAX_NODE_SIZE) / 4;
 
-/** Place of the last that is not above a key; −1 where all are. */
+/** Index of the last element ≤ `key`, or −1. */
 function lastUpTo(sorted: readonly string[], key: string): number {
   let [low, high] = [0, sorted.length];
   while (low < high) {

@@ -6,34 +6,34 @@ import { initialState, react, trainedMsOf } from './state-machine.ts';
 import { upgradeState } from './state-upgrade.ts';
 import type { CommittedMerge, History, LoggedEvent } from './store/run-store.ts';
 
-/** Where a run is according to its store, and how its tensors get there. */
+/** A run's state as recovered from its store, and the merges to replay on its tensors. */
 export interface Recovery {
   readonly state: RunState;
   /** Training time of all sessions so far. */
   readonly trainedMs: number;
-  /** Averaged pseudo-gradients to follow from the checkpoint's tensors, or from the initial ones, in this order. */
+  /** Merges to replay in order on the checkpoint's tensors, or on the initial ones. */
   readonly merges: readonly CommittedMerge[];
-  /** After so many of them the run settled on the mean of all: as often as that. */
+  /** Positions in `merges` after which θ was replaced with the running average. */
   readonly settledAfter: readonly number[];
-  /** What was recorded of these merges: whoever writes it down may have been killed first. And whether any was decided otherwise. */
+  /** History records of these merges, which a crash may have kept from being written, and a note if replay diverged. */
   readonly records: readonly RunRecord[];
-  /** The last event that counts: what came after it led to nothing that was committed. */
+  /** The last valid event. Later events led to nothing that was committed. */
   readonly seq: number;
-  /** A checkpoint that was complete, and may not have been marked so. */
+  /** A checkpoint that completed but may not be marked as complete in the store. */
   readonly complete: string | null;
 }
 
 type Outcome = ReturnType<typeof react>;
 
 /**
- * Replays a run's events on its newest checkpoint: pure, and the machine decides again what it decided then. A merge was committed before
- * anyone was told of it; where the log ends in one that was not, it never happened.
+ * Replays a run's events on its latest checkpoint. A merge is committed before it is broadcast, so an uncommitted merge
+ * at the end of the log is discarded.
  *
- * What was committed is the truth. Where the machine decides anything else than the record of a merge says, as another version of it may, the
- * record's word is taken: so no round is merged twice, and no merge is lost, whatever a new version does differently.
+ * Committed records take precedence: if this version's state machine decides differently, the record is applied
+ * instead. No round is merged twice and no merge is lost across an upgrade.
  *
- * @returns undefined when nothing of the run was kept
- * @throws HelioError HELIO-3001 when the log does not lead to all that was committed
+ * @returns undefined if the store holds nothing of the run
+ * @throws HelioError HELIO-3001 if the log does not reproduce all committed merges
  */
 export function recover({ checkpoint, events, merges, sessions }: History): Recovery | undefined {
   const first = sessions[0];
@@ -44,7 +44,7 @@ export function recover({ checkpoint, events, merges, sessions }: History): Reco
   let seq = checkpoint?.seq ?? 0;
   let trainedMs = state.trainedMs;
   let complete: string | null = null;
-  /** The first merge that this version would not have decided so, and the newest complete checkpoint before it. */
+  /** The first merge at which replay diverged, and the latest complete checkpoint before it. */
   let differs: { readonly merge: CommittedMerge; readonly committed: RunState['committed'] } | undefined;
   const done: CommittedMerge[] = [];
   const settledAfter: number[] = [];
@@ -57,11 +57,11 @@ export function recover({ checkpoint, events, merges, sessions }: History): Reco
     let outcome = react(settings, state, logged.event, logged.atMs);
     if (!isAsCommitted(outcome, own)) {
       if (logged.seq > lastRecordedSeq) break;
-      // Of one that does not say who was merged nobody can tell whether it is another that is decided later.
+      // A record from an old schema lists no contributors, so it cannot be applied after a divergence.
       const unknown = merges.find((merge) => merge.what === null && merge.seq >= logged.seq);
       if (unknown !== undefined)
-        throw doesNotLead(
-          `otherwise than to the merge of fragment ${unknown.fragment} to version ${unknown.version}`,
+        throw replayFailed(
+          `does not reproduce the merge of fragment ${unknown.fragment} to version ${unknown.version}`,
           checkpoint?.id,
         );
       const { committed } = state;
@@ -73,14 +73,14 @@ export function recover({ checkpoint, events, merges, sessions }: History): Reco
     records.push(
       ...outcome.effects.flatMap((e) => (e.kind === 'record' && e.record.kind === 'merge' ? [e.record] : [])),
     );
-    // Which checkpoint another version would have begun says nothing of the one that is kept under its number.
+    // After a divergence, replayed checkpoint IDs may not match the stored checkpoints.
     if (differs === undefined) complete = committedCheckpoint(outcome.effects) ?? complete;
     ({ state } = outcome);
     ({ seq } = logged);
     trainedMs = trainedMsOf(state, logged.atMs);
   }
   if (done.length !== merges.length)
-    throw doesNotLead(`to ${done.length} of the ${merges.length} merges that were committed`, checkpoint?.id);
+    throw replayFailed(`reproduces only ${done.length} of the ${merges.length} committed merges`, checkpoint?.id);
   if (differs !== undefined) {
     const { merge, committed } = differs;
     const { fragment, version } = merge;
@@ -93,7 +93,7 @@ export function recover({ checkpoint, events, merges, sessions }: History): Reco
 
 const mergesOf = ({ effects }: Outcome) => effects.filter((effect) => effect.kind === 'merge');
 
-/** Whether an event led to what was committed of it. */
+/** Whether a replayed event decided exactly the merges that were committed for it. */
 function isAsCommitted(outcome: Outcome, recorded: readonly CommittedMerge[]): boolean {
   const decided = mergesOf(outcome);
   return (
@@ -101,7 +101,7 @@ function isAsCommitted(outcome: Outcome, recorded: readonly CommittedMerge[]): b
   );
 }
 
-/** What an event led to then: what was merged is what the records say, and nothing else. */
+/** Replays an event with merging disabled, and then applies its committed merges. */
 function asCommitted(
   settings: RunSettings,
   state: RunState,
@@ -115,11 +115,11 @@ function asCommitted(
   }, held);
 }
 
-const doesNotLead = (where: string, checkpoint = 'none'): HelioError =>
+const replayFailed = (problem: string, checkpoint = 'none'): HelioError =>
   new HelioError(
     'HELIO-3001',
-    `The run's log leads ${where} since checkpoint ${checkpoint}.`,
-    'Go on with the version of Heliotrope that wrote it, or restore the run from a copy. Nothing was changed.',
+    `The run's log ${problem} since checkpoint ${checkpoint}.`,
+    'Resume with the version of Heliotrope that wrote it, or restore the run from a copy. Nothing was changed.',
   );
 
 const committedCheckpoint = (effects: readonly Effect[]): string | undefined =>

@@ -11,13 +11,13 @@ import type { Arrived, Island, Merged } from './state.ts';
 import type { Step } from './step.ts';
 
 /**
- * What of a merge is different where islands exchange directly (`outer.topology: butterfly`): those that reach one another keep what they contribute, and add it up among
- * each other before the merge. Who is due, what is merged and what it weighs is decided as always.
+ * Merge decisions for `outer.topology: butterfly`. Islands that can reach each other keep their updates and sum them
+ * peer to peer before the merge. Scheduling and weights are decided as in any other merge.
  */
 
 /**
- * Who exchanges directly in a merge, in the order of names: those that reach one another, if there are at least two. One with a thin link would have the others wait for its part of
- * the sum: it hands in to the coordinator.
+ * The islands that exchange directly in a merge, sorted by name; empty if fewer than two can reach each other. An
+ * island with a slow link would delay its peers, so it uploads to the coordinator.
  */
 export function directIslands(
   { topology }: Pick<OuterSettings, 'topology'>,
@@ -39,7 +39,7 @@ export function reachable(step: Step, { island, reach }: Event & { readonly kind
   step.record({ kind: 'reach', island, reach });
 }
 
-/** What arrived, with what it weighs, in the order of names. */
+/** The arrived updates with their merge weights, sorted by island name. */
 export const weighed = ({ settings: { outer } }: Step, arrived: PersistentMap<Arrived>): readonly Merged[] =>
   entriesOf(arrived).map(([island, { behind, isOffered: _, ...contribution }]) => ({
     island,
@@ -47,7 +47,7 @@ export const weighed = ({ settings: { outer } }: Step, arrived: PersistentMap<Ar
     weight: weightInMerge(outer, { island, behind, ...contribution }),
   }));
 
-/** All that can has been handed in or offered: the islands add it up among each other. */
+/** Starts the reduction, once all updates have been uploaded or offered. */
 export function reduce(step: Step, index: number, { asked, arrived }: Pick<Pulling, 'asked' | 'arrived'>): void {
   const { version } = step.state.fragments[index]!;
   step.fragment(index, { stage: { kind: 'reducing', asked, arrived, isReduced: false } });
@@ -69,7 +69,8 @@ export function reduce(step: Step, index: number, { asked, arrived }: Pick<Pulli
 }
 
 /**
- * The islands have added up what they offered. Where they could not, it is asked for again, and handed in to the coordinator: what was trained is not lost.
+ * Handles the end of a reduction. If it failed, the offered updates are pulled to the coordinator, so that no work is
+ * lost.
  */
 export function reduced(step: Step, { fragment: index, version, lost }: Event & { readonly kind: 'reduced' }): void {
   const { stage, version: now } = step.state.fragments[index]!;

@@ -7,16 +7,17 @@ import type { Arrived, FragmentState, Merged } from './state.ts';
 import type { Step } from './step.ts';
 
 /**
- * What of a merge is different where islands are behind relays (`protocol/relay.ts`): their contributions lie there. Which of them count, and how much, is decided here as for
- * all others; then each relay is asked for one average, which takes their place in the merge with all their weight.
+ * Merge decisions for islands behind relays (`protocol/relay.ts`), which hold their islands' updates. The coordinator
+ * selects and weights the updates as usual. Each relay then returns one average, which enters the merge with their
+ * total weight.
  */
 
 type Pulling = FragmentState['stage'] & { readonly kind: 'pulling' };
 
-/** By which name the sum of a relay is one contribution. No island has a colon in its name. */
+/** The name under which a relay's sum enters a merge. Island names cannot contain a colon. */
 export const regionName = (relay: string): string => `relay:${relay}`;
 
-/** Asks relays for what lies with them. @returns whether there is anything */
+/** Requests the relays' sums. @returns whether any relay holds updates of this merge */
 export function askForSums(
   step: Step,
   index: number,
@@ -46,7 +47,7 @@ export function askForSums(
   return true;
 }
 
-/** The sums are here. Whose relay was lost is not in this merge. */
+/** Handles the arrival of the relays' sums. Islands whose relay failed are dropped from this merge. */
 export function summed(step: Step, { fragment, session, lost }: Event & { readonly kind: 'summed' }): void {
   const stage = step.state.fragments[fragment]?.stage;
   if (stage?.kind !== 'summing' || stage.session !== session) return;
@@ -54,13 +55,13 @@ export function summed(step: Step, { fragment, session, lost }: Event & { readon
   step.fragment(fragment, { stage: { ...stage, arrived: without(stage.arrived, lost), isDone: true } });
 }
 
-/** What arrived, but for what was lost of it since: its islands go on from the merge's result. */
+/** Removes lost updates. Their islands continue from the merge result. */
 export function without(arrived: PersistentMap<Arrived>, lost: readonly string[]): PersistentMap<Arrived> {
   const gone = new Set(lost);
   return mapFrom(entriesOf(arrived).filter(([island]) => !gone.has(island)));
 }
 
-/** An island that comes anew may have lost its relay, and what lay there with it: it is asked again. */
+/** Drops the relayed update of a reconnected island, so that it is pulled again: its relay may have lost it. */
 export function askAgain(step: Step, index: number, name: string): void {
   const { stage } = step.state.fragments[index]!;
   if (stage.kind !== 'pulling' || entryOf(stage.arrived, name)?.relay === undefined) return;
@@ -68,11 +69,11 @@ export function askAgain(step: Step, index: number, name: string): void {
   step.fragment(index, { stage: { ...stage, arrived: withoutEntry(stage.arrived, name), open } });
 }
 
-/** As what a contribution is added up: by itself, or in the sum of its relay. */
+/** The name under which an update is summed: its island's, or its relay's. */
 export const nameInSum = ({ island, relay }: Pick<Merged, 'island' | 'relay'>): string =>
   relay === undefined ? island : regionName(relay);
 
-/** What is added up in a merge: each that came here, and of each relay its one sum. */
+/** The weighted inputs of a merge: each direct upload, and one sum per relay. */
 export function addedUp(
   contributions: readonly Pick<Merged, 'island' | 'weight' | 'relay'>[],
 ): readonly { readonly island: string; readonly weight: number }[] {

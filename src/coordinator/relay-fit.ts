@@ -2,21 +2,22 @@ import type { OuterSettings } from '../outer/settings.ts';
 import { HelioError } from '../util/errors.ts';
 
 /**
- * A relay hands in one average for all its islands. Rules that look at each update have nothing to look at then, and masks come off only where all updates are added up.
+ * A relay uploads one average for all its islands. Robust averaging rules need the individual updates, and masks cancel
+ * only in the full sum, so neither works with relays.
  *
- * @throws HelioError HELIO-4003 where a run can have no relays
+ * @throws HelioError HELIO-4003 if the run cannot use relays
  */
 export function requireMean({ averaging, secureAggregation }: OuterSettings): void {
   if (secureAggregation !== undefined)
     throw new HelioError(
       'HELIO-4003',
-      'This run adds up updates under masks, which its islands agree on with one another: a relay could take none of them off.',
-      'Let the islands join the run itself; or host it without secure aggregation.',
+      'This run uses secure aggregation, which does not work through a relay: masks cancel only in the sum of all updates.',
+      'Let the islands join the run directly, or host it without secure aggregation.',
     );
   if (averaging !== 'mean')
     throw new HelioError(
       'HELIO-4003',
-      `This run averages by the rule ${averaging}, which looks at each island's update: a relay hands in one for all of its own.`,
-      'Let the islands join the run itself; or host it with `outer.averaging: mean`.',
+      `This run uses the averaging rule ${averaging}, which needs each island's update, but a relay uploads only their average.`,
+      'Let the islands join the run directly, or host it with `outer.averaging: mean`.',
     );
 }

@@ -11,19 +11,19 @@ import {
 import { UNKNOWN_SHARD } from './shards.ts';
 import type { Island, Roster, Tally } from './state.ts';
 
-/** What is done with a run's islands; see {@link Roster}. */
+/** Queries and updates of the {@link Roster}. */
 
 export const emptyRoster = (fragments: number): Roster => ({
   all: emptyMap,
   training: emptyMap,
   away: emptyMap,
   overdue: 0,
-  tallies: Array.from({ length: fragments }, () => NOBODY),
+  tallies: Array.from({ length: fragments }, () => EMPTY_TALLY),
   byShard: emptyMap,
   nextShard: UNKNOWN_SHARD,
   byInvitation: emptyMap,
 });
-const NOBODY: Tally = { due: emptyMap, lacking: 0 };
+const EMPTY_TALLY: Tally = { due: emptyMap, lacking: 0 };
 
 export const islandOf = ({ all }: Roster, name: string): Island | undefined => entryOf(all, name);
 
@@ -33,7 +33,7 @@ export const trainingNames = ({ training }: Roster): readonly string[] => keysOf
 
 export const countOf = (counts: PersistentMap<number>, key: string): number => entryOf(counts, key) ?? 0;
 
-/** With a new island, or another state of one that is there. */
+/** Adds or replaces an island, and updates the counters. */
 export function withIsland(roster: Roster, island: Island): Roster {
   const { name, shard, invitation, status } = island;
   const before = islandOf(roster, name);
@@ -52,7 +52,7 @@ export function withIsland(roster: Roster, island: Island): Roster {
     away: withMember(roster.away, name, before?.status === 'away', status === 'away'),
     overdue: roster.overdue + Number(isOverdue(island)) - Number(isOverdue(before)),
     tallies: sameCounts ? roster.tallies : counted(roster.tallies, name, before, island),
-    byShard: before === undefined ? more(byShard, String(shard)) : byShard,
+    byShard: before === undefined ? increment(byShard, String(shard)) : byShard,
     byInvitation: moved(byInvitation, before?.invitation ?? null, invitation),
   };
 }
@@ -60,13 +60,13 @@ export function withIsland(roster: Roster, island: Island): Roster {
 const withMember = (members: PersistentMap<true>, name: string, was: boolean, is: boolean): PersistentMap<true> =>
   was === is ? members : is ? withEntry(members, name, true as const) : withoutEntry(members, name);
 
-/** All of them changed, but neither their names nor their shards; whoever changes their invitations counts them anew. */
+/** Maps all islands. `change` must keep names and shards; a caller that changes invitations must recount them. */
 export function mapIslands(roster: Roster, change: (island: Island) => Island): Roster {
   const all = mapValues(roster.all, change);
   return { ...roster, all, ...recounted(valuesOf(all), roster.tallies.length) };
 }
 
-/** What is counted along, from the islands themselves. */
+/** Recomputes the indexes and counters from the islands. */
 export function recounted(
   islands: readonly Island[],
   fragments: number,
@@ -84,13 +84,13 @@ export function recounted(
   return { training, away, overdue, tallies };
 }
 
-const more = (counts: PersistentMap<number>, key: string): PersistentMap<number> =>
+const increment = (counts: PersistentMap<number>, key: string): PersistentMap<number> =>
   withEntry(counts, key, countOf(counts, key) + 1);
 
 function moved(counts: PersistentMap<number>, from: string | null, to: string | null): PersistentMap<number> {
   if (from === to) return counts;
   const without = from === null ? counts : withEntry(counts, from, Math.max(0, countOf(counts, from) - 1));
-  return to === null ? without : more(without, to);
+  return to === null ? without : increment(without, to);
 }
 
 function counted(tallies: readonly Tally[], name: string, before: Island | undefined, after: Island): readonly Tally[] {
@@ -105,11 +105,11 @@ function counted(tallies: readonly Tally[], name: string, before: Island | undef
   });
 }
 
-/** Whether it can hand in: it trains, or has just stopped by its owner's rules and is still connected. */
+/** Whether an island can upload: it is training, or is away but still connected. */
 export const canHandIn = (island: Island | undefined): boolean =>
   island?.status === 'training' || (island?.status === 'away' && island.rest?.connected === true);
 
-/** An island counts for a fragment while it trains: as due, or as one that is still expected to be. One that is away is never expected. */
+/** Whether an island is due for a fragment, or is still awaited (`lacking`). An away island is never awaited. */
 function countsAs(island: Island | undefined, index: number): 'due' | 'lacking' | undefined {
   if (island === undefined || !canHandIn(island) || island.downlink?.is === 'receiving') return undefined;
   if (island.due[index] !== null) return 'due';

@@ -14,40 +14,46 @@ import { totalProgress } from './membership.ts';
 import type { Island } from './state.ts';
 
 /**
- * What a run has used and emitted so far: by the books of the islands that keep them, and where nobody measured or modelled anything by CPU seconds (assumed). The
- * coordinator and the network count too. Average and marginal, location-based and market-based stand beside each other, and are never added.
+ * A run's energy use and emissions. Figures come from the islands' energy logs, or else are estimated from CPU seconds
+ * (`assumed`), and include the coordinator and the network. Average and marginal, location-based and market-based
+ * emissions are reported separately and never added.
  */
 
 const amount = z.number();
 const bySource = z.object({ pv: amount, battery: amount, grid: amount, unallocated: amount });
 const byQuality = z.object({ measured: amount, modelled: amount, assumed: amount });
 
-/** Energy in Wh, emissions in gCO2e. Both sums by source and by quality are `totalWh`; what was estimated is `unallocated` and `assumed`. */
+/**
+ * Energy in Wh, emissions in gCO2e. Each breakdown sums to `totalWh`; estimates count as `unallocated` and `assumed`.
+ */
 const shareFields = {
   totalWh: amount,
-  /** Of it, what is in no books. */
+  /** The part of `totalWh` that no energy log covers. */
   estimatedWh: amount,
   computeWh: bySource,
   qualityWh: byQuality,
   /** Location-based, with average intensity. */
   attributionalG: amount,
-  /** What was emitted that would not have been without the run, with average intensity; without the network's part, of which nobody knows. */
+  /**
+   * Emissions that would not have occurred without the run, at average intensity. Excludes the network, whose share is
+   * unknown.
+   */
   counterfactualG: amount,
-  /** Where it is known. */
+  /** Marginal emissions, where a marginal intensity is known. */
   marginal: z.object({ extraImportWh: amount, g: amount, lostExportG: amount }),
   market: z.object({ wh: amount, g: amount }),
   cost: z.array(z.object({ currency: z.string(), wh: amount, amount })),
-  /** Of making machines, for the time in which they trained; null where no owner says it. */
+  /** Embodied emissions of the hardware, prorated over training time; null if no owner reports them. */
   embodiedG: amount.nullable(),
-  /** What batteries hold less than they would: import that is still to come. */
+  /** Energy drawn from batteries that will cause grid import later. */
   storedDebtWh: amount,
 };
 
 export const islandShareSchema = z.object({
   ...shareFields,
-  /** For how long its books were kept; 0 of an island without. */
+  /** The time covered by the island's energy log; 0 without one. */
   coveredS: amount,
-  /** Why its newest claim is not counted. */
+  /** Why its latest report was rejected. */
   refused: z.string().nullable(),
 });
 export type IslandShare = z.output<typeof islandShareSchema>;
@@ -55,14 +61,14 @@ export type IslandShare = z.output<typeof islandShareSchema>;
 export const runEnergySchema = z.object({
   ...shareFields,
   parts: z.object({ islandsWh: amount, coordinatorWh: amount, networkWh: amount }),
-  /** Islands that have trained, those of them that keep books, and those whose owner says what making the machine emitted. */
+  /** Islands that have trained, those with an energy log, and those that report embodied emissions. */
   islands: z.int(),
   withBooks: z.int(),
   withEmbodied: z.int(),
 });
 export type RunEnergy = z.output<typeof runEnergySchema>;
 
-/** The last fallback: the run file's `energy`. */
+/** Fallback factors from the run file's `energy` section. */
 export interface Factors {
   readonly wattsPerCore: number;
   readonly intensityGPerKWh: number;
@@ -71,16 +77,16 @@ export interface Factors {
 export interface Used {
   readonly islands: Iterable<Worker>;
   readonly coordinatorCpuS: number;
-  /** Over a network; what one process says to another on the same machine does not count. */
+  /** Excludes traffic between processes on one machine. */
   readonly networkBytes: number;
 }
 
 type Worker = Pick<Island, 'progress' | 'past' | 'energy'>;
 
-/** What an island has used: by its books, and of work that is not in them by its CPU seconds. */
+/** An island's energy use: its energy log, plus an estimate from CPU seconds for work that the log does not cover. */
 export function islandShare(island: Worker, factors: Factors): IslandShare {
   const books = island.energy === undefined ? NO_TOTALS : islandTotals(island.energy);
-  const estimated = estimateOf(cpuOutside(totalProgress(island), books), factors);
+  const estimated = estimateOf(unloggedCpuS(totalProgress(island), books), factors);
   return {
     ...shareOf(sumOfTotals(estimated, books)),
     estimatedWh: drawnWh(estimated),
@@ -89,8 +95,8 @@ export function islandShare(island: Worker, factors: Factors): IslandShare {
   };
 }
 
-/** CPU seconds of the share of its work for which there are no books (yet). */
-function cpuOutside(progress: Progress | null, books: EnergyTotals): number {
+/** CPU seconds of the work that the energy log does not cover yet. */
+function unloggedCpuS(progress: Progress | null, books: EnergyTotals): number {
   if (progress === null) return 0;
   const { computeS, exchangeS, evaluateS, cpuS } = progress;
   const busyS = computeS + exchangeS + evaluateS;
@@ -98,7 +104,7 @@ function cpuOutside(progress: Progress | null, books: EnergyTotals): number {
   return busyS > books.drawingS ? cpuS * (1 - books.drawingS / busyS) : 0;
 }
 
-/** Nobody knows its source: as if all came from the grid. */
+/** Estimates energy from CPU seconds, and assumes that all of it came from the grid. */
 function estimateOf(cpuS: number, { wattsPerCore, intensityGPerKWh }: Factors): EnergyTotals {
   const { energyWh, gCO2e } = estimateEnergy(cpuS, wattsPerCore, intensityGPerKWh);
   return assumedFromGrid(energyWh, gCO2e);
@@ -119,10 +125,10 @@ export function runEnergy(used: Used, factors: Factors): RunEnergy {
   return withHost(islandsEnergy(used.islands), used, factors);
 }
 
-/** What all islands have used, before it is known what the coordinator and the network add. */
+/** The islands' total, without the coordinator and the network. */
 export interface IslandsEnergy {
   readonly books: EnergyTotals;
-  /** CPU seconds of work that is in no books. */
+  /** CPU seconds that no energy log covers. */
   readonly outsideCpuS: number;
   readonly storedDebtWh: number;
   readonly islands: number;
@@ -136,7 +142,7 @@ export function islandsEnergy(all: Iterable<Worker>): IslandsEnergy {
   for (const island of all) {
     const progress = totalProgress(island);
     const own = island.energy === undefined ? NO_TOTALS : islandTotals(island.energy);
-    outsideCpuS += cpuOutside(progress, own);
+    outsideCpuS += unloggedCpuS(progress, own);
     if (own !== NO_TOTALS) {
       books = sumOfTotals(books, own);
       storedDebtWh += own.counterfactual.storedDebtWh;
@@ -158,7 +164,7 @@ export function withHost(
   const estimated = estimateOf(outsideCpuS, factors);
   const coordinator = estimateOf(coordinatorCpuS, factors);
   const { wh: networkWh } = networkEnergy(networkBytes, SUSTAINABLE_WEB_DESIGN);
-  // Networks draw nearly the same with and without our bytes: nothing of it is known to be caused.
+  // Networks draw nearly the same power with or without this traffic, so its counterfactual share is zero.
   const network = assumed(networkWh, (networkWh / 1000) * factors.intensityGPerKWh, NO_TOTALS.counterfactual);
   const coordinatorWh = drawnWh(coordinator);
   return {

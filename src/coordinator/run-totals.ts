@@ -3,23 +3,25 @@ import { totalProgress } from './membership.ts';
 import type { RunEnergy } from './run-energy.ts';
 import type { Island, RunState } from './state.ts';
 
-/** The run as a whole at a moment, as it is kept in its series: sums since it began, so that any of them can be the x-axis of a curve. */
+/**
+ * A sample of the whole run for its time series. Values are cumulative, so that any of them can be a chart's x-axis.
+ */
 export interface Totals {
   readonly islands: Iterable<Pick<Island, 'status' | 'progress' | 'past'>>;
   readonly runStep: number;
   readonly energy: RunEnergy;
-  /** Of all islands. */
+  /** Summed over all islands. */
   readonly sentBytes: number;
-  /** For how long it was hosted. */
+  /** Wall-clock time for which the run has been hosted. */
   readonly wallS: number;
 }
 
 type Point = readonly [count: number, min: number, max: number, sum: number, last: number];
 
-/** What it cost, by currency: they are never added. */
+/** The name of a cost metric. Different currencies are never added. */
 export const costName = (currency: string): string => `cost ${currency}`;
 
-/** Of what islands say of their newest batches; null where none says it. */
+/** The mean of the islands' latest training losses; null if none has reported one. */
 export function meanLoss(islands: readonly Pick<Island, 'progress'>[]): number | null {
   let [sum, count] = [0, 0];
   for (const { progress } of islands) {
@@ -31,7 +33,7 @@ export function meanLoss(islands: readonly Pick<Island, 'progress'>[]): number |
   return count === 0 ? null : sum / count;
 }
 
-/** Metrics by name, as `store/downsample.ts` takes them. The loss is one value of each island that trains. */
+/** Metrics by name, in the format of `store/downsample.ts`. `loss` aggregates one value per training island. */
 export function runTotals({ islands, runStep, energy, sentBytes, wallS }: Totals): Readonly<Record<string, Point>> {
   let [tokens, training] = [0, 0];
   let loss: Point | undefined;
@@ -66,5 +68,5 @@ export function runTotals({ islands, runStep, energy, sentBytes, wallS }: Totals
   return points;
 }
 
-/** Merges of islands' work: the mean that a run ends with is none. */
+/** The number of real merges, excluding the final tail averaging. */
 export const workMergesOf = ({ merges, means = 0 }: RunState): number => merges - means;

@@ -9,11 +9,11 @@ import type { FragmentState, Island, RunState } from './state.ts';
 import type { Step } from './step.ts';
 
 /**
- * What of a merge is different where updates are added up under masks (`privacy/`): all are asked together, as each has masks with others; and before
- * the merge their committee is asked for the masks that are left.
+ * Merge decisions for secure aggregation (`privacy/`). All participants are pulled together, because they share
+ * pairwise masks. Before the merge, a committee of them supplies the masks that do not cancel.
  */
 
-/** Who is asked for a sum, and by which name; undefined where updates come in the clear. */
+/** The participants and session ID of a new secure sum; undefined without secure aggregation. */
 export function sumOf(step: Step, index: number, islands: readonly Island[]): Sum | undefined {
   const { outer, tokensPerStep = 1 } = step.settings;
   if (outer.secureAggregation === undefined) return undefined;
@@ -32,17 +32,19 @@ export function sumOf(step: Step, index: number, islands: readonly Island[]): Su
   };
 }
 
-/** So many updates were within the clip: the next sums have another. */
+/** Adapts the clipping norm to the share of updates that were within it. */
 export function clipMeasured(step: Step, { within }: Event & { readonly kind: 'clip-measured' }): void {
   if (step.settings.outer.differentialPrivacy?.adaptiveClip)
     step.update({ clipScale: nextClip(step.state.clipScale ?? 1, within) });
 }
 
-/** Whether so few train that nothing would be opened of them. */
+/** Whether fewer islands are training than secure aggregation requires. */
 export const isBelowMinimum = ({ settings, state }: Step): boolean =>
   state.islands.training.size < (settings.outer.secureAggregation?.minSites ?? 0);
 
-/** Asks an island for its part of a merge that is under way; undefined where it has no part in the sum, or came back with another masking key. */
+/**
+ * The pull message for an island; undefined if it is not part of the secure sum, or reconnected with a new masking key.
+ */
 export function pullFor(
   { stage, version }: FragmentState,
   fragment: number,
@@ -63,7 +65,7 @@ export function pullFor(
 
 type Pulling = FragmentState['stage'] & { readonly kind: 'pulling' };
 
-/** All that can has been handed in: the committee is asked, for as long as a lease; in a large sum, where it is sent more, for a few. */
+/** Asks the committee for the remaining masks. The deadline is one heartbeat timeout, or several for a large sum. */
 export function askForMasks(step: Step, index: number, sum: Sum, { asked, arrived }: Pulling): void {
   const { version } = step.state.fragments[index]!;
   const untilMs = step.nowMs + step.settings.leaseMs * Math.ceil(sum.sites.length / MAX_COMPLETE_SITES);
@@ -72,7 +74,9 @@ export function askForMasks(step: Step, index: number, sum: Sum, { asked, arrive
   step.effect({ kind: 'unmask', fragment: index, version, sum, contributors: contributorsOf(sum, arrived) });
 }
 
-/** Where not all are in each sum, what counts is how many the one was in that was in most. */
+/**
+ * Counts a sum against the privacy budget. With client sampling, the island that took part most often sets the count.
+ */
 function countSum(step: Step, sites: readonly string[]): void {
   const { sums = 0 } = step.state;
   if (step.settings.outer.sampling === undefined) return step.update({ sums: sums + 1 });
@@ -80,11 +84,11 @@ function countSum(step: Step, sites: readonly string[]): void {
   step.update({ sums: sites.reduce((most, name) => Math.max(most, step.islandOf(name).sums!), sums) });
 }
 
-/** ε of all that was opened so far; undefined where there is no differential privacy. */
+/** The ε spent so far; undefined without differential privacy. */
 export const spentEpsilon = (outer: OuterSettings, { sums = 0 }: Pick<RunState, 'sums'>): number | undefined =>
   outer.differentialPrivacy === undefined ? undefined : epsilonOf(outer.differentialPrivacy, sums);
 
-/** Whether one more sum would say more of an island than the run has promised. */
+/** Whether one more sum would exceed the run's ε. */
 export const isEpsilonSpent = (
   { differentialPrivacy, sampling }: OuterSettings,
   { sums = 0, isSpent }: Pick<RunState, 'sums' | 'isSpent'>,
@@ -99,7 +103,10 @@ const contributorsOf = ({ sites }: Sum, arrived: Pulling['arrived']) =>
     return contribution === undefined ? [] : [{ site, round: contribution.round }];
   });
 
-/** After a restart nobody knows whether a sum was opened: its rounds are over, so that none is ever in two. */
+/**
+ * Marks the rounds of an interrupted unmasking as merged. The sum may have been revealed, and no round may be in two
+ * sums.
+ */
 export function withoutOpened(state: RunState, name: string, merged: readonly number[]): readonly number[] {
   return merged.map((round, index) => {
     const { stage } = state.fragments[index]!;

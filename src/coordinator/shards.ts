@@ -1,20 +1,23 @@
 import { entryOf, type PersistentMap } from './persistent-map.ts';
 
-/** Where to look for the shard of the next newcomer: of `of` shards each has at least `fewest` holders, and those before `from` more. */
+/**
+ * Search cursor for the next free shard: each of the `of` shards has at least `fewest` islands, and those before `from`
+ * have more.
+ */
 export interface NextShard {
   readonly of: number;
   readonly fewest: number;
   readonly from: number;
 }
 
-/** Before the first search. */
+/** The cursor before the first search. */
 export const UNKNOWN_SHARD: NextShard = { of: 0, fewest: 0, from: 0 };
 
 /**
- * The lowest shard that no island has; with more islands than shards, the one that fewest have. An island whose name ends in a number has the shard of
- * that number if it is free: so a run of island-1 to island-4 is the same whoever comes first.
+ * The lowest unassigned shard or, with more islands than shards, the least used one. An island whose name ends in a
+ * number gets that shard if it is free, so island-1 to island-4 get the same data in any join order.
  *
- * No island gives its shard up, so the search goes on where the last one ended: all newcomers together look at each shard once for each holder.
+ * Shards are never released, so each search resumes from the cursor and takes amortized constant time.
  */
 export function freeShard(
   { byShard, nextShard }: { readonly byShard: PersistentMap<number>; readonly nextShard: NextShard },
@@ -27,7 +30,7 @@ export function freeShard(
   return { shard: isFree ? own : next.from, nextShard: next };
 }
 
-/** Above this many islands a join does not scan them all; there, one lost shard is a small part of the data. */
+/** Above this many islands, a join does not scan for abandoned shards; one shard is then a small part of the data. */
 export const MAX_SCANNED_ISLANDS = 1_000;
 
 /** The lowest shard whose islands are all gone. A replacement takes it, or that part of the data would never be trained on. */

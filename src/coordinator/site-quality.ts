@@ -2,27 +2,26 @@ import { z } from 'zod';
 import type { Evaluation } from './evaluation-state.ts';
 
 /**
- * How good the merged model is at each site, where each measures it on examples of its own: a mean hides whom the model does not serve. It is what a site says,
- * and nobody else can measure it again.
+ * The merged model's quality on one federation site's own data. A mean would hide the sites where the model is poor.
+ * Results are self-reported and cannot be verified.
  */
 
 export const measuredSchema = z.object({
-  /** Nats an example; of a regression the mean squared error over the target's variance. */
+  /** Nats per example; for regression, the mean squared error divided by the target's variance. */
   loss: z.number(),
   examples: z.int().min(0),
-  /** Of a classifier: share of them that are right. */
+  /** For classifiers only. */
   accuracy: z.number().nullable(),
 });
 export type Measured = z.output<typeof measuredSchema>;
 
 export const siteQualitySchema = z.object({
-  /** Before the run; null of a site that came later. */
+  /** The result of the initial model; null for a site that joined later. */
   before: measuredSchema.nullable(),
   last: measuredSchema,
 });
 export type SiteQuality = z.output<typeof siteQualitySchema>;
 
-/** One that was measured, by name. */
 export type MeasuredSite = Measured & { readonly island: string };
 
 export const withMeasured = (

@@ -13,36 +13,39 @@ import type { Island, Roster } from './state.ts';
 import type { Step } from './step.ts';
 
 /**
- * Islands that receive for much longer than the others what all are sent, as little comes over their links. Nobody waits for them. Whatever they are told waits behind what they still
- * receive: so they are asked for nothing until they have it, and then hand in what they have by the next merge.
+ * Detects islands that download merges much more slowly than the others, so that merges do not wait for them. Any
+ * message would queue behind their download, so they are pulled only after it, for a late update.
  */
 
 /**
- * An exchange takes so many times as long as with most others, and at least so much longer. Where the host's own link is the thin one, all share it, and never evenly: whoever had
- * a smaller share for a while is not slow, and left out he would need the whole model again, over that same link.
+ * An island is slow if its download takes this multiple of the median, plus a fixed margin. The factor is large because
+ * islands share a saturated host link unevenly, and an excluded island would need the whole model again over that link.
  */
-const SLOWER = 10;
-const SLOWER_THAN_A_ROUND = 3;
-const LEAST_MS = 10_000;
-/** One that was slow is so until it takes less than this share of that: its link carries more as soon as it is sent less. */
-const STAYS = 0.5;
+const SLOW_FACTOR = 10;
+const SLOW_FACTOR_WHEN_DUE = 3;
+const MARGIN_MS = 10_000;
+/**
+ * Hysteresis: a slow island stays slow until it is below this share of the threshold, as sending it less makes it look
+ * faster.
+ */
+const RECOVERY_SHARE = 0.5;
 
 export interface Delivery {
   readonly island: string;
-  /** For how long it has been receiving; 0 when it has all. */
+  /** The duration of its current download; 0 if it has received everything. */
   readonly receivingMs: number;
-  /** How long a merge takes to it, by what its link has carried; 0 while that is not known. */
+  /** Estimated download time of one merge; 0 while the bandwidth is unknown. */
   readonly mergeMs: number;
 }
 
-/** A link on the way to an island, as its sender has measured it. */
+/** One link on the path to an island, as measured by its sender. */
 export interface Hop {
   readonly receivingMs: number;
-  /** Null while that is not known. */
+  /** Null while unknown. */
   readonly outBitsPerS: number | null;
 }
 
-/** A relay hands on what it has whole: the times of its link and of the island's add up. */
+/** Relays store and forward, so the times of the hops add up. */
 export const deliveryOver = (island: string, hops: readonly Hop[], mergeBytes: number): Delivery => ({
   island,
   receivingMs: hops.reduce((sum, { receivingMs }) => sum + receivingMs, 0),
@@ -52,15 +55,22 @@ export const deliveryOver = (island: string, hops: readonly Hop[], mergeBytes: n
   ),
 });
 
-/** Where islands are merged one by one, or some of them train a round, nobody waits for one that is slow; and masks need all who agreed on them. */
+/**
+ * Whether to detect slow downlinks. Asynchronous and sampled merges never wait for them, and secure aggregation needs
+ * every participant.
+ */
 export const mayBeSlow = ({ pull, sampling, secureAggregation }: OuterSettings): boolean =>
   pull === 'present' && sampling === undefined && secureAggregation === undefined;
 
-/** Of the largest fragment, as islands are sent it. */
+/** The size in bytes of the largest fragment's broadcast. */
 export const mergeBytesOf = (outer: OuterSettings, fragments: readonly Fragment[]): number =>
   Math.max(...fragments.map((fragment) => codecFor(mergedCodec(outer), fragment).mostBytes));
 
-/** How slow each is beside the others: of a large model all may need minutes. @param areDue whether most have trained their round: nobody who keeps up still receives then */
+/**
+ * Classifies downlinks relative to the median, since a large model may take minutes for every island.
+ *
+ * @param areDue whether most islands have finished their round; by then, every normal download is complete
+ */
 export function downlinksOf(
   deliveries: readonly Delivery[],
   wasSlow: (island: string) => boolean = () => false,
@@ -68,16 +78,16 @@ export function downlinksOf(
 ): ReadonlyMap<string, Downlink> {
   const needMs = deliveries.map(({ receivingMs, mergeMs }) => Math.max(receivingMs, mergeMs)).sort((a, b) => a - b);
   const usualMs = needMs[Math.floor((needMs.length - 1) / 2)] ?? 0;
-  const slowMs = LEAST_MS + (areDue ? SLOWER_THAN_A_ROUND : SLOWER) * usualMs;
+  const slowMs = MARGIN_MS + (areDue ? SLOW_FACTOR_WHEN_DUE : SLOW_FACTOR) * usualMs;
   return new Map(
     deliveries.map(({ island, receivingMs, mergeMs }) => {
-      const isSlow = Math.max(receivingMs, mergeMs) > (wasSlow(island) ? STAYS : 1) * slowMs;
+      const isSlow = Math.max(receivingMs, mergeMs) > (wasSlow(island) ? RECOVERY_SHARE : 1) * slowMs;
       return [island, !isSlow ? 'usual' : receivingMs > 0 ? 'receiving' : 'slow'];
     }),
   );
 }
 
-/** What the run does not know yet of islands that take part. */
+/** Events for the training islands whose downlink class has changed. */
 export function downlinkNews(islands: Roster, deliveries: readonly Delivery[]): readonly Event[] {
   const before = (island: string): Downlink => downlinkOf(islandOf(islands, island) ?? {});
   const areDue = islands.tallies.some(({ due }) => 2 * due.size > islands.training.size);
@@ -96,14 +106,15 @@ export function downlinkIs(step: Step, { island: name, is }: Event & { readonly 
     downlink: is === 'usual' ? undefined : { is, sinceMerges: step.state.merges, sinceMs: step.nowMs },
   });
   if (was === 'receiving') hasReceived(step, island);
-  const isNews = (was === 'usual' || is === 'usual') && step.islandOf(name).status === 'training';
-  if (isNews) step.record({ kind: 'downlink', island: name, isSlow: is !== 'usual' });
+  const hasChanged = (was === 'usual' || is === 'usual') && step.islandOf(name).status === 'training';
+  if (hasChanged) step.record({ kind: 'downlink', island: name, isSlow: is !== 'usual' });
 }
 
 /**
- * Whoever received for so long that it was not asked for this merge hands in for the next, before it is sent the result: what it has trained would be lost. Whoever is further behind holds.
+ * Requests late updates from the islands that were downloading during this pull, before the broadcast overwrites their
+ * work. Stops the islands that are further behind.
  *
- * @param asked for this merge
+ * @param asked the islands that were pulled for this merge
  */
 export function askSlow(step: Step, index: number, asked: ReadonlySet<string>): void {
   if (!mayBeSlow(step.settings.outer)) return;
@@ -115,7 +126,8 @@ export function askSlow(step: Step, index: number, asked: ReadonlySet<string>): 
   for (const { name, downlink, thin, upBitsPerS } of islands) {
     if (downlink?.is !== 'slow' || has(late, name) || asked.has(name)) continue;
     if (mayComeLate(step.settings) || thin?.codec !== undefined) askLate(step, index, [name]);
-    // Parameters cannot come late, and a difference can. Whose uplink was measured knows how to send one.
+    // Only a difference can be merged late, not full parameters. An island with a measured uplink supports such a
+    // codec.
     else if (codec !== undefined && upBitsPerS !== undefined)
       askLate(step, index, [name], { codec, merges: 1, upBitsPerS });
   }

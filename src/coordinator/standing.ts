@@ -10,40 +10,45 @@ import { isOver, nextMergeStepOf, runStepOf } from './state-machine.ts';
 
 export const RUN_IS_OVER = standing('finished', 'run-is-over', 'The run is over.');
 
-/** What an island runs in. */
+/** An island's platform. */
 type Host = (IslandMessage & { readonly kind: 'hello' })['host'];
 
-/** An island's state and its reason, for people who look at the run: pure, from the run's state alone. */
+/** An island's status and its explanation, for the CLI and the dashboard. A pure function of the run's state. */
 export function standingOf(settings: RunSettings, state: RunState, island: Island, host: Host = 'process'): Standing {
   const { status, told, key } = island;
   const banned = key === '' ? undefined : entryOf(state.banned, key);
-  // Of a run that was moved without keys the name alone is left.
+  // A run that was moved without keys records the ban only under the island's name.
   if (banned !== undefined || island.left === 'offences')
-    return standing('banned', 'offences', banned ?? 'what no honest island does');
-  // Whoever took part has finished, whether it is still connected or left long ago.
+    return standing('banned', 'offences', banned ?? 'repeated protocol violations');
+  // Once the run is over, every participant counts as finished, even if it left earlier.
   if (isOver(state.phase) && island.sentAway !== true) return RUN_IS_OVER;
   switch (status) {
     case 'joining': {
       const known = island.joins > 1 ? 'connected-again' : 'new';
-      return standing('joining', known, 'It is sent the model, reads its data, and trains from the next merge on.');
+      return standing(
+        'joining',
+        known,
+        'It downloads the model, reads its data, and contributes from the next merge on.',
+      );
     }
     case 'training':
-      return atWork(settings, state, island);
+      return trainingStatus(settings, state, island);
     case 'away':
       // An island must not suggest commands to the host.
       return told === undefined ? standing('away', 'policy', null) : { ...told, fix: null };
     case 'gone':
-      return goneFor(island, host);
+      return goneStatus(island, host);
   }
 }
 
-function atWork(settings: RunSettings, state: RunState, island: Island): Standing {
+function trainingStatus(settings: RunSettings, state: RunState, island: Island): Standing {
   const { phase, islands } = state;
   const { expectedIslands, awaitedIslands = expectedIslands, outer, steps } = settings;
-  const there = `${islands.training.size} of ${awaitedIslands} islands are ready`;
-  if (phase === 'gathering') return standing('holding', 'run-gathers', `Training begins when all are ready: ${there}.`);
+  const readyCount = `${islands.training.size} of ${awaitedIslands} islands are ready`;
+  if (phase === 'gathering')
+    return standing('holding', 'run-gathers', `Training begins when all are ready: ${readyCount}.`);
   if (phase === 'measuring' || phase === 'concluding')
-    return standing('holding', 'run-validates', 'The model is being measured on held-out data.');
+    return standing('holding', 'run-validates', 'The model is being evaluated on the validation data.');
   if (phase === 'paused')
     return standing(
       'training',
@@ -51,7 +56,11 @@ function atWork(settings: RunSettings, state: RunState, island: Island): Standin
       `The next merge waits for a quorum of ${outer.quorum}; connected: ${islands.training.size}.`,
     );
   if (!isPicked({ settings, state }, 0, island.name))
-    return standing('holding', 'waits-for-turn', 'Other islands train this round. It is picked for one of the next.');
+    return standing(
+      'holding',
+      'waits-for-turn',
+      'Other islands train this round. This one waits to be selected for a later round.',
+    );
   if (island.downlink?.holds) return CATCHES_UP;
   const due = island.due.every((at) => at !== null);
   const at = nextMergeStepOf(state);
@@ -59,22 +68,22 @@ function atWork(settings: RunSettings, state: RunState, island: Island): Standin
     ? standing(
         'holding',
         'waits-for-merge',
-        `It has sent its contribution, or is about to. The merge is at ${stepText(at, steps)}.`,
+        `It has uploaded its update, or is about to. The merge is at ${stepText(at, steps)}.`,
       )
     : standing(
         'training',
         'at-work',
-        `Its next merge is at ${stepText(at, steps)}; the run is at ${runStepOf(state).toLocaleString('en-US')}.${wayOf(settings, island)}`,
+        `Its next merge is at ${stepText(at, steps)}; the run is at ${runStepOf(state).toLocaleString('en-US')}.${describeRoute(settings, island)}`,
       );
 }
 
-/** Where islands exchange directly: whether this one does. */
-function wayOf({ outer }: RunSettings, island: Island): string {
+/** For a butterfly run, describes whether the island exchanges updates with peers directly. */
+function describeRoute({ outer }: RunSettings, island: Island): string {
   if (outer.topology !== 'butterfly') return '';
-  if (!hasUsualLink(island)) return ' It exchanges by the coordinator: its link is thinner than the others’.';
+  if (!hasUsualLink(island)) return ' It uploads through the coordinator, because its link is slower than the others’.';
   const { reach } = island;
   return reach === undefined
-    ? ' It exchanges by the coordinator: no other island reaches it.'
+    ? ' It uploads through the coordinator, because no other island can reach it.'
     : ` It exchanges directly with islands ${reach === 'near' ? 'in its network' : 'that reach it'}.`;
 }
 
@@ -84,11 +93,11 @@ const COMES_BACK: Readonly<Record<Host, string>> = {
   cluster: 'It continues when its program is started again.',
 };
 
-function goneFor({ left = 'left', name, sentAway }: Island, host: Host): Standing {
+function goneStatus({ left = 'left', name, sentAway }: Island, host: Host): Standing {
   if (sentAway === true)
     return standing('gone', 'invitation-revoked', 'It joined with an invitation that was revoked.');
   if (left === 'reviewed') return standing('away', left, 'It has reviewed the run, and has not joined yet.');
-  // What brings it back is a command on its machine, where it is a command of ours.
-  const isOurs = host === 'process' && (left === 'left' || left === 'lease-expired');
-  return standing('gone', left, COMES_BACK[host], isOurs ? `heliotrope join LINK --name ${name}` : null);
+  // A rejoin command can be suggested only for an island that runs the Heliotrope CLI.
+  const runsCli = host === 'process' && (left === 'left' || left === 'lease-expired');
+  return standing('gone', left, COMES_BACK[host], runsCli ? `heliotrope join LINK --name ${name}` : null);
 }

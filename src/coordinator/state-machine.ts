@@ -31,10 +31,11 @@ import {
 } from './stop-rules.ts';
 
 /**
- * The coordinator's one decision function: pure, total over its events, and the only place where phases change.
+ * The coordinator's state machine: (state, event) → (state, effects). It is pure and accepts every event in every
+ * state.
  *
- * @param nowMs any clock that does not run backwards
- * @param mayMerge false: a merge that is ready waits, as where a replay knows that there was none
+ * @param nowMs any monotonic clock
+ * @param mayMerge false postpones a merge that is ready; replay uses it where no merge was committed
  */
 export function react(
   settings: RunSettings,
@@ -44,26 +45,27 @@ export function react(
   mayMerge = true,
 ): { readonly state: RunState; readonly effects: readonly Effect[] } {
   const step = new Step(settings, state, nowMs, mayMerge);
-  if (event.kind === 'recovered') recover(step, event.trainedMs);
+  if (event.kind === 'recovered') restart(step, event.trainedMs);
   else if (event.kind === 'keys-forgotten') forgetKeys(step);
-  // Also when the run is over: the last words of those who are told to stop. It decides nothing.
+  // Final energy reports arrive after the run is over. They trigger no decision.
   else if (event.kind === 'energy') accept(step, event);
   else if (!isOver(state.phase)) {
     accept(step, event);
-    // Counters are logged later than they come, and so must not decide anything themselves. Nor does what an island says of itself, unless it goes away.
+    // Progress events are logged lazily, so they must not trigger decisions. Nor may link or status reports, unless the
+    // status changes the run.
     if (event.kind !== 'progress' && event.kind !== 'link' && !(event.kind === 'standing' && step.effects.length === 0))
       advance(step);
   }
   return { state: step.state, effects: step.effects };
 }
 
-/** At which step islands are merged next. */
+/** The step of the next merge. */
 export const nextMergeStepOf = ({ fragments }: Pick<RunState, 'fragments'>): number =>
   Math.min(...fragments.map(({ nextStep }) => nextStep));
 
 export const isOver = (phase: Phase): boolean => phase === 'finished' || phase === 'interrupted' || phase === 'failed';
 
-/** A run that has not begun. Fragments are due one after the other, spread over the first H steps. */
+/** The state of a new run. Fragments are staggered over the first H steps. */
 export function initialState(settings: RunSettings): RunState {
   const { startSteps } = settings.outer;
   const fragments = countFragments(settings.outer);
@@ -110,10 +112,10 @@ export function initialState(settings: RunSettings): RunState {
 }
 
 /**
- * A coordinator begins again. Islands restore a checkpoint of theirs by name only where nothing was merged since: the run then goes on to the
- * same bits. A run that was finished, and not longer now, ends at once.
+ * Resets the state after a coordinator restart. Islands restore a checkpoint only if nothing was merged since, which
+ * makes the run bit-identical. A finished run ends at once unless it was extended.
  */
-function recover(step: Step, trainedMs: number): void {
+function restart(step: Step, trainedMs: number): void {
   const { settings, state } = step;
   // A run that was still gathering, or was stopped cleanly, waits for all expected islands.
   const killed = state.phase === 'training' || state.phase === 'paused' || state.phase === 'concluding';
@@ -124,17 +126,16 @@ function recover(step: Step, trainedMs: number): void {
     islands: mapIslands(state.islands, (island) => ({
       ...island,
       merged: withoutOpened(state, island.name, island.merged),
-      // Whoever was away comes back when it would have.
+      // An away island returns on its own schedule.
       status: island.status === 'away' ? 'away' : 'gone',
       ...(island.status === 'away' ? { rest: asleepAfterRestart(step.nowMs), due: island.due.map(() => null) } : {}),
-      // Whoever was gone before is gone for the same reason.
       left: island.status === 'gone' ? (island.left ?? 'coordinator-restarted') : 'coordinator-restarted',
-      // Whose clock it was, nobody knows.
+      // Timestamps from the previous process's monotonic clock are meaningless now.
       paces: island.paces.map(({ stepsPerMs }) => ({ ...UNKNOWN_PACE, stepsPerMs })),
     })),
     early: emptyMap,
     earlyFromMs: NEVER_MS,
-    // What had come for the next merge was kept in memory.
+    // Late updates were held only in memory.
     fragments: state.fragments.map(({ late: _, ...fragment }, index) => ({
       ...fragment,
       nextStep: fragment.nextStep > fragment.runStep ? fragment.nextStep : nextDue(settings, index, fragment.runStep),
@@ -148,7 +149,7 @@ function recover(step: Step, trainedMs: number): void {
     restore: state.committed?.merges === state.merges ? state.committed.id : null,
   });
   if (state.phase !== 'finished' || whyComplete(step) === null) return;
-  enter(step, 'finished', 'it was finished before');
+  enter(step, 'finished', 'the run had already finished');
   end(step, 'finished', 'the stop rule is met');
 }
 
@@ -156,7 +157,7 @@ function recover(step: Step, trainedMs: number): void {
 export const trainedMsOf = ({ trainedMs, trainingSinceMs }: RunState, nowMs: number): number =>
   trainedMs + (trainingSinceMs === null ? 0 : nowMs - trainingSinceMs);
 
-/** The step that the run as a whole has reached: that of its least advanced fragment. */
+/** The step of the run: that of its least advanced fragment. */
 export const runStepOf = (state: RunState): number =>
   Math.min(...state.fragments.flatMap((f) => (f.isMomentum ? [] : f.runStep)));
 
@@ -230,27 +231,27 @@ function accept(step: Step, event: Exclude<Event, { readonly kind: 'recovered' |
   }
 }
 
-function islandReady(step: Step, name: string, said: string | null): void {
+function islandReady(step: Step, name: string, claimed: string | null): void {
   const { expected, paces, status, joins } = step.islandOf(name);
-  // Said a second time it would begin anew with what is believed of it.
+  // A repeated `ready` would reset the timing that bounds the island's claims.
   if (status !== 'joining') return;
   const midway = step.state.phase === 'training' || step.state.phase === 'paused' || step.state.phase === 'concluding';
-  // Only a run that goes on from a checkpoint has work in it that was done before.
-  const restored = said === step.state.restore && !midway ? said : null;
+  // Restored work counts only when the whole run resumes from that checkpoint.
+  const restored = claimed === step.state.restore && !midway ? claimed : null;
   step.island(name, {
     status: 'training',
     paces: paces.map((pace, index) => {
-      // What it restored it did before.
+      // Restored work predates this process, so elapsed time cannot bound it.
       if (restored !== null) return { ...UNKNOWN_PACE, stepsPerMs: pace.stepsPerMs };
       return midway && !expected[index] ? startingAt(pace, step.nowMs) : pace;
     }),
     expected: midway ? expected : expected.map(() => true),
     due: expected.map(() => null),
   });
-  // Of many some always connect anew: only one that is new is a reason to wait longer for the others.
+  // Only a first join extends the wait for other islands: in a large run, some island is always reconnecting.
   if (step.state.phase !== 'gathering' || joins === 1) step.update({ aloneSinceMs: null });
   wakeEvaluation(step);
-  const entered = expected.some(Boolean) ? 'goes on where it was' : 'joined; counts from the next merge';
+  const entered = expected.some(Boolean) ? 'continues where it left off' : 'joined; contributes from the next merge';
   const reason = restored === null ? (midway ? entered : 'ready') : `restored ${restored}`;
   step.record({ kind: 'island', island: name, status: 'training', reason });
   if (step.state.phase !== 'training' && step.state.phase !== 'paused') return;
@@ -266,7 +267,7 @@ function islandReady(step: Step, name: string, said: string | null): void {
   }
 }
 
-/** Does whatever the state now allows, one transition after the other. */
+/** Takes every phase change, merge and checkpoint step that the state now allows. */
 function advance(step: Step): void {
   advanceEvaluation(step);
   switch (step.state.phase) {
@@ -283,7 +284,7 @@ function advance(step: Step): void {
       if (advanceFragments(step)) afterMerge(step);
       const why = whyComplete(step);
       if (why !== null) {
-        enter(step, 'concluding', isMeasured(step) ? `${why}; validating the result` : why);
+        enter(step, 'concluding', hasValidation(step) ? `${why}; validating the result` : why);
         if (!isUnsettled(step)) beginEvaluation(step, 'after');
       }
       break;
@@ -308,12 +309,12 @@ function gather(step: Step): void {
   const { returning } = step.state;
   const { training: there } = step.state.islands;
   const back = returning.length > 0 && ready >= returning.length && returning.every((name) => has(there, name));
-  const patienceMs = returning.length > 0 && ready > 0 ? leaseMs : gatherMs;
-  // Who is away is not waited for.
-  if (!back && ready + step.state.islands.away.size < awaitedIslands && waited < patienceMs) return;
+  const timeoutMs = returning.length > 0 && ready > 0 ? leaseMs : gatherMs;
+  // Away islands are not awaited.
+  if (!back && ready + step.state.islands.away.size < awaitedIslands && waited < timeoutMs) return;
   if (ready === 0 && isAnyoneExpectedBack(step.state, step.nowMs)) return;
-  if (ready === 0) return fail(step, `no island came within ${step.settings.gatherMs / 1000} s`);
-  if (step.state.firstLoss !== null || step.state.merges > 0 || !isMeasured(step)) return begin(step);
+  if (ready === 0) return fail(step, `no island joined within ${step.settings.gatherMs / 1000} s`);
+  if (step.state.firstLoss !== null || step.state.merges > 0 || !hasValidation(step)) return begin(step);
   enter(step, 'measuring', `${ready} of ${awaitedIslands} islands are ready; validating the initial model`);
   beginEvaluation(step, 'before');
 }
@@ -332,31 +333,31 @@ function begin(step: Step): void {
   }
 }
 
-/** What is due after so many merges of the whole model: validation and a checkpoint. */
+/** Starts a validation or a checkpoint if one is scheduled after this merge. */
 export function afterMerge(step: Step): void {
   const { outer } = step.settings;
-  // A merge of the momentum leaves the model as it is, and is not counted.
+  // A momentum merge does not change the model, and is not counted.
   if (step.effects.some((effect) => effect.kind === 'merge' && isMomentum(outer, effect.fragment))) return;
   const merges = step.state.merges - (step.state.fragments[outer.fragments]?.version ?? 0);
   passEvaluation(step);
   if (whyComplete(step) !== null || runStepOf(step.state) >= step.settings.steps) return;
-  const least = leastRounds(step);
-  const every = (rounds: number): boolean => merges % (Math.max(rounds, least) * outer.fragments) === 0;
+  const floor = minRounds(step);
+  const every = (rounds: number): boolean => merges % (Math.max(rounds, floor) * outer.fragments) === 0;
   if (every(step.settings.evaluation.everyMerges) && step.state.evaluation === null) beginEvaluation(step, 'during');
   if (every(step.settings.checkpointEveryMerges) && !step.state.stopRequested) beginCheckpoint(step, false);
 }
 
 /**
- * Where islands are merged one by one, a merge is of one of many: then about a quarter of those that train are merged between two validations, or they would
- * do little else. It changes seldom, so that multiples of it are met.
+ * With asynchronous merges, the minimum number of merges between validations: about a quarter of the islands, or they
+ * would do little but validate. A power of two changes rarely, so its multiples are reached.
  */
-const leastRounds = ({ settings, state }: Step): number =>
+const minRounds = ({ settings, state }: Step): number =>
   settings.outer.pull === 'due' ? 2 ** Math.max(0, Math.ceil(Math.log2(countTraining(state) / 4))) : 1;
 
-/** Whether there is a model that can be good or bad. */
-const isMeasured = ({ settings }: Step): boolean => settings.evaluation.parts > 0;
+/** Whether the run has a model to validate. */
+const hasValidation = ({ settings }: Step): boolean => settings.evaluation.parts > 0;
 
-/** Below quorum the run pauses until the quorum is reached again. It fails when no island comes back in time. */
+/** Pauses the run while it is below quorum, and fails it if no island returns in time. */
 function checkQuorum(step: Step): void {
   const { quorum, secureAggregation } = step.settings.outer;
   const there = countTraining(step.state);
@@ -367,7 +368,7 @@ function checkQuorum(step: Step): void {
     enter(
       step,
       'paused',
-      there === 0 ? nobodyThere(step.state) : `below quorum: ${there} of ${needed} islands are connected`,
+      there === 0 ? describeEmptyRun(step.state) : `below quorum: ${there} of ${needed} islands are connected`,
     );
   if (phase === 'paused' && hasQuorum) enter(step, 'training', 'quorum reached again');
   if (there > 0) return;
@@ -381,22 +382,22 @@ function checkQuorum(step: Step): void {
   }
 }
 
-const nobodyThere = ({ islands }: RunState): string =>
+const describeEmptyRun = ({ islands }: RunState): string =>
   islands.away.size === 0
     ? 'no island is connected'
-    : `no island trains; away by their owners' rules, and back by themselves: ${islands.away.size}`;
+    : `no island is training; paused by their owners' policies and expected back: ${islands.away.size}`;
 
-/** The end is a checkpoint too: a run may be resumed with a later stop. */
+/** Finishes the run after a final checkpoint, from which it can be extended. */
 function conclude(step: Step): void {
   if (step.state.checkpoint !== null) return;
   if (step.state.checkpointMerges !== step.state.merges) return beginCheckpoint(step, false);
   const { lastLoss } = step.state;
-  const result = lastLoss === null ? 'nobody has validated it' : `validation loss ${lastLoss.toFixed(4)}`;
-  enter(step, 'finished', isMeasured(step) ? result : 'all that was asked for is added up');
+  const result = lastLoss === null ? 'no island has validated the model' : `validation loss ${lastLoss.toFixed(4)}`;
+  enter(step, 'finished', hasValidation(step) ? result : 'all requested statistics are aggregated');
   end(step, 'finished', 'the stop rule is met');
 }
 
-/** Somebody ends the run: first a checkpoint, unless a transfer is under way; then all islands stop. */
+/** Handles a stop request: waits for merges in progress, writes a checkpoint, and stops all islands. */
 function interrupt(step: Step): void {
   const { checkpoint, evaluation, phase } = step.state;
   if (isStopping(step) && (phase !== 'concluding' || isUnsettled(step) || evaluation !== null)) return;

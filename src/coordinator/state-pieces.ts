@@ -2,48 +2,46 @@ import { type Fragment, shapeOf } from '../outer/fragments.ts';
 import { HelioError } from '../util/errors.ts';
 
 /**
- * A run's tensors part by part and piece by piece, so that nobody holds all of them besides the aggregation itself: they are several times as
- * large as the model.
+ * Streams a run's tensors in pieces. They are several times the model's size, so only the aggregation holds them all.
  */
 
-/** Everything of a run's tensors that a checkpoint holds; arrays by tensor name. */
+/** All tensors in a checkpoint, by tensor name. */
 export interface AggregationState {
   readonly parameters: ReadonlyMap<string, Float32Array>;
-  /** The outer optimizer's v, and its second array where it keeps one. */
+  /** Outer optimizer state: the momentum v and, if used, the second moment. */
   readonly velocity: ReadonlyMap<string, Float32Array>;
   readonly second: ReadonlyMap<string, Float32Array>;
-  /** What lossy updates to the islands have left over so far. */
+  /** Error feedback residual of the lossy downlink codec. */
   readonly residual: ReadonlyMap<string, Float32Array>;
-  /** From the parameters to the mean of all merged models. */
+  /** Offset from the parameters to the running average of all merged models. */
   readonly tail: ReadonlyMap<string, Float32Array>;
-  /** By fragment: what the downward codec remembers, and the outer steps taken. */
+  /** By fragment: the downlink codec's state, and the number of outer steps. */
   readonly memories: readonly Float32Array[];
   readonly steps: readonly number[];
 }
 
-/** θ, what the outer optimizer remembers, what lossy updates left over, the way to the mean of all merged models, and what codecs remember. */
+/** The array-valued parts of {@link AggregationState}. */
 export const STATE_PARTS = ['parameters', 'velocity', 'second', 'residual', 'tail', 'memory'] as const;
 export type StatePart = (typeof STATE_PARTS)[number];
 
-/** Numbers of one part of one fragment, from `offset` on. */
+/** A slice of one part of one fragment, starting at `offset`. */
 export interface StatePiece {
   readonly part: StatePart;
   readonly fragment: number;
   readonly offset: number;
-  /** In a buffer of its own: it is handed over. */
+  /** Has its own buffer, which is transferred to the worker thread. */
   readonly data: Float32Array<ArrayBuffer>;
 }
 
 export interface StatePieces {
-  /** Outer steps taken, by fragment; none of a new run. */
+  /** Outer steps taken, by fragment; empty for a new run. */
   readonly steps: readonly number[];
   readonly pieces: AsyncIterable<StatePiece> | Iterable<StatePiece>;
 }
 
-/** Elements of a piece that is cut from an array. */
 const PIECE_ELEMENTS = 2 ** 24;
 
-/** Pieces of arrays by name; those of a new run are its parameters alone. An array is asked for when its turn comes. */
+/** Cuts named arrays into pieces, reading each array only when it is needed. A new run has only parameters. */
 export function* piecesOf(
   fragments: readonly Fragment[],
   state: Pick<AggregationState, 'parameters'> & Partial<AggregationState>,
@@ -69,7 +67,7 @@ function* cut(part: StatePart, fragment: number, offset: number, array: Float32A
     yield { part, fragment, offset: offset + at, data: array.slice(at, at + PIECE_ELEMENTS) };
 }
 
-/** Where tensors are, by name: their fragment, their place in it, and their shape. */
+/** The fragment, offset and shape of each tensor, by name. */
 export function placesOf(fragments: readonly Fragment[]) {
   const places = new Map<
     string,
@@ -90,19 +88,19 @@ export function placesOf(fragments: readonly Fragment[]) {
   return places;
 }
 
-/** Puts pieces where they belong, and knows whether all have come. */
+/** Copies pieces into their arrays, and checks that none is missing. */
 export class PlacedPieces {
   readonly #fragments: readonly Fragment[];
   readonly #array: (part: StatePart, fragment: number) => Float32Array;
   readonly #placed = new Map<string, number>();
 
-  /** @param array the aggregation's own; empty where it keeps nothing of that part */
+  /** @param array returns the destination array; empty if that part is unused */
   constructor(fragments: readonly Fragment[], array: (part: StatePart, fragment: number) => Float32Array) {
     this.#fragments = fragments;
     this.#array = array;
   }
 
-  /** @throws HelioError HELIO-3001 when it does not fit */
+  /** @throws HelioError HELIO-3001 if the piece does not fit */
   put({ part, fragment, offset, data }: StatePiece): void {
     const array = this.#array(part, fragment);
     // The settings have changed since: this part is no longer kept.
@@ -113,7 +111,7 @@ export class PlacedPieces {
     this.#placed.set(key, (this.#placed.get(key) ?? 0) + data.length);
   }
 
-  /** @throws HelioError HELIO-3001 when a tensor is missing: parameters all have to come, of the rest all of a fragment or nothing */
+  /** @throws HelioError HELIO-3001 if parameters are missing, or another part of a fragment is incomplete */
   requireAll(): void {
     for (const fragment of this.#fragments.keys()) {
       for (const part of STATE_PARTS) {
@@ -128,6 +126,6 @@ export class PlacedPieces {
 export const unfitting = (name: string, found: number | undefined, wanted: number): HelioError =>
   new HelioError(
     'HELIO-3001',
-    `Tensor ${name} has ${found ?? 'no'} elements where ${wanted} belong.`,
-    'The weights belong to another model; take those of this run.',
+    `Tensor ${name} has ${found ?? 'no'} elements, but ${wanted} are expected.`,
+    'The weights belong to another model. Use the weights of this run.',
   );

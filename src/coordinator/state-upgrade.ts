@@ -5,7 +5,10 @@ import { UNKNOWN_SHARD } from './shards.ts';
 import type { Arrived, EarlyDue, FragmentState, Island, PendingCheckpoint, RunState } from './state.ts';
 import { NEVER_MS } from './step.ts';
 
-/** A snapshot of an earlier version of Heliotrope, with what it did not have yet. An evaluation that was under way is forgotten: the next merge has its own. */
+/**
+ * Upgrades a snapshot from an earlier version by filling in the fields that it lacks. An evaluation in an old format is
+ * dropped.
+ */
 export function upgradeState(state: RunState): RunState {
   const islands = islandsOf(state);
   const { training, away, overdue, tallies } = recounted(valuesOf(islands), state.fragments.length);
@@ -39,7 +42,7 @@ export function upgradeState(state: RunState): RunState {
   };
 }
 
-/** A record of islands by name in buckets, as it was before there were tables. */
+/** The old roster format: islands by name, in hash buckets. */
 interface EarlierRoster {
   readonly buckets?: readonly Readonly<Record<string, Island>>[];
 }
@@ -55,7 +58,7 @@ function islandsOf({ islands, fragments }: RunState): PersistentMap<Island> {
         evaluates: island.evaluates ?? true,
         lapses: island.lapses ?? 0,
         missed: island.missed ?? 0,
-        // Whoever was there then is gone now, and is sent what it lacks when it comes back.
+        // All islands are disconnected after a restart, and receive what they lack when they rejoin.
         sent: island.sent ?? fragments.map(() => 0),
         shown: island.shown ?? fragments.map(() => 0),
         paces: island.paces ?? fragments.map(() => UNKNOWN_PACE),
@@ -64,14 +67,14 @@ function islandsOf({ islands, fragments }: RunState): PersistentMap<Island> {
   );
 }
 
-/** What was a record, or is a table. */
+/** Converts an old plain object to a persistent map. */
 const table = <T>(given: PersistentMap<T> | Readonly<Record<string, T>>): PersistentMap<T> =>
   isPersistentMap(given) ? given : mapFrom(Object.entries(given));
 
 const isPersistentMap = <T>(given: object): given is PersistentMap<T> =>
   typeof (given as { readonly root?: unknown }).root === 'object';
 
-/** What was a list of names, or is a table. */
+/** Converts an old list of names to a persistent map. */
 const names = (given: PersistentMap<true> | readonly string[]): PersistentMap<true> =>
   Array.isArray(given) ? mapFrom(given.map((name: string) => [name, true])) : (given as PersistentMap<true>);
 
@@ -86,7 +89,7 @@ function stageOf(stage: FragmentState['stage'], training: PersistentMap<true>): 
   switch (stage.kind) {
     case 'open':
       return stage;
-    // Of this version and later ones alone.
+    // These stages have no old format.
     case 'reducing':
     case 'unmasking':
     case 'summing':

@@ -11,16 +11,16 @@ import type { PersistentMap } from './persistent-map.ts';
 import type { NextShard } from './shards.ts';
 import type { SiteQuality } from './site-quality.ts';
 
-/** The run as data. Everything here is plain JSON, so that a snapshot of it is a checkpoint. */
+/** A run's settings and state, as plain JSON. Checkpoints store it, so field names and values must not change. */
 
 export interface RunSettings {
   readonly outer: OuterSettings;
   /** Inner steps at which the run ends. */
   readonly steps: number;
-  /** Tokens, or examples, that a step of an island has at most; none in logs of earlier versions. */
+  /** Maximum tokens or examples per inner step; absent in logs from earlier versions. */
   readonly tokensPerStep?: number | undefined;
   readonly expectedIslands: number;
-  /** So many are waited for before training begins; left out: all that are expected. */
+  /** Islands to wait for before training starts; defaults to `expectedIslands`. */
   readonly awaitedIslands?: number | undefined;
   readonly stop: {
     readonly tokens?: number | undefined;
@@ -28,20 +28,20 @@ export interface RunSettings {
     readonly patience?: number | undefined;
     readonly minutes?: number | undefined;
   };
-  /** Merges of the whole model between two evaluations, and into how many parts one is cut. */
+  /** Full-model merges between two evaluations, and the number of parts per evaluation. */
   readonly evaluation: {
     readonly everyMerges: number;
     readonly parts: number;
-    /** Each island measures on data of its own: as many parts as islands, which nobody else can measure again. */
+    /** Each island evaluates on its private data: one part per island, without cross-checks. */
     readonly own?: boolean;
   };
   readonly checkpointEveryMerges: number;
   readonly leaseMs: number;
   /** How long a run waits without any island before it fails. */
   readonly gatherMs: number;
-  /** Of the run; decides who is picked where not all islands train each round. */
+  /** Seeds client sampling. */
   readonly seed?: number;
-  /** What updates may come in, the usual codec first; none where links make no difference, and in logs of earlier versions. */
+  /** Codecs that updates may use, the default first. Empty or absent if the run does not adapt to slow links. */
   readonly upCodecs?: readonly UpCodec[];
 }
 
@@ -55,41 +55,41 @@ export type Phase =
   | 'interrupted'
   | 'failed';
 
-/** A relay's name is its key's, as an island's is. */
+/** A relay's name is bound to its key, like an island's. */
 export interface KnownRelay {
   readonly name: string;
   readonly key: string;
-  /** The id of what it came with first. */
+  /** ID of the invitation that it first joined with. */
   readonly invitation: string;
-  /** What its uplink carries, where that is little; and what its sums are packed in, where that is not the run's own codec (`thin-links.ts`). */
+  /** Its uplink bandwidth, if slow, and the codec of its sums, if not the run's own. */
   readonly upBitsPerS?: number | undefined;
   readonly codec?: ThinLink['codec'];
 }
 
 export interface RunState {
   readonly phase: Phase;
-  /** Since when there has been no island that trains; null while there is one. */
+  /** Since when no island has been training; null while one is. */
   readonly aloneSinceMs: number | null;
   readonly islands: Roster;
-  /** Islands that trained when the coordinator was killed: it gives them a while to come back before it goes on. */
+  /** Islands that were training when the coordinator crashed. The restarted run waits briefly for them. */
   readonly returning: readonly string[];
   readonly fragments: readonly FragmentState[];
-  /** Who said that it is due before that can be: it counts later. */
+  /** Due reports that came implausibly early; each counts from its `fromMs`. */
   readonly early: PersistentMap<EarlyDue>;
-  /** When the first of them may count; they are not looked at before. */
+  /** The next time at which `early` is examined. */
   readonly earlyFromMs: number;
-  /** Merges of single fragments so far. */
+  /** Fragment merges so far. */
   readonly merges: number;
-  /** Of these, how many there were when it last took the mean of all as the newest. */
+  /** The value of `merges` after the last tail averaging. */
   readonly settled?: number;
-  /** Of `merges`, how many only took that mean, and had no island's work in them. */
+  /** How many of `merges` were tail averaging, without updates from islands. */
   readonly means?: number;
   readonly mergedTokens: number;
-  /** Secure sums that were opened, or may have been: what they say of single islands adds up. Nothing in states of earlier versions. */
+  /** Secure sums that were, or may have been, unmasked. Each spends privacy budget. */
   readonly sums?: number;
-  /** How many times as large as at first the clip of updates is, where it adapts. */
+  /** The adaptive clipping norm, relative to its initial value. */
   readonly clipScale?: number;
-  /** So many islands have said all that they may that no sum can be opened any more. */
+  /** Too few islands have privacy budget left for another sum. */
   readonly isSpent?: true;
   /** Training time of earlier sessions of a resumed run. */
   readonly trainedMs: number;
@@ -98,34 +98,34 @@ export interface RunState {
   readonly mergedAtMs: number;
   readonly evaluations: number;
   readonly evaluation: Evaluation | null;
-  /** Milliseconds that an island takes for a part of an evaluation, smoothed; null before the first. */
+  /** Smoothed time that an island takes for one evaluation part; null before the first. */
   readonly evaluateMs: number | null;
-  /** Tokens of each part, as the last evaluation found them; empty before the first. */
+  /** Tokens per part in the last evaluation; empty before the first. */
   readonly partTokens: readonly number[];
   readonly firstLoss: number | null;
   readonly lastLoss: number | null;
-  /** The same with every outlier limited, for stop rules; absent in states of earlier versions. */
+  /** `lastLoss` with every outlier clamped, for stop rules; absent in states from earlier versions. */
   readonly lastRobustLoss?: number;
-  /** Set when outliers were limited in `lastLoss` itself. */
+  /** Set if outliers were clamped in `lastLoss` itself. */
   readonly lastLimited?: LimitedLoss | null;
-  /** Of a classifier: share of the examples that were right, before and at the last evaluation. */
+  /** A classifier's validation accuracy, initially and at the last evaluation. */
   readonly firstAccuracy: number | null;
   readonly lastAccuracy: number | null;
   /** Value of {@link RunState.merges} that the last loss belongs to. */
   readonly lastLossMerges: number;
-  /** The lowest loss, and how many validations have not found a lower one since; nothing in states of earlier versions. */
+  /** For early stopping: the best loss, and the number of validations since. */
   readonly lowest?: { readonly loss: number; readonly validations: number };
   readonly checkpoints: number;
   readonly checkpoint: PendingCheckpoint | null;
-  /** Value of {@link RunState.merges} at the newest checkpoint that was begun. */
+  /** Value of {@link RunState.merges} when the latest checkpoint started. */
   readonly checkpointMerges: number;
-  /** The newest checkpoint that is complete, and which islands did not save theirs; nothing in states of earlier versions. */
+  /** The latest complete checkpoint, and the islands that did not save their state for it. */
   readonly committed: { readonly id: string; readonly merges: number; readonly missing?: readonly string[] } | null;
-  /** Keys that may not come back, and why. */
+  /** Banned keys, with the reason. */
   readonly banned: PersistentMap<string>;
-  /** Invitations that let nobody in any more. */
+  /** IDs of revoked invitations. */
   readonly revoked?: Readonly<Record<string, true>>;
-  /** Relays that were let in, the newest last; nothing before there is one. */
+  /** Admitted relays, newest last. */
   readonly relays?: readonly KnownRelay[];
   readonly stopRequested: boolean;
   /** The checkpoint that this run was resumed from, which its islands restore. */
@@ -133,97 +133,104 @@ export interface RunState {
 }
 
 /**
- * The islands of a run, as plain data that is never changed. Every event makes a new one, and there may be ten thousand islands: so they lie in a {@link PersistentMap}, and what would
- * need a look at all of them is counted along.
+ * The islands of a run, as immutable data. A run may have 10,000 islands, so they are held in a {@link PersistentMap},
+ * with counters that spare events a scan over all of them.
  */
 export interface Roster {
   readonly all: PersistentMap<Island>;
-  /** Those that train, and those that are away. */
+  /** Names by status. */
   readonly training: PersistentMap<true>;
   readonly away: PersistentMap<true>;
-  /** How many of them are overdue. */
+  /** The number of training islands that merges do not wait for. */
   readonly overdue: number;
-  /** Of each fragment. */
+  /** One per fragment. */
   readonly tallies: readonly Tally[];
-  /** How many have each shard, and how many came with each invitation. */
+  /** The number of islands per shard and per invitation. */
   readonly byShard: PersistentMap<number>;
   readonly nextShard: NextShard;
   readonly byInvitation: PersistentMap<number>;
 }
 
-/** Of those that train or have just gone away: who is due, and how many are expected to be and are not yet. */
+/** For one fragment: the islands that are due, and the number still awaited. */
 export interface Tally {
   readonly due: PersistentMap<true>;
   readonly lacking: number;
 }
 
 /**
- * joining → training ⇄ away → gone. One that is away keeps to its owner's rules: it does not train, nobody waits for it, and it comes back by itself, connected
- * meanwhile or not. A gone island may come back under its name.
+ * One island: joining → training ⇄ away → gone. An away island is paused by its owner's policy: merges do not wait for
+ * it, and it returns by itself, even after disconnecting. A gone island may rejoin under its name.
  */
 export interface Island {
   readonly name: string;
   readonly status: 'joining' | 'training' | 'away' | 'gone';
-  /** Of one that is away. */
+  /** Set while it is away. */
   readonly rest?: Rest;
   readonly shard: number;
-  /** Its public key: the name is this key's for good. Empty where the run was moved without keys: the next one that is let in has it. */
+  /**
+   * The public key that owns this name. Empty after a run is moved without keys; the next admitted island then claims
+   * the name.
+   */
   readonly key: string;
-  /** The invitation that it came with. */
+  /** ID of the invitation that it joined with. */
   readonly invitation: string | null;
-  /** What it did that no honest island does. */
+  /** The number of its protocol violations. */
   readonly offences: number;
   /** Whether it can validate. */
   readonly evaluates: boolean;
-  /** Parts of evaluations that it let pass, or answered as others do not: it is asked last. */
+  /** Evaluation parts that it missed or got wrong. Islands with fewer are asked first. */
   readonly lapses: number;
-  /** Of each fragment the newest round of its work that was merged, 0 at first: no round is merged twice. */
+  /** By fragment: its latest merged round, initially 0. Prevents merging a round twice. */
   readonly merged: readonly number[];
-  /** Milliseconds from a pull to its contribution, smoothed; null before the first. */
+  /** Smoothed time from a pull to its update; null before the first. */
   readonly answerMs: number | null;
-  /** Pulls in a row that it let pass: merges do not wait for it beyond the others. */
+  /** Consecutive pulls that it missed. While positive, it does not lengthen the pull timeout. */
   readonly missed: number;
-  /** The host has taken the invitation back that it came with, and it with it: it does not come in again. */
+  /** The host revoked its invitation and removed it; it cannot rejoin. */
   readonly sentAway?: boolean;
-  /** It was waited for in vain until it is due again: merges do not wait for it meanwhile. */
+  /** It did not become due in time. Merges do not wait for it until it is due again. */
   readonly overdue?: boolean;
-  /** Whether it was training when each fragment was last merged: only then do the others wait for it. */
+  /** By fragment: whether it was training at the last merge. Only then does the next merge wait for it. */
   readonly expected: readonly boolean[];
-  /** Of each fragment the newest version that it was sent to train on, and the newest that it was sent at all. */
+  /** By fragment: the latest version sent to it for training, and the latest sent for any purpose. */
   readonly sent: readonly number[];
   readonly shown: readonly number[];
-  /** Of each fragment: since when, and how fast it trains. */
+  /** By fragment: its timing and training speed. */
   readonly paces: readonly Pace[];
-  /** Of each fragment: when it will hold for it, if it has reported it due since; otherwise null. */
+  /** By fragment: the time at which it will block on the merge; null if it is not due. */
   readonly due: readonly (number | null)[];
   readonly progress: Progress | null;
-  /** Sums of its earlier connections. */
+  /** Counters summed over its earlier connections. */
   readonly past: Progress | null;
   readonly joins: number;
-  /** When it first came, in seconds since 1970; nothing of islands that came to earlier versions. */
+  /** Unix time of its first join; absent if it joined under an earlier version. */
   readonly sinceS?: number;
-  /** What it has used, by its owner's books; nothing of one that keeps none. */
+  /** Its reported energy use; absent without an energy log. */
   readonly energy?: IslandEnergy;
-  /** How good the merged model is on its own examples, as it says; nothing where those are everybody's. */
+  /** The merged model's quality on its private data, self-reported. */
   readonly measured?: SiteQuality;
-  /** What it last said of itself. */
+  /** The status that it last reported. */
   readonly told?: Standing;
-  /** When it said so, in seconds since 1970. */
+  /** Unix time of that report. */
   readonly toldS?: number;
   /** Why it is gone. */
   readonly left?: Reason;
-  /** Secure sums that it was in, where not all are in each. */
+  /** With client sampling: the number of secure sums that it took part in. */
   readonly sums?: number;
-  /** What others agree on masks with, where updates are added up under them. */
+  /** Its public key for agreeing on masks in secure aggregation. */
   readonly masking?: MaskingKey;
-  /** What its uplink carries, where that is little; and how it hands in over it, where that is not as the others do. */
+  /** Its uplink bandwidth, if slow, and its upload plan, if not the default. */
   readonly upBitsPerS?: number | undefined;
   readonly thin?: ThinLink | undefined;
-  /** Of one that exchanges directly: whether its link looked thin at the last merge, for the first time, or it has named a cap. */
+  /**
+   * For a butterfly island: its link looked slow for the first time at the last merge, or it reported a bandwidth cap.
+   */
   readonly seemsThin?: boolean;
-  /** Where that takes longer than a merge waits: the share of a round's steps after which it is asked, so that its update is there in time. */
+  /**
+   * For a very slow uplink: the share of a round's steps after which it uploads, so that its update arrives in time.
+   */
   readonly earlyShare?: number | undefined;
-  /** How it receives what is merged, where that takes much longer than with the others; since when; and whether it was told to hold. */
+  /** Set while its downlink is much slower than the others'. `holds`: it was told to stop training. */
   readonly downlink?:
     | {
         readonly is: 'receiving' | 'slow';
@@ -232,56 +239,56 @@ export interface Island {
         readonly holds?: true;
       }
     | undefined;
-  /** Merges in a row to which it handed in no step. */
+  /** Consecutive merges to which it contributed no steps. */
   readonly empty?: number;
-  /** How often it has missed merges as it still received, since work of it was last merged (`falling-behind.ts`). */
+  /** How often a slow download made it miss merges since its work was last merged. */
   readonly fellBehind?: number;
-  /** Who reaches it, where islands exchange directly: those in the coordinator's own network, or all; nothing where it hands in to the coordinator. */
+  /** Butterfly: whether peers reach it from the coordinator's local network only (`near`) or from anywhere (`open`). */
   readonly reach?: 'near' | 'open';
 }
 
 export interface Rest {
   readonly sinceMs: number;
-  /** Until when it is believed to come back: some time beyond what it said, as clouds are no clockwork. */
+  /** Until when the island is expected back: its announced time plus a grace period. */
   readonly untilMs: number;
-  /** Whether it is connected. Only then it can still hand in what it had trained. */
+  /** Only a connected island can still upload its unmerged work. */
   readonly connected: boolean;
-  /** By the coordinator, as it fell behind, and not by its owner's rules. */
+  /** The coordinator ordered this pause as backpressure; it is not the owner's policy. */
   readonly isOrdered?: true;
 }
 
 export interface FragmentState {
-  /** Of the islands' inner momentum, and no part of the model: it is rounds behind the run. */
+  /** This fragment holds the shared inner momentum, not model parameters. It merges less often. */
   readonly isMomentum?: true;
   readonly version: number;
   /**
-   * The run's step at its last merge, and at its next. Where islands come one by one, a merge moves the run by its share of
-   * a round: `progress` is the step with that fraction.
+   * The run's step at this fragment's last merge (`runStep`) and next merge (`nextStep`). An asynchronous merge
+   * advances the run by a fraction of a round; `progress` is `runStep` with that fraction.
    */
   readonly runStep: number;
   readonly progress: number;
   readonly nextStep: number;
-  /** What it is known by how long a contribution may be. */
+  /** Recent update norms, for outlier rejection. */
   readonly lengths: readonly LengthVote[];
-  /** Steps a millisecond that islands usually take; null while too few have shown it. */
+  /** Median steps per millisecond; null while too few islands have been measured. */
   readonly pace: number | null;
-  /** Tokens a second of the fastest of those that train; null before any has said. */
+  /** Tokens per second of the fastest training island; null before any has reported. */
   readonly fastest: number | null;
-  /** By island, what takes longer than a merge; nothing where no link was ever so thin. */
+  /** Pending late updates, by island. */
   readonly late?: PersistentMap<LateUpdate>;
-  /** Who trains it until the next merge, where not all do, and how long that takes at most. */
+  /** With client sampling: the islands selected for this round, and its deadline. */
   readonly round?: { readonly picked: PersistentMap<true>; readonly untilMs: number };
   readonly stage:
     | {
         readonly kind: 'open';
-        /** Somebody is due, and too few others: until when they are waited for. */
+        /** Set while some islands are due but no quorum: the deadline for the others. */
         readonly untilMs?: number;
       }
     | {
         readonly kind: 'grace';
         readonly sinceMs: number;
         readonly untilMs: number;
-        /** When the first of those that were due in it would hold. */
+        /** When the first due island would block. */
         readonly holdsMs: number;
       }
     | {
@@ -290,25 +297,24 @@ export interface FragmentState {
         readonly untilMs: number;
         readonly asked: PersistentMap<true>;
         readonly arrived: PersistentMap<Arrived>;
-        /** How many of those that were asked train, and have not answered. */
+        /** The number of pulled islands that can still answer and have not. */
         readonly open: number;
-        /** How much of contributions had come when it was waited for longer. */
+        /** Total upload progress when the timeout was last extended. */
         readonly cameShares?: number;
-        /** Where they are asked for a secure sum. */
+        /** Set for a secure sum. */
         readonly sum?: Sum;
-        /** Who of them is to keep what it contributes, as they exchange directly. */
+        /** Butterfly: the pulled islands that keep their updates for a direct exchange. */
         readonly direct?: readonly string[];
       }
     | {
-        /** What was offered is added up by those who offer it. */
+        /** Butterfly: islands are summing their offered updates. */
         readonly kind: 'reducing';
         readonly asked: PersistentMap<true>;
         readonly arrived: PersistentMap<Arrived>;
-        /** Whether that is done. */
         readonly isReduced: boolean;
       }
     | {
-        /** Some of what arrived lies at relays, which are asked for their sums. The shell says when all are here, or are given up: it knows whether they still come. */
+        /** Relays are summing the updates that they hold. The server sees the transfers, so it decides the timeout. */
         readonly kind: 'summing';
         readonly session: string;
         readonly isDone: boolean;
@@ -316,7 +322,7 @@ export interface FragmentState {
         readonly arrived: PersistentMap<Arrived>;
       }
     | {
-        /** What arrived is under masks, and the sum's committee is asked to take off those that are left. */
+        /** Secure aggregation: the committee is supplying the masks that do not cancel. */
         readonly kind: 'unmasking';
         readonly untilMs: number;
         readonly sum: Sum;
@@ -325,43 +331,43 @@ export interface FragmentState {
       };
 }
 
-/** A contribution that waits for its merge: its counts as far as they are believed, and its length; none in logs of earlier versions. */
+/** An update that awaits its merge, with its bounded counts and its norm (`length`; absent in old logs). */
 export interface Arrived {
   readonly round: number;
   readonly steps: number;
   readonly tokens: number;
   readonly length?: number | undefined;
-  /** Merges since its base, where there were any. */
+  /** Staleness: merges since its base version, if any. */
   readonly behind?: number;
-  /** It stays with its island, which exchanges directly. */
+  /** Butterfly: the update stays on its island. */
   readonly isOffered?: true;
-  /** The relay that has it, where it did not come here itself. */
+  /** The relay that holds the update, if any. */
   readonly relay?: string | undefined;
 }
 
-/** A contribution that takes longer than a merge waits (`late-updates.ts`). */
+/** An update that takes longer than a merge waits (`late-updates.ts`). */
 export interface LateUpdate {
-  /** When it was asked for, and at which version. */
+  /** The time and fragment version at which it was requested. */
   readonly sinceMs: number;
   readonly version: number;
-  /** It has the parameters themselves: in the next merge they would take back what was merged since, so it only ends the wait. */
+  /** It holds full parameters, which would undo later merges, so it is discarded on arrival. */
   readonly isWhole?: boolean;
   readonly arrived?: Arrived & { readonly base: number };
 }
 
-/** What was merged of an island: its round of work, what counts of it, and how much that weighs; where that is nothing, its round is over all the same. */
+/** An island's part in a merge. Its round counts as merged even if the weight is 0. */
 export interface Merged extends Omit<Arrived, 'behind' | 'isOffered'> {
   readonly island: string;
   readonly weight: number;
 }
 
-/** Of an island and a fragment; null where the coordinator does not know, as after a restart. */
+/** An island's timing for one fragment. Fields are null if unknown, e.g. after a restart. */
 export interface Pace {
-  /** Since when it may have done the work that it hands in next. */
+  /** The earliest time at which the work in its next update can have started. */
   readonly workSinceMs: number | null;
   /** When it was last sent the fragment. */
   readonly receivedMs: number | null;
-  /** Steps a millisecond, from then until it was due or handed in. */
+  /** Steps per millisecond, from `receivedMs` until it was due or uploaded. */
   readonly stepsPerMs: number | null;
 }
 
@@ -370,13 +376,13 @@ export interface EarlyDue {
   readonly fragment: number;
   readonly version: number;
   readonly fromMs: number;
-  /** When it holds, as it says. */
+  /** When the island says it will block. */
   readonly holdsMs: number;
 }
 
-/** Where a returning island is with a fragment. */
+/** A reconnecting island's local position in one fragment. */
 export interface Held {
-  /** What it trains from, and the newest that it has. */
+  /** The version that it trains from, and the latest version that it has. */
   readonly version: number;
   readonly newest: number;
   readonly round: number;
@@ -386,10 +392,10 @@ export interface PendingCheckpoint {
   readonly id: string;
   readonly merges: number;
   readonly waiting: PersistentMap<true>;
-  /** How many of those train. */
+  /** The number of `waiting` islands that can still answer. */
   readonly open: number;
   readonly asked: number;
-  /** How long half of them took to save; null while fewer have. */
+  /** How long the first half took to save; null until then. */
   readonly halfMs: number | null;
   readonly thenStop: boolean;
   readonly sinceMs: number;

@@ -3,15 +3,15 @@ import { has } from './persistent-map.ts';
 import { canHandIn, islandOf, withIsland } from './roster.ts';
 import type { FragmentState, Island, RunSettings, RunState } from './state.ts';
 
-/** A time that never comes: a number, so that it is JSON. */
+/** Stands in for an infinite time, which JSON cannot represent. */
 export const NEVER_MS = Number.MAX_SAFE_INTEGER;
 
-/** One reaction under way: the state so far and the effects so far. It lives within one call of `react`. */
+/** Accumulates the new state and the effects while the state machine handles one event. */
 export class Step {
   readonly settings: RunSettings;
   readonly nowMs: number;
   readonly effects: Effect[] = [];
-  /** Whether a merge that is ready is one. */
+  /** False postpones a merge that is ready. */
   readonly mayMerge: boolean;
   state: RunState;
 
@@ -32,7 +32,7 @@ export class Step {
     this.state = { ...this.state, ...change };
   }
 
-  /** One that the run knows. */
+  /** The island must exist. */
   islandOf(name: string): Island {
     return islandOf(this.state.islands, name)!;
   }
@@ -41,7 +41,7 @@ export class Step {
     this.put({ ...this.islandOf(name), ...change });
   }
 
-  /** A new island, or another state of one that is there. */
+  /** Adds or replaces an island. */
   put(island: Island): void {
     const { name } = island;
     const could = canHandIn(islandOf(this.state.islands, name));
@@ -49,7 +49,7 @@ export class Step {
     if (could !== canHandIn(island)) this.#answersExpected(name, could ? -1 : 1);
   }
 
-  /** Whoever can hand in is waited for where it was asked and has not answered: that is counted along. */
+  /** Keeps the counts of outstanding answers right when an island becomes able or unable to answer. */
   #answersExpected(name: string, by: 1 | -1): void {
     for (const [index, { stage }] of this.state.fragments.entries())
       if (stage.kind === 'pulling' && has(stage.asked, name) && !has(stage.arrived, name))

@@ -5,16 +5,16 @@ import { isEpsilonSpent } from './secure-sum.ts';
 import type { PendingCheckpoint } from './state.ts';
 import type { Step } from './step.ts';
 
-/** When a run is over, and what it then ends with. */
+/** Decides when a run ends, and which model it ends with. */
 
-/** Why a run is complete, by what was merged, so that no work of a round is cut off; null while it is not. */
+/** Why the run is complete, or null. Only merged work counts, so that no round is cut short. */
 export function whyComplete(step: Step): string | null {
   const { state, settings } = step;
   const { tokens, loss, minutes, patience } = settings.stop;
-  if (isUsedUp(step)) return `ε ${settings.outer.differentialPrivacy!.epsilon} is spent`;
-  // Nobody has to know beforehand how long a run takes.
+  if (isBudgetSpent(step)) return `ε ${settings.outer.differentialPrivacy!.epsilon} is spent`;
+  // Early stopping.
   if (patience !== undefined && (state.lowest?.validations ?? 0) >= patience)
-    return `the loss has not fallen for ${patience === 1 ? 'a validation' : `${patience} validations`}`;
+    return `the loss has not improved for ${patience === 1 ? 'one validation' : `${patience} validations`}`;
   if (isStopping(step) && !isMerging(step)) return 'stopped';
   const isMet =
     state.fragments.every((fragment) => fragment.runStep >= settings.steps) ||
@@ -27,11 +27,14 @@ export function whyComplete(step: Step): string | null {
   return isMet ? 'the last merge is done' : null;
 }
 
-/** No sum more may be opened, and none is under way. */
-const isUsedUp = ({ state, settings }: Step): boolean =>
+/** Whether the privacy budget is spent, and no unmasking is in progress. */
+const isBudgetSpent = ({ state, settings }: Step): boolean =>
   state.fragments.every(({ stage }) => stage.kind !== 'unmasking') && isEpsilonSpent(settings.outer, state);
 
-/** Who stops a run without an end date gets its result, measured, before the checkpoint that it may go on from: as long as somebody is there to measure it. */
+/**
+ * Whether an open-ended run was asked to stop. If an island is available, the result is validated before the final
+ * checkpoint.
+ */
 export const isStopping = ({ state, settings }: Step): boolean =>
   state.stopRequested &&
   isEndless(settings.steps) &&
@@ -56,14 +59,17 @@ export const waitsForValidation = ({ state, settings, nowMs }: Step, checkpoint:
   countTraining(state) > 0 &&
   nowMs - checkpoint.sinceMs < settings.leaseMs;
 
-/** Whether something was handed in that would be lost. */
+/** Whether a merge is in progress, whose uploads a stop would lose. */
 export const isMerging = ({ state: { fragments } }: Step): boolean => fragments.some(({ stage }) => 'arrived' in stage);
 
-/** Whether the mean of all that was merged has still to be taken as the result. */
+/** Whether tail averaging has yet to produce the final model. */
 export const isUnsettled = ({ settings: { outer }, state: { merges, settled } }: Step): boolean =>
   outer.tailAverage > 0 && merges > 0 && settled !== merges;
 
-/** A merge of nobody's work, which whoever measures is shown. It comes after the last real one, not with it: islands are sent them one by one. */
+/**
+ * Applies tail averaging as an extra merge without updates, and validates the result. It is separate from the last real
+ * merge, because islands receive versions one at a time.
+ */
 export function settle(step: Step): void {
   const { merges, fragments, means = 0 } = step.state;
   for (const [index, { version }] of fragments.entries()) step.fragment(index, { version: version + 1 });

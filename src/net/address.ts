@@ -12,7 +12,7 @@ export function countedAs(address: string): string {
   return `${groupsOf(plain).slice(0, 4).join(':')}::/64`;
 }
 
-/** Networks that an address is in, from its own to the widest: whoever has many addresses has them in few networks. */
+/** An address's networks, from narrowest to widest. An attacker's addresses tend to share few networks. */
 export function networksOf(address: string): readonly string[] {
   const own = countedAs(address);
   const parts = own.includes(':') ? own.split('::')[0]!.split(':') : own.split('.');

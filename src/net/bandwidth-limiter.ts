@@ -1,14 +1,14 @@
 import type { Turns } from '../protocol/channel.ts';
 import { LinkShare } from '../protocol/link-share.ts';
 
-/** The process's clock: the same in all of its threads. */
+/** A monotonic clock that all threads share. */
 const nowUs = (): bigint => process.hrtime.bigint() / 1_000n;
 
-/** Who sends next on a link with a cap: whoever has asked first. So connections that all have something to send share it evenly. */
+/** Paces sends under a bandwidth cap, first come, first served, so that busy connections share the link evenly. */
 export class LinkTurns implements Turns {
   readonly share: LinkShare;
 
-  /** @param memory of the share that another thread has */
+  /** @param memory the shared state of another thread's limiter */
   constructor(memory?: SharedArrayBuffer) {
     this.share = new LinkShare(memory);
   }
@@ -17,7 +17,7 @@ export class LinkTurns implements Turns {
     return this.share.pieceBytes;
   }
 
-  /** Counts what does not wait, or has come already. @returns for how long the link has enough, ms */
+  /** Counts bytes that cannot wait or were already received. @returns the resulting delay in ms */
   spend(bytes: number): number {
     return this.share.take(bytes, nowUs());
   }
@@ -25,11 +25,11 @@ export class LinkTurns implements Turns {
   take(bytes: number, send: () => void): void {
     const waitMs = this.spend(bytes);
     if (waitMs < 1) send();
-    // Whoever waits for it has a connection, and that keeps the process going.
+    // The caller's connection keeps the process alive.
     else setTimeout(send, waitMs).unref();
   }
 
-  /** Resolves when it is the turn of these bytes. */
+  /** Resolves when these bytes may be sent. */
   turn(bytes: number): Promise<void> {
     return new Promise((begin) => this.take(bytes, begin));
   }

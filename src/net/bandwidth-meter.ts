@@ -2,13 +2,13 @@ import type { Socket } from 'node:net';
 import type { WebSocket } from 'ws';
 import { LEAST_BYTES, StreamRate, smoothedRate } from '../protocol/stream-rate.ts';
 
-/** A round trip is measured so often; the shortest of so many counts, as others were behind something else. */
+/** The ping interval, and the number of samples whose minimum is the round-trip time; the others include queuing. */
 const PING_MS = 30_000;
 const ROUND_TRIPS = 5;
 
 /**
- * What a connection carries in each direction, from what is exchanged anyway. Every WebSocket answers a ping (RFC 6455, section 5.5.2), those of browsers and of other
- * implementations too: behind a transfer, its answer says when all of it was there.
+ * Measures a connection's bandwidth and latency from its regular traffic. Every WebSocket implementation answers pings
+ * (RFC 6455, section 5.5.2), so a ping sent after a transfer shows when the transfer has arrived.
  */
 export class LinkMeter {
   readonly #socket: WebSocket;
@@ -18,19 +18,19 @@ export class LinkMeter {
   #outBitsPerS: number | null = null;
   #hasLeft = false;
   #pingedMs = Number.NEGATIVE_INFINITY;
-  /** The ping that is under way, and the transfer that it is behind. */
+  /** The outstanding ping, and the transfer that it follows. */
   #asked: { readonly atMs: number; readonly transfer: Transfer | undefined } | undefined;
   #transfer: Transfer | undefined;
 
   constructor(socket: WebSocket, wire: Socket, nowMs: () => number) {
     this.#socket = socket;
     this.#nowMs = nowMs;
-    // Before the WebSocket reads them, and finds that they end a transfer.
+    // Counts the bytes before the WebSocket parses them and reports the end of a transfer.
     wire.prependListener('data', ({ length }: Buffer) => this.#in.came(length, nowMs()));
     socket.on('pong', () => this.#answered());
   }
 
-  /** From the other side; null while no transfer has told. */
+  /** Incoming bandwidth; null until a transfer has been measured. */
   get inBitsPerS(): number | null {
     return this.#in.bitsPerS;
   }
@@ -43,33 +43,33 @@ export class LinkMeter {
     return this.#roundTripsMs.length === 0 ? null : Math.min(...this.#roundTripsMs);
   }
 
-  /** For how long the other side has been receiving what it was sent; 0 when it has all. */
+  /** The duration of the peer's current download; 0 if it has received everything. */
   get receivingMs(): number {
     const beganMs = this.#asked?.transfer?.beginsMs ?? this.#transfer?.beginsMs ?? this.#asked?.atMs;
     return beganMs === undefined ? 0 : this.#nowMs() - beganMs;
   }
 
-  /** To be called regularly. @param isIdle whether nothing is being sent */
+  /** Sends a periodic ping. Call it regularly. @param isIdle whether nothing is being sent */
   look(isIdle: boolean): void {
     if (!isIdle || this.#asked !== undefined || this.#nowMs() - this.#pingedMs < PING_MS) return;
     this.#ping(undefined);
   }
 
-  /** A transfer from the other side is whole. */
+  /** Marks the end of an incoming transfer. */
   arrived(): void {
     this.#in.ended();
   }
 
-  /** A transfer is handed over to be sent. Those that follow before it is there count with it. */
+  /** Marks the start of an outgoing transfer. Overlapping transfers are measured as one. */
   begins(bytes: number): void {
     this.#hasLeft = false;
     if (this.#transfer === undefined) this.#transfer = { beginsMs: this.#nowMs(), bytes };
     else this.#transfer.bytes += bytes;
   }
 
-  /** All that was handed over has left. */
+  /** Marks that all outgoing transfers have been written to the socket. */
   left(): void {
-    // One ping at a time: what has left meanwhile is asked about next.
+    // Only one ping is outstanding at a time; the next covers what was sent meanwhile.
     this.#hasLeft = this.#asked !== undefined;
     if (this.#hasLeft) return;
     const transfer = this.#transfer;

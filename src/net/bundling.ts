@@ -6,16 +6,19 @@ import type { ConnectionGuard } from './connection-guard.ts';
 import { addressOfRequest, isHandedOn, noteHandedOn } from './request-address.ts';
 import { StreamBundle } from './stream-bundle.ts';
 
-/** Puts connections together that are to carry one WebSocket. Each is a stranger's until its island is let in: so the guard limits how many wait here, and for how long. */
+/**
+ * Joins parallel TCP connections into bundles that each carry one WebSocket. They count as unauthenticated until the
+ * island is admitted, so the guard limits their number and lifetime.
+ */
 export class Bundling {
   readonly #guard: ConnectionGuard;
   readonly #waiting = new Map<string, (Socket | undefined)[]>();
-  /** Bundles over which nothing was asked yet, with the request of one of their streams. */
+  /** Bundles that have not sent an upgrade request yet, with the request of one of their streams. */
   readonly #silent = new Map<Duplex, IncomingMessage>();
-  /** Reads the one request that comes over a bundle, and listens nowhere. */
+  /** Parses the one HTTP request of each bundle. It listens on no port. */
   readonly #http = createServer(({ socket }) => socket.destroy());
 
-  /** @param upgrade is given the request for a WebSocket */
+  /** @param upgrade receives the bundle's WebSocket upgrade request */
   constructor(guard: ConnectionGuard, upgrade: (request: IncomingMessage, socket: Duplex, head: Buffer) => void) {
     this.#guard = guard;
     this.#http.on('upgrade', (request, socket, head) => {
@@ -29,7 +32,7 @@ export class Bundling {
       .on('clientError', (_, socket) => socket.destroy());
   }
 
-  /** @returns false where it has no place in any bundle */
+  /** Adds a stream to its bundle. @returns false if it fits no bundle */
   take(request: IncomingMessage): boolean {
     const { headers, socket } = request;
     const place = readStreamPlace(String(headers[STREAMS]));
@@ -48,7 +51,7 @@ export class Bundling {
     this.#silent.set(whole, request);
     whole.once('close', () => this.#silent.delete(whole));
     this.#http.emit('connection', whole);
-    // Blank lines before a request count for no limit of the parser.
+    // The HTTP parser's size limits do not count blank lines before a request.
     this.#guard.watch(whole as Duplex as Socket);
     return true;
   }

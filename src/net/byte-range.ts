@@ -1,6 +1,6 @@
 /**
- * One range of bytes (RFC 9110, 14.1.2): from its first byte to behind its last one. Several at once, and what is no range, are answered with all, as a
- * server may.
+ * Parses a single byte range (RFC 9110, 14.1.2) into [begin, end). Multiple or malformed ranges yield `all`, as the RFC
+ * permits; an unsatisfiable range yields `none`.
  */
 export function byteRange(header: string | undefined, length: number): 'all' | 'none' | readonly [number, number] {
   const match = /^bytes=(\d{0,15})-(\d{0,15})$/.exec(header ?? '');

@@ -1,9 +1,9 @@
 import type { WebSocket } from 'ws';
 
-/** How long the other side may take to answer a close. */
+/** The timeout of the closing handshake. */
 const CLOSE_MS = 2_000;
 
-/** Resolves when all are closed. */
+/** Closes WebSockets, and terminates those that do not respond in time. */
 export async function closeAll(sockets: ReadonlySet<WebSocket>, code: number): Promise<void> {
   const closing = [...sockets].map((socket) => new Promise((resolve) => socket.once('close', resolve)));
   for (const socket of sockets) socket.close(code);

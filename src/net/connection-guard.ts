@@ -3,7 +3,7 @@ import { countedAs } from './address.ts';
 import { type ConnectionLimits, RateByAddress, TokenBucket } from './limits.ts';
 import { streamsOf } from './stream-bundle.ts';
 
-/** Why somebody was not let in, as metrics count it. */
+/** Reasons for rejecting a connection, used as metric labels. */
 const TURNED_AWAY = [
   'gone',
   'rate',
@@ -20,45 +20,46 @@ const TURNED_AWAY = [
 ] as const;
 export type TurnedAway = (typeof TURNED_AWAY)[number];
 
-/** Addresses of members that are remembered. */
+/** Maximum remembered addresses of authenticated clients. */
 const MAX_MEMBERS = 20_000;
 
-interface Stranger {
-  /** Address and port of the other end, as they were when it came. */
+interface PendingConnection {
+  /** The remote address and port at the time of connecting. */
   readonly end: string;
   readonly socket: Socket;
-  /** As it is counted. */
+  /** The rate-limit key of its address. */
   address: string;
   timer: NodeJS.Timeout;
 }
 
 /**
- * Limits connections that were not let in yet: silent ones, HTTP requests, islands before their hello is verified. Limits are on bytes and time of each, on their number for each
- * address, and in all. When a limit is reached, the oldest connection of the busiest address is closed, so that whoever is quick gets in.
+ * Limits unauthenticated connections ("strangers"): idle sockets, HTTP requests, and islands before their hello is
+ * verified. It bounds each one's bytes and lifetime, and their number per address and in total. At a limit, the oldest
+ * connection of the busiest address is closed, so that a prompt client still gets in.
  */
 export class ConnectionGuard {
   readonly #limits: ConnectionLimits;
   readonly #nowMs: () => number;
   readonly #turnedAway: (why: TurnedAway) => void;
-  readonly #strangers = new Set<Stranger>();
+  readonly #pending = new Set<PendingConnection>();
   /** By remote address and port: with TLS one connection has two sockets, the raw one and the encrypted one. */
-  readonly #byEnd = new Map<string, Stranger>();
-  readonly #byAddress = new Map<string, Set<Stranger>>();
+  readonly #byEnd = new Map<string, PendingConnection>();
+  readonly #byAddress = new Map<string, Set<PendingConnection>>();
   readonly #connections: RateByAddress;
   readonly #refusals: RateByAddress;
   readonly #requests: RateByAddress;
-  /** Addresses from which somebody was let in, the last one last. */
+  /** Addresses from which a client has authenticated, most recent last. */
   readonly #members = new Set<string>();
   readonly #spare: TokenBucket;
-  /** Who comes seldom: after a restart nobody was let in yet, and islands are among those. */
+  /** Identifies low-rate addresses. After a restart, islands that have not authenticated yet are among them. */
   readonly #quiet: RateByAddress;
   readonly #quietInAll: TokenBucket;
   #hosts: ReadonlySet<string> = new Set();
-  #isPressed = false;
+  #isOverloaded = false;
   #newest: string | undefined;
   #sockets = 0;
 
-  /** @param members addresses from which somebody was let in before this process began */
+  /** @param members authenticated addresses from an earlier process */
   constructor(
     limits: ConnectionLimits,
     nowMs: () => number,
@@ -78,15 +79,15 @@ export class ConnectionGuard {
   }
 
   get strangers(): number {
-    return this.#strangers.size;
+    return this.#pending.size;
   }
 
-  /** Addresses from which somebody was let in, as they are counted; the last one last. */
+  /** The rate-limit keys of authenticated addresses, most recent last. */
   get members(): readonly string[] {
     return [...this.#members];
   }
 
-  /** The address from which somebody was let in last, since this process began. */
+  /** The address that authenticated most recently in this process. */
   get newest(): string | undefined {
     return this.#newest;
   }
@@ -95,59 +96,62 @@ export class ConnectionGuard {
     return this.#sockets;
   }
 
-  /** A connection was opened. It is closed at once where it may not be. */
+  /** Registers a new connection, or closes it at once if it exceeds a limit. */
   arrived(socket: Socket): void {
-    // A reset must never end more than its own connection.
+    // A connection reset must not crash the process.
     socket.on('error', () => socket.destroy());
     const { remoteAddress } = socket;
     // It was reset before it was accepted: it has no remote address.
     if (remoteAddress === undefined) return this.#close(socket, 'gone');
     const address = countedAs(remoteAddress);
-    // When all connections are islands, none of them is closed for a newcomer.
+    // Authenticated connections are never evicted for a new one.
     if (this.#sockets >= this.#limits.sockets && !this.#closeOldest(this.#busiest()))
       return this.#close(socket, 'full');
     const nowMs = this.#nowMs();
     const isOfHost = this.#hosts.has(address);
     if (!isOfHost && !this.#connections.take(address, nowMs)) return this.#close(socket, 'rate');
     const isQuiet = this.#quiet.take(address, nowMs);
-    if (this.#isPressed && !isOfHost && !this.#members.has(address) && !this.#spareFor(isQuiet).take(nowMs))
+    if (this.#isOverloaded && !isOfHost && !this.#members.has(address) && !this.#spareFor(isQuiet).take(nowMs))
       return this.#close(socket, 'pressed');
     this.#sockets++;
     this.#makeRoom(address);
-    const stranger = this.#add(socket, address);
+    const pending = this.#add(socket, address);
     socket.once('close', () => {
       this.#sockets--;
-      this.#forget(stranger);
+      this.#forget(pending);
     });
   }
 
-  /** Fellow hosts hand on connections of many addresses: those are limited each by its own, as soon as it is known ({@link cameFrom}). */
+  /**
+   * Exempts other hosts of the cluster, which proxy for many clients. Each client is limited by its own address ({@link
+   * cameFrom}).
+   */
   trust(addresses: readonly string[]): void {
     this.#hosts = new Set(addresses.map(countedAs));
   }
 
-  /** A fellow host says from where a connection came that it hands on. */
+  /** Attributes a proxied connection to its original address. */
   cameFrom(socket: Socket, remoteAddress: string): void {
-    const stranger = this.#byEnd.get(endOf(socket));
+    const pending = this.#byEnd.get(endOf(socket));
     const address = countedAs(remoteAddress);
-    if (stranger === undefined || stranger.address === address) return;
-    this.#leaveAddress(stranger);
-    stranger.address = address;
+    if (pending === undefined || pending.address === address) return;
+    this.#leaveAddress(pending);
+    pending.address = address;
     this.#makeRoom(address);
-    this.#byAddress.set(address, (this.#byAddress.get(address) ?? new Set()).add(stranger));
+    this.#byAddress.set(address, (this.#byAddress.get(address) ?? new Set()).add(pending));
   }
 
-  /** It is handed on to another host, which limits it. */
+  /** Stops limiting a connection that is proxied to another host, which applies its own limits. */
   pass(socket: Socket): void {
-    for (const stranger of this.#strangersOf(socket)) this.#forget(stranger);
+    for (const pending of this.#pendingOf(socket)) this.#forget(pending);
   }
 
-  /** It may stay as long as it likes, and send what it has to. */
+  /** Marks a connection as authenticated, which lifts its time and size limits. */
   letIn(socket: Socket): void {
-    const [stranger] = this.#strangersOf(socket);
-    if (stranger === undefined) return;
+    const [pending] = this.#pendingOf(socket);
+    if (pending === undefined) return;
     this.pass(socket);
-    const { address } = stranger;
+    const { address } = pending;
     this.#newest = address;
     this.#members.delete(address);
     this.#members.add(address);
@@ -156,61 +160,61 @@ export class ConnectionGuard {
   }
 
   /**
-   * Whether this process is overloaded. Then strangers would take time from islands: of addresses from which no island was ever let in, only a few connections
-   * a second are accepted, seldom seen addresses first; the others are closed at once.
+   * Turns load shedding on or off. Under overload, addresses that never authenticated get only a few connections per
+   * second, with low-rate addresses first; the rest are closed at once.
    */
-  press(isPressed: boolean): void {
-    this.#isPressed = isPressed;
+  press(isOverloaded: boolean): void {
+    this.#isOverloaded = isOverloaded;
   }
 
-  /** Counts bytes of its WebSocket, so that no large message is assembled before the sender is known. */
+  /** Enforces the byte limit, so that no large message is buffered before authentication. */
   watch(socket: Socket): void {
-    const stranger = this.#byEnd.get(endOf(socket));
-    const look = (): void => {
-      if (stranger === undefined || !this.#strangers.has(stranger)) socket.removeListener('data', look);
+    const pending = this.#byEnd.get(endOf(socket));
+    const checkBytes = (): void => {
+      if (pending === undefined || !this.#pending.has(pending)) socket.removeListener('data', checkBytes);
       else if (socket.bytesRead > this.#limits.bytes) this.#close(socket, 'too-much');
     };
-    socket.on('data', look);
+    socket.on('data', checkBytes);
   }
 
-  /** It waits for the host's answer: it may stay for so long. */
+  /** Extends the timeout of a connection that awaits the host's approval. */
   waits(socket: Socket, forMs: number): void {
-    for (const stranger of this.#strangersOf(socket)) {
-      clearTimeout(stranger.timer);
-      stranger.timer = this.#closeAfter(stranger.socket, forMs);
+    for (const pending of this.#pendingOf(socket)) {
+      clearTimeout(pending.timer);
+      pending.timer = this.#closeAfter(pending.socket, forMs);
     }
   }
 
-  #strangersOf(socket: Socket): readonly Stranger[] {
+  #pendingOf(socket: Socket): readonly PendingConnection[] {
     return streamsOf(socket).flatMap((stream) => this.#byEnd.get(endOf(stream)) ?? []);
   }
 
-  /** Somebody of this address was refused. */
+  /** Counts a refusal against an address. */
   refused(address: string): void {
     this.#refusals.take(countedAs(address), this.#nowMs());
   }
 
-  /** Whether an address may ask: one that was refused too often is not looked at for a while. */
+  /** False while an address is blocked after too many refusals. */
   mayAsk(address: string): boolean {
     if (this.#refusals.has(countedAs(address), this.#nowMs())) return true;
     this.#turnedAway('refused-before');
     return false;
   }
 
-  /** Whether an address may ask for one thing more by HTTP. */
+  /** Counts an HTTP request. @returns whether it is within the address's rate limit */
   mayRequest(address: string): boolean {
     return this.#requests.take(countedAs(address), this.#nowMs());
   }
 
-  #add(socket: Socket, address: string): Stranger {
+  #add(socket: Socket, address: string): PendingConnection {
     const end = endOf(socket);
-    const stranger = { end, socket, address, timer: this.#closeAfter(socket, this.#limits.patienceMs) };
-    this.#strangers.add(stranger);
-    this.#byEnd.set(end, stranger);
+    const pending = { end, socket, address, timer: this.#closeAfter(socket, this.#limits.patienceMs) };
+    this.#pending.add(pending);
+    this.#byEnd.set(end, pending);
     const others = this.#byAddress.get(address);
-    if (others === undefined) this.#byAddress.set(address, new Set([stranger]));
-    else others.add(stranger);
-    return stranger;
+    if (others === undefined) this.#byAddress.set(address, new Set([pending]));
+    else others.add(pending);
+    return pending;
   }
 
   #closeAfter(socket: Socket, ms: number): NodeJS.Timeout {
@@ -220,24 +224,24 @@ export class ConnectionGuard {
   #makeRoom(address: string): void {
     const own = this.#byAddress.get(address);
     if (own !== undefined && own.size >= this.#limits.strangersPerAddress) this.#closeOldest(own);
-    if (this.#strangers.size < this.#limits.strangers) return;
+    if (this.#pending.size < this.#limits.strangers) return;
     this.#closeOldest(this.#busiest());
   }
 
-  /** Limits all such addresses together: one attacker may have many. */
+  /** The bucket is shared across addresses, since one attacker may have many. */
   #spareFor(isQuiet: boolean): TokenBucket {
     return isQuiet ? this.#quietInAll : this.#spare;
   }
 
-  /** Strangers of the address that has the most. */
-  #busiest(): ReadonlySet<Stranger> {
-    let most: ReadonlySet<Stranger> = new Set();
-    for (const some of this.#byAddress.values()) if (some.size > most.size) most = some;
-    return most;
+  /** The unauthenticated connections of the address that has the most. */
+  #busiest(): ReadonlySet<PendingConnection> {
+    let busiest: ReadonlySet<PendingConnection> = new Set();
+    for (const some of this.#byAddress.values()) if (some.size > busiest.size) busiest = some;
+    return busiest;
   }
 
-  /** @returns whether there was one */
-  #closeOldest(of: ReadonlySet<Stranger>): boolean {
+  /** @returns whether a connection was closed */
+  #closeOldest(of: ReadonlySet<PendingConnection>): boolean {
     const [oldest] = of;
     if (oldest === undefined) return false;
     this.#forget(oldest);
@@ -250,19 +254,19 @@ export class ConnectionGuard {
     socket.destroy();
   }
 
-  #forget(stranger: Stranger): void {
-    if (!this.#strangers.delete(stranger)) return;
-    clearTimeout(stranger.timer);
-    const { end } = stranger;
-    // A port may be in use again before its last connection is seen to be closed.
-    if (this.#byEnd.get(end) === stranger) this.#byEnd.delete(end);
-    this.#leaveAddress(stranger);
+  #forget(pending: PendingConnection): void {
+    if (!this.#pending.delete(pending)) return;
+    clearTimeout(pending.timer);
+    const { end } = pending;
+    // A port may be reused before its previous connection's close event arrives.
+    if (this.#byEnd.get(end) === pending) this.#byEnd.delete(end);
+    this.#leaveAddress(pending);
   }
 
-  #leaveAddress(stranger: Stranger): void {
-    const others = this.#byAddress.get(stranger.address)!;
-    others.delete(stranger);
-    if (others.size === 0) this.#byAddress.delete(stranger.address);
+  #leaveAddress(pending: PendingConnection): void {
+    const others = this.#byAddress.get(pending.address)!;
+    others.delete(pending);
+    if (others.size === 0) this.#byAddress.delete(pending.address);
   }
 }
 

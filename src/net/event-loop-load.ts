@@ -1,10 +1,10 @@
 import { type EventLoopUtilization, performance } from 'node:perf_hooks';
 
-/** Share of its time that this process was busy, including time in which other processes kept it from running. */
+/** Measures event loop utilization, including time in which other processes kept this one from running. */
 export class EventLoopLoad {
   #before: EventLoopUtilization = performance.eventLoopUtilization();
 
-  /** Since the last look, from 0 to 1. */
+  /** Utilization since the last call, from 0 to 1. */
   share(): number {
     const now = performance.eventLoopUtilization();
     const { utilization } = performance.eventLoopUtilization(now, this.#before);

@@ -4,13 +4,13 @@ import { request as httpsRequest } from 'node:https';
 import { connect } from 'node:tls';
 import { ERROR_CODES, type ErrorCode, HelioError } from '../util/errors.ts';
 
-/** Asks a host of Heliotrope for JSON: its errors arrive as they were. */
+/** A JSON client for a Heliotrope host's API. The host's errors are rethrown with their codes. */
 
 export interface Address {
   readonly host: string;
   readonly port: number;
   readonly secure: boolean;
-  /** The certificate that it has to show, in PEM, where no authority vouches for it. */
+  /** The pinned certificate in PEM, for a host without a CA-signed one. */
   readonly certificate: string | undefined;
 }
 
@@ -21,9 +21,9 @@ export interface Question {
   readonly body?: unknown;
   readonly authorization?: string | undefined;
   readonly withinMs?: number;
-  /** Over a connection of its own. */
+  /** Uses a new connection instead of a pooled one. */
   readonly alone?: boolean;
-  /** What starts it, where it does not answer. */
+  /** The advice to show if the host does not answer. */
   readonly remedy: string;
 }
 
@@ -31,15 +31,19 @@ const ANSWER_MS = 10_000;
 const MOST_ANSWER_CHARS = 64 * 2 ** 20;
 
 /**
- * Reads https://HOST:PORT, with #fingerprint=… where no authority vouches for its certificate.
+ * Parses https://HOST:PORT, with #fingerprint=… for a self-signed certificate.
  *
- * @param option that gave it, for messages
- * @throws HelioError HELIO-1006 when it is no address, HELIO-4002 when nobody answers, HELIO-4003 when it shows another certificate
+ * @param option the flag that supplied the URL, for messages
+ * @throws HelioError HELIO-1006 if the URL is invalid, HELIO-4002 if unreachable, HELIO-4003 if the fingerprint differs
  */
 export async function addressOfUrl(named: string, option: string): Promise<Address> {
   const url = URL.canParse(named) ? new URL(named) : undefined;
   if (url === undefined || !/^https?:$/.test(url.protocol))
-    throw new HelioError('HELIO-1006', `${option} ${named.slice(0, 100)} is no address.`, 'Give https://HOST:PORT.');
+    throw new HelioError(
+      'HELIO-1006',
+      `${option} ${named.slice(0, 100)} is not a valid URL.`,
+      'Use the form https://HOST:PORT.',
+    );
   const secure = url.protocol === 'https:';
   const port = Number(url.port === '' ? (secure ? 443 : 80) : url.port);
   const host = url.hostname.replace(/^\[|\]$/g, '');
@@ -48,7 +52,7 @@ export async function addressOfUrl(named: string, option: string): Promise<Addre
   return { host, port, secure, certificate };
 }
 
-/** The certificate that is shown there. @throws HelioError HELIO-4003 when it is another than the one that is meant */
+/** Fetches a server's certificate. @throws HelioError HELIO-4003 if it does not match the fingerprint */
 async function certificateOf(host: string, port: number, fingerprint: string): Promise<string> {
   const raw = await new Promise<Buffer>((resolve, reject) => {
     const socket = connect({ host, port, rejectUnauthorized: false, timeout: ANSWER_MS }, () => {
@@ -56,14 +60,14 @@ async function certificateOf(host: string, port: number, fingerprint: string): P
       socket.destroy();
     });
     socket.on('timeout', () => socket.destroy(new Error('no answer')));
-    socket.on('error', (error) => reject(unreachable(host, port, error, 'Look whether it runs.')));
+    socket.on('error', (error) => reject(unreachable(host, port, error, 'Check that the host is running.')));
   });
   const shown = new X509Certificate(raw);
   if (shown.fingerprint256.replaceAll(':', '').toLowerCase() === fingerprint.toLowerCase()) return shown.toString();
   throw new HelioError(
     'HELIO-4003',
-    `${host}:${port} shows another certificate than the address names.`,
-    'Copy the fingerprint anew from its host; if it is the same, somebody stands in between.',
+    `The certificate of ${host}:${port} does not match the fingerprint in the URL.`,
+    'Copy the fingerprint from the host again. If it is unchanged, the connection may be intercepted.',
   );
 }
 
@@ -72,12 +76,12 @@ const unreachable = (host: string, port: number, error: Error, remedy: string): 
     cause: error,
   });
 
-/** @throws HelioError HELIO-4002 when it does not answer, or what it refuses for */
+/** @throws HelioError HELIO-4002 if the host does not answer, or the error that the host returns */
 export async function ask<T>(
   { host, port, secure, certificate }: Address,
   { method, at, body, authorization, withinMs = ANSWER_MS, alone = false, remedy }: Question,
 ): Promise<T> {
-  // A self-signed certificate names no address: it is trusted because it is the very one.
+  // The certificate is pinned, so its host name is not checked.
   const trust = certificate === undefined ? {} : { ca: certificate, checkServerIdentity: () => undefined };
   const payload = body === undefined ? undefined : JSON.stringify(body);
   const headers = {
@@ -93,9 +97,9 @@ export async function ask<T>(
       let text = '';
       response.setEncoding('utf8').on('data', (data: string) => {
         text += data;
-        if (text.length > MOST_ANSWER_CHARS) response.destroy(new Error('its answer has no end'));
+        if (text.length > MOST_ANSWER_CHARS) response.destroy(new Error('the response is too large'));
       });
-      // It may go away while it speaks.
+      // The connection may break during the response.
       response.on('error', (error) => reject(unreachable(host, port, error, remedy)));
       response.on('end', () => resolve({ status: response.statusCode ?? 0, text }));
     });
@@ -108,10 +112,14 @@ export async function ask<T>(
   if (status < 300) return answer as T;
   const { code, detail, error, remedy: said } = answer as Readonly<Record<string, string | undefined>>;
   const known = code !== undefined && Object.hasOwn(ERROR_CODES, code) ? (code as ErrorCode) : 'HELIO-1005';
-  throw new HelioError(known, detail ?? error ?? `It answered ${status}.`, said ?? 'See `heliotrope status`.');
+  throw new HelioError(
+    known,
+    detail ?? error ?? `The host answered with HTTP status ${status}.`,
+    said ?? 'See `heliotrope status`.',
+  );
 }
 
-/** A proxy may answer in its own words. */
+/** A proxy may return a body that is not JSON. */
 function parsed(text: string): unknown {
   try {
     return JSON.parse(text) ?? {};

@@ -1,30 +1,33 @@
 import { getConnInfo } from '@hono/node-server/conninfo';
 import { createRoute, type OpenAPIHono, z } from '@hono/zod-openapi';
 
-/**
- * The HTTP routes of the join code on a local network: two requests and two answers, which `cli/lan/opaque-server.ts` handles. The coordinator only
- * carries them.
- */
+/** The two HTTP routes for joining by code on a local network. `lan/opaque-server.ts` implements the exchange. */
 
-/** Gives an invitation to whoever knows the run's code. The host's process implements it, not the coordinator. */
+/** Issues an invitation to a client that knows the run's join code. */
 export interface JoinCodeServer {
-  /** @param address of who asks @param request the first message of an exchange */
+  /**
+   * @param address the client's address
+   * @param request the first message of the exchange
+   */
   begin(address: string, request: string): CodeBegun;
-  /** @param attempt as `begin` named it @returns the sealed invitation, or undefined where the code was wrong or the time was up */
+  /**
+   * @param attempt the ID that `begin` returned
+   * @returns the encrypted invitation; undefined if the code was wrong or the attempt expired
+   */
   finish(attempt: string, request: string): Promise<string | undefined>;
 }
 
 export type CodeBegun =
   | { readonly kind: 'begun'; readonly attempt: string; readonly response: string }
-  /** Too many guesses: again after so many seconds. */
+  /** Rate limited: retry after this many seconds. */
   | { readonly kind: 'later'; readonly afterS: number }
-  /** A code is good on the local network, and this address is not of it. */
+  /** The client is not on the local network. */
   | { readonly kind: 'elsewhere' }
   | { readonly kind: 'malformed' };
 
 export const CODE_PATHS = { begin: '/v1/lan/begin', finish: '/v1/lan/finish' } as const;
 
-/** Messages of the exchange: base64url, the longest of 427 characters. */
+/** An OPAQUE message in base64url; the longest has 427 characters. */
 const message = z.string().regex(/^[A-Za-z0-9_-]{1,1024}$/);
 const attempt = z.string().regex(/^[A-Za-z0-9_-]{16,64}$/);
 const problem = z.object({ error: z.string() });
@@ -43,19 +46,19 @@ const ROUTES = {
   begin: createRoute({
     method: 'post',
     path: CODE_PATHS.begin,
-    summary: "Starts an exchange with the run's code (OPAQUE, RFC 9807: KE1); answers with KE2.",
+    summary: 'Start a join code exchange (OPAQUE, RFC 9807): takes KE1 and returns KE2.',
     request: body(z.strictObject({ request: message })),
     responses: {
       200: json(beginAnswerSchema, 'The exchange has begun.'),
       400: json(problem, 'Malformed message.'),
-      403: json(problem, 'Codes are taken on the local network alone.'),
-      429: json(problem, 'There were too many guesses.'),
+      403: json(problem, 'Join codes are accepted only on the local network.'),
+      429: json(problem, 'Too many wrong codes.'),
     },
   }),
   finish: createRoute({
     method: 'post',
     path: CODE_PATHS.finish,
-    summary: 'The last message (KE3); answers with an invitation, sealed with the session key.',
+    summary: 'Finish the exchange: takes KE3 and returns an invitation, encrypted with the session key.',
     request: body(z.strictObject({ attempt, request: message })),
     responses: { 200: json(finishAnswerSchema, 'The invitation.'), 403: json(problem, 'The code was wrong.') },
   }),
@@ -75,7 +78,7 @@ export function codeRoutes(app: OpenAPIHono, server: JoinCodeServer): void {
         );
       case 'elsewhere':
         return c.json(
-          { error: 'A code is good on the local network. From elsewhere, join by an invitation link.' },
+          { error: 'Join codes work only on the local network. From elsewhere, join with an invitation link.' },
           403,
         );
       case 'malformed':

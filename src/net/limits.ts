@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync } from 'node:fs';
 
-/** A token bucket: a burst at once, then so many a second. */
+/** A token bucket with a burst size and a refill rate per second. */
 export class TokenBucket {
   readonly #burst: number;
   readonly #perS: number;
@@ -14,7 +14,7 @@ export class TokenBucket {
     this.#atMs = nowMs;
   }
 
-  /** @returns whether it may happen now */
+  /** Takes a token. @returns whether one was available */
   take(nowMs: number): boolean {
     this.#tokens = Math.min(this.#burst, this.#tokens + ((nowMs - this.#atMs) / 1000) * this.#perS);
     this.#atMs = nowMs;
@@ -23,7 +23,7 @@ export class TokenBucket {
     return true;
   }
 
-  /** Whether it may happen now, without counting it. */
+  /** Whether a token is available, without taking it. */
   has(nowMs: number): boolean {
     return this.#tokens + ((nowMs - this.#atMs) / 1000) * this.#perS >= 1;
   }
@@ -43,7 +43,7 @@ const MAX_ADDRESSES = 100_000;
 /** How often full buckets are dropped. */
 const SWEEP_MS = 1_000;
 
-/** How often each address may do something. */
+/** One token bucket per address. */
 export class RateByAddress {
   readonly #rate: Rate;
   readonly #addresses = new Map<string, TokenBucket>();
@@ -53,7 +53,7 @@ export class RateByAddress {
     this.#rate = rate;
   }
 
-  /** Whether it may be done now, without counting it. */
+  /** Whether a token is available, without taking it. */
   has(address: string, nowMs: number): boolean {
     return this.#addresses.get(address)?.has(nowMs) ?? true;
   }
@@ -73,46 +73,49 @@ export class RateByAddress {
   }
 }
 
-/** Control messages of an island, and of one who was not let in yet. */
+/** Message rate limits for admitted islands and for unauthenticated clients. */
 const MESSAGES: Rate = { burst: 2_000, perS: 200 };
-const STRANGERS_MESSAGES: Rate = { burst: 8, perS: 1 };
+const UNAUTHENTICATED_MESSAGES: Rate = { burst: 8, perS: 1 };
 
 export const messageLimit = (nowMs: number): TokenBucket => new TokenBucket(MESSAGES.burst, MESSAGES.perS, nowMs);
 export const strangersLimit = (nowMs: number): TokenBucket =>
-  new TokenBucket(STRANGERS_MESSAGES.burst, STRANGERS_MESSAGES.perS, nowMs);
+  new TokenBucket(UNAUTHENTICATED_MESSAGES.burst, UNAUTHENTICATED_MESSAGES.perS, nowMs);
 
-/** Limits on connections that were not let in. */
+/** Limits on unauthenticated connections ("strangers"). */
 export interface ConnectionLimits {
-  /** Connections in all, islands included. */
+  /** Total connections, including islands. */
   readonly sockets: number;
-  /** Connections that were not let in: in all, and of one address. */
+  /** Unauthenticated connections, in total and per address. */
   readonly strangers: number;
   readonly strangersPerAddress: number;
-  /** Bytes that each of them may send, and for how long it may stay. */
+  /** The byte limit and timeout of each unauthenticated connection. */
   readonly bytes: number;
   readonly patienceMs: number;
-  /** New connections of one address: after a power cut, many islands behind one router come back at once. */
+  /** New connections per address. After a power cut, many islands behind one router reconnect at once. */
   readonly connections: Rate;
-  /** Refusals of one address, before it has to wait. */
+  /** Refusals per address before it is blocked. */
   readonly refusals: Rate;
-  /** HTTP requests of one address: a connection may carry many, and what they cost is our time. */
+  /** HTTP requests per address; one connection may carry many. */
   readonly requests: Rate;
-  /** Under overload: up to which rate an address counts as seldom seen, and how many connections of such addresses are accepted in all. */
+  /**
+   * Under overload: the rate up to which an address counts as low-rate, and the total rate accepted from such
+   * addresses.
+   */
   readonly quiet: Rate;
   readonly quietInAll: Rate;
-  /** Under overload: connections of all other addresses from which no island was let in. */
+  /** Under overload: the total rate accepted from all other addresses that never authenticated. */
   readonly pressed: Rate;
 }
 
 const MOST_SOCKETS = 20_000;
-/** Descriptors that are kept back for the store, its blobs, and whatever a library opens. */
-const KEPT_BACK = 64;
-/** Where the system does not say how many there may be. */
-const USUAL_DESCRIPTORS = 1_024;
+/** File descriptors reserved for the stores and libraries. */
+const RESERVED_DESCRIPTORS = 64;
+/** The assumed descriptor limit if the system does not report one. */
+const DEFAULT_DESCRIPTORS = 1_024;
 
-/** @param descriptors that this process may open, and has open */
+/** Derives the limits from the process's maximum and currently open file descriptors. */
 export function connectionLimits({ most, open } = descriptors()): ConnectionLimits {
-  const sockets = Math.max(16, Math.min(MOST_SOCKETS, most - open - KEPT_BACK));
+  const sockets = Math.max(16, Math.min(MOST_SOCKETS, most - open - RESERVED_DESCRIPTORS));
   const strangers = Math.min(2_000, Math.ceil(sockets / 2));
   return {
     sockets,
@@ -129,12 +132,12 @@ export function connectionLimits({ most, open } = descriptors()): ConnectionLimi
   };
 }
 
-/** On Linux; Node raises the limit to the highest that it may when it begins. */
+/** Reads the descriptor limit on Linux. Node raises the soft limit to the hard limit at startup. */
 function descriptors(): { readonly most: number; readonly open: number } {
   try {
     const most = /^Max open files\s+(\d+|unlimited)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1];
     return { most: most === 'unlimited' ? MOST_SOCKETS * 2 : Number(most), open: readdirSync('/proc/self/fd').length };
   } catch {
-    return { most: USUAL_DESCRIPTORS, open: 64 };
+    return { most: DEFAULT_DESCRIPTORS, open: 64 };
   }
 }

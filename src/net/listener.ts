@@ -24,55 +24,55 @@ export interface ListenerOptions {
   readonly known: KnownNames;
   readonly limits?: ConnectionLimits | undefined;
   readonly members?: readonly string[] | undefined;
-  /** Keeps from where islands were let in, for the process that follows this one. */
+  /** Persists the authenticated addresses for the next process. */
   readonly onMembers?: ((addresses: readonly string[]) => void) | undefined;
   readonly nowMs: () => number;
-  /** Something went wrong that should not: it is one connection's, and is told with its place. */
+  /** Called for an unexpected error that affects one connection. */
   readonly onFault?: ((error: unknown, place: string) => void) | undefined;
-  /** Answers what is for no coordinator. */
+  /** Handles requests that are not for a coordinator. */
   readonly front?: Answer | undefined;
-  /** Paths that the front answers for all runs, and the only run does not for itself. */
+  /** Paths that `front` always handles, even if there is only one run. */
   readonly ofAll?: readonly string[] | undefined;
-  /** From where a request came that another host of the same runs hands on; undefined of all others. */
+  /** The original address of a request that another host of the cluster has proxied; otherwise undefined. */
   readonly handedOn?: ((request: IncomingMessage) => string | undefined) | undefined;
-  /** Hands an island's connection on to the host that has its run; undefined where none has. */
+  /** Finds the proxy to the host that owns a run; undefined if no host does. */
   readonly elsewhere?: ((run: string) => Promise<HandOn | undefined>) | undefined;
-  /** Why a run is not here, for an island that looks for it. */
+  /** The error for an island whose run is not on this host. */
   readonly absent?: ((run: string | undefined) => HelioError | undefined) | undefined;
 }
 
-/** Rejects where nobody was reached, and nothing is said yet. */
+/** Proxies a connection. Rejects if the other host is unreachable and nothing has been sent yet. */
 export type HandOn = (request: IncomingMessage, socket: Duplex, head: Buffer) => Promise<void>;
 
 export type Answer = (request: IncomingMessage, response: ServerResponse) => Promise<void>;
 
-/** A run that is reached at a port. */
+/** The handlers of one run on a shared port. */
 export interface RunAtPort {
-  /** Whether a request is an island's, for which there are other limits than for strangers. */
+  /** Whether a request comes from an authenticated island, which exempts it from the request rate limit. */
   readonly knows: (request: IncomingMessage) => boolean;
   readonly request: Answer;
-  /** An island's connection; nobody knows yet whose. */
+  /** Accepts a new, unauthenticated WebSocket. */
   readonly socket: (socket: WebSocket, wire: Socket, address: string) => void;
   readonly turnedAway: (why: TurnedAway) => void;
 }
 
-/** Share of its time that this process may be busy before strangers have to wait. */
-const BUSY = 0.75;
+/** Event loop utilization above which unauthenticated connections are shed. */
+const OVERLOAD_UTILIZATION = 0.75;
 const KEEP_MEMBERS_MS = 5_000;
-/** How long headers, and a whole request, may take; and how long a connection is kept for the next one. */
+/** Timeouts for the headers, the whole request, and an idle keep-alive connection. */
 const HEADERS_MS = 10_000;
 const REQUEST_MS = 30_000;
 const KEEP_ALIVE_MS = 5_000;
 const MAX_REQUESTS_PER_SOCKET = 100;
-/** How long the other side may take to answer a close; whoever was refused is gone then, whatever he does. */
+/** The timeout of the closing handshake, after which a refused client is disconnected. */
 const CLOSE_MS = 2_000;
-/** Connections that the system hands over before those that make room for them are gone. */
-const ROOM_TO_CLOSE = 16;
+/** Headroom for new connections that arrive before the evicted ones have closed. */
+const EVICTION_HEADROOM = 16;
 const TICK_MS = 250;
 
 /**
- * The port, which any number of runs share: accepts connections and closes broken ones. Input on one connection can end only that connection; limits on
- * strangers hold for all runs together.
+ * A port that any number of runs share. Bad input can end only its own connection. Limits on unauthenticated clients
+ * apply across all runs.
  */
 export class Listener {
   readonly guard: ConnectionGuard;
@@ -81,12 +81,12 @@ export class Listener {
   readonly #options: ListenerOptions;
   readonly #bundling: Bundling;
   readonly #busy = new EventLoopLoad();
-  /** Connections whose request may take as long as it takes. */
-  readonly #patient = new WeakSet<Duplex>();
-  /** Connections that are handed on: no WebSocket of this process, and nothing that the server knows of any more. */
-  readonly #handedOn = new Set<Duplex>();
-  #kept: { readonly newest: string | undefined; readonly nextMs: number } = { newest: undefined, nextMs: 0 };
-  /** By every name that it is reached by. */
+  /** Connections that are exempt from the request timeout. */
+  readonly #untimed = new WeakSet<Duplex>();
+  /** Proxied connections, which the HTTP and WebSocket servers no longer track. */
+  readonly #proxied = new Set<Duplex>();
+  #persisted: { readonly newest: string | undefined; readonly nextMs: number } = { newest: undefined, nextMs: 0 };
+  /** By name and alias. */
   readonly #runs = new Map<string, RunAtPort>();
   readonly #ticker: NodeJS.Timeout;
 
@@ -100,21 +100,21 @@ export class Listener {
       noServer: true,
       perMessageDeflate: false,
       maxPayload: MAX_FRAME_BYTES,
-      // Its types do not know this one yet.
+      // The type definitions lack this option.
       ...{ closeTimeout: CLOSE_MS },
     });
     http.headersTimeout = HEADERS_MS;
     http.requestTimeout = REQUEST_MS;
     http.keepAliveTimeout = KEEP_ALIVE_MS;
     http.maxRequestsPerSocket = MAX_REQUESTS_PER_SOCKET;
-    // More than there may be, so that the guard decides who stays.
-    http.maxConnections = limits.sockets + ROOM_TO_CLOSE;
+    // Above the guard's limit, so that the guard decides which connections stay.
+    http.maxConnections = limits.sockets + EVICTION_HEADROOM;
     http.on('connection', (socket: Socket) => this.guard.arrived(socket));
     this.#handle(http);
     this.#ticker = setInterval(() => this.#tick(), TICK_MS).unref();
   }
 
-  /** @param names by which paths may name it @returns takes it away: its islands are told that it is absent */
+  /** Routes paths with these names to a run. @returns a function that detaches the run */
   attach(names: readonly string[], run: RunAtPort): () => void {
     for (const name of names) this.#runs.set(name, run);
     return () => {
@@ -127,12 +127,12 @@ export class Listener {
     this.#sockets.on('wsClientError', (_, socket) => this.#turnAway(socket, '400 Bad Request', 'malformed'));
     http.on('drop', () => this.#count('full'));
     http.on('dropRequest', (_, socket) => {
-      // Of one packet a thousand may come: none of the next is read.
+      // One packet may hold a thousand pipelined requests; the rest are not read.
       if (!socket.destroyed) this.#count('rate');
       socket.destroy();
     });
     http.on('clientError', (error: NodeJS.ErrnoException, socket) => {
-      if (error.code === 'ERR_HTTP_REQUEST_TIMEOUT' && this.#patient.has(socket)) return;
+      if (error.code === 'ERR_HTTP_REQUEST_TIMEOUT' && this.#untimed.has(socket)) return;
       this.#turnAway(socket, '400 Bad Request', 'malformed');
     });
     http.on('tlsClientError', (_, socket: Socket) => {
@@ -163,29 +163,28 @@ export class Listener {
     return new Listener(options, http);
   }
 
-  /** How much there is to do decides who is looked at, and from where islands came is kept. */
+  /** Updates load shedding, and persists the authenticated addresses. */
   #tick(): void {
-    this.guard.press(this.#busy.share() > BUSY);
+    this.guard.press(this.#busy.share() > OVERLOAD_UTILIZATION);
     const nowMs = this.#options.nowMs();
     const { newest } = this.guard;
-    if (newest === this.#kept.newest || nowMs < this.#kept.nextMs) return;
-    this.#kept = { newest, nextMs: nowMs + KEEP_MEMBERS_MS };
+    if (newest === this.#persisted.newest || nowMs < this.#persisted.nextMs) return;
+    this.#persisted = { newest, nextMs: nowMs + KEEP_MEMBERS_MS };
     this.#options.onMembers?.(this.guard.members);
   }
 
-  /** The port that it listens on. */
   get port(): number {
     const address = this.#http.address();
     return typeof address === 'object' && address !== null ? address.port : this.#options.port;
   }
 
-  /** Whoever sends this request was invited to, and what he sends is large: its reader has a deadline of its own. */
+  /** Lifts the size and time limits for an authorized large upload, whose handler has its own timeout. */
   expectBody(socket: Socket): void {
     this.guard.letIn(socket);
-    this.#patient.add(socket);
+    this.#untimed.add(socket);
   }
 
-  /** New connections see this certificate; those that are open go on. */
+  /** Replaces the certificate for new connections. Open ones are unaffected. */
   useCertificate(tls: { readonly cert: string; readonly key: string }): void {
     if (this.#http instanceof SecureServer) this.#http.setSecureContext(tls);
   }
@@ -194,7 +193,7 @@ export class Listener {
     clearInterval(this.#ticker);
     this.#bundling.close();
     for (const socket of this.#sockets.clients) socket.close(1000);
-    for (const socket of this.#handedOn) socket.destroy();
+    for (const socket of this.#proxied) socket.destroy();
     const closed = new Promise<void>((resolve) => this.#http.close(() => resolve()));
     setTimeout(() => {
       for (const socket of this.#sockets.clients) socket.terminate();
@@ -203,7 +202,10 @@ export class Listener {
     await closed;
   }
 
-  /** Whoever hands a request on has looked at its names already, and says from where it came. */
+  /**
+   * Records the original address of a proxied request. The proxying host has already checked its Host and Origin
+   * headers.
+   */
   #noteHandedOn(request: IncomingMessage): void {
     const address = this.#options.handedOn?.(request);
     if (address === undefined) return;
@@ -230,7 +232,7 @@ export class Listener {
     response.end(`${JSON.stringify({ type: 'about:blank', ...REFUSALS[why] })}\n`);
   }
 
-  /** Who answers a request: a coordinator what is its own, and its host the rest. Where there is no host, the only run answers. */
+  /** Routes a request to a coordinator or to the host's `front`. Without a `front`, a single run handles everything. */
   #answerOf(request: IncomingMessage): { readonly run: RunAtPort | undefined; readonly answer: Answer } {
     const path = pathOf(request.url) ?? '';
     const place = this.#options.ofAll?.includes(path) === true ? undefined : coordinatorPlace(path);
@@ -240,10 +242,10 @@ export class Listener {
       request.url = `${place.path}${search}`;
       return { run, answer: run.request };
     }
-    return { run: undefined, answer: this.#options.front ?? this.#run(undefined)?.request ?? nothing };
+    return { run: undefined, answer: this.#options.front ?? this.#run(undefined)?.request ?? notFound };
   }
 
-  /** @param name undefined: the only one */
+  /** @param name undefined selects the only run, if there is exactly one */
   #run(name: string | undefined): RunAtPort | undefined {
     if (name !== undefined) return this.#runs.get(name);
     const all = new Set(this.#runs.values());
@@ -265,7 +267,7 @@ export class Listener {
     const run = this.#run(place.run);
     if (run === undefined && !this.guard.mayAsk(address)) return void socket.destroy();
     const { elsewhere } = this.#options;
-    // Streams are handed on one by one, so that the other host counts each.
+    // The streams of a bundle are proxied individually, so that the other host counts each.
     const stays = isHandedOn(request) || socket instanceof StreamBundle;
     if (run !== undefined || place.run === undefined || elsewhere === undefined || stays)
       return this.#accept(request, socket, head, run, place.run);
@@ -274,10 +276,10 @@ export class Listener {
       .then((handOn) => {
         if (socket.destroyed) return;
         if (handOn === undefined) return refuse();
-        // The other host decides whether it is let in. One that does not answer may be gone: then it asks again.
+        // The other host authenticates the client. If that host does not respond, the client is refused and retries.
         this.guard.pass(wire);
-        this.#handedOn.add(socket);
-        socket.once('close', () => this.#handedOn.delete(socket));
+        this.#proxied.add(socket);
+        socket.once('close', () => this.#proxied.delete(socket));
         return handOn(request, socket, head).catch(refuse);
       })
       .catch((error: unknown) => {
@@ -326,7 +328,7 @@ export class Listener {
     }
   }
 
-  /** In the metrics of every run: nobody knows to which a stranger wanted. */
+  /** Counts a rejection in the metrics of every run, since its target run is unknown. */
   #count(why: TurnedAway): void {
     for (const run of new Set(this.#runs.values())) run.turnedAway(why);
   }
@@ -336,42 +338,42 @@ export class Listener {
   }
 }
 
-const nothing: Answer = async (_, response) => void response.writeHead(404, { connection: 'close' }).end();
+const notFound: Answer = async (_, response) => void response.writeHead(404, { connection: 'close' }).end();
 
 const notHere = (run: string | undefined): HelioError =>
   run === undefined
     ? new HelioError(
         'HELIO-4003',
-        'This host has several runs, or none, and the link does not say which is meant.',
+        'The link does not name a run, and this host does not have exactly one.',
         'Ask the host for a new invitation: `heliotrope invite`.',
       )
     : new HelioError('HELIO-4003', `There is no run ${run} at this address.`, 'Ask its host for a new invitation.');
 
-/** Says why, and closes; whoever does not take it is gone soon. */
+/** Sends the error and closes the connection. */
 function refuse(socket: WebSocket, error: HelioError): void {
   socket.on('error', () => socket.terminate());
   socket.send(JSON.stringify(refusal(error)));
   socket.close(1008, error.code);
 }
 
-/** As RFC 9457 has them. */
+/** Problem details (RFC 9457). */
 const REFUSALS = {
   rate: {
     status: 429,
-    title: 'Too much at once',
-    detail: 'This address asks too often.',
+    title: 'Too many requests',
+    detail: 'This address has exceeded its request rate limit.',
     remedy: 'Wait a few seconds.',
   },
   host: {
     status: 421,
-    title: 'Not the name of this host',
+    title: 'Unknown host name',
     detail: 'This host is not known by that name.',
-    remedy: 'Open it by its address; or its operator names it: `heliotrope serve --announce NAME:PORT`.',
+    remedy: "Use the host's IP address, or have its operator add the name: `heliotrope serve --announce NAME:PORT`.",
   },
   origin: {
     status: 403,
     title: 'Not allowed',
-    detail: 'Pages of other origins may not talk to this host.',
+    detail: 'Pages from other origins may not access this host.',
     remedy: 'Its operator can allow one: `heliotrope serve --allow-origin ORIGIN`.',
   },
 } as const;

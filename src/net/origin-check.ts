@@ -2,19 +2,20 @@ import type { IncomingHttpHeaders } from 'node:http';
 import { isIP } from 'node:net';
 
 /**
- * Which requests a browser may have been tricked into. A page of another origin can open a WebSocket to any address that its visitor reaches, and a name that it owns can be made
- * to point there (DNS rebinding): so an `Origin` has to be our own or an allowed one, and `Host` a name that we are known by.
+ * Protects against cross-site requests. A page from another origin can open a WebSocket to any address that its visitor
+ * can reach, or point its own name there (DNS rebinding). So `Origin` must be this host or an allowed one, and `Host`
+ * must be a known name.
  */
 export interface KnownNames {
-  /** Names that this coordinator is reached by, beside its addresses and localhost. */
+  /** This host's names, besides IP addresses and localhost. */
   readonly hosts: readonly string[];
-  /** Origins of pages that may talk to it, beside its own. */
+  /** Allowed origins, besides its own. */
   readonly origins: readonly string[];
 }
 
 export type Refusal = 'host' | 'origin';
 
-/** @returns why a request is refused; undefined where it is not */
+/** @returns the header that fails the check, or undefined */
 export function refusalOf({ host, origin }: IncomingHttpHeaders, known: KnownNames): Refusal | undefined {
   const name = nameIn(host);
   if (name === undefined || !isKnown(name, known.hosts)) return 'host';

@@ -1,27 +1,27 @@
 import { RUN_PATH } from '../protocol/messages.ts';
 
-/** Which run of a port a path is for. */
+/** The run that a URL path addresses. */
 export interface Place {
-  /** Undefined: the only one that is there. */
+  /** Undefined means the port's only run. */
   readonly run: string | undefined;
-  /** The path as the run itself knows it. */
+  /** The path relative to the run. */
   readonly path: string;
 }
 
 const ISLANDS = /^\/v1\/runs\/([^/]+)\/island$/;
 const COORDINATORS = /^\/v1\/runs\/([^/]+)\/coordinator(\/.+)$/;
-/** What a coordinator answers itself; everything else is its host's matter. */
+/** Paths that a coordinator handles. All others belong to the host. */
 const OWN = /^\/(healthz|readyz|metrics|v1\/(status|join-requests|knocks|invitations|receipts|plan|lan|data)(\/.*)?)$/;
 const OUTSIDE_V1 = /^\/(healthz|readyz|metrics)$/;
 
-/** Where an island's WebSocket goes; undefined where it goes nowhere. */
+/** Resolves the path of an island's WebSocket; undefined if it is not one. */
 export function islandPlace(path: string): Place | undefined {
   if (path === RUN_PATH) return { run: undefined, path };
   const run = ISLANDS.exec(path)?.[1];
   return run === undefined ? undefined : { run, path };
 }
 
-/** Which coordinator answers a request; undefined where none does. */
+/** Resolves the path of a coordinator's HTTP route; undefined if it is not one. */
 export function coordinatorPlace(path: string): Place | undefined {
   if (OWN.test(path)) return { run: undefined, path };
   const [, run, rest] = COORDINATORS.exec(path) ?? [];
@@ -30,7 +30,7 @@ export function coordinatorPlace(path: string): Place | undefined {
   return OWN.test(own) ? { run, path: own } : undefined;
 }
 
-/** The path of a request's target (RFC 9112, 3.2), which may also be written as a whole URL; undefined where it is none. */
+/** The path of a request target in origin or absolute form (RFC 9112, 3.2); undefined if it is invalid. */
 export function pathOf(target: string | undefined): string | undefined {
   if (target === undefined || target.length > 2_048 || !/^(\/(?!\/)|https?:\/\/)/.test(target)) return undefined;
   return URL.canParse(target, 'http://localhost') ? new URL(target, 'http://localhost').pathname : undefined;

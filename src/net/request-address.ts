@@ -1,6 +1,9 @@
 import type { IncomingMessage } from 'node:http';
 
-/** From where a request came, where another host of the same runs has handed it on: that one has looked at its names and origin already. */
+/**
+ * The original addresses of requests that another host of the cluster has proxied, after checking their Host and
+ * Origin.
+ */
 const handedOn = new WeakMap<IncomingMessage, string>();
 
 export const noteHandedOn = (request: IncomingMessage, address: string): void => void handedOn.set(request, address);
@@ -8,6 +11,6 @@ export const noteHandedOn = (request: IncomingMessage, address: string): void =>
 export const isHandedOn = (request: IncomingMessage | undefined): boolean =>
   request !== undefined && handedOn.has(request);
 
-/** The address that limits count by. */
+/** The client address that rate limits apply to. */
 export const addressOfRequest = (request: IncomingMessage): string =>
   handedOn.get(request) ?? request.socket.remoteAddress ?? '';

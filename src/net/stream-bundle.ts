@@ -5,14 +5,15 @@ const HEAD_BYTES = 4;
 const BLOCK_BYTES = 64 * 1024;
 
 /**
- * Several connections as one: each has a window and buffers of its own, so together they fill a long fat line that one does not. Blocks go over them in turn, each behind its
- * length. Only the connection whose turn it is is read, so nothing is sorted or kept here, and a slow reader holds the sender back as ever. When one breaks, all do.
+ * Stripes one byte stream over several TCP connections. Each has its own window, so together they fill a high-latency,
+ * high-bandwidth link. Length-prefixed blocks are written and read round-robin, so nothing is reordered or buffered
+ * here, and backpressure works as usual. If one connection breaks, all are closed.
  */
 export class StreamBundle extends Duplex {
   readonly streams: readonly Socket[];
   #writesOn = 0;
   #readsOn = 0;
-  /** Of the block that is being read; 0 before its length. */
+  /** Bytes left in the current block; 0 before its length prefix. */
   #leftBytes = 0;
   #isWanted = false;
 
@@ -30,7 +31,7 @@ export class StreamBundle extends Duplex {
     }
   }
 
-  /** What is asked of a socket. */
+  /** The socket properties that callers use. */
   get remoteAddress(): string | undefined {
     return this.streams[0]!.remoteAddress;
   }
@@ -43,7 +44,7 @@ export class StreamBundle extends Duplex {
     return this.streams.reduce((sum, { bytesRead }) => sum + bytesRead, 0);
   }
 
-  /** With what still waits, as a socket counts. */
+  /** Includes buffered bytes, like `Socket.bytesWritten`. */
   get bytesWritten(): number {
     return this.streams.reduce((sum, each) => sum + each.bytesWritten - each.writableLength, this.writableLength);
   }
@@ -92,7 +93,7 @@ export class StreamBundle extends Duplex {
       else {
         this.#leftBytes -= bytes.length;
         if (this.#leftBytes === 0) this.#readsOn++;
-        // Whoever has room for more asks again.
+        // The reader calls `_read` again when it wants more.
         this.#isWanted = false;
         this.push(bytes);
       }
@@ -102,15 +103,15 @@ export class StreamBundle extends Duplex {
   #beginBlock(head: Buffer): void {
     this.#leftBytes = head.length === HEAD_BYTES ? head.readUInt32LE() : 0;
     if (this.#leftBytes === 0 || this.#leftBytes > BLOCK_BYTES)
-      this.destroy(new Error(`a block of ${this.#leftBytes} bytes came over one of several streams`));
+      this.destroy(new Error(`a bundled stream sent a block with the invalid length of ${this.#leftBytes} bytes`));
   }
 }
 
-/** The connections that something runs over. */
+/** The TCP connections under a socket or bundle. */
 export const streamsOf = (socket: Socket): readonly Socket[] =>
   socket instanceof StreamBundle ? socket.streams : [socket];
 
-/** @returns what is to be called `count` times */
+/** @returns a function that calls `done` on its `count`-th call */
 function afterAll(count: number, done: () => void): () => void {
   let open = count;
   if (open === 0) done();

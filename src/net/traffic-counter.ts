@@ -5,8 +5,8 @@ export interface Traffic {
 }
 
 /**
- * Bytes exchanged with each island: in earlier processes, over connections that are gone, and over the one that is open. Names that are no island's of the run
- * cost nothing to invent: what was exchanged under them counts in the sum alone.
+ * Counts each island's traffic across processes and connections. Any client can invent a name, so traffic under unknown
+ * names goes into one shared total.
  */
 export class TrafficCounter {
   readonly #past: Map<string, Traffic>;
@@ -16,11 +16,11 @@ export class TrafficCounter {
   #nameless: Traffic;
 
   /**
-   * @param open what the present connection of an island has counted
-   * @param names of those that have one, islands of the run or about to be
-   * @param isIsland whether the run knows an island of this name
-   * @param earlier what earlier processes of the run counted
-   * @param others what they exchanged with relays, and under names that are no island's
+   * @param open the traffic on an island's current connection
+   * @param names the names with an open connection, including islands that are still joining
+   * @param isIsland whether the run knows this name
+   * @param earlier the traffic per island from earlier processes
+   * @param others their traffic with relays and unknown names
    */
   constructor(
     open: (island: string) => Traffic | undefined,
@@ -45,7 +45,7 @@ export class TrafficCounter {
     return new Map(names.map((name) => [name, this.of(name)]));
   }
 
-  /** With relays, and under names that are no island's. */
+  /** Traffic with relays and unknown names. */
   others(): Traffic {
     const names = [...this.#allNames()].filter((name) => !this.#isIsland(name));
     return sum([this.#nameless, ...names.map((name) => this.of(name))]);
@@ -55,7 +55,7 @@ export class TrafficCounter {
     return sum([this.others(), ...this.byIsland().values()]);
   }
 
-  /** An island's connection is about to be forgotten. */
+  /** Saves a connection's traffic before it is dropped. */
   keep(island: string): void {
     if (this.#isIsland(island)) this.#past.set(island, this.of(island));
     else this.#nameless = sum([this.#nameless, this.#open(island)]);

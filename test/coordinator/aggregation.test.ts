@@ -50,11 +50,11 @@ describe('aggregation', () => {
   it('takes no codec that the run does not have, and where updates are compared only its own', () => {
     const plain = new Aggregation([fragment], settings, {});
     expect(() => plain.contribute(0, 'a', pack('int8', new Float32Array(4)))).toThrow(
-      /int8, and the run has int4, int2/,
+      /int8, but the run accepts only int4, int2/,
     );
     const compared = new Aggregation([fragment], { ...settings, averaging: 'median' }, {});
     expect(() => compared.contribute(0, 'a', pack('int2', new Float32Array(4)))).toThrow(
-      /int2, and the run has int4\./,
+      /int2, but the run accepts only int4\./,
     );
   });
 

@@ -426,7 +426,7 @@ describe('who asks to join', () => {
       );
     for (let i = 0; i < 100; i++) ask(i);
     now = 30_000;
-    expect(() => ask(100)).toThrow(/Too many islands ask to join/);
+    expect(() => ask(100)).toThrow(/Too many islands are asking to join/);
     now = 61_000;
     ask(101);
     expect(expired).toEqual(['key-0']);
@@ -540,6 +540,6 @@ describe('the stores', () => {
     blobs.ping = down;
     await serve({}, { blobs });
     const answer = await fetch(`http://127.0.0.1:${run.server.port}/readyz`);
-    expect([answer.status, await answer.text()]).toEqual([503, 'the store of blobs does not answer\n']);
+    expect([answer.status, await answer.text()]).toEqual([503, 'the blob store does not respond\n']);
   });
 });

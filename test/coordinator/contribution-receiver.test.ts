@@ -87,6 +87,6 @@ it('what may come of a fragment is as large as that one', () => {
   const receiver = new ContributionReceiver(options, undefined as never, undefined as never, undefined as never);
   expect(receiver.mostBytes(contribution())).toBe(24);
   expect(receiver.mostBytes(contribution({ fragment: 1 }))).toBe(4_096);
-  expect(() => receiver.mostBytes(contribution({ fragment: 2 }))).toThrow(/contribution to fragment 2/);
+  expect(() => receiver.mostBytes(contribution({ fragment: 2 }))).toThrow(/update to the unknown fragment 2/);
   expect(() => receiver.mostBytes({ kind: 'base' })).toThrow(/transfer of kind base/);
 });

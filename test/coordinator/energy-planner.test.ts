@@ -164,7 +164,7 @@ describe('the planner of a run', () => {
     const run = new Run(40_000, 24);
     for (let hour = 0; hour < 3; hour++) run.planner.hear('attic', forecastOf(START_S + 86_400, 1));
     expect(run.refused).toEqual([
-      expect.stringMatching(/^attic: .* begins 24 h after this hour: one of the two clocks/),
+      expect.stringMatching(/^attic: .* starts 24 h after the current hour\. Check the clocks/),
     ]);
     run.planner.hear('attic', forecastOf(START_S, 1));
     run.planner.hear('attic', forecastOf(START_S - 86_400, 1));

@@ -118,7 +118,7 @@ describe('an evaluation', () => {
   it('is given up at once, with the reason, where nothing counts', () => {
     const w = world({}, { partTokens: [0, 0, 0, 0] }).run();
     expect(w.end?.status).toBe('finished');
-    expect(ofKind(w, 'evaluation-given-up')[0]?.reason).toMatch(/^nothing of the held-out data counts/);
+    expect(ofKind(w, 'evaluation-given-up')[0]?.reason).toMatch(/^the validation data have no tokens to score/);
   });
 
   it('is given up, and the run goes on and ends, when nobody answers', () => {
@@ -127,10 +127,10 @@ describe('an evaluation', () => {
     expect([w.end?.status, w.runStep, w.state.lastLoss]).toEqual(['finished', 50, null]);
     const given = ofKind(w, 'evaluation-given-up');
     expect([given[0], given.at(-1)]).toMatchObject([
-      { label: 'before', reason: 'nobody did in time' },
-      { label: 'after', reason: 'nobody did in time' },
+      { label: 'before', reason: 'no island answered in time' },
+      { label: 'after', reason: 'no island answered in time' },
     ]);
-    expect(ofKind(w, 'phase').at(-1)).toMatchObject({ phase: 'finished', reason: 'nobody has validated it' });
+    expect(ofKind(w, 'phase').at(-1)).toMatchObject({ phase: 'finished', reason: 'no island has validated the model' });
   });
 
   it('is given up at once when no island can', () => {
@@ -140,7 +140,7 @@ describe('an evaluation', () => {
     w.run();
     expect([w.end?.status, w.runStep, losses(w)]).toEqual(['finished', 50, []]);
     expect(ofKind(w, 'evaluation-given-up')[0]).toMatchObject({
-      reason: expect.stringMatching(/no island .* measures the model: .*--no-evaluate/),
+      reason: expect.stringMatching(/no connected island can evaluate the model: .*--no-evaluate/),
     });
   });
 
@@ -161,7 +161,10 @@ describe('an evaluation', () => {
     const settings = settingsFor({}, { expectedIslands: 5, evaluation: { everyMerges: 1, parts: 5 } });
     const w = world({ 'island-4': 'evaluates politely' }, { settings, islands: 5 }).run();
     expect(losses(w)).toEqual([3, 3, 3, 3, 3, 3]);
-    expect(ofKind(w, 'doubted')[0]).toMatchObject({ island: 'island-4', reason: 'others measured something else' });
+    expect(ofKind(w, 'doubted')[0]).toMatchObject({
+      island: 'island-4',
+      reason: 'its result differs from that of other islands',
+    });
     expect(islandOf(w.state.islands, 'island-4')!.lapses).toBeGreaterThan(0);
   });
 });

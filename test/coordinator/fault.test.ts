@@ -52,7 +52,7 @@ describe('a contribution that is far too long', () => {
     const huge = puppet('huge');
     await huge.untilPulled(invitation, version);
     await huge.contribute(six(1e9), { version, steps: 1, tokens: 1 }, true);
-    expect((await huge.hears('standing')).next?.what).toMatch(/^HELIO-4007: .* left out: its length is 2.45e\+9/);
+    expect((await huge.hears('standing')).next?.what).toMatch(/^HELIO-4007: .* left out: its norm is 2.45e\+9/);
     await huge.until(() => huge.closed);
     expect([state().merges, islandOf(state().islands, 'huge')!.offences, state().banned.size]).toEqual([version, 0, 0]);
     // It comes back, and gets the model as it is: that round is over.
@@ -78,7 +78,7 @@ describe("the coordinator's own disk", () => {
       await attic.untilPulled(run.invite());
       await attic.contribute(six(1));
       expect((await attic.hears('standing')).next?.what).toMatch(
-        /left out: the coordinator could not keep it: Could not keep/,
+        /left out: the coordinator could not store it: Could not store/,
       );
       expect(records('left-out')).toMatchObject([{ island: 'attic' }]);
       expect([records('offence'), state().banned.size, state().phase]).toEqual([[], 0, 'paused']);

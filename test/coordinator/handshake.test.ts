@@ -43,7 +43,7 @@ describe('one that was let in and has not said what it has', () => {
     const late = await letIn('late', await run.invite({ id: '__proto__' }));
     await revoke('__proto__');
     late.say(FRESH);
-    expect((await late.hears('refused')).what).toContain('has taken this invitation back');
+    expect((await late.hears('refused')).what).toContain('has revoked this invitation');
     expect(run.server.state.islands.all.size).toBe(0);
   });
 
@@ -57,7 +57,7 @@ describe('one that was let in and has not said what it has', () => {
     const back = await letIn('attic', null, attic.identity);
     await revoke('i');
     back.say(FRESH);
-    expect((await back.hears('refused')).what).toContain('that this island came with');
+    expect((await back.hears('refused')).what).toContain('that this island joined with');
     expect(islandOf(run.server.state.islands, 'attic')?.status).toBe('gone');
   });
 
@@ -111,7 +111,7 @@ describe('one that was let in and has not said what it has', () => {
     run = await hosted();
     const attic = await letIn('attic', await run.invite());
     await attic.contribute([1, 2, 3, 4, 5, 6]);
-    expect((await attic.hears('refused')).what).toContain('frame came before');
+    expect((await attic.hears('refused')).what).toContain('frame arrived before');
   });
 
   it('has so much time', async () => {

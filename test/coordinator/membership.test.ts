@@ -69,5 +69,5 @@ it('an invitation that was taken back lets nobody in under a free name either', 
     { kind: 'revoked', invitation: 'i', islands: false },
     joined('a', 'new A', 'i'),
   );
-  expect(refused).toEqual(['a: The host has taken this invitation back.']);
+  expect(refused).toEqual(['a: The host has revoked this invitation.']);
 });

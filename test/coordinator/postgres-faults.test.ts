@@ -163,7 +163,7 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     await older.query('SELECT pg_advisory_lock(hashtextextended($1, 0))', [`heliotrope ${run}`]);
     await expect(open(near())).rejects.toMatchObject({
       code: 'HELIO-3005',
-      what: expect.stringContaining('is held by another process: of an earlier version of Heliotrope.'),
+      what: expect.stringContaining('is held by another process: one that runs an earlier version of Heliotrope.'),
     });
     await older.end();
     await (await retried(() => open(near()))).close();

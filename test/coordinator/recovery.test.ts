@@ -137,7 +137,7 @@ describe('records of merges', () => {
     );
     const gap = history.merges.with(0, { ...first!, version: 3 });
     expect(() => recover({ ...history, merges: gap })).toThrow(
-      expect.objectContaining({ code: 'HELIO-3001', what: expect.stringContaining('follows on version 0') }),
+      expect.objectContaining({ code: 'HELIO-3001', what: expect.stringContaining('previous version is 0') }),
     );
   });
 

@@ -217,7 +217,7 @@ describe('islands that come and go', () => {
 
   it('fail a run that none joins', () => {
     const w = world({ islands: 0, settings: settingsFor({}, { gatherMs: 5_000 }) }).run();
-    expect(w.end).toMatchObject({ status: 'failed', reason: 'no island came within 5 s' });
+    expect(w.end).toMatchObject({ status: 'failed', reason: 'no island joined within 5 s' });
   });
 });
 

@@ -180,7 +180,9 @@ describe('the S3 region', () => {
     await get(client({ ...KEYS, AWS_DEFAULT_REGION: 'eu-north-1' }));
     await get(client({ ...KEYS, AWS_DEFAULT_REGION: 'eu-north-1', AWS_REGION: 'eu-west-1' }));
     expect(signed).toEqual(['STATIC eu-north-1', 'STATIC eu-west-1']);
-    expect(() => s3Options('s3://bucket', { ...KEYS, AWS_REGION: 'Frankfurt/1' })).toThrow('which is no region');
+    expect(() => s3Options('s3://bucket', { ...KEYS, AWS_REGION: 'Frankfurt/1' })).toThrow(
+      'which is not a valid region',
+    );
   });
 
   it('is named in the error when the bucket is in another region than the one that was set', async () => {

@@ -252,7 +252,10 @@ describe('a secure sum over real connections', { timeout: 30_000 }, () => {
     expect((await north!.hears('refused')).what).toMatch(/came in the clear/);
     const old = new Puppet(run!.server.port, 'old', newIdentity());
     await old.hello(run!.invite());
-    expect(await old.hears('refused')).toMatchObject({ code: 'HELIO-4006', what: expect.stringMatching(/masks/) });
+    expect(await old.hears('refused')).toMatchObject({
+      code: 'HELIO-4006',
+      what: expect.stringMatching(/secure aggregation, which this island does not support/),
+    });
     old.close();
   });
 });

@@ -46,7 +46,7 @@ describe('who comes in', () => {
     [
       'a signature of another connection',
       async (p) => p.hello(run.invite(), { signature: await (await p.identity).sign('yesterday') }),
-      /did not show that it holds its key/,
+      /did not prove that it owns its key/,
       'HELIO-4003',
     ],
     [
@@ -56,7 +56,7 @@ describe('who comes in', () => {
         const signature = await (await p.identity).sign(helloText(nonce, 'another-run', 'stranger'));
         await p.hello(run.invite(), { signature });
       },
-      /did not show that it holds its key/,
+      /did not prove that it owns its key/,
       'HELIO-4003',
     ],
     [
@@ -74,7 +74,7 @@ describe('who comes in', () => {
     [
       'a frame before hello',
       (p) => p.hears('challenge').then(() => p.contribute(six(1))),
-      /first message was a frame/,
+      /first message was a binary frame/,
       'HELIO-4004',
     ],
   ])('is not who brings %s', async (_, come, what, code) => {
@@ -117,7 +117,7 @@ describe('who comes in', () => {
     expect(run.server.answerJoinRequest('yes', true)).toBe(true);
     expect(run.server.answerJoinRequest('no', false)).toBe(true);
     await yes.hears('welcome');
-    expect((await no.hears('refused')).what).toContain('did not let this island in');
+    expect((await no.hears('refused')).what).toContain("declined this island's request to join");
     expect(run.server.answerJoinRequest('yes', true)).toBe(false);
   });
 });
@@ -141,7 +141,7 @@ describe('an invitation that was taken back', () => {
     const attic = await come('attic', invitation);
     expect(await (await revoke('constructor', false)).json()).toMatchObject({ islands: 1, revoked: true });
     const late = await come('late', invitation);
-    expect((await late.hears('refused')).what).toContain('has taken this invitation back');
+    expect((await late.hears('refused')).what).toContain('has revoked this invitation');
     expect(attic.closed).toBe(false);
     await come('other', await run.invite({ id: 'toString' }));
     expect(run.server.state.islands.all.size).toBe(2);
@@ -157,7 +157,7 @@ describe('an invitation that was taken back', () => {
     await attic.until(() => attic.closed);
     const back = puppet('attic', attic.identity);
     await back.hello(run.invite({ id: 'b' }));
-    expect((await back.hears('refused')).what).toContain('taken the invitation back that this island came with');
+    expect((await back.hears('refused')).what).toContain('revoked the invitation that this island joined with');
     expect(cellar.closed).toBe(false);
     const { state } = run.server;
     const told = (name: string) => standingOf(settingsFor(), state, islandOf(state.islands, name)!);
@@ -183,7 +183,7 @@ describe('an island that comes back', () => {
     const attic = puppet('attic');
     await attic.hello(run.invite(), await held(six(1)));
     expect((await attic.hears('standing')).next?.what).toMatch(
-      /Fragment 0 .* not the coordinator's at version 0: it is sent again/,
+      /Fragment 0 differs from the coordinator's at version 0\. It is downloaded again/,
     );
     expect((await attic.hears('welcome')).fragments).toEqual([0]);
   });
@@ -413,7 +413,7 @@ describe('whatever comes over the network', () => {
     await flood.hello(run.invite());
     await flood.hears('welcome');
     for (let i = 0; i < 5_000; i++) flood.say({ kind: 'alive' });
-    expect((await flood.hears('refused')).what).toContain('more messages than it may');
+    expect((await flood.hears('refused')).what).toContain('exceeded its message rate limit');
   });
 });
 

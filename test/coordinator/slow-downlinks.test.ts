@@ -168,7 +168,7 @@ describe('one that receives slowly', () => {
     expect(standingOf(settings, state(), islandOf(state().islands, 'thin')!)).toMatchObject({
       state: 'away',
       reason: 'thin-downlink',
-      next: { what: expect.stringContaining('rests for 10 min') },
+      next: { what: expect.stringContaining('pauses for 10 min') },
     });
     expect(round(['a', 'b']).join()).not.toContain('thin');
     tell({ kind: 'tick' }, 590_000);

@@ -354,7 +354,7 @@ describe('a damaged SQLite store', () => {
   it('of which nothing is left is not taken for a new one', () => {
     const file = newFile();
     writeFileSync(file, '');
-    expect(() => openSqlite(file)).toThrow('all that was in it is gone');
+    expect(() => openSqlite(file)).toThrow('its contents are lost');
   });
 
   it('that was deleted while it is open takes no more: what it took would be lost', async () => {

@@ -259,7 +259,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
       [
         'truncated',
         (_, { blob }) => truncateSync(blob('parameters'), 1000),
-        /HELIO-3001.*blobs.*is damaged: its SHA-256 is another/,
+        /HELIO-3001.*blobs.*is damaged: its SHA-256 does not match/,
       ],
       ['foreign', (_, { blob }) => writeFileSync(blob('velocity'), 'hello'), /HELIO-3001.*blobs.*is damaged/],
       ['missing', (_, { blob }) => rmSync(blob('residual')), /HELIO-3001.*blobs.*is missing/],
@@ -270,13 +270,13 @@ describe('bad input ends with one clear message and leaves nothing half-written'
             path.join(made, 'run.yaml'),
             readFileSync(path.join(made, 'run.yaml'), 'utf8').replace('width: 32', 'width: 16'),
           ),
-        /HELIO-3001.*elements where/,
+        /HELIO-3001.*elements, but/,
       ],
       [
         'without its database',
         (made) =>
           writeFileSync(path.join(made, 'run.sqlite'), 'not a database, certainly not one of SQLite'.repeat(20)),
-        /HELIO-3001.*run\.sqlite is damaged, or no run's database/,
+        /HELIO-3001.*run\.sqlite is damaged, or is not a run's database/,
       ],
       [
         'with a database that has been replaced',

@@ -178,13 +178,13 @@ describe('a coordinator as a service', { timeout: 300_000 }, () => {
     const [attic, thief] = ['attic', 'thief'].map((name) =>
       start(['join', door, '--name', name, '--threads', '1', '--state', path.join(folder, name)], folder),
     );
-    await attic!.said('The host is asked whether attic may join');
-    await thief!.said('The host is asked');
+    await attic!.said('Waiting for the host to approve attic');
+    await thief!.said('Waiting for the host to approve');
     await serving.said('heliotrope admit asked thief');
     expect((await run(['admit', 'asked', 'thief', '--refuse'], folder)).stdout).toContain('thief was declined');
     expect([(await thief!.done).status, (await thief!.done).stderr]).toEqual([
       4,
-      expect.stringContaining('did not let this island in'),
+      expect.stringContaining("declined this island's request to join"),
     ]);
     expect((await run(['admit', 'asked', 'attic'], folder)).status).toBe(0);
     expect([(await attic!.done).status, (await serving.done).status]).toEqual([0, 0]);

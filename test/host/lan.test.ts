@@ -160,7 +160,7 @@ describe('who does not know it', () => {
       code: 'HELIO-4003',
       message: expect.stringMatching(/None of 1 run .* amber-fox-43/),
     });
-    expect(said).toEqual([expect.stringMatching(/passed over: it does not know this code/)]);
+    expect(said).toEqual([expect.stringMatching(/skipped: it does not know this code/)]);
   });
 
   it('is counted when he tries: one guess for each exchange that begins, finished or not', async () => {
@@ -235,8 +235,8 @@ describe('who says to be the run and is not', () => {
       async () => (await coded({ code: 'bold-bat-1' })).address,
       /does not know this code/,
     ],
-    ['a page', () => answering((_, response) => response.end('<html>')), /takes no codes/],
-    ['one without codes', async () => `127.0.0.1:${(await plainHost()).server.port}`, /takes no codes/],
+    ['a page', () => answering((_, response) => response.end('<html>')), /does not accept join codes/],
+    ['one without codes', async () => `127.0.0.1:${(await plainHost()).server.port}`, /does not accept join codes/],
     [
       'one that answers what it likes',
       () =>
@@ -251,7 +251,7 @@ describe('who says to be the run and is not', () => {
         answering((_, response) => {
           response.write('x'.repeat(20_000));
         }),
-      /takes no codes/,
+      /does not accept join codes/,
     ],
   ];
   const silentOne = (): Promise<string> => listening(createTcpServer((socket) => socket.destroy()));
@@ -271,7 +271,7 @@ describe('who says to be the run and is not', () => {
     const { error, said } = await search(CODE, candidate(await silentOne()));
     expect([(error as { code?: string }).code, said]).toEqual([
       'HELIO-4002',
-      [expect.stringMatching(/nobody answers there/)],
+      [expect.stringMatching(/it does not respond/)],
     ]);
     expect(String(error)).toMatch(/1 run was found on this network, and none can be reached/);
   });
@@ -334,7 +334,7 @@ describe('who stands in between', () => {
     );
     const { error, said } = await search(CODE, candidate(address, true));
     expect((error as { code: string }).code).toBe('HELIO-4003');
-    expect(said).toEqual([expect.stringMatching(/changed on the way; somebody may be listening/)]);
+    expect(said).toEqual([expect.stringMatching(/altered in transit; the connection may be intercepted/)]);
   });
 
   it('and answers with what an earlier joiner was told, is passed over', async () => {
@@ -344,7 +344,7 @@ describe('who stands in between', () => {
       return at.endsWith('finish') ? kept[0] : body;
     });
     expect((await search(CODE, candidate(address, true))).link).toBeDefined();
-    expect((await search(CODE, candidate(address, true))).said).toEqual([expect.stringMatching(/changed on the way/)]);
+    expect((await search(CODE, candidate(address, true))).said).toEqual([expect.stringMatching(/altered in transit/)]);
   });
 
   it('learns neither the code nor the invitation from what he sees', async () => {

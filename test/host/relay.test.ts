@@ -175,7 +175,7 @@ describe('a relay', () => {
       await oslo.until(() => oslo.told.some((each) => each.kind === 'pull' && each.version === version));
     }
     const { said } = await relayTo(run.server.port, await run.invite(), { identity });
-    await expect.poll(() => said.join()).toContain('Merges come faster than the link to the relay lisbon');
+    await expect.poll(() => said.join()).toContain('Merges arrive faster than the relay lisbon can download');
   });
 
   it('gives who comes later the model as such, where it has it as what was merged', async () => {
@@ -284,7 +284,7 @@ describe('a relay', () => {
   it('is sent away when the host takes its invitation back with all who came by it', async () => {
     const run = await coordinator(1);
     const { over } = await ready(run);
-    const sentAway = expect(over).rejects.toThrow('The host has taken this invitation back.');
+    const sentAway = expect(over).rejects.toThrow('The host has revoked this invitation.');
     await fetch(`http://127.0.0.1:${run.server.port}/v1/invitations/i/revoke`, {
       method: 'POST',
       headers: { authorization: `Bearer ${ADMIN}`, 'content-type': 'application/json' },
@@ -372,7 +372,7 @@ describe('a relay', () => {
   it('is refused where it could not do its work, with the reason', async () => {
     const median = await coordinator(1, { averaging: 'median' });
     const refused = await relayTo(median.server.port, await median.invite());
-    await expect(refused.over).rejects.toThrow(/rule median, which looks at each island's update.*outer.averaging/s);
+    await expect(refused.over).rejects.toThrow(/rule median, which needs each island's update.*outer.averaging/s);
     const delayed = 'data: a\nouter: { strategy: dilocox }\nislands: 1\nstop: { steps: 100 }';
     const late = await hosted({ job: resolveJob(parseRunFile(delayed, 'late.yaml'), 'late') });
     ends.push(() => late.close());

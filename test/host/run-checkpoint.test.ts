@@ -152,15 +152,15 @@ describe('the tensors of a run’s checkpoint', () => {
     const { 'parameters.0': _, ...rest } = await saveCheckpoint(blobs, faceOf(saved), 40);
     const other = fragmentsOf([tensor('a', 3, 8), tensor('b#1', 5)], [tensor('c', 64, 2)]);
     await expect(async () => begun(FRAGMENTS, settings, await openCheckpoint(blobs, rest, FRAGMENTS))).rejects.toThrow(
-      /Tensor parameters 0 has 16 elements where 26 belong/,
+      /Tensor parameters 0 has 16 elements, but 26 are expected/,
     );
     const named = await saveCheckpoint(blobs, faceOf(saved));
     await expect(async () => begun(other, settings, await openCheckpoint(blobs, named, other))).rejects.toThrow(
-      /Tensor a has 21 elements where 24 belong/,
+      /Tensor a has 21 elements, but 24 are expected/,
     );
     const gone = { ...named, velocity: '0'.repeat(64) };
     await expect(async () => begun(FRAGMENTS, settings, await openCheckpoint(blobs, gone, FRAGMENTS))).rejects.toThrow(
-      /is missing, which the run's checkpoint needs/,
+      /is missing, but the run's checkpoint needs it/,
     );
   });
 

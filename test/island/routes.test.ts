@@ -132,7 +132,7 @@ describe('an island comes by another route', () => {
     await attic.hears('welcome', 2);
     expect(attic.sentences[0]).toMatch(/connection lost \(silent for \d s\); reconnecting to the coordinator/);
     const reasons = records.flatMap((r) => (r.kind === 'island' && r.status === 'gone' ? [r.reason] : []));
-    expect(reasons).toEqual(['the island connected anew']);
+    expect(reasons).toEqual(['the island reconnected']);
   });
 
   it('when nobody knows the name of the first, nobody listens at the second, and the third is of no form', async () => {

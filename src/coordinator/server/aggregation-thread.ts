@@ -11,12 +11,12 @@ import { hashOf } from '../store/blobs.ts';
 import { SpillBuffer } from './spill-buffer.ts';
 import type { Digest, MergeResult } from './worker-aggregation.ts';
 
-/** The thread of `WorkerAggregation`. Payloads are made for one reader, and handed over. */
+/** The worker thread behind `WorkerAggregation`. Result buffers are transferred, not copied. */
 let aggregation: Aggregation | undefined;
-/** While the initial state arrives. */
+/** Set while the initial state is loading. */
 let placed: PlacedPieces | undefined;
 
-/** Of each fragment, as it was when somebody last asked. */
+/** Cached hashes, by fragment. */
 const digests: Digest[] = [];
 
 function withHash({ delta, ...merged }: ReturnType<Aggregation['merge']>): MergeResult {

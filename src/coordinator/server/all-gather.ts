@@ -3,31 +3,32 @@ import type { Packed } from '../../protocol/frame.ts';
 import { contentHash } from '../../protocol/hash.ts';
 import type { Peer } from './peer.ts';
 
-/** An island that gets a payload together with others. */
+/** An island that takes part in an all-gather. */
 export interface Gatherer {
   readonly peer: Peer;
   readonly holder: Holder;
 }
 
-/** Islands that one that comes has a fragment from. */
+/** Maximum number of peers from which a joining island downloads a fragment. */
 export const MOST_HOLDERS = 15;
 
 /**
- * One payload that several islands put together. Of what was merged each is sent one piece, and has the others from the others (all-gather): so it leaves the coordinator
- * once, for however many. One that comes has a fragment from those that have it already, and one piece from the coordinator.
+ * Distributes one payload peer to peer. For a merge result, each island gets one piece from the coordinator and the
+ * rest from its peers (all-gather), so the coordinator sends the payload only once. A joining island gets one piece
+ * from the coordinator and the rest from islands that have the fragment.
  */
 export class Gathering {
-  readonly #question: Omit<Gather, 'pieces'>;
+  readonly #request: Omit<Gather, 'pieces'>;
   readonly #pieces: readonly Packed[];
   readonly #gatherers: readonly Gatherer[];
 
-  private constructor(question: Omit<Gather, 'pieces'>, pieces: readonly Packed[], gatherers: readonly Gatherer[]) {
-    this.#question = question;
+  private constructor(request: Omit<Gather, 'pieces'>, pieces: readonly Packed[], gatherers: readonly Gatherer[]) {
+    this.#request = request;
     this.#pieces = pieces;
     this.#gatherers = gatherers;
   }
 
-  /** @param gatherers who gets it, or, where it is `held`, who has it */
+  /** @param gatherers the receivers or, if `held` is set, the islands that already have the payload */
   static async of(
     { content, payload, hash }: Packed,
     gatherers: readonly Gatherer[],
@@ -45,28 +46,28 @@ export class Gathering {
         hash: await contentHash(part),
       })),
     );
-    const question = { kind: 'gather', content, bytes: payload.length, hash, pieceBytes } as const;
-    return new Gathering(held === undefined ? question : { ...question, held }, pieces, gatherers);
+    const request = { kind: 'gather', content, bytes: payload.length, hash, pieceBytes } as const;
+    return new Gathering(held === undefined ? request : { ...request, held }, pieces, gatherers);
   }
 
-  /** @returns false for one that does not gather: it is sent the whole */
+  /** @returns false if the peer is not part of the all-gather, and needs the whole payload */
   sendTo(peer: Peer | undefined): boolean {
-    const place = this.#gatherers.findIndex((each) => each.peer === peer);
-    if (peer === undefined || place < 0) return false;
-    this.#send(peer, place);
+    const index = this.#gatherers.findIndex((each) => each.peer === peer);
+    if (peer === undefined || index < 0) return false;
+    this.#send(peer, index);
     return true;
   }
 
-  /** To one that comes: those that have it have a part each, and the last one comes from the coordinator. */
+  /** Sends a joining island the last piece, and the peers from which to fetch the others. */
   sendToNewcomer(peer: Peer): void {
     this.#send(peer, this.#gatherers.length);
   }
 
-  #send({ channel, socket }: Peer, place: number): void {
-    const pieces = this.#pieces.map(({ hash }, i) => ({ hash, from: i === place ? null : this.#gatherers[i]!.holder }));
-    channel.send({ ...this.#question, pieces });
-    const own = this.#pieces[place];
-    // Of an error the connection hears, which closes.
+  #send({ channel, socket }: Peer, index: number): void {
+    const pieces = this.#pieces.map(({ hash }, i) => ({ hash, from: i === index ? null : this.#gatherers[i]!.holder }));
+    channel.send({ ...this.#request, pieces });
+    const own = this.#pieces[index];
+    // A failed transfer closes the connection.
     if (own !== undefined) channel.transfer(own).catch(() => socket.terminate());
   }
 

@@ -25,40 +25,43 @@ export interface ButterflyContext {
 type Options = Pick<ServerOptions, 'settings' | 'aggregation' | 'nowMs' | 'randomInt' | 'checks'>;
 type Reducing = Effect & { readonly kind: 'reduce' };
 
-/** How an island is reached, on which connection it said so, and when it is tried again that could not be. */
-interface Site {
+/** An island's peer-to-peer endpoint, the connection that announced it, and when to probe it again if unreachable. */
+interface Endpoint {
   readonly peer: Peer;
   readonly listens: Omit<Listens, 'kind'>;
   readonly holder: Holder | undefined;
   readonly againMs: number;
 }
 
-interface UnderWay {
+interface ActiveReduction {
   readonly reduction: Reduction;
   readonly others: readonly { readonly island: string; readonly scale: number }[];
-  /** Who offered something that nobody can ask for any more. */
+  /** Islands whose offered update can no longer be fetched. */
   readonly lost: readonly string[];
-  /** Of each chunk. */
+  /** By chunk. */
   readonly sums: Map<number, Sum>;
   isWhole: boolean;
 }
 
-const LOOK_MS = 250;
+const POLL_MS = 250;
 
-/** Where islands exchange directly, the coordinator says who asks whom for what. It keeps no update of theirs; sums come in chunks. */
+/**
+ * Directs the butterfly exchange: assigns chunks to islands and collects the chunk sums. The individual updates stay on
+ * the islands.
+ */
 export class Butterfly {
   readonly #options: Options;
   readonly #context: ButterflyContext;
-  readonly #sites = new Map<string, Site>();
-  /** Of each fragment, what islands offer for the merge that is under way. */
+  readonly #endpoints = new Map<string, Endpoint>();
+  /** Offers for the current merge, by fragment and island. */
   readonly #offers = new Map<number, Map<string, Offer>>();
-  /** Of each fragment the sum that is under way, and who is not in it, as it is handed in to the coordinator. */
-  readonly #reductions = new Map<number, UnderWay>();
-  /** Of each fragment the newest merge: whoever lacks a piece asks for it. */
+  /** The current reduction of each fragment. */
+  readonly #reductions = new Map<number, ActiveReduction>();
+  /** The latest all-gathers, kept for islands that fail to get a piece from a peer. */
   readonly #gatherings = new Map<string, Gathering>();
   readonly #checks: SumChecks;
   readonly #stragglers = new Stragglers();
-  /** So that those that have a fragment share the work of handing it on. */
+  /** Rotates which islands serve joining islands. */
   #turn = 0;
   #ticker: NodeJS.Timeout | undefined;
 
@@ -68,38 +71,38 @@ export class Butterfly {
     this.#context = context;
   }
 
-  /** An island answers others: it is tried whether they reach it. */
+  /** Probes the peer-to-peer port that an island has announced. */
   async listens(peer: Peer, island: string, { port, key }: Omit<Listens, 'kind'>): Promise<void> {
-    const before = this.#sites.get(island);
+    const before = this.#endpoints.get(island);
     const { settings, nowMs, checks } = this.#options;
-    // One behind a relay is reached by that.
+    // An island behind a relay exchanges through the relay.
     if (settings.outer.topology !== 'butterfly' || peer.relay !== undefined || before?.peer === peer) return;
-    // What stays with its island cannot be computed again, and whoever is not trusted adds up nothing for others.
+    // An island under verification must upload its updates for recomputation, and is not trusted to sum for others.
     if (checks?.isChecked(islandOf(this.#context.state().islands, island)?.invitation ?? null) === true) return;
-    await this.#try(island, { peer, listens: { port, key }, holder: undefined, againMs: nowMs() + AGAIN_MS });
+    await this.#probe(island, { peer, listens: { port, key }, holder: undefined, againMs: nowMs() + AGAIN_MS });
   }
 
-  async #try(island: string, site: Site): Promise<void> {
-    this.#sites.set(island, site);
-    const reached = await reachOf(site.peer.address, site.listens);
-    if (reached === undefined || this.#context.peer(island) !== site.peer) return;
-    this.#sites.set(island, { ...site, holder: reached.holder });
+  async #probe(island: string, endpoint: Endpoint): Promise<void> {
+    this.#endpoints.set(island, endpoint);
+    const reached = await reachOf(endpoint.peer.address, endpoint.listens);
+    if (reached === undefined || this.#context.peer(island) !== endpoint.peer) return;
+    this.#endpoints.set(island, { ...endpoint, holder: reached.holder });
     this.#context.take({ kind: 'reachable', island, reach: reached.reach });
   }
 
-  /** @throws HelioError HELIO-4004 when it is cut otherwise than was asked for */
+  /** Stores an offer. @throws HelioError HELIO-4004 if its chunks or codec differ from the request */
   keep(island: string, offer: Offer, islands: number): void {
     const { aggregation, settings } = this.#options;
     const count = chunkCount(aggregation.fragments[offer.fragment]!.elements, islands);
     if (offer.chunks.length !== count || offer.codec !== settings.outer.upCodec)
-      throw unfit(
-        `An offer has ${offer.chunks.length} chunks in ${offer.codec}, and not ${count} in ${settings.outer.upCodec}.`,
+      throw invalidOffer(
+        `An offer has ${offer.chunks.length} chunks in ${offer.codec} instead of ${count} in ${settings.outer.upCodec}.`,
       );
     const offers = this.#offers.get(offer.fragment) ?? new Map<string, Offer>();
     this.#offers.set(offer.fragment, offers.set(island, offer));
   }
 
-  /** Has islands add up what they offer. */
+  /** Starts the reduction of the offered updates. */
   async reduce({ fragment, version, contributions }: Reducing): Promise<void> {
     const { aggregation, settings } = this.#options;
     const offers = this.#offers.get(fragment);
@@ -108,8 +111,8 @@ export class Butterfly {
     const scales = scalesOf(contributions, settings.outer.normBound);
     const parts = contributions.flatMap(({ island, isOffered }, i): readonly Part[] => {
       const offer = offers?.get(island);
-      // Whoever has left meanwhile may still answer.
-      const holder = this.#sites.get(island)?.holder;
+      // An island that has disconnected from the coordinator may still serve its peers.
+      const holder = this.#endpoints.get(island)?.holder;
       return isOffered && offer !== undefined && holder !== undefined
         ? [{ island, offer, holder, scale: scales[i]! }]
         : [];
@@ -128,44 +131,43 @@ export class Butterfly {
       sums: new Map(),
       isWhole: false,
     });
-    this.#ticker ??= setInterval(() => this.#look(), LOOK_MS);
-    this.#tryAgain();
+    this.#ticker ??= setInterval(() => this.#poll(), POLL_MS);
+    this.#retryProbes();
     this.#advance(fragment);
   }
 
-  #look(): void {
-    const underWay = [...this.#reductions].filter(([, { isWhole }]) => !isWhole);
-    for (const [fragment] of underWay) this.#advance(fragment);
-    if (underWay.length > 0) return;
+  #poll(): void {
+    const active = [...this.#reductions].filter(([, { isWhole }]) => !isWhole);
+    for (const [fragment] of active) this.#advance(fragment);
+    if (active.length > 0) return;
     clearInterval(this.#ticker);
     this.#ticker = undefined;
   }
 
   #advance(fragment: number): void {
-    const underWay = this.#reductions.get(fragment)!;
-    const { reduction } = underWay;
-    // Of one that is gone there is neither.
-    const isThere = (island: string): boolean => {
+    const active = this.#reductions.get(fragment)!;
+    const { reduction } = active;
+    const isConnected = (island: string): boolean => {
       const peer = this.#context.peer(island);
-      return peer !== undefined && peer === this.#sites.get(island)?.peer;
+      return peer !== undefined && peer === this.#endpoints.get(island)?.peer;
     };
-    const { outcome, questions } = reduction.ask(this.#options.nowMs(), isThere);
+    const { outcome, questions } = reduction.ask(this.#options.nowMs(), isConnected);
     for (const asked of questions) this.#ask(asked);
     if (outcome === 'open') return;
-    for (const island of this.#stragglers.after(reduction)) this.#giveUp(island);
-    const lost = [...underWay.lost, ...reduction.lost];
-    // Where nobody's work is left, all hand it in again.
-    underWay.isWhole = outcome === 'whole' && reduction.lost.length < reduction.parts.length;
-    if (!underWay.isWhole) this.#reductions.delete(fragment);
+    for (const island of this.#stragglers.after(reduction)) this.#markUnreachable(island);
+    const lost = [...active.lost, ...reduction.lost];
+    // If all updates were lost, the reduction fails and the islands upload to the coordinator.
+    active.isWhole = outcome === 'whole' && reduction.lost.length < reduction.parts.length;
+    if (!active.isWhole) this.#reductions.delete(fragment);
     else
       this.#ask(
-        this.#checks.begin(reduction, underWay.sums, reduction.parts.map(({ island }) => island).filter(isThere)),
+        this.#checks.begin(reduction, active.sums, reduction.parts.map(({ island }) => island).filter(isConnected)),
       );
     this.#context.take({
       kind: 'reduced',
       fragment,
       version: reduction.version,
-      lost: underWay.isWhole ? lost : null,
+      lost: active.isWhole ? lost : null,
     });
   }
 
@@ -173,10 +175,10 @@ export class Butterfly {
     if (asked !== undefined) this.#context.peer(asked.island)?.channel.send(asked.question);
   }
 
-  /** Bytes that the sum of a chunk has, where it is awaited of this island. @throws HelioError HELIO-4004 where it is not */
+  /** The maximum size in bytes of a chunk sum. */
   mostBytes({ fragment, chunk }: Reduced): number {
     const reduction = this.#reductions.get(fragment)?.reduction;
-    // One that comes late is passed over, and no offence.
+    // A late chunk is ignored without penalty.
     return reduction?.has(chunk) ? reduction.expected(chunk).bytes : this.#options.aggregation.mostBytes[fragment]!;
   }
 
@@ -189,7 +191,7 @@ export class Butterfly {
     return reduction?.version === version && reduction.awaits(chunk, island);
   }
 
-  /** The sum of a chunk. @throws HelioError HELIO-4004 or HELIO-4008 when no sum of its parts can be like that */
+  /** Accepts a chunk sum. @throws HelioError HELIO-4004 if its size is wrong, HELIO-4008 if its norm is impossible */
   async add(island: string, content: Reduced, { payload, hash }: Pick<Transfer, 'payload' | 'hash'>): Promise<void> {
     const { fragment, chunk, missing } = content;
     const sum = { island, hash, missing };
@@ -200,8 +202,8 @@ export class Butterfly {
     if (!isKept)
       throw new HelioError(
         'HELIO-4008',
-        `The sum of chunk ${chunk} of fragment ${fragment} is longer than its parts together.`,
-        'Add up what was asked for.',
+        `The sum of chunk ${chunk} of fragment ${fragment} has a larger norm than its parts together.`,
+        'Sum the requested parts.',
       );
     if (this.#reductions.get(fragment)?.reduction !== reduction) return;
     sums.set(chunk, sum);
@@ -209,30 +211,30 @@ export class Butterfly {
     this.#advance(fragment);
   }
 
-  /** A chunk was added up again. */
+  /** Compares a recomputed chunk sum with the original. */
   #compare(fragment: number, sum: Sum): void {
     const { ask, liars } = this.#checks.take(fragment, sum);
     this.#ask(ask);
-    const reason = `it added up a part of fragment ${fragment} falsely, as other islands found`;
+    const reason = `other islands found that it summed a chunk of fragment ${fragment} incorrectly`;
     for (const island of liars) this.#context.take({ kind: 'offended', island, reason });
   }
 
-  /** What a merge of a fragment takes besides the sum, once; undefined where islands handed in to the coordinator alone. */
-  take(fragment: number): UnderWay['others'] | undefined {
-    const underWay = this.#reductions.get(fragment);
-    if (underWay?.isWhole !== true) return undefined;
+  /** Consumes a finished reduction. @returns the uploaded updates to add to it; undefined if there is none */
+  take(fragment: number): ActiveReduction['others'] | undefined {
+    const active = this.#reductions.get(fragment);
+    if (active?.isWhole !== true) return undefined;
     this.#reductions.delete(fragment);
-    return underWay.others;
+    return active.others;
   }
 
-  /** Lets receivers that reach one another have what was merged from each other; undefined where there are fewer than two. */
+  /** Prepares an all-gather of a merge result; undefined if fewer than two receivers can reach each other. */
   async gather(fragment: number, packed: Packed, receivers: readonly string[]): Promise<Gathering | undefined> {
     const { islands } = this.#context.state();
     const known = receivers.flatMap((name) => islandOf(islands, name) ?? []);
     const gatherers = directIslands(this.#options.settings.outer, known).flatMap((island) => {
-      const site = this.#sites.get(island);
-      return site?.holder !== undefined && this.#context.peer(island) === site.peer
-        ? [{ peer: site.peer, holder: site.holder }]
+      const endpoint = this.#endpoints.get(island);
+      return endpoint?.holder !== undefined && this.#context.peer(island) === endpoint.peer
+        ? [{ peer: endpoint.peer, holder: endpoint.holder }]
         : [];
     });
     if (gatherers.length < 2) return void this.#gatherings.delete(`merged ${fragment}`);
@@ -241,7 +243,10 @@ export class Butterfly {
     return gathering;
   }
 
-  /** Lets one that comes have a fragment from those that have it; undefined where fewer than two of them are reached. */
+  /**
+   * Prepares a peer-to-peer download for a joining island; undefined if fewer than two reachable islands have the
+   * fragment.
+   */
   async gatherWhole(peer: Peer, packed: Packed, held: NonNullable<Gather['held']>): Promise<Gathering | undefined> {
     if (!peer.capabilities.includes('gather') || peer.relay !== undefined) return undefined;
     const { fragment, version } = held;
@@ -249,11 +254,11 @@ export class Butterfly {
     const holders = allIslands(this.#context.state().islands)
       .filter(hasUsualLink)
       .flatMap(({ name, reach, status, shown }) => {
-        const site = this.#sites.get(name);
+        const endpoint = this.#endpoints.get(name);
         const has =
           status === 'training' && shown[fragment] === version && (reach === 'open' || (reach === 'near' && isNear));
-        return has && site?.holder !== undefined && site.peer !== peer
-          ? [{ peer: site.peer, holder: site.holder }]
+        return has && endpoint?.holder !== undefined && endpoint.peer !== peer
+          ? [{ peer: endpoint.peer, holder: endpoint.holder }]
           : [];
       });
     if (holders.length < 2) return undefined;
@@ -264,7 +269,7 @@ export class Butterfly {
     return gathering;
   }
 
-  /** A piece that an island could not get from another. */
+  /** Looks up a piece that an island could not fetch from a peer. */
   pieceOf(hash: string): Packed | undefined {
     for (const gathering of this.#gatherings.values()) {
       const piece = gathering.pieceOf(hash);
@@ -277,25 +282,26 @@ export class Butterfly {
     clearInterval(this.#ticker);
   }
 
-  /** Those that could not be reached a while ago. */
-  #tryAgain(): void {
+  /** Probes unreachable islands again after their retry delay. */
+  #retryProbes(): void {
     const nowMs = this.#options.nowMs();
-    for (const [island, site] of this.#sites) {
-      if (this.#context.peer(island) !== site.peer) this.#sites.delete(island);
-      else if (site.holder === undefined && nowMs > site.againMs)
-        void this.#try(island, { ...site, againMs: nowMs + AGAIN_MS });
+    for (const [island, endpoint] of this.#endpoints) {
+      if (this.#context.peer(island) !== endpoint.peer) this.#endpoints.delete(island);
+      else if (endpoint.holder === undefined && nowMs > endpoint.againMs)
+        void this.#probe(island, { ...endpoint, againMs: nowMs + AGAIN_MS });
     }
   }
 
-  /** It hands in to the coordinator from now on, and is tried again later. */
-  #giveUp(island: string): void {
-    const site = this.#sites.get(island);
-    if (site?.holder === undefined) return;
-    this.#sites.set(island, { ...site, holder: undefined, againMs: this.#options.nowMs() + AGAIN_MS });
+  /** Makes an island upload to the coordinator until a later probe succeeds. */
+  #markUnreachable(island: string): void {
+    const endpoint = this.#endpoints.get(island);
+    if (endpoint?.holder === undefined) return;
+    this.#endpoints.set(island, { ...endpoint, holder: undefined, againMs: this.#options.nowMs() + AGAIN_MS });
     this.#context.take({ kind: 'reachable', island, reach: null });
   }
 }
 
 type Reduced = Content & { readonly kind: 'reduced' };
 
-const unfit = (what: string): HelioError => new HelioError('HELIO-4004', what, 'Offer what the pull asks for.');
+const invalidOffer = (what: string): HelioError =>
+  new HelioError('HELIO-4004', what, 'Use the chunk count and codec that the pull requests.');

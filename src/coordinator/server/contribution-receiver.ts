@@ -22,27 +22,26 @@ import type { RelaySums } from './relay-sums.ts';
 import type { SecureSums } from './secure-sums.ts';
 import { type AskedMoments, type HandedInWork, MOST_ROUNDS } from './work-checks.ts';
 
-/** Transfers of one fragment by one island: behind a late one may be the one that is asked for now. */
-const MOST_BEGUN = 2;
+/** Concurrent uploads per island and fragment: a late update, and the currently requested one behind it. */
+const MAX_CONCURRENT_UPLOADS = 2;
 
 type Contribution = Content & { readonly kind: 'contribution' };
-/** What an island says of a contribution. */
+/** The metadata that an island reports with an update. */
 type Claimed = Pick<Contribution, 'fragment' | 'version' | 'round' | 'steps' | 'tokens'>;
 
-/** What the receiver needs of the server. */
 export interface ReceiverContext {
   readonly butterfly: Butterfly;
   readonly secureSums: SecureSums;
   readonly askedMoments: AskedMoments;
   readonly relaySums: RelaySums;
   state(): RunState;
-  /** A contribution was received for its merge, or was left out. */
+  /** Reports an update as received or rejected. */
   take(peer: Peer, event: Event & { readonly kind: 'contributed' | 'left-out' }): void;
-  /** Its work was computed again, and is false. */
+  /** Bans an island whose work failed recomputation. */
   refute(island: string, reason: string): void;
 }
 
-/** Accepts contributions that are signed and were asked for. Nothing else may use memory. */
+/** Accepts updates that are signed and were requested. No other upload may use memory. */
 export class ContributionReceiver {
   readonly #options: ServerOptions;
   readonly #effectRunner: EffectRunner;
@@ -56,20 +55,20 @@ export class ContributionReceiver {
     this.#context = context;
   }
 
-  /** Bytes that a transfer may have. @throws HelioError HELIO-4004 when it is no contribution to a fragment of this run */
+  /** The size limit of an upload in bytes. @throws HelioError HELIO-4004 for an unexpected kind or fragment */
   mostBytes(content: Content): number {
     if (content.kind === 'moments') return this.#context.askedMoments.mostBytes;
     if (content.kind === 'reduced') return this.#context.butterfly.mostBytes(content);
     if (content.kind === 'sum') return this.#context.relaySums.mostBytes(content);
-    if (content.kind !== 'contribution') throw unwanted(`An island sent a transfer of kind ${content.kind}.`);
+    if (content.kind !== 'contribution') throw unexpected(`An island sent a transfer of kind ${content.kind}.`);
     const most = this.#options.aggregation.mostBytes[content.fragment];
-    if (most === undefined) throw unwanted(`An island sent a contribution to fragment ${content.fragment}.`);
+    if (most === undefined) throw unexpected(`An island sent an update to the unknown fragment ${content.fragment}.`);
     return most;
   }
 
   /**
-   * Whether what an island begins to send is awaited of it now. What is not may be late, which is no offence: it is passed over without being kept, and so is
-   * all but `MOST_BEGUN` of each fragment.
+   * Whether to buffer an upload that is starting. An unrequested upload may just be late, so it is skipped without
+   * penalty.
    */
   begins(peer: Peer, content: Content): boolean {
     if (content.kind === 'moments') return this.#context.askedMoments.begins(peer);
@@ -78,41 +77,47 @@ export class ContributionReceiver {
     if (content.kind === 'reduced') return this.#context.butterfly.awaits(peer.name, content);
     if (content.kind !== 'contribution') return false;
     const begun = peer.begun.get(content.fragment) ?? 0;
-    if (begun >= MOST_BEGUN) return false;
+    if (begun >= MAX_CONCURRENT_UPLOADS) return false;
     if (!mayCome(this.#options.settings, this.#context.state(), { ...content, island: peer.name })) return false;
     peer.begun.set(content.fragment, begun + 1);
     return true;
   }
 
-  /** One that {@link begins} said yes to, whole. @throws HelioError HELIO-4004 when it is none, or cannot be read, HELIO-4008 when it is not signed by its island, or not finite */
+  /**
+   * Handles a complete upload.
+   *
+   * @throws HelioError HELIO-4004 if it is malformed, HELIO-4008 if its signature is wrong or its values are not finite
+   */
   async take(peer: Peer, island: string, transfer: Transfer): Promise<void> {
     const { content, payload, hash } = transfer;
     if (content.kind === 'moments') return this.#context.askedMoments.take(island, transfer);
     if (content.kind === 'reduced') return this.#context.butterfly.add(island, content, transfer);
     if (content.kind === 'sum') return this.#context.relaySums.handIn(peer, content, payload);
-    if (content.kind !== 'contribution') throw unwanted(`An island sent a transfer of kind ${content.kind}.`);
+    if (content.kind !== 'contribution') throw unexpected(`An island sent a transfer of kind ${content.kind}.`);
     const { fragment } = content;
     const isSecure = this.#options.settings.outer.secureAggregation !== undefined;
     try {
-      // What came in the clear is neither read nor kept.
+      // A run with secure aggregation never reads or stores an unmasked update.
       if (isSecure !== (content.form === 'masked'))
-        throw unwanted(`A contribution came ${isSecure ? 'in the clear' : 'under masks'}.`);
+        throw unexpected(
+          `An update arrived ${isSecure ? 'unmasked in a run with' : 'masked in a run without'} secure aggregation.`,
+        );
       const { work } = content;
       const signed = await Promise.all([
         isSignedBy(peer.key, updateText(this.#options.run, content, hash), content.signature),
         work === undefined || isSignedBy(peer.key, workText(hash, work), work.signature),
       ]);
       if (signed.includes(false)) throw notSigned();
-      await this.#alone(peer, fragment, () => this.#keep(peer, island, content, payload, hash));
+      await this.#exclusively(peer, fragment, () => this.#keep(peer, island, content, payload, hash));
     } finally {
       peer.begun.set(fragment, peer.begun.get(fragment)! - 1);
     }
   }
 
   /**
-   * One that lies at a relay. Its length is the relay's word.
+   * Handles an update that a relay holds. The relay reports its norm.
    *
-   * @throws HelioError HELIO-4004 when no relay can have it, HELIO-4008 when it is not signed by its island
+   * @throws HelioError HELIO-4004 if the island has no relay, HELIO-4008 if the signature is wrong
    */
   async takeThrough(
     peer: Peer,
@@ -120,14 +125,15 @@ export class ContributionReceiver {
     { length, hash, signature, ...update }: HandedInThrough,
   ): Promise<void> {
     const { relay } = peer;
-    if (relay === undefined) throw unwanted('An island said that a relay has its contribution, and has none.');
+    if (relay === undefined)
+      throw unexpected('An island reported an update at its relay, but it is not connected through one.');
     await this.#takeNotice(peer, island, update, { length, hash, signature }, { relay });
   }
 
   /**
-   * One that stays with its island until others ask for its chunks. Its length is the island's word, which the others check.
+   * Handles a butterfly offer. The island reports the norm, and its peers verify it.
    *
-   * @throws HelioError HELIO-4004 when it is cut otherwise than was asked for, HELIO-4008 when it is not signed by its island
+   * @throws HelioError HELIO-4004 if it differs from the request, HELIO-4008 if the signature is wrong
    */
   async takeOffer(peer: Peer, island: string, offer: Offer): Promise<void> {
     const { chunks, signature, ...update } = offer;
@@ -135,14 +141,14 @@ export class ContributionReceiver {
     const said = { length, hash: await offerHash(chunks), signature };
     await this.#takeNotice(peer, island, { ...update, form: 'update' }, said, { isOffered: true }, () => {
       const { stage } = this.#context.state().fragments[offer.fragment]!;
-      // Of one that is asked to hand it in after all, an offer is late.
+      // The offer is obsolete if the island has since been asked to upload.
       if (stage.kind !== 'pulling' || stage.direct?.includes(island) !== true) return false;
       this.#context.butterfly.keep(island, offer, stage.direct.length);
       return true;
     });
   }
 
-  /** A contribution that does not come here: what its island has signed is checked as if it did. @param keeps whether it is still wanted there */
+  /** Validates an update whose payload stays elsewhere, like an upload. @param keeps whether it is still wanted */
   async #takeNotice(
     peer: Peer,
     island: string,
@@ -154,11 +160,12 @@ export class ContributionReceiver {
     const { fragment, version, round, steps, tokens, form, codec } = update;
     if (!this.#isAwaited(island, update)) return;
     if (!(await isSignedBy(peer.key, updateText(this.#options.run, update, hash), signature))) throw notSigned();
-    await this.#alone(peer, fragment, async () => {
-      const most = await this.#mostLength(peer, island, update);
+    await this.#exclusively(peer, fragment, async () => {
+      const most = await this.#normLimit(peer, island, update);
       if (most === undefined) return;
       const event = { island, fragment, version, round, steps, tokens, length } as const;
-      if (length > most) return this.#context.take(peer, { kind: 'left-out', ...event, reason: tooLong(length, most) });
+      if (length > most)
+        return this.#context.take(peer, { kind: 'left-out', ...event, reason: normTooLarge(length, most) });
       if (!keeps()) return;
       const claimed = { steps, tokens, form, codec };
       this.#receipts.handedIn(fragment, island, { key: peer.key, version, round, claimed, hash, signature });
@@ -166,8 +173,8 @@ export class ContributionReceiver {
     });
   }
 
-  /** One of each fragment at a time: what is sent again meanwhile is not kept. */
-  async #alone(peer: Peer, fragment: number, work: () => Promise<void>): Promise<void> {
+  /** Processes one update per peer and fragment at a time, and drops duplicates that arrive meanwhile. */
+  async #exclusively(peer: Peer, fragment: number, work: () => Promise<void>): Promise<void> {
     if (peer.taking.has(fragment)) return;
     peer.taking.add(fragment);
     await work().finally(() => peer.taking.delete(fragment));
@@ -177,11 +184,11 @@ export class ContributionReceiver {
     return isAwaited(this.#options.settings, this.#context.state(), { island, fragment, version, round });
   }
 
-  /** How long a contribution may be that is awaited, and claims no more than can be; undefined of others, which are late or left out. */
-  async #mostLength(peer: Peer, island: string, update: Claimed): Promise<number | undefined> {
+  /** The norm bound for an update; undefined if the update is not awaited, or was rejected for its token count. */
+  async #normLimit(peer: Peer, island: string, update: Claimed): Promise<number | undefined> {
     const { settings, nowMs } = this.#options;
     if (!this.#isAwaited(island, update)) return undefined;
-    // One that came late may be for the next merge already: it must not get into the one that is being summed up now.
+    // A late update may belong to the next merge, so it must not enter the one that is being computed.
     while (this.#effectRunner.busy) await this.#effectRunner.settled();
     if (!this.#isAwaited(island, update)) return undefined;
     const { fragment, round, steps, tokens } = update;
@@ -204,7 +211,7 @@ export class ContributionReceiver {
   ): Promise<void> {
     const { fragment, version, round, steps, tokens, form, codec, signature } = content;
     const { settings, aggregation } = this.#options;
-    const most = await this.#mostLength(peer, island, content);
+    const most = await this.#normLimit(peer, island, content);
     if (most === undefined) return;
     const out = (reason: string, length?: number): void =>
       this.#context.take(peer, { kind: 'left-out', island, fragment, round, steps, reason, length });
@@ -213,37 +220,38 @@ export class ContributionReceiver {
     const { checks } = this.#options;
     const { invitation } = islandOf(islands, island)!;
     let again: typeof payload | undefined;
-    // One that has just come is asked with the others, and has nothing yet.
+    // A newly joined island is pulled with the others, but has no steps to verify.
     if (steps > 0 && checks?.isChecked(invitation) === true) {
-      // Another version may come to other numbers, and that is no lie.
+      // An honest island on another version may compute different values.
       if (content.work === undefined || peer.isOtherVersion)
-        return out("its work is checked, and for that it needs the host's own version of Heliotrope");
-      // A coarser one would hide what is false.
+        return out("its work is verified by recomputation, which requires the host's version of Heliotrope");
+      // A coarser codec could hide false work.
       if (codec !== settings.outer.upCodec)
-        return out(`its work is checked, and came in ${codec} in place of ${settings.outer.upCodec}`);
+        return out(`its work is verified, which requires the codec ${settings.outer.upCodec}, not ${codec}`);
       const mostSteps = MOST_ROUNDS * mostInnerSteps(settings.outer);
       if (steps > mostSteps)
-        return out(`its work is checked, and ${steps} steps in one round are more than ${mostSteps}`);
-      // Whoever adds it up takes the payload as his own.
+        return out(`its work is verified, which allows at most ${mostSteps} steps per round, not ${steps}`);
+      // The original buffer is transferred to the aggregation thread.
       if (checks.picks({ key: peer.key, tokens }, invitation)) again = payload.slice();
     }
     let length: number | undefined;
     try {
       if (form === 'masked') {
-        // Of an earlier sum: it is asked for this one as well.
+        // The update belongs to an earlier sum; the island has also been pulled for the current one.
         if (!this.#context.secureSums.isPart(fragment, island, { version, steps, tokens, hash, signature })) return;
         await aggregation.contributeMasked(fragment, sessionOf(fragments[fragment]!), island, payload);
       } else {
         const measured = await aggregation.contribute(fragment, island, { form, codec, payload }, most);
-        if (!measured.kept) return out(tooLong(measured.length, most), measured.length);
+        if (!measured.kept) return out(normTooLarge(measured.length, most), measured.length);
         ({ length } = measured);
       }
     } catch (error) {
-      // A disk of ours that is full is no fault of the island's; the others may still be merged.
-      if (faultOf(error) === 'disk') return out(`the coordinator could not keep it: ${(error as HelioError).what}`);
+      // A full disk on the coordinator is not the island's fault, and the other updates can still be merged.
+      if (faultOf(error) === 'disk') return out(`the coordinator could not store it: ${(error as HelioError).what}`);
       throw error;
     }
-    // A merge that was decided meanwhile has cleared what waited for it, but for late updates: others are for the next one that they are asked for, and come again.
+    // A merge that was decided meanwhile has dropped all buffered updates except late ones. The island will be pulled
+    // again.
     const now = this.#context.state().fragments[fragment]!;
     if (now.version !== before && !has(lateOf(now), island)) return;
     const claimed = { steps, tokens, form, codec };
@@ -253,7 +261,9 @@ export class ContributionReceiver {
     this.#context.take(peer, { kind: 'contributed', island, fragment, version, round, steps, tokens, length });
   }
 
-  /** The merge that it waits for is not decided yet, so the fragment is still what the island began with. */
+  /**
+   * Collects the inputs for recomputation. The merge is still pending, so the fragment is the island's starting point.
+   */
   #workOf(
     peer: Peer,
     island: string,
@@ -283,19 +293,19 @@ export class ContributionReceiver {
   }
 }
 
-/** Of one that is pulled for a secure sum. */
+/** The session ID of a fragment's secure sum. */
 const sessionOf = ({ stage }: FragmentState): string => (stage.kind === 'pulling' ? stage.sum!.session : '');
 
 const notSigned = (): HelioError =>
-  new HelioError('HELIO-4008', 'A contribution is not signed by its island.', 'Sign what is sent, for this run.');
+  new HelioError('HELIO-4008', 'An update is not signed by its island.', 'Sign each update for this run.');
 
 const tooManyTokens = (
   { tokensPerStep }: Pick<RunSettings, 'tokensPerStep'>,
   { tokens, steps }: Pick<Contribution, 'tokens' | 'steps'>,
-): string => `it claims ${tokens} tokens in ${steps} steps, and a step has ${tokensPerStep} at most`;
+): string => `it claims ${tokens} tokens in ${steps} steps, but a step has at most ${tokensPerStep}`;
 
-const tooLong = (length: number, most: number): string =>
-  `its length is ${length.toPrecision(3)}, and by what others handed in ${most.toPrecision(3)} is the most`;
+const normTooLarge = (length: number, most: number): string =>
+  `its norm is ${length.toPrecision(3)}, above the limit of ${most.toPrecision(3)} derived from other islands' updates`;
 
-const unwanted = (what: string): HelioError =>
-  new HelioError('HELIO-4004', what, 'Islands send contributions, signed for this run.');
+const unexpected = (what: string): HelioError =>
+  new HelioError('HELIO-4004', what, 'Upload only updates that are signed for this run.');

@@ -21,8 +21,8 @@ import type { RelaySums } from './relay-sums.ts';
 import type { SecureSums } from './secure-sums.ts';
 
 /**
- * An effect, the state that it was decided in, and the number of the event that led to it. It is for the connections that there were then: an
- * island that has connected anew since is told by its welcome.
+ * An effect, with the state and event number that produced it. It applies only to connections that existed then (up to
+ * `newestPeer`); an island that has reconnected since is updated by its welcome.
  */
 export interface Decision {
   readonly effect: Effect;
@@ -33,51 +33,49 @@ export interface Decision {
 
 type Work = Decision | (() => Promise<void>);
 
-/** What the effects need of the server. */
 export interface EffectContext {
   peer(island: string): Peer | undefined;
   record(record: RunRecord): void;
-  /** Before a merge is committed: counters that were not logged yet. */
+  /** Logs pending progress events before a merge is committed. */
   logProgress(): void;
   ended(effect: Effect & { readonly kind: 'end' }): void;
   failed(error: unknown): void;
   readonly secureSums: SecureSums;
   readonly butterfly: Butterfly;
-  /** Relays of the run. */
   relays(): {
     readonly sums: RelaySums;
-    /** What was merged, for all islands of each. */
+    /** Sends a merge result to every relay. */
     push(packed: Packed): void;
     tell(message: Word): void;
   };
-  /** Where an island gets its data. */
+  /** Where an island gets its training data. */
   dataFor(peer: Peer): DataOffer;
-  /** What an island is to be sent could not be read: its connection is over. */
+  /** A transfer to the peer failed; closes its connection. */
   unsent(peer: Peer, error: unknown): void;
-  /** More waits for an island than is kept for one: its connection is over, too. */
+  /** The peer's send queue exceeded its limit; closes its connection. */
   overrun(peer: Peer): void;
 }
 
-/** How far an island may be behind in reading: this many times the whole model, and at least so many bytes. */
-const MODELS_BEHIND = 4;
-const BYTES_BEHIND = 64 * 2 ** 20;
-/** Messages after which the event loop gets a turn. */
-const TOLD_AT_ONCE = 128;
+/** The send queue limit per connection: this multiple of the model size, plus a fixed allowance. */
+const MAX_QUEUED_MODELS = 4;
+const QUEUE_ALLOWANCE_BYTES = 64 * 2 ** 20;
+/** Messages to send before yielding to the event loop. */
+const SENDS_PER_TURN = 128;
 
-/** Carries out the state machine's effects in order: merges, stores and sends. */
+/** Executes the state machine's effects in order: merges, writes and sends. */
 export class EffectRunner {
   readonly #options: ServerOptions;
   readonly #context: EffectContext;
   readonly #metrics: RunMetrics;
   readonly #receipts: Receipts;
   readonly #decisions = new Queue<Work>();
-  /** Bytes that may wait for one connection. */
+  /** The send queue limit per connection, in bytes. */
   readonly mostBehind: number;
-  /** What every joiner is sent: made and hashed once, and shared. */
+  /** Payloads for joining islands, built and hashed once. */
   #preparation: Promise<readonly Packed[]> | undefined;
   readonly #wholes = new Map<number, Promise<Packed>>();
   #busy = false;
-  #told = 0;
+  #sends = 0;
   #working: Promise<void> = Promise.resolve();
 
   constructor(options: ServerOptions, context: EffectContext, metrics: RunMetrics, receipts: Receipts) {
@@ -86,7 +84,7 @@ export class EffectRunner {
     this.#context = context;
     this.#metrics = metrics;
     const elements = options.aggregation.fragments.reduce((sum, fragment) => sum + fragment.elements, 0);
-    this.mostBehind = BYTES_BEHIND + MODELS_BEHIND * 4 * elements + (options.base?.length ?? 0);
+    this.mostBehind = QUEUE_ALLOWANCE_BYTES + MAX_QUEUED_MODELS * 4 * elements + (options.base?.length ?? 0);
   }
 
   get busy(): boolean {
@@ -97,7 +95,7 @@ export class EffectRunner {
     this.#put(decisions);
   }
 
-  /** Does something else once all that was decided so far is done, and before what is decided next. */
+  /** Queues other work in order with the effects. */
   inTurn(work: () => Promise<void>): void {
     this.#put([work]);
   }
@@ -107,23 +105,23 @@ export class EffectRunner {
     if (!this.#busy) this.#working = this.#work();
   }
 
-  /** Resolves when all that was decided so far is done. */
+  /** Resolves when the queue is empty. */
   settled(): Promise<void> {
     return this.#working;
   }
 
-  /** Nothing goes on half-done. */
+  /** Discards the queued effects after a failure. */
   drop(): void {
     this.#decisions.clear();
   }
 
-  /** Carries out what was decided, one after the other: what is sent after a merge comes after its result. */
+  /** Runs effects one at a time, so that a message decided after a merge is sent after the merge result. */
   async #work(): Promise<void> {
     this.#busy = true;
     try {
       for (let next = this.#decisions.take(); next !== undefined; next = this.#decisions.take()) {
-        // Only what takes time is waited for: all else happens at once, as long as nothing is under way.
-        const work = typeof next === 'function' ? next() : this.#do(next);
+        // Only asynchronous effects are awaited; the others run in the same turn of the event loop.
+        const work = typeof next === 'function' ? next() : this.#execute(next);
         if (work !== undefined) await work;
         const turn = this.#yieldTurn();
         if (turn !== undefined) await turn;
@@ -135,12 +133,12 @@ export class EffectRunner {
     this.#busy = false;
   }
 
-  /** Sending to thousands takes a while: the event loop gets a turn in between. */
+  /** Yields to the event loop periodically, since sending to thousands of islands takes a while. */
   #yieldTurn(): Promise<void> | void {
-    if (++this.#told % TOLD_AT_ONCE === 0) return nextTurn();
+    if (++this.#sends % SENDS_PER_TURN === 0) return nextTurn();
   }
 
-  #do(decision: Decision): Promise<void> | void {
+  #execute(decision: Decision): Promise<void> | void {
     const { effect, state, seq } = decision;
     const { store } = this.#options;
     switch (effect.kind) {
@@ -158,7 +156,7 @@ export class EffectRunner {
       case 'reduce':
         return this.#context.butterfly.reduce(effect);
       case 'unmask':
-        // First it is kept that these rounds may have been opened: after a restart they are in no other sum.
+        // Persists that these rounds may be unmasked first, so that no sum reuses them after a restart.
         return store.flush().then(() => this.#context.secureSums.ask(effect));
       case 'sum':
         return this.#context.relays().sums.ask(effect);
@@ -176,13 +174,13 @@ export class EffectRunner {
     }
   }
 
-  /** The connection that a decision was about, if it is still there. */
+  /** The connection that a decision refers to, if it is still open. */
   #peerOf(island: string, { newestPeer }: Decision): Peer | undefined {
     const peer = this.#context.peer(island);
     return peer !== undefined && peer.number <= newestPeer ? peer : undefined;
   }
 
-  /** A merge is committed before anyone is told of it: what an island has seen is never lost. */
+  /** Computes a merge, commits it, and only then broadcasts it: a version that an island has seen is never lost. */
   async #merge(effect: Effect & { readonly kind: 'merge' }, decision: Decision): Promise<void> {
     const { aggregation, store, blobs } = this.#options;
     const { fragment, version, weights, contributions, receivers, waiting } = effect;
@@ -279,7 +277,7 @@ export class EffectRunner {
     }
   }
 
-  /** What a new island needs before it can begin. */
+  /** The preprocessing settings and frozen base weights that a new island needs. */
   #prepared(): Promise<readonly Packed[]> {
     const { preparation, base } = this.#options;
     const pack = async (content: Content, payload: Payload) => ({
@@ -294,7 +292,7 @@ export class EffectRunner {
     return this.#preparation;
   }
 
-  /** A fragment as it is now: until its next merge it is the same for all who come. */
+  /** The full current fragment, cached until its next merge. */
   #whole(fragment: number, state: RunState): Promise<Packed> {
     const known = this.#wholes.get(fragment);
     if (known !== undefined) return known;
@@ -311,8 +309,8 @@ export class EffectRunner {
   }
 
   /**
-   * Sends a payload by its hash, to an island or a relay that lacks it: of what joiners are sent now. One at a time for each; what is not here is not an error, as a merge may
-   * have taken its place.
+   * Sends a payload that an island or relay requests by hash, one at a time per peer. A missing payload is not an
+   * error, as a merge may have replaced it.
    */
   async fetch(peer: Peer, hash: string): Promise<void> {
     if (peer.isFetching) return;
@@ -327,15 +325,17 @@ export class EffectRunner {
     }
   }
 
-  /** Disconnects an island that is too far behind in reading: it reconnects and is sent the newest. */
+  /**
+   * Sends a payload, or disconnects an island whose send queue is too long; it then reconnects for the latest model.
+   */
   #transfer(peer: Peer | undefined, packed: Packed): void {
     if (peer === undefined) return;
     if (peer.relay !== undefined)
       return peer.channel.send({ kind: 'payload', content: packed.content, hash: packed.hash });
     if (peer.channel.waitingBytes > this.mostBehind) return this.#context.overrun(peer);
-    const there = peer.beginnings.find(({ hash, bytes }) => hash === packed.hash && bytes <= packed.payload.length);
-    peer.beginnings = peer.beginnings.filter((beginning) => beginning !== there);
-    const from = there?.bytes ?? 0;
+    const partial = peer.beginnings.find(({ hash, bytes }) => hash === packed.hash && bytes <= packed.payload.length);
+    peer.beginnings = peer.beginnings.filter((beginning) => beginning !== partial);
+    const from = partial?.bytes ?? 0;
     transferMetered(peer.channel, peer.link, packed, from).catch((error: unknown) => this.#context.unsent(peer, error));
   }
 }

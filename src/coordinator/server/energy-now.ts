@@ -4,21 +4,23 @@ import { type IslandsEnergy, islandsEnergy, type RunEnergy, withHost } from '../
 import type { RunState } from '../state.ts';
 import type { ServerOptions } from './options.ts';
 
-type Given = Pick<ServerOptions, 'hostCpuS' | 'isLocal' | 'job'>;
+type Options = Pick<ServerOptions, 'hostCpuS' | 'isLocal' | 'job'>;
 
 const ownCpuS = (): number => (process.cpuUsage().user + process.cpuUsage().system) / 1e6;
 
-/** What the run has used and emitted so far, with this coordinator's own part. Thousands of islands are added up once for all that is asked of one state. */
+/**
+ * Computes the run's energy use and emissions, including the coordinator's. The sum over islands is cached per state.
+ */
 export class EnergyNow {
-  readonly #given: Given;
+  readonly #options: Options;
   #summed: { readonly of: RunState['islands']; readonly energy: IslandsEnergy } | undefined;
 
-  constructor(given: Given) {
-    this.#given = given;
+  constructor(options: Options) {
+    this.#options = options;
   }
 
   of({ islands }: RunState, { sentBytes, receivedBytes }: Traffic): RunEnergy {
-    const { hostCpuS = ownCpuS, isLocal = false, job } = this.#given;
+    const { hostCpuS = ownCpuS, isLocal = false, job } = this.#options;
     if (this.#summed?.of !== islands) this.#summed = { of: islands, energy: islandsEnergy(allIslands(islands)) };
     const host = { coordinatorCpuS: hostCpuS(), networkBytes: isLocal ? 0 : sentBytes + receivedBytes };
     return withHost(this.#summed.energy, host, job.energy);

@@ -13,78 +13,84 @@ import type { Peer } from './peer.ts';
 
 export interface PlannerOptions {
   readonly goal: Omit<RunGoal, 'tokensLeft'> & { readonly tokens: number };
-  /** Unix time, s: where hours are. */
+  /** Unix time, for aligning plans to hours. */
   readonly nowS: () => number;
-  /** A clock that nobody sets: how long something took. */
+  /** A monotonic clock, for durations. */
   readonly nowMs: () => number;
   readonly state: () => RunState;
-  /** To an island that is connected and keeps to plans; nothing happens otherwise. */
+  /** Sends a plan to an island, if it is connected and supports plans. */
   readonly tell: (island: string, plan: GridPlan | null) => void;
-  /** That its forecast counts for nothing, and why. */
+  /** Tells an island why its forecast is ignored. */
   readonly refuse: (island: string, reason: string) => void;
   readonly record: (record: RunRecord) => void;
 }
 
-/** What a host sees of the plan. */
+/** The plan as shown to the host. */
 export interface PlanView extends RunPlan {
   readonly tokensLeft: number;
   readonly deadlineMs: number;
   readonly objective: RunGoal['objective'];
 }
 
-/** What is known of an island: what it tells, and what came of it. */
-interface Kept {
+/** An island's forecast, and its record of meeting forecasts. */
+interface IslandRecord {
   forecast: IslandForecast;
   heardMs: number;
-  /** Of the plans so far. */
+  /** Tokens that the plans so far expected from it. */
   expectedTokens: number;
   mergedTokens: number;
-  /** While it trained. */
+  /** Time spent in the `training` status. */
   trainedMs: number;
   trainsSinceMs: number | null;
 }
 
-/** Without news a plan is made anew after this, and with news after that: each costs milliseconds, and there may be thousands of islands. */
+/**
+ * Replanning intervals without and with new forecasts. A plan costs milliseconds, and there may be thousands of
+ * islands.
+ */
 const PLAN_MS = 10 * 60_000;
-const NEWS_MS = 10_000;
-/** A forecast that was not renewed for so long is worth nothing. */
+const REPLAN_MS = 10_000;
+/** A forecast expires after this time. */
 const STALE_MS = 6 * 3_600_000;
-/** Forecasts begin about now, whatever clock an island has. */
+/** Maximum offset between a forecast's start and the coordinator's clock. */
 const SKEW_S = 2 * 3_600;
-/** An island that has trained for so long is as fast as what was merged of it; until then its word counts, up to so many times the others' median. */
+/**
+ * After this much training time, an island's measured efficiency replaces its reported one, which is capped at a
+ * multiple of the median.
+ */
 const MEASURED_MS = 10 * 60_000;
-const BELIEVED = 4;
-/** A machine that may draw less trains nothing. */
+const MAX_CLAIM_FACTOR = 4;
+/** An island with a lower power limit cannot train. */
 const LEAST_W = 1;
-/** Tokens a Wh: below and above nothing is that trains. */
+/** The plausible range of tokens per Wh. */
 const SPEEDS = [1e-6, 1e12] as const;
-/** So many hours of work are expected of an island before it has to have handed in any. */
+/** Hours of planned work that an island is credited with before its reliability is measured. */
 const TRUSTED_HOURS = 2;
-/** However little came of an island, it is planned with: it may have been ill. */
+/** Lower bound on reliability, so that an island can recover from an outage. */
 const LEAST_SHARE = 0.01;
 
 /**
- * Plans when the islands of a run take power from the grid, and tells them. It decides nothing of the run itself: an island that rests by the plan says so as
- * one that rests by its owner's rules, so that no merge waits for it.
+ * Plans when a run's islands use grid power, and sends each its schedule. It does not touch the run's state: an island
+ * that pauses for the plan reports itself as away, so merges do not wait for it.
  */
 export class EnergyPlanner {
   readonly #options: PlannerOptions;
-  readonly #islands = new Map<string, Kept>();
-  readonly #told = new Map<string, string>();
-  /** Islands whose clock is another: each is told once. */
+  readonly #islands = new Map<string, IslandRecord>();
+  readonly #sentPatterns = new Map<string, string>();
+  /** Islands that were already notified of a wrong clock. */
   readonly #refused = new Set<string>();
   #plan: RunPlan | undefined;
   #plannedMs = Number.NEGATIVE_INFINITY;
   /** In hours since the plan's start. */
   #plannedAt = 0;
-  #isNews = false;
+  #hasNewForecast = false;
   #recorded = '';
 
   constructor(options: PlannerOptions) {
     this.#options = options;
   }
 
-  /** @returns undefined where the run file asks for no plan */
+  /** @returns undefined if the run file has no `energy.plan` */
   static of(
     { job, nowS, nowMs }: { readonly job: Job } & Pick<PlannerOptions, 'nowS' | 'nowMs'>,
     { peer, ...handlers }: Pick<PlannerOptions, 'state' | 'record'> & { peer: (island: string) => Peer | undefined },
@@ -106,14 +112,14 @@ export class EnergyPlanner {
         handlers.record({ kind: 'energy-refused', island, rule: 'clock', reason });
         send(island, {
           kind: 'standing',
-          ...standing('training', 'energy-refused', `It is not planned with: ${reason}`),
+          ...standing('training', 'energy-refused', `This island is excluded from the energy plan: ${reason}`),
         });
       },
       goal: { tokens, objective, trust, deadlineMs: Date.parse(deadline) },
     });
   }
 
-  /** A forecast that begins at another time is of another clock, and counts for nothing. */
+  /** Stores an island's forecast, unless its start time shows that a clock is wrong. */
   hear(island: string, forecast: IslandForecast): void {
     const { nowS, nowMs, state } = this.#options;
     const aheadS = forecast.startS - nowS();
@@ -131,9 +137,9 @@ export class EnergyPlanner {
         trainsSinceMs: has(state().islands.training, island) ? heardMs : null,
       });
     else Object.assign(known, { forecast, heardMs });
-    // It may have come anew, and know of nothing.
-    this.#told.delete(island);
-    this.#isNews = true;
+    // The island may have restarted and lost its plan.
+    this.#sentPatterns.delete(island);
+    this.#hasNewForecast = true;
   }
 
   #refuse(island: string, aheadS: number): void {
@@ -142,11 +148,11 @@ export class EnergyPlanner {
     const hours = Math.round(Math.abs(aheadS) / 3_600);
     this.#options.refuse(
       island,
-      `what it expects of its energy begins ${hours} h ${aheadS > 0 ? 'after' : 'before'} this hour: one of the two clocks is wrong.`,
+      `its energy forecast starts ${hours} h ${aheadS > 0 ? 'after' : 'before'} the current hour. Check the clocks of the island and the host.`,
     );
   }
 
-  /** What was merged of an island, and how long it trained for that, is what its forecasts are worth. */
+  /** Tracks each island's merged tokens and training time, to calibrate its forecasts. */
   saw(record: RunRecord, fragments: number): void {
     const nowMs = this.#options.nowMs();
     if (record.kind === 'merge' && !isMomentum({ fragments }, record.fragment))
@@ -162,21 +168,21 @@ export class EnergyPlanner {
 
   tick(): void {
     const nowMs = this.#options.nowMs();
-    if (this.#islands.size === 0 || nowMs - this.#plannedMs < (this.#isNews ? NEWS_MS : PLAN_MS)) return;
+    if (this.#islands.size === 0 || nowMs - this.#plannedMs < (this.#hasNewForecast ? REPLAN_MS : PLAN_MS)) return;
     this.#count(nowMs);
-    this.#isNews = false;
+    this.#hasNewForecast = false;
     this.#plannedMs = nowMs;
     for (const [island, { heardMs }] of this.#islands) if (nowMs - heardMs > STALE_MS) this.#forget(island);
     const atMs = 1000 * this.#options.nowS();
     this.#plan = planRun(this.#goal(), this.#expected(nowMs), atMs);
     this.#plannedAt = Math.floor((atMs - this.#plan.startMs) / HOUR_MS);
-    this.#tell();
-    this.#note();
+    this.#sendPlans();
+    this.#recordPlan();
   }
 
   #forget(island: string): void {
     this.#islands.delete(island);
-    this.#told.delete(island);
+    this.#sentPatterns.delete(island);
   }
 
   /** Undefined before the first plan. */
@@ -186,21 +192,25 @@ export class EnergyPlanner {
     return { ...this.#plan, tokensLeft, deadlineMs, objective };
   }
 
-  /** What is counted on. Whoever has shown nothing yet is believed up to a few times the others, by the Wh and by the hour. */
+  /**
+   * The planner's input per island. For unmeasured islands, tokens per Wh and per hour are capped at a multiple of the
+   * median.
+   */
   #expected(nowMs: number): readonly Expected[] {
     const state = this.#options.state();
-    const there = [...this.#islands].filter(
+    const active = [...this.#islands].filter(
       ([island, { forecast }]) => forecast.mostW >= LEAST_W && !hasLeft(state, island),
     );
-    const speeds = there.map(([, known]) => speedOf(known, nowMs));
-    const perWh = BELIEVED * medianOf(speeds);
-    const perHour = BELIEVED * medianOf(speeds.map((speed, i) => speed && speed * there[i]![1].forecast.mostW));
-    return there.map(([island, known], i) => {
+    const speeds = active.map(([, known]) => speedOf(known, nowMs));
+    const perWh = MAX_CLAIM_FACTOR * medianOf(speeds);
+    const perHour =
+      MAX_CLAIM_FACTOR * medianOf(speeds.map((speed, i) => speed && speed * active[i]![1].forecast.mostW));
+    return active.map(([island, known], i) => {
       const speed = speeds[i]!;
       if (speed === null) return { island, forecast: known.forecast, tokensPerWh: null };
-      const believed = isMeasured(known, nowMs) ? speed : Math.min(speed, perWh, perHour / known.forecast.mostW);
+      const capped = isMeasured(known, nowMs) ? speed : Math.min(speed, perWh, perHour / known.forecast.mostW);
       const [least, most] = SPEEDS;
-      const tokensPerWh = Math.min(most, Math.max(least, believed * reliability(known, believed)));
+      const tokensPerWh = Math.min(most, Math.max(least, capped * reliability(known, capped)));
       return { island, forecast: known.forecast, tokensPerWh };
     });
   }
@@ -210,7 +220,7 @@ export class EnergyPlanner {
     return { ...goal, tokensLeft: Math.max(0, tokens - this.#options.state().mergedTokens) };
   }
 
-  /** What the plan expected of each island since it was made. */
+  /** Adds the tokens that the current plan has expected from each island so far. */
   #count(nowMs: number): void {
     if (this.#plan === undefined || this.#plan.rule !== null) return;
     const hour = this.#plannedAt;
@@ -223,21 +233,21 @@ export class EnergyPlanner {
     }
   }
 
-  #tell(): void {
+  #sendPlans(): void {
     const { goal, tell } = this.#options;
     const budgets = new Map(this.#plan!.islands.map((budget) => [budget.island, budget]));
     for (const island of this.#islands.keys()) {
       const budget = budgets.get(island);
       const plan = budget === undefined ? null : gridPlanOf(this.#plan!, budget, goal.objective);
-      // Hours alone matter to it: a Wh more or less is no news.
+      // Only a change in the hours with grid power is sent, not a change in amounts.
       const pattern = plan === null ? 'none' : `${plan.startS} ${plan.gridWh.map((wh) => (wh > 0 ? 1 : 0)).join('')}`;
-      if (this.#told.get(island) === pattern) continue;
-      this.#told.set(island, pattern);
+      if (this.#sentPatterns.get(island) === pattern) continue;
+      this.#sentPatterns.set(island, pattern);
       tell(island, plan);
     }
   }
 
-  #note(): void {
+  #recordPlan(): void {
     const { rule, message, sunTokens, gridTokens, gridTotal, islands } = this.#plan!;
     const { tokensLeft, deadlineMs, objective } = this.#goal();
     const noted = `${rule} ${islands.length} ${Math.round(Math.log2(1 + gridTokens) * 4)}`;
@@ -259,34 +269,34 @@ export class EnergyPlanner {
   }
 }
 
-const trainedMs = ({ trainedMs: before, trainsSinceMs }: Kept, nowMs: number): number =>
+const trainedMs = ({ trainedMs: before, trainsSinceMs }: IslandRecord, nowMs: number): number =>
   before + (trainsSinceMs === null ? 0 : Math.max(0, nowMs - trainsSinceMs));
 
-/** One that trains and hands in nothing has shown nothing. */
-const isMeasured = (known: Kept, nowMs: number): boolean =>
+/** Whether an island has enough merged work and training time for a measured efficiency. */
+const isMeasured = (known: IslandRecord, nowMs: number): boolean =>
   known.mergedTokens > 0 && trainedMs(known, nowMs) >= MEASURED_MS;
 
-/** For good: one whose connection is lost comes back. */
+/** Whether an island has left for good. One that only lost its connection is expected back. */
 const hasLeft = ({ islands }: RunState, name: string): boolean => {
   const island = islandOf(islands, name);
   return island?.status === 'gone' && ['left', 'offences'].includes(island.left ?? 'left');
 };
 
-/** The lower of two; 0 where nobody knows. */
+/** The lower median of the known values; 0 if there are none. */
 function medianOf(values: readonly (number | null)[]): number {
   const known = values.filter((value) => value !== null).sort((a, b) => a - b);
   return known[Math.floor((known.length - 1) / 2)] ?? 0;
 }
 
-/** Tokens a Wh: as measured where it has trained for long enough, else by its own word. */
-function speedOf(known: Kept, nowMs: number): number | null {
+/** Tokens per Wh: measured if possible, otherwise as reported. */
+function speedOf(known: IslandRecord, nowMs: number): number | null {
   const { mostW, tokensPerWh } = known.forecast;
   if (!isMeasured(known, nowMs) || mostW < LEAST_W) return tokensPerWh;
   return known.mergedTokens / (mostW * (trainedMs(known, nowMs) / HOUR_MS));
 }
 
-/** What came of what it was to train: it is trusted for a while, and then by its deeds. */
-function reliability({ forecast, expectedTokens, mergedTokens }: Kept, speed: number): number {
+/** The ratio of delivered to planned tokens, starting from an initial credit. */
+function reliability({ forecast, expectedTokens, mergedTokens }: IslandRecord, speed: number): number {
   const trusted = TRUSTED_HOURS * forecast.mostW * speed;
   if (expectedTokens + trusted === 0) return 1;
   return Math.max(LEAST_SHARE, Math.min(1, (mergedTokens + trusted) / (expectedTokens + trusted)));

@@ -19,34 +19,41 @@ import { requireTextReader } from './text-readers.ts';
 
 export const OWN_VERSIONS = { protocol: PROTOCOL_VERSION, oldest: OLDEST_PROTOCOL };
 
-/** When an island may try again from an address that was refused too often. */
-const AGAIN_S = 10;
-/** Time to say what it has: it reads all its parameters for that, and may be in a step that takes minutes. */
-const RESUME_MS = 600_000;
+/** The retry delay after a temporary refusal. */
+const RETRY_AFTER_S = 10;
+/**
+ * Timeout for the `resume` message. The island must hash its parameters first, and may be in a step that takes minutes.
+ */
+const RESUME_TIMEOUT_MS = 600_000;
 
-/** What the handshake needs of the server. */
 export interface HandshakeContext {
   state(): RunState;
-  /** An island was let in; a connection under the same name is replaced. */
+  /** Registers an admitted island, replacing any connection under the same name. */
   arrives(peer: Peer, leaseMs: number): void;
-  /** Whether this is still the connection of its island. */
+  /** Whether this is still its island's current connection. */
   isThere(peer: Peer): boolean;
   take(event: Event): void;
-  /** Whether its address was not refused too often. */
+  /** False if the peer's address has been refused too often. */
   mayAsk(peer: Peer): boolean;
-  /** It waits for a person, and may do so for a while. */
+  /** Extends the connection's timeout while it waits for the host's approval. */
   waits(peer: Peer, forMs: number): void;
   refuse(peer: Peer, error: unknown): void;
   failed(error: unknown): void;
 }
 
-/** From an island's hello until it takes part: who it is, whether it may come, and what it has. */
+/**
+ * Takes a connection from `hello` to joined: authenticates the island, admits it, and compares its state with the
+ * run's.
+ */
 export class Handshake {
   readonly #options: ServerOptions;
   readonly #context: HandshakeContext;
   readonly #joinRequests: JoinRequests;
-  /** Islands that were let in and have not sent `resume`: until then there is no event of them, and no use of their invitation is counted. */
-  readonly #coming = new Map<Peer, NodeJS.Timeout>();
+  /**
+   * Admitted islands that have not sent `resume`. Until they do, no event is logged and their invitation use is not
+   * counted.
+   */
+  readonly #resuming = new Map<Peer, NodeJS.Timeout>();
 
   constructor(options: ServerOptions, context: HandshakeContext) {
     this.#options = options;
@@ -58,15 +65,15 @@ export class Handshake {
     return this.#joinRequests.list;
   }
 
-  /** @throws HelioError HELIO-4004 when it said so before, HELIO-4006 when no version is common */
+  /** @throws HelioError HELIO-4004 for a second hello, HELIO-4006 without a common protocol version */
   greet(peer: Peer, hello: Hello): void {
     if (peer.stage !== 'stranger')
-      throw new HelioError('HELIO-4004', 'The island said hello twice.', 'Open one connection an island.');
+      throw new HelioError('HELIO-4004', 'The island sent hello twice.', 'Open one connection per island.');
     if (!this.#isKnown(hello) && !this.#context.mayAsk(peer))
       throw new RefusedForNow(
-        'Too many of this address were refused lately.',
-        'It asks again by itself; look what else at this address tries to join.',
-        AGAIN_S,
+        'Too many connections from this address were refused recently.',
+        'The island retries automatically. Check what else at this address is trying to join.',
+        RETRY_AFTER_S,
       );
     peer.stage = 'checking';
     agreedVersion(OWN_VERSIONS, hello, 'island');
@@ -74,7 +81,7 @@ export class Handshake {
       .then((admitted) => {
         if (peer.socket.readyState !== peer.socket.OPEN) return;
         if (admitted.kind === 'admitted') {
-          this.#keepPlace(hello, admitted.invitation);
+          this.#requireFreeUse(hello, admitted.invitation);
           return this.#admit(peer, hello, admitted.invitation);
         }
         this.#askHost(peer, hello);
@@ -82,28 +89,38 @@ export class Handshake {
       .catch((error: unknown) => this.#context.refuse(peer, error));
   }
 
-  /** @returns whether there was one @throws HelioError HELIO-4003 when the name alone does not say which */
+  /**
+   * Approves or declines a join request. @returns whether it existed @throws HelioError HELIO-4003 if the name is
+   * ambiguous
+   */
   answer(island: string, letIn: boolean, key?: string): boolean {
     const request = this.#joinRequests.take(island, key);
     if (request === undefined) return false;
     const { peer, hello } = request;
     if (!letIn) {
       this.#joinRequests.decline(request);
-      this.#context.refuse(peer, new HelioError('HELIO-4003', 'The host did not let this island in.', 'Ask the host.'));
+      this.#context.refuse(
+        peer,
+        new HelioError(
+          'HELIO-4003',
+          "The host declined this island's request to join.",
+          'Ask the host for an invitation.',
+        ),
+      );
       return true;
     }
-    // Another may have come under its name while it waited.
+    // Another island may have taken the name during the wait.
     this.#admission(peer, hello)
       .then(() => peer.socket.readyState === peer.socket.OPEN && this.#admit(peer, hello, null))
       .catch((error: unknown) => this.#context.refuse(peer, error));
     return true;
   }
 
-  /** It says what it has of the run. @throws HelioError HELIO-4004 when it said so before */
+  /** Handles an island's report of its local state. @throws HelioError HELIO-4004 for a second report */
   resume(peer: Peer, island: string, { run, holds, beginnings }: Resume): void {
     if (peer.stage !== 'admitted')
       throw new HelioError('HELIO-4004', 'The island sent resume twice.', 'Send it once on each connection.');
-    this.#arrived(peer);
+    this.#clearResumeTimeout(peer);
     peer.stage = 'joined';
     peer.beginnings = beginnings;
     const { key, invitation, evaluates, masking } = peer;
@@ -124,13 +141,13 @@ export class Handshake {
       .catch((error: unknown) => this.#context.failed(error));
   }
 
-  /** Its connection is gone. */
+  /** Cleans up after a closed connection. */
   forget(peer: Peer): void {
     this.#joinRequests.forget(peer);
-    this.#arrived(peer);
+    this.#clearResumeTimeout(peer);
   }
 
-  /** Whether it says that it is an island of this run: strangers at the same address must not keep that one out. */
+  /** Whether the hello names a known island, which is exempt from the refusal limit of its address. */
   #isKnown({ island, key }: Hello): boolean {
     return islandOf(this.#context.state().islands, island)?.key === key;
   }
@@ -139,7 +156,7 @@ export class Handshake {
     peer.stage = 'asking';
     const request = this.#joinRequests.add(peer, hello, (key) => {
       const expired = this.#joinRequests.takeKey(key);
-      const what = 'The host has not answered whether this island may join.';
+      const what = "The host did not answer this island's request to join.";
       if (expired !== undefined)
         this.#context.refuse(
           expired.peer,
@@ -147,7 +164,7 @@ export class Handshake {
         );
     });
     this.#context.waits(peer, JOIN_REQUEST_MS + 1_000);
-    const what = `The host is asked whether ${hello.island} may join.`;
+    const what = `Waiting for the host to approve ${hello.island}.`;
     peer.channel.send({ kind: 'standing', ...standing('waiting', 'host-is-asked', what) });
     this.#options.onJoinRequest(request);
   }
@@ -161,50 +178,54 @@ export class Handshake {
     return admission({ run, hostKey, nonce, nowS: nowS() }, () => this.#context.state(), hello);
   }
 
-  /** @throws RefusedForNow when as many others come with this invitation as it still lets in */
-  #keepPlace({ island, key }: Hello, invitation: Peer['invitation']): void {
+  /** @throws RefusedForNow if handshakes in progress would use up the invitation */
+  #requireFreeUse({ island, key }: Hello, invitation: Peer['invitation']): void {
     if (invitation === null) return;
     const { id, uses } = invitation;
     let taken = countOf(this.#context.state().islands.byInvitation, id);
-    // Its own next connection is no other island; the same key under another name is one.
+    // The island's own earlier connection does not count; the same key under another name does.
     const isOwn = (other: Peer): boolean => other.name === island && other.key === key;
-    for (const other of this.#coming.keys()) if (other.invitation?.id === id && !isOwn(other)) taken++;
+    for (const other of this.#resuming.keys()) if (other.invitation?.id === id && !isOwn(other)) taken++;
     if (taken < uses) return;
-    const what = `Of the ${uses} islands that the invitation is for, the last are just coming.`;
-    throw new RefusedForNow(what, 'It asks again by itself; ask the host for another: `heliotrope invite`.', AGAIN_S);
+    const what = `The invitation is for ${uses} islands, and the last of them are joining right now.`;
+    throw new RefusedForNow(
+      what,
+      'The island retries automatically. Or ask the host for a new invitation: `heliotrope invite`.',
+      RETRY_AFTER_S,
+    );
   }
 
-  /** It takes part, or is gone. */
-  #arrived(peer: Peer): void {
-    clearTimeout(this.#coming.get(peer));
-    this.#coming.delete(peer);
+  /** Cancels the `resume` timeout. */
+  #clearResumeTimeout(peer: Peer): void {
+    clearTimeout(this.#resuming.get(peer));
+    this.#resuming.delete(peer);
   }
 
   #expire(peer: Peer): void {
     const what = 'The island has not sent resume in time.';
-    this.#context.refuse(peer, new RefusedForNow(what, 'It comes again by itself.', AGAIN_S));
+    this.#context.refuse(peer, new RefusedForNow(what, 'The island reconnects automatically.', RETRY_AFTER_S));
   }
 
-  /** Its identity and invitation are verified: it is asked what it has. */
+  /** Admits an authenticated island, which then reports its local state. */
   #admit(peer: Peer, hello: Hello, invitation: Peer['invitation']): void {
     const { run, settings, version, data, job, checks } = this.#options;
-    const cameWith = invitation?.id ?? islandOf(this.#context.state().islands, hello.island)?.invitation ?? null;
-    if (peer.relay !== undefined && checks?.isChecked(cameWith) === true)
+    const invitationId = invitation?.id ?? islandOf(this.#context.state().islands, hello.island)?.invitation ?? null;
+    if (peer.relay !== undefined && checks?.isChecked(invitationId) === true)
       throw new HelioError(
         'HELIO-4013',
-        `The work of ${hello.island} is checked, and a relay keeps its updates.`,
-        'It joins the run itself.',
+        `The work of ${hello.island} is verified by the host, which is not possible through a relay.`,
+        'The island joins the run directly instead.',
       );
     requireTableReader(this.#options, hello);
     requireTextReader(this.#options, hello.capabilities);
     const leaseMs = leaseOf(hello.host, settings.leaseMs);
-    // Sites of a federation get the model, unless each has its own.
+    // Federation sites download the final model, unless the model is personalized.
     const offersResult = job.data.private && job.model.personal === undefined;
     const own: readonly string[] = CAPABILITIES.filter((name) => name !== 'result' || offersResult);
     peer.stage = 'admitted';
     peer.name = hello.island;
     peer.key = hello.key;
-    // Where data stay with their owners, only islands on the host's own disk have what is held out; a loop of an island's own holds out some itself.
+    // With private data, only islands that share the host's disk or hold out their own data can validate.
     const hasOwn = holdsOutOwn(job) && hello.capabilities.includes('holds-out');
     const hasHeldOut = data !== undefined || isExternal(job) || hasOwn || hello.capabilities.includes('files');
     peer.evaluates = hello.evaluates && hasHeldOut;
@@ -218,7 +239,7 @@ export class Handshake {
     peer.channel.agree(peer.capabilities);
     peer.isOtherVersion = hello.software !== `heliotrope ${version}`;
     this.#context.arrives(peer, leaseMs);
-    this.#coming.set(peer, setTimeout(() => this.#expire(peer), this.#options.resumeMs ?? RESUME_MS).unref());
+    this.#resuming.set(peer, setTimeout(() => this.#expire(peer), this.#options.resumeMs ?? RESUME_TIMEOUT_MS).unref());
     peer.channel.send({
       kind: 'admitted',
       protocol: agreedVersion(OWN_VERSIONS, hello, 'island'),
@@ -228,21 +249,27 @@ export class Handshake {
     });
   }
 
-  /** What an island has under a version's number has to be what the coordinator has: after a restore from a copy it may be another model. */
+  /**
+   * Checks an island's fragments against the coordinator's hashes. After a restore from backup, the same version number
+   * may hold different parameters.
+   */
   async #compare(peer: Peer, holds: Resume['holds']): Promise<readonly Held[]> {
     const { aggregation } = this.#options;
     const own = await Promise.all(aggregation.fragments.map((_, fragment) => aggregation.digest(fragment)));
     return holds.map(({ hash, ...held }, fragment) => {
-      const beside = own[fragment];
-      if (beside === undefined || beside.version !== held.newest || beside.hash === hash) return held;
-      const what = `Fragment ${fragment} of the model is not the coordinator's at version ${held.newest}: it is sent again, and what was trained on it is dropped.`;
+      const expected = own[fragment];
+      if (expected === undefined || expected.version !== held.newest || expected.hash === hash) return held;
+      const what = `Fragment ${fragment} differs from the coordinator's at version ${held.newest}. It is downloaded again, and the work on it is dropped.`;
       peer.channel.send({ kind: 'standing', ...standing('joining', 'model-differs', what) });
       return { ...held, round: 0 };
     });
   }
 }
 
-/** A hello of a version that we do not share may have another form: that is told as a skew, and not as a fault. */
+/**
+ * Checks the protocol version before the schema, so that an incompatible hello is reported as version skew, not as
+ * malformed.
+ */
 export function requireVersion(text: string): void {
   if (text.length > MAX_HELLO_BYTES) return;
   let hello: Readonly<Record<string, unknown>>;

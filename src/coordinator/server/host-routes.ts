@@ -5,7 +5,7 @@ import { countOf } from '../roster.ts';
 import type { RunState } from '../state.ts';
 import type { SignedReceipt } from '../store/receipts.ts';
 
-/** What a host may ask and do about who was let in, and what was signed for. */
+/** The host's routes for invitations and receipts. */
 export interface HostRouteHandlers {
   readonly state: () => RunState;
   readonly revoke: (invitation: string, islands: boolean) => void;
@@ -26,32 +26,32 @@ const ROUTES = {
   list: createRoute({
     method: 'get',
     path: '/v1/invitations',
-    summary: 'Invitations that islands came with, and those that were taken back.',
+    summary: 'List the invitations that were used or revoked.',
     security: [{ host: [] }],
-    responses: { 200: json(z.array(invitationSchema), 'How many islands came with each.') },
+    responses: { 200: json(z.array(invitationSchema), 'Each invitation, with the number of islands that used it.') },
   }),
   revoke: createRoute({
     method: 'post',
     path: '/v1/invitations/{invitation}/revoke',
-    summary: 'Takes an invitation back; with `islands`, also those that came with it.',
+    summary: 'Revoke an invitation. With `islands`, also remove the islands that used it.',
     security: [{ host: [] }],
     request: {
       params: z.object({ invitation: id }),
       body: { content: { 'application/json': { schema: body } }, required: true },
     },
-    responses: { 200: json(invitationSchema, 'Done.') },
+    responses: { 200: json(invitationSchema, 'The revoked invitation.') },
   }),
   receipts: createRoute({
     method: 'get',
     path: '/v1/receipts',
-    summary: 'The newest receipts (10,000 at most), of one island or of all.',
+    summary: 'List the latest receipts (at most 10,000), for one island or all.',
     security: [{ host: [] }],
     request: { query: z.object({ island: island.optional() }) },
-    responses: { 200: json(z.array(signedSchema), 'What was merged, signed by both sides.') },
+    responses: { 200: json(z.array(signedSchema), 'Receipts for merged updates, signed by the island and the host.') },
   }),
 } as const;
 
-/** Paths that only the host may use. */
+/** Paths that require the host's token. */
 export const HOST_PATHS = ['/v1/invitations', '/v1/invitations/*', '/v1/receipts'] as const;
 
 export function addHostRoutes(app: OpenAPIHono, { state, revoke, receipts }: HostRouteHandlers): void {

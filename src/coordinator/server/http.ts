@@ -20,41 +20,41 @@ import type { RunMetrics } from './metrics.ts';
 import type { Machine } from './peer.ts';
 import { addPlanRoute, PLAN_PATH } from './plan-routes.ts';
 
-/** An unknown island without an invitation asks to be let in. */
+/** A request to join from an unknown island without an invitation. */
 export interface JoinRequest {
   readonly island: string;
   readonly key: string;
   readonly address: string;
 }
 
-/** The coordinator's HTTP side, on the same port as its WebSockets: health, metrics, and what its host may ask and do. */
+/** Options of the coordinator's HTTP API (health, metrics, status, administration), which shares the WebSocket port. */
 export interface HttpOptions {
   readonly version: string;
   readonly run: string;
   readonly steps: number;
   /** The host's bearer token. */
   readonly adminToken: string;
-  /** Accepts further tokens as the host's. */
+  /** Accepts additional admin tokens. */
   readonly isAdminToken?: ((token: string, request: IncomingMessage | undefined) => boolean) | undefined;
   readonly state: () => RunState;
   readonly machines: () => ReadonlyMap<string, Machine>;
-  /** Of islands that are connected. */
+  /** Link quality of the connected islands. */
   readonly links: () => ReadonlyMap<string, LinkQuality>;
   readonly relays: () => readonly { readonly relay: string; readonly islands: number }[];
   readonly metrics: RunMetrics;
   readonly joinRequests: () => readonly JoinRequest[];
-  /** @throws HelioError HELIO-4003 when several ask under that name */
+  /** @throws HelioError HELIO-4003 if several requests have this name */
   readonly answerJoinRequest: (island: string, letIn: boolean, key: string | undefined) => boolean;
-  /** The host is at the other end of this connection. */
+  /** Marks a connection as authenticated by the host. */
   readonly isHost: (socket: Socket) => void;
   readonly settings: RunSettings;
   readonly energy: () => RunEnergy;
   readonly factors: Factors;
   readonly host: HostRouteHandlers;
-  /** Why the run cannot go on now; null where it can. */
+  /** Why the run cannot proceed now, or null. */
   readonly ready: () => Promise<string | null>;
   readonly codes?: JoinCodeServer | undefined;
-  /** Undefined where there is none. */
+  /** Undefined if the run has no energy plan. */
   readonly plan: () => PlanView | undefined;
 }
 
@@ -75,10 +75,10 @@ const statusSchema = z
     mergedTokens: z.number(),
     validationLoss: z.number().nullable(),
     checkpoint: z.string().nullable(),
-    /** Islands that did not save theirs with it. */
+    /** Islands that did not save their state for that checkpoint. */
     checkpointMissing: z.array(z.string()),
     energy: runEnergySchema,
-    /** Relays that are connected, and how many islands come through each. */
+    /** Connected relays, with the number of islands behind each. */
     relays: z.array(z.object({ relay: z.string(), islands: z.int() })),
     islands: z.array(
       z.object({
@@ -91,14 +91,14 @@ const statusSchema = z
         tokens: z.int(),
         offences: z.int(),
         standing: standingSchema,
-        /** The relay that it comes through. */
+        /** The relay that it connects through. */
         relay: z.string().optional(),
-        /** Of one that sleeps without a connection: since when its standing is what it said last, Unix time. It may have another reason by now. */
+        /** For a disconnected away island: Unix time of its last status report, which may be outdated. */
         asleepSinceS: z.number().nullable(),
         energy: islandShareSchema,
-        /** What its link carries, while it is connected. */
+        /** Measured bandwidth and latency, while it is connected. */
         link: linkQualitySchema.optional(),
-        /** How good the model is on examples of its own. */
+        /** The model's quality on its private data. */
         measured: siteQualitySchema.optional(),
       }),
     ),
@@ -111,40 +111,40 @@ const ROUTES = {
   health: createRoute({
     method: 'get',
     path: '/healthz',
-    summary: 'Whether the process lives.',
-    responses: { 200: text('It does.') },
+    summary: 'Liveness probe.',
+    responses: { 200: text('The process is alive.') },
   }),
   ready: createRoute({
     method: 'get',
     path: '/readyz',
-    summary: 'Whether islands may come: no once the run is over, or while its stores do not answer.',
-    responses: { 200: text('They may.'), 503: text('Why not.') },
+    summary: 'Readiness probe. Fails once the run is over, or while a store is unreachable.',
+    responses: { 200: text('Islands can join.'), 503: text('The reason why the run is not ready.') },
   }),
   metrics: createRoute({
     method: 'get',
     path: '/metrics',
-    summary: "Prometheus' text format.",
+    summary: 'Metrics in the Prometheus text format.',
     security: [{ host: [] }],
     responses: { 200: text('The metrics.') },
   }),
   status: createRoute({
     method: 'get',
     path: '/v1/status',
-    summary: 'Where the run is.',
+    summary: 'Get the status of the run.',
     security: [{ host: [] }],
-    responses: { 200: json(statusSchema, 'The run.') },
+    responses: { 200: json(statusSchema, 'The status of the run and its islands.') },
   }),
   joinRequests: createRoute({
     method: 'get',
     path: '/v1/join-requests',
-    summary: 'Unknown islands that ask to be let in.',
+    summary: 'List the islands that await approval to join.',
     security: [{ host: [] }],
-    responses: { 200: json(z.array(joinRequestSchema), 'Who waits.') },
+    responses: { 200: json(z.array(joinRequestSchema), 'The pending join requests.') },
   }),
   answer: createRoute({
     method: 'post',
     path: '/v1/join-requests/{island}',
-    summary: 'Lets in an island that asked to join, or declines it.',
+    summary: 'Approve or decline a join request.',
     security: [{ host: [] }],
     request: {
       params: island,
@@ -156,14 +156,14 @@ const ROUTES = {
       },
     },
     responses: {
-      200: json(z.object({ island: z.string(), letIn: z.boolean() }), 'Done.'),
-      404: json(problem, 'Nobody of this name asks to join.'),
-      409: json(problem, 'Several ask under this name: say whose key it is.'),
+      200: json(z.object({ island: z.string(), letIn: z.boolean() }), 'The request was answered.'),
+      404: json(problem, 'No island with this name has asked to join.'),
+      409: json(problem, 'Several requests have this name; pass `key` to select one.'),
     },
   }),
 } as const;
 
-/** The earlier paths of the two join request routes. */
+/** Deprecated aliases of the two join request routes. */
 const DEPRECATED_ROUTES = {
   joinRequests: createRoute({ ...ROUTES.joinRequests, path: '/v1/knocks', deprecated: true }),
   answer: createRoute({ ...ROUTES.answer, path: '/v1/knocks/{island}', deprecated: true }),
@@ -219,14 +219,14 @@ export function httpSide(options: HttpOptions): OpenAPIHono {
   addHostRoutes(app, options.host);
   addPlanRoute(app, options.plan);
   if (options.codes !== undefined) codeRoutes(app, options.codes);
-  // Made once: it costs a hundred times what a request costs, and anybody may ask for it.
+  // Cached: generating it costs as much as a hundred requests, and the route needs no token.
   let description: string | undefined;
   app.get('/v1/openapi.json', (c) => {
     const about = { openapi: '3.1.0', info: { title: 'Heliotrope coordinator', version } };
     description ??= JSON.stringify(app.getOpenAPI31Document(about));
     return c.body(description, 200, { 'content-type': 'application/json' });
   });
-  app.notFound((c) => c.json({ error: 'There is nothing here. See /v1/openapi.json.' }, 404));
+  app.notFound((c) => c.json({ error: 'Not found. See /v1/openapi.json.' }, 404));
   return app;
 }
 
@@ -276,7 +276,7 @@ const shown = ({ name, key, invitation, status, progress, past, offences }: Isla
   offences,
 });
 
-/** In constant time. */
+/** Compares in constant time. */
 function isEqual(given: string, expected: string): boolean {
   const [a, b] = [Buffer.from(given), Buffer.from(expected)];
   return a.length === b.length && timingSafeEqual(a, b);

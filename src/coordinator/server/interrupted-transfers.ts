@@ -1,14 +1,14 @@
 import type { Beginning } from '../../protocol/frame.ts';
 
-/** Memory for contributions whose connection broke, one of an island; the oldest are dropped first. */
+/** Total memory for partial uploads, one per island. The oldest are dropped first. */
 const MOST_BYTES = 256 * 2 ** 20;
 
-/** The received part of contributions whose connection broke, by island, until it reconnects. */
+/** Keeps partial uploads from broken connections, so that islands can resume them. */
 export class InterruptedTransfers {
   readonly #byIsland = new Map<string, Beginning>();
   #bytes = 0;
 
-  /** Keeps an incomplete contribution, as long as there is room. */
+  /** Stores an island's partial upload, if there is room. */
   keep(island: string, beginnings: readonly Beginning[]): void {
     this.take(island);
     const broken = beginnings.findLast(({ payload, received }) => received < payload.length);
@@ -21,7 +21,7 @@ export class InterruptedTransfers {
     }
   }
 
-  /** Returns what was kept of an island's transfer, and forgets it. */
+  /** Removes and returns an island's partial upload. */
   take(island: string): readonly Beginning[] {
     const broken = this.#byIsland.get(island);
     if (broken === undefined) return [];

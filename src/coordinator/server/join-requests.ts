@@ -6,33 +6,33 @@ import type { Hello, Peer } from './peer.ts';
 
 /** How long the host has to answer before a request to join expires. */
 export const JOIN_REQUEST_MS = 600_000;
-/** Requests that may wait: in all, and from one address. */
+/** Maximum pending requests, in total and per address. */
 const MAX_JOIN_REQUESTS = 100;
 const MAX_PER_ADDRESS = 5;
-/** A request stays at least this long, so that the host can see it, before a newer one may take its place. */
+/** Minimum age before a request can be evicted, so that the host has time to see it. */
 const SEEN_MS = 60_000;
-/** A key that the host declined cannot ask again for so long; nor can an address from which so many were declined. */
+/** How long a declined key is blocked. An address is blocked after several declined requests. */
 const DECLINED_MS = 3_600_000;
 const MAX_DECLINED_PER_ADDRESS = 3;
 const MAX_REMEMBERED = 10_000;
-/** Time to wait before asking again: when the list was full, and when its own earlier connection has not closed yet. */
+/** Retry delays: when the list is full, and when the island's previous connection is still open. */
 const FULL_S = 60;
 const CONNECTION_S = 15;
 
-interface Waiting {
+interface PendingRequest {
   readonly peer: Peer;
   readonly hello: Hello;
   readonly address: string;
   readonly networks: readonly string[];
   readonly sinceMs: number;
-  /** Cleared with the request, so that nothing of it stays in memory. */
+  /** Cleared with the request, so that it holds no memory. */
   readonly timer: NodeJS.Timeout;
 }
 
-/** Islands that ask to join without an invitation, until the host answers. Nobody can fill the list for addresses other than their own. */
+/** Pending requests from islands without an invitation. No address can crowd out the requests of others. */
 export class JoinRequests {
-  /** By key, in the order in which they came. */
-  readonly #waiting = new Map<string, Waiting>();
+  /** By key, oldest first. */
+  readonly #pending = new Map<string, PendingRequest>();
   /** When keys and addresses were declined. */
   readonly #declined = new Map<string, readonly number[]>();
   readonly #nowMs: () => number;
@@ -42,7 +42,7 @@ export class JoinRequests {
   }
 
   get list(): readonly JoinRequest[] {
-    return [...this.#waiting.values()].map(({ peer: { address }, hello: { island, key } }) => ({
+    return [...this.#pending.values()].map(({ peer: { address }, hello: { island, key } }) => ({
       island,
       key,
       address,
@@ -50,37 +50,38 @@ export class JoinRequests {
   }
 
   /**
-   * @param expire called when the host has not answered in time, or when a newer request takes the place
-   * @throws HelioError HELIO-4003 when it may not even ask
+   * @param expire called when the request times out or is evicted
+   * @throws HelioError HELIO-4003 if the key or address is blocked, or the list is full
    */
   add(peer: Peer, hello: Hello, expire: (key: string) => void): JoinRequest {
     const { island, key } = hello;
     const address = countedAs(peer.address);
-    if (this.#times(key) > 0 || this.#times(address) >= MAX_DECLINED_PER_ADDRESS)
-      throw mayNot('The host declined this island, or others from its address.');
-    if (this.#waiting.has(key)) throw later('This island has asked already, on another connection.', CONNECTION_S);
-    const from = Map.groupBy(this.#waiting.values(), (waiting) => waiting.address);
+    if (this.#timesDeclined(key) > 0 || this.#timesDeclined(address) >= MAX_DECLINED_PER_ADDRESS)
+      throw blocked('The host declined this island, or others from its address.');
+    if (this.#pending.has(key))
+      throw retryLater('This island already has a pending request on another connection.', CONNECTION_S);
+    const from = Map.groupBy(this.#pending.values(), (waiting) => waiting.address);
     if ((from.get(address)?.length ?? 0) >= MAX_PER_ADDRESS)
-      throw later('Too many islands of this address ask to join.', FULL_S);
-    if (this.#waiting.size >= MAX_JOIN_REQUESTS) {
-      const last = this.#last(networksOf(peer.address));
-      if (last === undefined) throw later('Too many islands ask to join.', FULL_S);
+      throw retryLater('Too many islands at this address are asking to join.', FULL_S);
+    if (this.#pending.size >= MAX_JOIN_REQUESTS) {
+      const last = this.#toEvict(networksOf(peer.address));
+      if (last === undefined) throw retryLater('Too many islands are asking to join.', FULL_S);
       expire(last.hello.key);
     }
     const timer = setTimeout(() => expire(key), JOIN_REQUEST_MS).unref();
     const networks = networksOf(peer.address);
-    this.#waiting.set(key, { peer, hello, address, networks, sinceMs: this.#nowMs(), timer });
+    this.#pending.set(key, { peer, hello, address, networks, sinceMs: this.#nowMs(), timer });
     return { island, key, address: peer.address };
   }
 
   /**
-   * Takes one that waits; the caller answers it.
+   * Removes and returns a pending request.
    *
-   * @param key where several ask under one name
-   * @throws HelioError HELIO-4003 when the name alone does not say which
+   * @param key a key prefix, needed if several requests have this name
+   * @throws HelioError HELIO-4003 if the name is ambiguous
    */
-  take(island: string, key: string | undefined): Waiting | undefined {
-    const named = [...this.#waiting.values()].filter(
+  take(island: string, key: string | undefined): PendingRequest | undefined {
+    const named = [...this.#pending.values()].filter(
       ({ hello }) => hello.island === island && (key === undefined || hello.key.startsWith(key)),
     );
     if (named.length > 1) {
@@ -88,60 +89,63 @@ export class JoinRequests {
       throw new HelioError(
         'HELIO-4003',
         `${named.length} islands ask to join as ${island}.`,
-        `Say whose key it is: ${keys}.`,
+        `Select one by its key: ${keys}.`,
       );
     }
     const [request] = named;
     return request && this.takeKey(request.hello.key);
   }
 
-  /** Takes the one with this key. */
-  takeKey(key: string): Waiting | undefined {
-    const request = this.#waiting.get(key);
+  takeKey(key: string): PendingRequest | undefined {
+    const request = this.#pending.get(key);
     clearTimeout(request?.timer);
-    this.#waiting.delete(key);
+    this.#pending.delete(key);
     return request;
   }
 
-  /** The host declined it. */
-  decline({ hello: { key }, address }: Waiting): void {
+  /** Remembers a declined request's key and address. */
+  decline({ hello: { key }, address }: PendingRequest): void {
     const nowMs = this.#nowMs();
-    for (const who of [key, address]) this.#declined.set(who, [...this.#recent(who), nowMs]);
-    for (const who of this.#declined.keys()) {
-      if (this.#declined.size <= MAX_REMEMBERED && this.#times(who) > 0) break;
-      this.#declined.delete(who);
+    for (const keyOrAddress of [key, address]) this.#declined.set(keyOrAddress, [...this.#recent(keyOrAddress), nowMs]);
+    for (const keyOrAddress of this.#declined.keys()) {
+      if (this.#declined.size <= MAX_REMEMBERED && this.#timesDeclined(keyOrAddress) > 0) break;
+      this.#declined.delete(keyOrAddress);
     }
   }
 
   /**
-   * Which request makes room for a new one: the oldest of the address, or else of the network, that has the most, as an attacker with many addresses has
-   * them in few networks. If all are spread evenly it is the oldest request, once the host had time to see it.
+   * The request to evict: the oldest from the address, or else the network, with the most requests, since an attacker's
+   * addresses tend to share few networks. If requests are spread evenly, the oldest one that the host had time to see.
    */
-  #last(networks: readonly string[]): Waiting | undefined {
+  #toEvict(networks: readonly string[]): PendingRequest | undefined {
     for (const [width, network] of networks.entries()) {
-      const crowds = Map.groupBy(this.#waiting.values(), (waiting) => waiting.networks[width]!);
-      const [most] = [...crowds.values()].toSorted((a, b) => b.length - a.length);
-      if (most!.length > (crowds.get(network)?.length ?? 0) + 1) return most![0];
+      const crowds = Map.groupBy(this.#pending.values(), (waiting) => waiting.networks[width]!);
+      const [largest] = [...crowds.values()].toSorted((a, b) => b.length - a.length);
+      if (largest!.length > (crowds.get(network)?.length ?? 0) + 1) return largest![0];
     }
-    const [oldest] = this.#waiting.values();
+    const [oldest] = this.#pending.values();
     return oldest !== undefined && this.#nowMs() - oldest.sinceMs > SEEN_MS ? oldest : undefined;
   }
 
   forget(peer: Peer): void {
-    for (const [key, request] of this.#waiting) if (request.peer === peer) this.takeKey(key);
+    for (const [key, request] of this.#pending) if (request.peer === peer) this.takeKey(key);
   }
 
-  #times(who: string): number {
-    return this.#recent(who).length;
+  #timesDeclined(keyOrAddress: string): number {
+    return this.#recent(keyOrAddress).length;
   }
 
-  #recent(who: string): readonly number[] {
+  #recent(keyOrAddress: string): readonly number[] {
     const nowMs = this.#nowMs();
-    return (this.#declined.get(who) ?? []).filter((atMs) => nowMs - atMs < DECLINED_MS);
+    return (this.#declined.get(keyOrAddress) ?? []).filter((atMs) => nowMs - atMs < DECLINED_MS);
   }
 }
 
-const later = (what: string, afterS: number): RefusedForNow =>
-  new RefusedForNow(what, 'It asks again by itself; an invitation helps at once: `heliotrope invite`.', afterS);
-const mayNot = (what: string): HelioError =>
+const retryLater = (what: string, afterS: number): RefusedForNow =>
+  new RefusedForNow(
+    what,
+    'The island retries automatically. An invitation avoids the wait: `heliotrope invite`.',
+    afterS,
+  );
+const blocked = (what: string): HelioError =>
   new HelioError('HELIO-4003', what, 'Ask the host for an invitation: `heliotrope invite`.');

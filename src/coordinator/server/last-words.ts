@@ -1,11 +1,11 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 
-/** Whoever is in a step of training hears only after it that the run is over: for one that takes longer nobody waits. */
-const MOST_MS = 5_000;
-const LOOK_MS = 20;
+/** An island learns of the run's end only after its current training step; a longer step is not awaited. */
+const FINAL_REPORT_TIMEOUT_MS = 5_000;
+const POLL_MS = 20;
 
-/** Resolves when nobody is there any more who has something to hand in at the end, or has had a few seconds for it. */
-export async function lastWords(isAnyoneThere: () => boolean): Promise<void> {
-  const untilMs = performance.now() + MOST_MS;
-  while (isAnyoneThere() && performance.now() < untilMs) await sleep(LOOK_MS);
+/** Resolves when no island with a final report is connected any more, or after a few seconds. */
+export async function lastWords(isAnyPending: () => boolean): Promise<void> {
+  const untilMs = performance.now() + FINAL_REPORT_TIMEOUT_MS;
+  while (isAnyPending() && performance.now() < untilMs) await sleep(POLL_MS);
 }

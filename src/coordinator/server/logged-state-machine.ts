@@ -6,12 +6,12 @@ import { isOver, react } from '../state-machine.ts';
 import type { ServerOptions } from './options.ts';
 
 type Share = (Event & { readonly kind: 'arriving' })['shares'][number];
-type Given = Pick<ServerOptions, 'settings' | 'state' | 'store' | 'nowMs'>;
+type Options = Pick<ServerOptions, 'settings' | 'state' | 'store' | 'nowMs'>;
 
 export interface Outcome {
   readonly effects: readonly Effect[];
   readonly state: RunState;
-  /** Number of the event in the log; 0 where it changed nothing. */
+  /** The event's sequence number in the log; 0 if it was not logged. */
   readonly seq: number;
 }
 
@@ -23,9 +23,11 @@ interface Latest {
 
 const TICK_MS = 250;
 
-/** Holds the run's state: gives events one by one to the pure state machine (`run.ts`), and logs those that change it. */
+/**
+ * Holds the run's state, feeds events and ticks to the pure state machine, and logs the events that change the state.
+ */
 export class StateMachine {
-  readonly #given: Given;
+  readonly #options: Options;
   readonly #perform: (outcome: Outcome) => void;
   readonly #fail: (error: unknown) => void;
   readonly #arriving: (fragment: number) => readonly Share[];
@@ -34,22 +36,22 @@ export class StateMachine {
   #state: RunState;
   #suspended = false;
   #stopped = false;
-  /** The newest counters, standing and energy of each island. They change no decision, so they are logged with the next event that does. */
+  /** The latest progress, status and energy event per island. They trigger no decision, so they are logged lazily. */
   readonly #latest = new Map<string, Latest>();
 
   constructor(
-    given: Given,
+    options: Options,
     handlers: {
       readonly perform: (outcome: Outcome) => void;
       readonly failed: (error: unknown) => void;
       /** Called before each regular tick. */
       readonly beforeTick: () => void;
-      /** How much has come of the contributions to a fragment that are being sent. */
+      /** The progress of the uploads in flight for a fragment. */
       readonly arriving: (fragment: number) => readonly Share[];
     },
   ) {
-    this.#given = given;
-    this.#state = given.state;
+    this.#options = options;
+    this.#state = options.state;
     this.#perform = handlers.perform;
     this.#fail = handlers.failed;
     this.#arriving = handlers.arriving;
@@ -57,9 +59,9 @@ export class StateMachine {
       if (this.#stopped) return;
       handlers.beforeTick();
       this.#tick();
-      given.store.flush().catch(handlers.failed);
+      options.store.flush().catch(handlers.failed);
     };
-    // After a stall timers run before anything is read: what waits in the sockets counts first.
+    // After a stall, timers fire before I/O. `setImmediate` lets pending messages be read before timeouts are checked.
     this.#ticker = setInterval(() => setImmediate(tick), TICK_MS);
   }
 
@@ -71,12 +73,12 @@ export class StateMachine {
     return this.#suspended;
   }
 
-  /** Decides nothing any more. */
+  /** Ignores all further events. */
   suspend(): void {
     this.#suspended = true;
   }
 
-  /** Ends the ticks. */
+  /** Stops the timers. */
   stop(): void {
     this.#stopped = true;
     clearInterval(this.#ticker);
@@ -86,7 +88,7 @@ export class StateMachine {
   take(event: Event): void {
     const isLate = isOver(this.#state.phase) && event.kind !== 'recovered' && event.kind !== 'energy';
     if (this.#suspended || isLate) return;
-    const { settings, nowMs } = this.#given;
+    const { settings, nowMs } = this.#options;
     const now = nowMs();
     try {
       const { state, effects } = react(settings, this.#state, event, now);
@@ -96,37 +98,40 @@ export class StateMachine {
       this.#perform({ effects, state, seq });
       // Other fragments may be ready for their merge as well.
       if (effects.some((effect) => effect.kind === 'merge')) this.take({ kind: 'tick' });
-      else if (changed) this.#tickInTime(now);
+      else if (changed) this.#scheduleDeadline(now);
     } catch (error) {
       this.#fail(error);
     }
   }
 
-  /** Logs what was said and not logged yet: by one island, or by all. */
+  /** Logs the deferred events of the given islands, or of all. */
   logProgress(now: number, islands: Iterable<string> = this.#latest.keys()): void {
     for (const island of islands) {
       const { progress, standing, energy } = this.#latest.get(island) ?? {};
-      for (const event of [progress, standing, energy]) if (event !== undefined) this.#given.store.append(now, event);
+      for (const event of [progress, standing, energy]) if (event !== undefined) this.#options.store.append(now, event);
       this.#latest.delete(island);
     }
   }
 
   #tick(): void {
-    for (const fragment of waitsThatEnd(this.#state, this.#given.nowMs())) {
+    for (const fragment of waitsThatEnd(this.#state, this.#options.nowMs())) {
       const shares = this.#arriving(fragment);
       if (shares.length > 0) this.take({ kind: 'arriving', fragment, shares });
     }
     this.take({ kind: 'tick' });
   }
 
-  /** Windows close when they should, and not at the next regular tick. */
-  #tickInTime(now: number): void {
+  /** Schedules an extra tick for a deadline that falls before the next regular one. */
+  #scheduleDeadline(now: number): void {
     clearTimeout(this.#deadline);
-    const waitMs = (deadlineMs(this.#given.settings, this.#state) ?? Number.POSITIVE_INFINITY) - now;
+    const waitMs = (deadlineMs(this.#options.settings, this.#state) ?? Number.POSITIVE_INFINITY) - now;
     if (waitMs < TICK_MS) this.#deadline = setTimeout(() => setImmediate(() => this.#tick()), Math.max(1, waitMs));
   }
 
-  /** Remembers what decided something; what decides nothing waits for the next such event of its island, or the next merge. */
+  /**
+   * Logs an event. One that decided nothing is deferred until its island joins, leaves or saves, or until the next
+   * merge.
+   */
   #log(now: number, event: Event, decided: boolean): number {
     if (event.kind === 'progress' || event.kind === 'energy' || (event.kind === 'standing' && !decided)) {
       this.#latest.set(event.island, { ...this.#latest.get(event.island), [event.kind]: event });
@@ -134,6 +139,6 @@ export class StateMachine {
     }
     if (event.kind === 'left' || event.kind === 'joined' || event.kind === 'standing' || event.kind === 'saved')
       this.logProgress(now, [event.island]);
-    return this.#given.store.append(now, event);
+    return this.#options.store.append(now, event);
   }
 }

@@ -1,17 +1,17 @@
 import type { Machine, Peer } from './peer.ts';
 
-/** What each island computes with, or computed with when it was last there. */
+/** The last known hardware of each island. */
 export class Machines {
   readonly #gone: Map<string, Machine>;
   readonly #isIsland: (name: string) => boolean;
 
-  /** @param isIsland whether the run knows an island of this name: others cost nothing to invent */
+  /** @param isIsland whether the run knows this name; unknown names are not stored, since any client can invent them */
   constructor(earlier: ReadonlyMap<string, Machine> | undefined, isIsland: (name: string) => boolean) {
     this.#gone = new Map(earlier);
     this.#isIsland = isIsland;
   }
 
-  /** Its connection is about to be forgotten. */
+  /** Saves a peer's hardware before its connection is dropped. */
   keep({ name, machine }: Peer): void {
     if (name !== undefined && machine !== undefined && this.#isIsland(name)) this.#gone.set(name, machine);
   }

@@ -2,9 +2,9 @@ import { addMasks, type Mask } from '../../privacy/secure-sum/masks.ts';
 import { answerCalls } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 
-/** A thread of `addUpMasks`. */
+/** A worker thread that sums a slice of the masks of a secure sum. */
 const calls = {
-  /** The sum of masks, of the words from `begin` on. */
+  /** The sum of the masks over `count` words, starting at `begin`. */
   addUp(masks: readonly Mask[], begin: number, count: number): Uint32Array<ArrayBuffer> {
     const words = new Uint32Array(count);
     addMasks(words, masks, begin);

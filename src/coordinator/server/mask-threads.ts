@@ -2,13 +2,13 @@ import { availableParallelism } from 'node:os';
 import { MASK_CHUNK, type Mask } from '../../privacy/secure-sum/masks.ts';
 import { ThreadClient } from '../../util/threads.ts';
 
-/** Below so many words of keystream, about four seconds, threads are not worth starting. */
+/** Below this many keystream words (about four seconds of work), threads are not worth starting. */
 const LEAST_WORDS = 2 ** 30;
 
-/** In a large sum of which sites have vanished they are tens of thousands. */
+/** Whether to sum the masks in threads. A large sum with dropouts has tens of thousands of masks. */
 export const areMany = (masks: readonly Mask[], words: number): boolean => masks.length * words >= LEAST_WORDS;
 
-/** Adds up masks on all cores: each thread has its part of the words. */
+/** Sums masks on all CPU cores, with one slice of the words per thread. */
 export async function addUpMasks(masks: readonly Mask[], words: number): Promise<Uint32Array> {
   const each = MASK_CHUNK * Math.ceil(words / MASK_CHUNK / availableParallelism());
   const sum = new Uint32Array(words);

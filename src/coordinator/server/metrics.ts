@@ -6,17 +6,16 @@ import type { RunEnergy } from '../run-energy.ts';
 import type { Phase, RunState } from '../state.ts';
 import { runStepOf } from '../state-machine.ts';
 
-/** What is only known when it is looked at. */
+/** Values that are read at scrape time. */
 export interface Observed {
   readonly state: RunState;
   readonly connections: number;
-  /** Connections that were not let in yet. */
+  /** Unauthenticated connections. */
   readonly strangers: number;
-  /** Of all islands: added up when it is asked for. */
+  /** Total traffic, computed on demand. */
   readonly traffic: () => Traffic;
-  /** Of islands that are connected. */
+  /** Link quality of the connected islands. */
   readonly links: () => readonly LinkQuality[];
-  /** Of all islands. */
   readonly energy: () => RunEnergy;
 }
 
@@ -32,7 +31,7 @@ const PHASES: readonly Phase[] = [
 ];
 const SECONDS = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30];
 
-/** The earlier names of four counters. They were released as gauges, and stay gauges. */
+/** Deprecated names of four counters. They were released as gauges, and stay gauges. */
 const DEPRECATED_GAUGES: readonly (readonly [name: string, value: (observed: Observed) => number])[] = [
   ['heliotrope_merges', ({ state }) => state.merges],
   ['heliotrope_merged_tokens', ({ state }) => state.mergedTokens],
@@ -40,32 +39,32 @@ const DEPRECATED_GAUGES: readonly (readonly [name: string, value: (observed: Obs
   ['heliotrope_received_bytes', ({ traffic }) => traffic().receivedBytes],
 ];
 
-/** Of what is known; NaN where nothing is. */
-function least(values: readonly (number | null)[]): number {
+/** The minimum of the known values; NaN if there are none. */
+function minimum(values: readonly (number | null)[]): number {
   const known = values.filter((value) => value !== null);
   return known.length === 0 ? Number.NaN : known.reduce((low, value) => Math.min(low, value));
 }
 
-/** A coordinator's metrics in Prometheus' text format. Islands are counted, not named: labels must not grow with them. */
+/** A coordinator's Prometheus metrics. No label holds an island name, which keeps cardinality bounded. */
 export class RunMetrics {
   readonly registry = new Registry();
   readonly #observe: () => Observed;
   readonly merges = new Histogram({
     name: 'heliotrope_merge_seconds',
-    help: 'From the decision to merge until the result is committed.',
+    help: 'Time from the decision to merge until the result is committed.',
     buckets: SECONDS,
     registers: [this.registry],
   });
   readonly refusals = new Counter({
     name: 'heliotrope_refusals_total',
-    help: 'Connections that were refused or closed for what came over them, by error code.',
+    help: 'Connections refused or closed because of a message that they sent, by error code.',
     labelNames: ['code'],
     registers: [this.registry],
   });
 
   readonly turnedAway = new Counter({
     name: 'heliotrope_turned_away_total',
-    help: 'Connections that were closed before anyone was let in, by cause.',
+    help: 'Connections closed before authentication, by cause.',
     labelNames: ['why'],
     registers: [this.registry],
   });
@@ -80,11 +79,7 @@ export class RunMetrics {
     this.registry.setDefaultLabels({ run });
     collectDefaultMetrics({ register: this.registry });
     this.#gauge('heliotrope_run_step', "The run's step.", ({ state }) => runStepOf(state));
-    this.#counter(
-      'heliotrope_merges_total',
-      'Merges of single fragments since the run began.',
-      ({ state }) => state.merges,
-    );
+    this.#counter('heliotrope_merges_total', 'Fragment merges since the run started.', ({ state }) => state.merges);
     this.#counter(
       'heliotrope_merged_tokens_total',
       'Tokens merged since the run began.',
@@ -92,33 +87,33 @@ export class RunMetrics {
     );
     this.#gauge(
       'heliotrope_validation_loss',
-      'The newest validation loss.',
+      'The latest validation loss.',
       ({ state }) => state.lastLoss ?? Number.NaN,
     );
-    this.#gauge('heliotrope_strangers', 'Open connections that were not let in.', ({ strangers }) => strangers);
+    this.#gauge('heliotrope_strangers', 'Open connections that are not authenticated.', ({ strangers }) => strangers);
     this.#gauge('heliotrope_connections', 'Open connections.', ({ connections }) => connections);
     this.#counter(
       'heliotrope_sent_bytes_total',
-      'Bytes sent to islands since the coordinator began.',
+      'Bytes sent to islands since the coordinator started.',
       (o) => o.traffic().sentBytes,
     );
     this.#counter(
       'heliotrope_received_bytes_total',
-      'Bytes from islands since the coordinator began.',
+      'Bytes received from islands since the coordinator started.',
       (o) => o.traffic().receivedBytes,
     );
     for (const [name, value] of DEPRECATED_GAUGES) this.#gauge(name, `Deprecated: use ${name}_total.`, value);
     this.#byLabel(
       'heliotrope_slowest_link_bits_per_second',
-      'What the slowest link of a connected island carried lately, from it (up) and to it (down).',
+      'Recent bandwidth of the slowest connected island, from it (up) and to it (down).',
       'direction',
       ['up', 'down'],
-      (o, direction) => least(o.links().map((link) => link[direction === 'up' ? 'upBitsPerS' : 'downBitsPerS'])),
+      (o, direction) => minimum(o.links().map((link) => link[direction === 'up' ? 'upBitsPerS' : 'downBitsPerS'])),
     );
     this.#gauge(
       'heliotrope_longest_round_trip_seconds',
-      'To a connected island and back.',
-      (o) => -least(o.links().map(({ roundTripMs }) => (roundTripMs === null ? null : -roundTripMs / 1000))),
+      'The longest round-trip time to a connected island.',
+      (o) => -minimum(o.links().map(({ roundTripMs }) => (roundTripMs === null ? null : -roundTripMs / 1000))),
     );
     this.#gauge('heliotrope_banned_keys', 'Keys that are banned from the run.', ({ state }) => state.banned.size);
     this.#byLabel(
@@ -131,28 +126,28 @@ export class RunMetrics {
     );
     this.#byLabel(
       'heliotrope_energy_watt_hours',
-      'Energy of the run by how it is known.',
+      'Energy used by the run, by data quality.',
       'quality',
       ['measured', 'modelled', 'assumed'],
       (o, quality) => o.energy().qualityWh[quality as keyof RunEnergy['qualityWh']],
     );
     this.#byLabel(
       'heliotrope_energy_source_watt_hours',
-      'Energy of the run by physical source; unallocated is what no source explains.',
+      'Energy used by the run, by physical source; unallocated means that the source is unknown.',
       'source',
       ['pv', 'battery', 'grid', 'unallocated'],
       (o, source) => o.energy().computeWh[source as keyof RunEnergy['computeWh']],
     );
     this.#byLabel(
       'heliotrope_emissions_grams',
-      'gCO2e of the run with average intensity, in two books that are never added.',
+      'Emissions of the run in gCO2e at average grid intensity, by accounting method. Do not sum over methods.',
       'book',
       ['attributional', 'counterfactual'],
       (o, book) => o.energy()[book === 'attributional' ? 'attributionalG' : 'counterfactualG'],
     );
     this.#byLabel(
       'heliotrope_phase',
-      'Phase of the run: 1 for the one that it is in.',
+      '1 for the current phase of the run, otherwise 0.',
       'phase',
       PHASES,
       ({ state }, phase) => (state.phase === phase ? 1 : 0),
@@ -177,7 +172,7 @@ export class RunMetrics {
     });
   }
 
-  /** Of what only grows: Prometheus wants such to be called `_total`. */
+  /** Exposes a cumulative value as a counter. By Prometheus convention, its name ends in `_total`. */
   #counter(name: string, help: string, value: (observed: Observed) => number): void {
     const observe = this.#observe;
     let before = 0;

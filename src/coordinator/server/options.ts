@@ -14,42 +14,42 @@ import type { Machine } from './peer.ts';
 import type { WorkChecks } from './work-checks.ts';
 import type { WorkerAggregation } from './worker-aggregation.ts';
 
-/** What the coordinator's process is given: the run, its tensors, and the handlers that do what the machine decides. */
+/** Everything that a `RunServer` needs: the run, its tensors, its stores, and callbacks. */
 export interface ServerOptions {
   readonly run: string;
-  /** Other names by which paths may name it, as that of its folder. */
+  /** Aliases for the run in URL paths, such as its folder name. */
   readonly names?: readonly string[];
   readonly job: Job;
-  /** The run's data for islands that have none; undefined: they stay with their owners. */
+  /** Training data to serve to islands; undefined if islands use their own. */
   readonly data?: DataSource | undefined;
-  /** The same as files that anybody can fetch, where the run file names such. */
+  /** Public URLs of the same data, if the run file lists any. */
   readonly dataFiles?: readonly WebFile[] | undefined;
-  /** How data become numbers, as JSON, and where adapters are trained the frozen weights, as a safetensors file. */
+  /** The preprocessing settings as JSON and, for adapter training, the frozen base weights as safetensors. */
   readonly preparation: string;
   readonly base: Payload | null;
   readonly settings: RunSettings;
   readonly state: RunState;
-  /** Training time so far of a run that goes on; undefined for one that begins. */
+  /** Training time so far of a resumed run; undefined for a new one. */
   readonly recoveredMs: number | undefined;
   readonly aggregation: WorkerAggregation;
   readonly store: RunStore;
   readonly blobs: BlobStore;
   /** Complete checkpoints to keep. */
   readonly keepCheckpoints: number;
-  /** How long one that was let in may take to say what it has. */
+  /** Timeout for an admitted island's `resume` message. */
   readonly resumeMs?: number;
-  /** What earlier processes of this run exchanged with each island. */
+  /** Traffic per island from earlier processes of this run. */
   readonly earlierTraffic?: ReadonlyMap<string, Traffic> | undefined;
-  /** And with relays, and under names that are no island's. */
+  /** Earlier traffic with relays and unknown names. */
   readonly earlierOthers?: Traffic | undefined;
   readonly earlierMachines?: ReadonlyMap<string, Machine> | undefined;
-  /** Something went wrong in one connection that nobody foresaw. */
+  /** Called for an unexpected error that affects one connection. */
   readonly onFault?: (error: unknown, place: string) => void;
-  /** CPU seconds of the coordinator over all its processes; this one's own when left out. */
+  /** CPU seconds over all of the run's coordinator processes; defaults to this process's. */
   readonly hostCpuS?: () => number;
-  /** What the process may send, where that has a cap: all islands of all its runs share it. */
+  /** The upload bandwidth limiter, shared by all runs of the process. */
   readonly up?: LinkTurns | undefined;
-  /** Whether all islands are on this machine: then nothing goes over a network. */
+  /** Whether all islands are on this machine, so that traffic uses no network energy. */
   readonly isLocal?: boolean;
   /** The host's public key, and a function that signs invitations and receipts with its secret key. */
   readonly hostKey: string;
@@ -58,21 +58,21 @@ export interface ServerOptions {
   readonly adminToken: string;
   readonly isAdminToken?: HttpOptions['isAdminToken'];
   readonly version: string;
-  /** A clock that does not run backwards, and the time of day in seconds since 1970. */
+  /** A monotonic clock, and Unix time. */
   readonly nowMs: () => number;
   readonly nowS: () => number;
-  /** A whole number below another, which nobody can guess; left out, that of Node. */
+  /** Returns an unpredictable integer below a bound; defaults to `crypto.randomInt`. */
   readonly randomInt?: (below: number) => number;
-  /** Whether the stores can be used now, for `/readyz`. @returns what stands in the way; null: nothing */
+  /** The store check for `/readyz`. @returns the problem, or null */
   readonly ready?: () => Promise<string | null>;
-  /** Gives invitations to whoever knows the run's code, where it has one. */
+  /** Exchanges the run's join code for invitations, if it has a code. */
   readonly codes?: JoinCodeServer | undefined;
-  /** Computes work of islands again; nothing where nobody pays for it. */
+  /** Verifies paid islands' work by recomputation. */
   readonly checks?: WorkChecks | undefined;
-  /** An unknown island without an invitation asks to be let in; see {@link RunServer.answerJoinRequest}. */
+  /** Called when an island without an invitation asks to join; answer with `RunServer.answerJoinRequest`. */
   readonly onJoinRequest: (request: JoinRequest) => void;
-  /** Told everything that happens, with the bytes exchanged with each island so far. */
+  /** Called for every history record. `traffic` returns an island's bytes so far. */
   readonly onRecord: (record: RunRecord, traffic: (island: string) => Traffic) => void;
-  /** Saves the tensors as they are now. @returns their blobs, by part */
+  /** Saves the current tensors. @returns their blob hashes, by part */
   readonly onSave: () => Promise<Readonly<Record<string, string>>>;
 }

@@ -13,73 +13,73 @@ export type Hello = IslandMessage & { readonly kind: 'hello' };
 export type Resume = IslandMessage & { readonly kind: 'resume' };
 
 /**
- * stranger: has not said who it is · checking: its first message is looked at · asking: the host is asked · admitted: is to say what it has ·
- * joined: takes part · refused: nothing it says is read any more.
+ * stranger: no hello yet · checking: the hello is being verified · asking: awaits the host's approval · admitted: must
+ * send `resume` · joined: takes part in the run · refused: further input is ignored.
  */
 export type Stage = 'stranger' | 'checking' | 'asking' | 'admitted' | 'joined' | 'refused';
 
-/** What an island says that it computes with; nobody checks it. */
+/** An island's self-reported hardware; not verified. */
 export interface Machine {
   readonly host: Hello['host'];
   readonly device: string;
   readonly threads: number;
-  /** Where it is, if it says so. */
+  /** Its location, if reported. */
   readonly place?: Place | undefined;
-  /** The relay that it comes through. */
+  /** The relay that it connects through. */
   readonly relay?: string | undefined;
 }
 
 /** One open connection. */
 export interface Peer {
   readonly socket: WebSocket;
-  /** What the socket runs over: what came of it, whole or not. */
+  /** The underlying TCP socket, whose byte counts include incomplete messages. */
   readonly wire: Socket;
-  /** Bytes that had come when its lease was last looked at. */
+  /** `wire.bytesRead` at the last heartbeat check. */
   heardBytes: number;
   readonly address: string;
-  /** What it has to sign. */
+  /** The challenge that it must sign. */
   readonly nonce: string;
   limit: TokenBucket;
   readonly channel: Channel<typeof islandMessageSchema, CoordinatorMessage>;
-  /** Contributions to each fragment that are kept, from the first piece on until they are handed over or dropped. */
+  /** The number of updates being buffered, by fragment. */
   readonly begun: Map<number, number>;
-  /** Fragments of which a contribution is being taken. */
+  /** Fragments for which an update is being processed. */
   readonly taking: Set<number>;
   stage: Stage;
-  /** Whether it is being sent a payload that it has asked for by its hash. */
+  /** Whether a payload that it requested by hash is being sent. */
   isFetching: boolean;
-  /** What it says that it has exchanged with other islands. */
+  /** Its self-reported traffic with other islands. */
   exchanged: Traffic;
-  /** What it has of payloads that it was sent on earlier connections. */
+  /** Partial downloads from earlier connections, to be resumed. */
   beginnings: Resume['beginnings'];
   /** Capabilities that both sides have. */
   capabilities: readonly string[];
-  /** Known from when it is admitted. */
+  /** Set on admission. */
   name: string | undefined;
-  /** Whether it is of another version of Heliotrope: what cannot be read of it is no offence. */
+  /** Whether it runs another version of Heliotrope, in which case malformed messages are not violations. */
   isOtherVersion: boolean;
   key: string;
   evaluates: boolean;
-  /** Where updates are added up under masks. */
+  /** Set under secure aggregation. */
   masking: Hello['masking'];
   machine: Machine | undefined;
-  /** The invitation that it came with, to be counted. */
+  /** The invitation whose use is counted when it joins. */
   invitation: { readonly id: string; readonly uses: number } | null;
-  /** Bytes that had left for it when it was last seen to take any, and when that was. */
+  /** Bytes flushed to it, and when that count last grew. */
   taken: { readonly bytes: number; readonly atMs: number };
-  /** What its link carries; measured from when its island was let in. */
+  /** Measures bandwidth and latency, from admission on. */
   link: LinkMeter | undefined;
-  /** What its owner lets it send now, as it says: a cap may change by the hour. */
+  /** Its owner's current upload cap, which may change by the hour. */
   upBitsPerS: number | undefined;
   /** The relay that has opened this connection for its island. */
   relay: string | undefined;
-  /** What that relay has said last of the island's own link. */
+  /** The relay's latest measurement of the link to the island. */
   relayed?: RelayedLink;
-  /** Rising with every hello. */
+  /** Increases with every admitted connection. */
   number: number;
 }
 
-/** A new connection of an unknown sender. */
+/** Creates the state of a new, unauthenticated connection. */
 export function newPeer(
   socket: WebSocket,
   wire: Socket,
@@ -126,16 +126,16 @@ export function newPeer(
   };
 }
 
-/** Bytes that an island has exchanged on this connection, and with others meanwhile. */
+/** An island's traffic on this connection, plus its peer-to-peer traffic. */
 export const trafficOn = ({ channel, exchanged }: Peer): Traffic => ({
   sentBytes: channel.sentBytes + exchanged.receivedBytes,
   receivedBytes: channel.receivedBytes + exchanged.sentBytes,
 });
 
-/** A piece of a mebibyte takes two minutes at 70 kbit/s: whoever takes nothing for longer does not read. */
+/** A 1 MiB frame takes two minutes at 70 kbit/s. A peer that accepts nothing for longer has stopped reading. */
 const STUCK_MS = 120_000;
 
-/** Whether it reads nothing of what it is sent, though its heartbeats may arrive. To be called regularly. */
+/** Whether a peer has stopped reading, even if its heartbeats still arrive. Call it regularly. */
 export function isStuck(peer: Peer, nowMs: number): boolean {
   const { bytesWritten, writableLength } = peer.wire;
   const bytes = bytesWritten - writableLength;
@@ -144,8 +144,8 @@ export function isStuck(peer: Peer, nowMs: number): boolean {
 }
 
 /**
- * Whether bytes came since the last look. Of a large piece over a thin link they come for a while before anything whole does, and the island's
- * heartbeats wait behind it: so it is told, unasked, that it is heard.
+ * Whether bytes have arrived since the last check. On a slow link, heartbeats queue behind a large frame, so this also
+ * sends the island an unsolicited heartbeat reply.
  */
 export function isReceiving(peer: Peer | undefined): boolean {
   if (peer === undefined || peer.wire.bytesRead === peer.heardBytes) return false;

@@ -12,15 +12,17 @@ import type { ServerOptions } from './options.ts';
 import { isReceiving, isStuck, type Machine, type Peer, trafficOn } from './peer.ts';
 
 export interface PeersContext {
-  /** Whether the run knows an island of this name: others cost nothing to invent. */
+  /** Whether the run knows this name. Nothing is stored for unknown names, since any client can invent them. */
   readonly isIsland: (name: string) => boolean;
-  /** An island is there no more. */
+  /** Called when an island's connection ends. */
   readonly left: (island: string, reason: string, because: Reason) => void;
-  /** Connections of relays, whose bytes count as well. */
+  /** Relay connections, whose traffic also counts. */
   readonly relays: () => ReadonlyMap<string, Peer>;
 }
 
-/** The connections of a run's islands, one for each, and what is kept of those that ended: bytes, machines, transfers that may go on. */
+/**
+ * The current connection of each island, and what outlasts a connection: traffic totals, hardware and partial uploads.
+ */
 export class Peers {
   readonly #peers = new Map<string, Peer>();
   readonly #traffic: TrafficCounter;
@@ -55,7 +57,7 @@ export class Peers {
     return this.#peers.get(island);
   }
 
-  /** Whether it is its island's connection, and was not replaced. */
+  /** Whether this is still its island's current connection. */
   isThere(peer: Peer): boolean {
     return peer.name !== undefined && this.#peers.get(peer.name) === peer;
   }
@@ -64,7 +66,7 @@ export class Peers {
     return this.#peers.keys();
   }
 
-  /** Number of the newest connection that was let in. */
+  /** The number of the most recently admitted connection. */
   get newest(): number {
     return this.#hellos;
   }
@@ -73,7 +75,7 @@ export class Peers {
     return this.#traffic;
   }
 
-  /** What the links of those that are connected carry, from the islands' side. */
+  /** Link quality of the connected islands; up and down are from the island's point of view. */
   get links(): ReadonlyMap<string, LinkQuality> {
     const links = new Map<string, LinkQuality>();
     for (const [island, { link, relayed }] of this.#peers)
@@ -86,7 +88,7 @@ export class Peers {
     return links;
   }
 
-  /** A relay's connection is about to be forgotten. */
+  /** Saves a relay's traffic before its connection is dropped. */
   relayEnds(name: string): void {
     this.#traffic.keep(name);
   }
@@ -95,12 +97,12 @@ export class Peers {
     return this.#traffic.of(island);
   }
 
-  /** What each island computes with, or computed with when it was last there. */
+  /** The last known hardware of each island. */
   get machines(): ReadonlyMap<string, Machine> {
     return this.#machines.with(this.#peers.values());
   }
 
-  /** How much has come of each contribution to a fragment that is being sent, or looked at. */
+  /** The progress, from 0 to 1, of each update to a fragment that is being uploaded or validated. */
   arriving(fragment: number): readonly { readonly island: string; readonly share: number }[] {
     return [...this.#peers].flatMap(([island, { channel, taking, relayed }]) => {
       if (taking.has(fragment)) return [{ island, share: 1 }];
@@ -110,12 +112,12 @@ export class Peers {
     });
   }
 
-  /** Islands whose contribution is arriving, with their connections. */
+  /** Islands that are uploading an update, with their connections. */
   get sending(): readonly (readonly [string, Peer])[] {
     return [...this.#peers].filter(([, { channel }]) => channel.underway?.content.kind === 'contribution');
   }
 
-  /** How islands receive what is merged; those behind a relay have it from there. */
+  /** Each island's download timing, including the hop to its relay. */
   get deliveries(): readonly Delivery[] {
     const relays = this.#context.relays();
     return [...this.#peers].flatMap(([island, { link, relay, relayed, stage }]) => {
@@ -126,22 +128,22 @@ export class Peers {
     });
   }
 
-  /** Whether tensors wait for their way out. */
+  /** Whether any tensors are queued for sending. */
   get isAnySending(): boolean {
     for (const { channel } of this.#peers.values()) if (channel.waitingBytes > 0) return true;
     return false;
   }
 
-  /** Tells every island that takes part. */
+  /** Sends a message to every joined island. */
   tell(message: Word): void {
     for (const { stage, channel } of this.#peers.values()) if (stage === 'joined') channel.send(message);
   }
 
-  /** Its island was let in. An earlier connection under the same name is replaced. */
+  /** Registers an admitted island, replacing any connection under the same name. */
   arrives(peer: Peer, name: string, leaseMs: number): void {
     const before = this.#peers.get(name);
     if (before !== undefined) {
-      this.forget(before, 'the island connected anew', 'connected-again');
+      this.forget(before, 'the island reconnected', 'connected-again');
       before.socket.terminate();
     }
     peer.channel.resumeFrom(this.#interrupted.take(name));
@@ -152,13 +154,13 @@ export class Peers {
     this.#leases.seen(name, this.#nowMs(), leaseMs);
   }
 
-  /** A sign of life. */
+  /** Records a heartbeat. */
   heard(peer: Peer, island: string): void {
     peer.heardBytes = peer.wire.bytesRead;
     this.#leases.seen(island, this.#nowMs());
   }
 
-  /** A connection that was replaced is nobody's: nothing is forgotten with it. */
+  /** Drops an island's connection. Does nothing if the connection was already replaced. */
   forget(peer: Peer, reason: string, because: Reason): void {
     if (peer.name === undefined || !this.isThere(peer)) return;
     this.#traffic.keep(peer.name);
@@ -169,13 +171,13 @@ export class Peers {
     this.#context.left(peer.name, reason, because);
   }
 
-  /** Whoever was silent for too long is gone, connected or not. */
+  /** Disconnects islands that have stopped reading, or whose heartbeat has timed out. */
   expire(): void {
     const nowMs = this.#nowMs();
     for (const peer of this.#peers.values()) {
       peer.link?.look(peer.channel.waitingBytes === 0);
       if (!isStuck(peer, nowMs)) continue;
-      this.forget(peer, 'it did not take what it was sent', 'connection-lost');
+      this.forget(peer, 'it stopped reading from its connection', 'connection-lost');
       peer.socket.terminate();
     }
     const isHeard = (island: string): boolean => isReceiving(this.#peers.get(island));

@@ -7,18 +7,18 @@ const planSchema = z
     objective: z.enum(['carbon', 'cost']),
     deadlineS: z.number(),
     tokensLeft: z.number(),
-    /** The rule that makes a plan impossible; null where there is one. */
+    /** The constraint that makes a plan infeasible; null if there is a plan. */
     rule: z.string().nullable(),
     message: z.string(),
     sunTokens: z.number(),
     gridTokens: z.number(),
-    /** g or currency. */
+    /** In gCO2e or currency, depending on `objective`. */
     gridTotal: z.number(),
-    /** Jain's index of planned energy as a share of what each island has; null where nothing is planned. */
+    /** Jain's fairness index of each island's planned share of its available energy; null if nothing is planned. */
     balance: z.number().nullable(),
     /** The first hour of the budgets, Unix time. */
     startS: z.number(),
-    /** Each island's budget, in Wh an hour. */
+    /** Each island's hourly budget in Wh. */
     islands: z.array(z.object({ island: z.string(), sunWh: wh, gridWh: wh })),
   })
   .openapi('Plan');
@@ -26,15 +26,15 @@ const planSchema = z
 const ROUTE = createRoute({
   method: 'get',
   path: '/v1/plan',
-  summary: 'When islands are expected to train, and planned to take power from the grid.',
+  summary: 'Get the energy plan: when each island is expected to train, and when it uses grid power.',
   security: [{ host: [] }],
   responses: {
     200: {
-      description: 'The plan, or the rule that makes none possible.',
+      description: 'The plan, or the constraint that makes one infeasible.',
       content: { 'application/json': { schema: planSchema } },
     },
     404: {
-      description: 'The run file asks for no plan, or none is made yet.',
+      description: 'The run file has no energy.plan, or no plan has been computed yet.',
       content: { 'application/json': { schema: z.object({ error: z.string() }) } },
     },
   },
@@ -42,13 +42,12 @@ const ROUTE = createRoute({
 
 export const PLAN_PATH = '/v1/plan';
 
-/** What the run plans of its islands' energy. */
 export function addPlanRoute(app: OpenAPIHono, view: () => PlanView | undefined): void {
   app.openapi(ROUTE, (c) => {
     const plan = view();
     if (plan === undefined)
       return c.json(
-        { error: 'There is no plan: the run file has no energy.plan, or no island has told its forecast yet.' },
+        { error: 'There is no plan: the run file has no energy.plan, or no island has sent a forecast yet.' },
         404,
       );
     const { startMs, deadlineMs, balance, islands, ...rest } = plan;

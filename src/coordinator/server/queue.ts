@@ -1,4 +1,4 @@
-/** First in, first out, whatever the length: an event of a run with many islands and fragments decides a million things at once. */
+/** A FIFO queue with amortized O(1) operations. In a large run, one event can produce a million effects. */
 export class Queue<T> {
   #items: T[] = [];
   #next = 0;
@@ -11,7 +11,7 @@ export class Queue<T> {
     for (const item of items) this.#items.push(item);
   }
 
-  /** @returns undefined when there is none */
+  /** @returns undefined if the queue is empty */
   take(): T | undefined {
     if (this.length === 0) return undefined;
     const item = this.#items[this.#next++];

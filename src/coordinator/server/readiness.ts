@@ -1,9 +1,9 @@
 import type { ServerOptions } from './options.ts';
 
 /** How long an answer is cached. */
-const GOOD_MS = 1_000;
+const CACHE_MS = 1_000;
 
-/** Asks the stores whether they can be used. @returns why the run cannot go on now, without any address; null where it can */
+/** Creates the readiness check, which pings both stores. It returns the problem, without any address, or null. */
 export function readiness({
   store,
   blobs,
@@ -12,11 +12,11 @@ export function readiness({
   let asked: { readonly atMs: number; readonly answer: Promise<string | null> } | undefined;
   const ask = async (): Promise<string | null> => {
     const [events, tensors] = await Promise.allSettled([store.ping(), blobs.ping()]);
-    if (events.status === 'rejected') return 'the store of events does not answer';
-    return tensors.status === 'rejected' ? 'the store of blobs does not answer' : null;
+    if (events.status === 'rejected') return 'the event store does not respond';
+    return tensors.status === 'rejected' ? 'the blob store does not respond' : null;
   };
   return () => {
-    if (asked === undefined || nowMs() - asked.atMs > GOOD_MS) asked = { atMs: nowMs(), answer: ask() };
+    if (asked === undefined || nowMs() - asked.atMs > CACHE_MS) asked = { atMs: nowMs(), answer: ask() };
     return asked.answer;
   };
 }

@@ -4,10 +4,10 @@ import type { SignedReceipt } from '../store/receipts.ts';
 import type { ServerOptions } from './options.ts';
 import type { Peer } from './peer.ts';
 
-/** How often what is too old is looked for: it means a walk through the whole account. */
+/** The interval between purges of old receipts; each scans the whole table. */
 const PURGE_S = 86_400;
 
-/** What an island has signed of a contribution that waits for its merge. */
+/** The signed metadata of an update that awaits its merge. */
 export interface HandedIn {
   readonly key: string;
   readonly version: number;
@@ -17,11 +17,11 @@ export interface HandedIn {
   readonly signature: string;
 }
 
-/** What was merged, as far as it was believed. */
+/** The merged updates, with their bounded counts. */
 type Contributions = readonly Pick<Merged, 'island' | 'weight' | 'steps' | 'tokens'>[];
 type PeerOf = (island: string) => Peer | undefined;
 
-/** Signs receipts of merged contributions, stores them and sends them. At most one for each island and fragment is pending. */
+/** Signs, stores and sends a receipt for each merged update. At most one per island and fragment is pending. */
 export class Receipts {
   readonly #options: Pick<ServerOptions, 'run' | 'sign' | 'store' | 'nowS'>;
   readonly #waiting: Map<string, HandedIn>[] = [];
@@ -37,23 +37,23 @@ export class Receipts {
     this.#waiting[fragment].set(island, what);
   }
 
-  /** Content hash of what waits for its merge. */
+  /** The content hash of a pending update. */
   hashOf(fragment: number, island: string): string | undefined {
     return this.#waiting[fragment]?.get(island)?.hash;
   }
 
-  /** Resolves when all that was merged so far is signed and kept. */
+  /** Resolves when the receipts of all merges so far are signed and stored. */
   settled(): Promise<void> {
     return this.#last;
   }
 
-  /** Of a merge that was committed; signing and keeping go on beside the run. @throws what the store does */
+  /** Issues the receipts of a committed merge in the background. Rejects if the store fails. */
   merged(fragment: number, version: number, contributions: Contributions, peerOf: PeerOf): Promise<void> {
     const waiting = this.#waiting[fragment] ?? new Map<string, HandedIn>();
-    // What came late is for another merge.
+    // Late updates stay pending for a later merge.
     const merged = new Set(contributions.map(({ island }) => island));
     this.#waiting[fragment] = new Map([...waiting].filter(([island]) => !merged.has(island)));
-    const work = this.#give(fragment, version, contributions, waiting, peerOf);
+    const work = this.#issue(fragment, version, contributions, waiting, peerOf);
     this.#last = Promise.all([this.#last, work]).then(
       () => {},
       () => {},
@@ -61,7 +61,7 @@ export class Receipts {
     return work;
   }
 
-  async #give(
+  async #issue(
     fragment: number,
     version: number,
     contributions: Contributions,
@@ -92,7 +92,7 @@ export class Receipts {
       }),
     );
     if (signed.length === 0) return;
-    // Also where the clock was set back.
+    // The absolute value covers a clock that was set back.
     const isPurging = Math.abs(atS - this.#purgedAtS) >= PURGE_S;
     if (isPurging) this.#purgedAtS = atS;
     await store.addReceipts(signed, isPurging ? atS : undefined);

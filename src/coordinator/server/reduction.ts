@@ -3,12 +3,13 @@ import { encodedBytes } from '../../outer/codecs/numbers.ts';
 import { type Holder, type Offer, type Reduce, sumCodecOf } from '../../protocol/butterfly.ts';
 
 /**
- * The reduce-scatter of one merge: each chunk is added up by one of the islands. One that leaves, or takes much longer than the others, is replaced. The last chunks are given
- * to a second island as well, and whoever is first counts (backup tasks: Dean and Ghemawat 2004, "MapReduce", section 3.6): where many send over one thin link, TCP can keep
- * one of them waiting for half a minute. Pure: whoever drives it says what happened, and when.
+ * Schedules the reduce-scatter of one merge: each chunk is summed by one island. An island that leaves or straggles is
+ * replaced. The last chunks also go to a second island, and the first response is used (backup tasks: Dean and Ghemawat
+ * 2004, "MapReduce", section 3.6), because TCP can starve one of many flows on a slow link for half a minute. Pure: the
+ * caller supplies events and time.
  */
 
-/** What an island offers of a merge, and what it is multiplied with. */
+/** An island's offered update, and its scale factor in the sum. */
 export interface Part {
   readonly island: string;
   readonly offer: Offer;
@@ -16,7 +17,7 @@ export interface Part {
   readonly scale: number;
 }
 
-/** Who is asked for a chunk. */
+/** A chunk that is assigned to an island. */
 interface Task {
   readonly chunk: number;
   readonly island: string;
@@ -25,21 +26,21 @@ interface Task {
 
 export type Outcome = 'open' | 'whole' | 'failed';
 
-/** When an island is tried again that others did not reach: it may have been a moment's trouble. */
+/** The delay before an unreachable island is probed again. */
 export const AGAIN_MS = 600_000;
 
-/** So many islands are asked for one chunk. */
+/** Maximum islands assigned to one chunk. */
 const MOST_TRIES = 3;
-/** So many times as long as half of them took, the others may take. */
-const SLOWER = 4;
-const LEAST_MS = 3_000;
-/** Once a quarter is open at most, one that takes so many times as long as the slowest of the others is not waited for alone. */
-const SLOWER_THAN_ALL = 1.5;
+/** A task is late after this multiple of the median duration. */
+const STRAGGLER_FACTOR = 4;
+const MIN_TIMEOUT_MS = 3_000;
+/** With at most a quarter of the chunks open, a task gets a backup after this multiple of the slowest finished one. */
+const BACKUP_FACTOR = 1.5;
 const LEAST_BACKUP_MS = 1_000;
-/** However thin links are: so long, and as long as this many bytes a second take. */
-const HARD_MS = 20_000;
+/** The hard timeout: a fixed time, plus the transfer time at a minimum bandwidth. */
+const HARD_TIMEOUT_MS = 20_000;
 const LEAST_BYTES_PER_S = 16 * 1024;
-/** What rounding can add to the length of a sum. */
+/** Tolerance for rounding in the norm of a sum. */
 const ROUNDING = 1.02;
 
 export class Reduction {
@@ -49,16 +50,16 @@ export class Reduction {
   readonly #count: number;
   readonly #open = new Map<number, Task[]>();
   readonly #tookMs: number[] = [];
-  /** Who did not add up in time. */
+  /** Islands whose task timed out. */
   readonly #late = new Set<string>();
-  /** Whose chunk another one had first. */
+  /** Islands whose backup task finished first. */
   readonly #overtaken = new Set<string>();
-  /** Who did not get whose part. */
+  /** Failed fetches: island `by` could not get the part of island `of`. */
   readonly #failed: { readonly by: string; readonly of: string }[] = [];
-  /** How many sums each part is missing in. */
+  /** By island: the number of chunk sums that lack its part. */
   readonly #missing = new Map<string, number>();
 
-  /** @param elements of the fragment */
+  /** @param elements the size of the fragment */
   constructor(version: number, elements: number, parts: readonly Part[]) {
     this.version = version;
     this.parts = parts;
@@ -67,21 +68,21 @@ export class Reduction {
     for (let chunk = 0; chunk < this.#count; chunk++) this.#open.set(chunk, []);
   }
 
-  /** Asks for all chunks that nobody is at work on. @param isThere whether an island can be asked */
+  /** Assigns every chunk that has no live task, and starts backup tasks. */
   ask(
     nowMs: number,
-    isThere: (island: string) => boolean,
+    isConnected: (island: string) => boolean,
   ): {
     readonly outcome: Outcome;
     readonly questions: readonly { readonly island: string; readonly question: Reduce }[];
   } {
     const questions: { island: string; question: Reduce }[] = [];
     for (const [chunk, tasks] of this.#open) {
-      const late = tasks.filter((task) => isThere(task.island) && this.#isLate(task, nowMs));
+      const late = tasks.filter((task) => isConnected(task.island) && this.#isLate(task, nowMs));
       for (const { island } of late) this.#late.add(island);
-      const isAwaited = tasks.some((task) => isThere(task.island) && !late.includes(task));
-      if (isAwaited && (tasks.length > 1 || !this.#isLast(tasks[0]!, nowMs))) continue;
-      const next = tasks.length < MOST_TRIES ? this.#nextFor(chunk, tasks, isThere) : undefined;
+      const isAwaited = tasks.some((task) => isConnected(task.island) && !late.includes(task));
+      if (isAwaited && (tasks.length > 1 || !this.#needsBackup(tasks[0]!, nowMs))) continue;
+      const next = tasks.length < MOST_TRIES ? this.#nextFor(chunk, tasks, isConnected) : undefined;
       if (next === undefined && isAwaited) continue;
       if (next === undefined) return { outcome: 'failed', questions: [] };
       tasks.push({ chunk, island: next, sinceMs: nowMs });
@@ -90,29 +91,29 @@ export class Reduction {
     return { outcome: this.#open.size === 0 ? 'whole' : 'open', questions };
   }
 
-  /** Those that have nothing to add up come first, and those last that were late. */
-  #nextFor(chunk: number, tasks: readonly Task[], isThere: (island: string) => boolean): string | undefined {
+  /** Picks an island for a chunk: idle ones first, late ones last. */
+  #nextFor(chunk: number, tasks: readonly Task[], isConnected: (island: string) => boolean): string | undefined {
     const turn = (at: number): string => this.parts[(chunk + at) % this.parts.length]!.island;
     const free = this.parts
       .map((_, at) => turn(at))
-      .filter((island) => isThere(island) && !tasks.some((task) => task.island === island));
-    const atWork = new Set([...this.#open.values()].flat().map(({ island }) => island));
+      .filter((island) => isConnected(island) && !tasks.some((task) => task.island === island));
+    const busy = new Set([...this.#open.values()].flat().map(({ island }) => island));
     const inTime = free.filter((island) => !this.#late.has(island));
-    return inTime.find((island) => !atWork.has(island)) ?? inTime[0] ?? free[0];
+    return inTime.find((island) => !busy.has(island)) ?? inTime[0] ?? free[0];
   }
 
   #isLate({ chunk, sinceMs }: Task, nowMs: number): boolean {
     const passedMs = nowMs - sinceMs;
     const half = this.#tookMs.toSorted((a, b) => a - b)[Math.ceil(this.#count / 2) - 1];
     const bytes = this.parts.length * this.#bytesOf(chunk);
-    if (half !== undefined && passedMs > Math.max(LEAST_MS, SLOWER * half)) return true;
-    return passedMs > HARD_MS + (1000 * bytes) / LEAST_BYTES_PER_S;
+    if (half !== undefined && passedMs > Math.max(MIN_TIMEOUT_MS, STRAGGLER_FACTOR * half)) return true;
+    return passedMs > HARD_TIMEOUT_MS + (1000 * bytes) / LEAST_BYTES_PER_S;
   }
 
-  /** Whether it is one of the last, and slower than all that are done. */
-  #isLast({ sinceMs }: Task, nowMs: number): boolean {
+  /** Whether a task is among the last, and slower than all finished ones. */
+  #needsBackup({ sinceMs }: Task, nowMs: number): boolean {
     if (this.#tookMs.length === 0 || this.#open.size > Math.ceil(this.#count / 4)) return false;
-    return nowMs - sinceMs > Math.max(LEAST_BACKUP_MS, SLOWER_THAN_ALL * Math.max(...this.#tookMs));
+    return nowMs - sinceMs > Math.max(LEAST_BACKUP_MS, BACKUP_FACTOR * Math.max(...this.#tookMs));
   }
 
   #sizeOf(chunk: number): number {
@@ -124,7 +125,7 @@ export class Reduction {
     return encodedBytes(this.parts[0]!.offer.codec, this.#sizeOf(chunk));
   }
 
-  /** What the island is asked that adds up a chunk. */
+  /** The request to sum a chunk. */
   questionOf(chunk: number): Reduce {
     const { fragment, codec } = this.parts[0]!.offer;
     return {
@@ -147,7 +148,7 @@ export class Reduction {
     return this.#open.get(chunk)?.some((task) => task.island === island) === true;
   }
 
-  /** What the sum of a chunk must be like. */
+  /** The expected codec, size and norm bound of a chunk sum. */
   expected(chunk: number) {
     const codec = sumCodecOf(this.parts[0]!.offer.codec);
     const longest = this.parts.reduce(
@@ -163,7 +164,7 @@ export class Reduction {
     };
   }
 
-  /** A chunk is there. @param missing places of the parts that are not in it */
+  /** Records a finished chunk. @param missing indexes of the parts that the sum lacks */
   done(chunk: number, by: string, missing: readonly number[], nowMs: number): void {
     const tasks = this.#open.get(chunk) ?? [];
     const at = tasks.findIndex(({ island }) => island === by);
@@ -180,18 +181,19 @@ export class Reduction {
     }
   }
 
-  /** Whose chunk another one had first, who was asked later. */
+  /** Islands whose chunk was finished first by an island that was asked later. */
   get overtaken(): readonly string[] {
     return [...this.#overtaken];
   }
 
-  /** Those of whose work more than half is in no sum. */
+  /** Islands whose update is missing from more than half of the chunks. */
   get lost(): readonly string[] {
     return [...this.#missing].flatMap(([island, chunks]) => (2 * chunks > this.#count ? [island] : []));
   }
 
   /**
-   * Who is to hand in to the coordinator from now on, so that all others reach one another: first whoever is in most pairs that failed, and whoever did not add up in time.
+   * Islands to exclude so that all others can reach each other: the late ones, and then greedily those in the most
+   * failed pairs.
    */
   get unreachable(): readonly string[] {
     const out = new Set(this.#late);
@@ -200,7 +202,7 @@ export class Reduction {
       if (left.length === 0) return [...out];
       const counts = new Map<string, number>();
       for (const { by, of } of left) {
-        // Of two that do not reach one another, the one that does not answer.
+        // Of two islands that cannot connect, prefer to exclude the one that did not respond.
         counts.set(of, (counts.get(of) ?? 0) + 1.5);
         counts.set(by, (counts.get(by) ?? 0) + 1);
       }

@@ -11,39 +11,39 @@ import type { Receipts } from './receipts.ts';
 type Sum = Content & { readonly kind: 'sum' };
 type Request = Pick<Sum, 'fragment' | 'session'>;
 
-/** Two fragments may be of one version, and be summed up at the same moment: their sessions have one name then. */
+/** Includes the fragment, because two fragments summed at the same version and time have the same session ID. */
 const keyOf = ({ fragment, session }: Request): string => `${fragment} ${session}`;
 
-/** A relay that has sent nothing more of its sum for so long is not waited for. */
-const SUM_MS = 120_000;
-/** After so many sums in a row that were worth nothing, its islands go another way for a while. */
+/** Timeout for a relay's sum, counted from its last progress. */
+const SUM_TIMEOUT_MS = 120_000;
+/** After this many consecutive failed sums, a relay is suspended and its islands connect directly. */
 const MOST_FAILURES = 3;
-const REST_S = 600;
+const SUSPENSION_S = 600;
 
 export interface RelaySumsContext {
-  /** What has arrived for a merge whose relays are asked. */
+  /** The updates of the merge that relays are summing. */
   arrived(fragment: number): PersistentMap<Arrived> | undefined;
   take(event: Event): void;
-  /** The connection of a relay, while it is there. */
+  /** A relay's open connection. */
   relay(name: string): Peer | undefined;
   sendAway(relay: Peer, why: RefusedForNow): void;
 }
 
 interface Asked {
   readonly members: Region['members'];
-  /** How long the average may be: no longer than the longest of what it is made of, but for what its codec adds. */
+  /** The norm bound of the average: the largest member's norm, with a margin for the codec. */
   readonly mostLength: number;
   readonly came: { share: number; atMs: number };
 }
 
 interface Session {
   readonly request: Request;
-  /** By the name of the relay. */
+  /** By relay name. */
   readonly asked: Map<string, Asked>;
   readonly lost: string[];
 }
 
-/** The averages that relays are asked for, one of each for a merge, and what becomes of those that do not come. */
+/** Requests one average per relay for each merge, and handles relays that fail to deliver. */
 export class RelaySums {
   readonly #options: Pick<ServerOptions, 'settings' | 'aggregation' | 'nowMs' | 'onFault'>;
   readonly #receipts: Receipts;
@@ -51,7 +51,7 @@ export class RelaySums {
   /** By {@link keyOf}. */
   readonly #sessions = new Map<string, Session>();
   readonly #failures = new Map<string, number>();
-  readonly #rests = new Map<string, { readonly untilMs: number; readonly why: string }>();
+  readonly #suspensions = new Map<string, { readonly untilMs: number; readonly why: string }>();
 
   constructor(options: ServerOptions, receipts: Receipts, context: RelaySumsContext) {
     this.#options = options;
@@ -59,20 +59,24 @@ export class RelaySums {
     this.#context = context;
   }
 
-  /** A relay is not let in for a while. */
+  /** Suspends a relay for a while. */
   rest(name: string, why: string): void {
-    this.#rests.set(name, { untilMs: this.#options.nowMs() + 1000 * REST_S, why });
+    this.#suspensions.set(name, { untilMs: this.#options.nowMs() + 1000 * SUSPENSION_S, why });
   }
 
-  /** @throws RefusedForNow for a relay that rests */
+  /** @throws RefusedForNow if the relay is suspended */
   requireRested(name: string): void {
-    const { untilMs = 0, why = '' } = this.#rests.get(name) ?? {};
+    const { untilMs = 0, why = '' } = this.#suspensions.get(name) ?? {};
     const restMs = untilMs - this.#options.nowMs();
     if (restMs > 0)
-      throw new RefusedForNow(why, 'Look at its log and its links. It asks again by itself.', Math.ceil(restMs / 1000));
+      throw new RefusedForNow(
+        why,
+        "Check the relay's log and network links. It retries automatically.",
+        Math.ceil(restMs / 1000),
+      );
   }
 
-  /** Asks for the averages that a merge is made of. */
+  /** Requests the relays' averages for a merge. */
   ask({ fragment, session, regions }: Effect & { readonly kind: 'sum' }): void {
     const { settings, nowMs } = this.#options;
     const arrived = this.#context.arrived(fragment);
@@ -105,13 +109,13 @@ export class RelaySums {
     return this.#options.aggregation.mostBytes[fragment] ?? 0;
   }
 
-  /** Whether a connection is that of a relay which was asked for it. */
+  /** Whether this peer is a relay that was asked for this sum. */
   awaits(peer: Peer, sum: Sum): boolean {
     const { name = '' } = peer;
     return this.#context.relay(name) === peer && this.#sessions.get(keyOf(sum))?.asked.has(name) === true;
   }
 
-  /** @throws HelioError HELIO-4004 when it cannot be read, HELIO-4008 when it is not finite */
+  /** Accepts a relay's sum. @throws HelioError HELIO-4004 if it cannot be decoded, HELIO-4008 if it is not finite */
   async handIn(peer: Peer, content: Sum, payload: Transfer['payload']): Promise<void> {
     if (!this.awaits(peer, content)) return;
     const { fragment, codec } = content;
@@ -120,11 +124,11 @@ export class RelaySums {
     const update = { form: 'update', codec, payload } as const;
     const { length, kept } = await this.#options.aggregation.contribute(fragment, regionName(name), update, mostLength);
     if (kept) return this.#end(name, keyOf(content), true);
-    this.#options.onFault?.(new Error(`length ${length}, at most ${mostLength}`), `relay ${name}`);
+    this.#options.onFault?.(new Error(`the norm ${length} exceeds the limit of ${mostLength}`), `relay ${name}`);
     this.without(name, content);
   }
 
-  /** A relay does not hand in what it was asked for. */
+  /** Continues the merge without a relay that failed to deliver its sum. */
   without(name: string, request: Request): void {
     const key = keyOf(request);
     if (this.#sessions.get(key)?.asked.has(name) !== true) return;
@@ -132,12 +136,12 @@ export class RelaySums {
     this.#end(name, key, false);
   }
 
-  /** A relay is not there any more. */
+  /** Continues all merges without a disconnected relay. */
   lose(name: string): void {
     for (const key of [...this.#sessions.keys()]) this.#end(name, key, false);
   }
 
-  /** To be called regularly. */
+  /** Times out stalled sums. Call it regularly. */
   expire(): void {
     const nowMs = this.#options.nowMs();
     for (const [key, { request, asked }] of this.#sessions)
@@ -145,28 +149,31 @@ export class RelaySums {
         const { content, share = 0 } = this.#context.relay(name)?.channel.underway ?? {};
         const own = content?.kind === 'sum' && keyOf(content) === key ? share : 0;
         if (own > came.share) [came.share, came.atMs] = [own, nowMs];
-        if (nowMs - came.atMs > SUM_MS) this.without(name, request);
+        if (nowMs - came.atMs > SUM_TIMEOUT_MS) this.without(name, request);
       }
   }
 
   #fail(name: string): void {
     const count = (this.#failures.get(name) ?? 0) + 1;
-    const rests = count >= MOST_FAILURES;
-    this.#failures.set(name, rests ? 0 : count);
-    if (rests) this.rest(name, `The relay ${name} did not hand in what it was asked for, several times.`);
+    const isSuspended = count >= MOST_FAILURES;
+    this.#failures.set(name, isSuspended ? 0 : count);
+    if (isSuspended) this.rest(name, `The relay ${name} repeatedly failed to deliver its sum.`);
     const peer = this.#context.relay(name);
-    if (!rests || peer === undefined) return;
-    const what = `The relay ${name} did not hand in what it was asked for, ${count} times in a row.`;
-    this.#context.sendAway(peer, new RefusedForNow(what, 'Its islands join the run itself meanwhile.', REST_S));
+    if (!isSuspended || peer === undefined) return;
+    const what = `The relay ${name} failed to deliver its sum ${count} times in a row.`;
+    this.#context.sendAway(
+      peer,
+      new RefusedForNow(what, 'Its islands connect to the run directly in the meantime.', SUSPENSION_S),
+    );
   }
 
-  /** Nothing is awaited of a relay any more; the merge goes on once that is so of all. */
-  #end(name: string, key: string, isHere: boolean): void {
+  /** Stops waiting for one relay. The merge continues once no relay is awaited. */
+  #end(name: string, key: string, isDelivered: boolean): void {
     const { asked, lost } = this.#sessions.get(key) ?? {};
     const own = asked?.get(name);
     if (own === undefined) return;
     asked!.delete(name);
-    if (isHere) this.#failures.delete(name);
+    if (isDelivered) this.#failures.delete(name);
     else lost!.push(...own.members.map(({ island }) => island));
     this.#finish(key);
   }

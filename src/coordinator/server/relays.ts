@@ -33,17 +33,20 @@ export interface RelaysContext {
   take(event: Event): void;
   refuse(peer: Peer, error: unknown): void;
   peer(island: string): Peer | undefined;
-  /** Its connection may stay, and send what it has to. */
+  /** Lifts the limits on unauthenticated connections from a peer. */
   letIn(peer: Peer): void;
-  /** Its connection is over: what it exchanged is counted. */
+  /** Called when a relay disconnects, to save its traffic totals. */
   ended(name: string): void;
 }
 
-/** Relays of a run at a time: more would be no regions. */
+/** Maximum connected relays per run. */
 const MOST_RELAYS = 1_000;
-/** An island that found another way while its relay was gone is called back so often, and after ever longer: it may not reach it any more. */
-const MOST_CALLS = 3;
-const CALL_AGAIN_MS = 30_000;
+/**
+ * An island that bypassed its relay during an outage is sent back this often, with backoff, as it may no longer reach
+ * the relay.
+ */
+const MAX_REDIRECTS = 3;
+const REDIRECT_BACKOFF_MS = 30_000;
 const FULL_S = 600;
 
 interface Link {
@@ -51,33 +54,32 @@ interface Link {
   readonly peer: Peer;
   readonly token: string;
   readonly islands: Set<Peer>;
-  /** By its ID. */
+  /** The invitation's ID. */
   readonly invitation: string;
   heardMs: number;
   heardBytes: number;
-  /** Whether it has the model: what is merged from then on is sent to it. */
+  /** Whether it was sent the model, and so gets every later merge. */
   hasModel: boolean;
-  /** Whether it has said that all of that is there, and islands may come: until then it turns them away. */
+  /** Whether it has confirmed receiving the model. Until then it rejects islands. */
   isReady: boolean;
 }
 
-/** Through which relay an island came last, and how often it was called back since. */
-interface Behind {
+/** An island's last relay, and how often the island has been sent back to it. */
+interface LastRelay {
   readonly relay: string;
   readonly calls: number;
   readonly againMs: number;
 }
 
-/** Connections of relays: each is sent the model once for all its islands (`protocol/relay.ts`). */
+/** Manages the connections of relays. Each relay is sent the model once for all its islands (`protocol/relay.ts`). */
 export class Relays {
   readonly #options: ServerOptions;
   readonly #effectRunner: EffectRunner;
   readonly #context: RelaysContext;
   readonly #links = new Map<string, Link>();
-  /** What each is asked for. */
   readonly sums: RelaySums;
-  /** Of each island that came through a relay, also in earlier processes. */
-  readonly #behind = new Map<string, Behind>();
+  /** By island, including islands from earlier processes. */
+  readonly #lastRelays = new Map<string, LastRelay>();
 
   constructor(options: ServerOptions, effectRunner: EffectRunner, receipts: Receipts, context: RelaysContext) {
     this.#options = options;
@@ -96,15 +98,15 @@ export class Relays {
       },
     });
     for (const [island, { relay }] of options.earlierMachines ?? [])
-      if (relay !== undefined) this.#behind.set(island, { relay, calls: 0, againMs: 0 });
+      if (relay !== undefined) this.#lastRelays.set(island, { relay, calls: 0, againMs: 0 });
   }
 
-  /** By the names that their sums have. */
+  /** Relay connections, keyed by the names of their sums. */
   get connections(): ReadonlyMap<string, Peer> {
     return new Map([...this.#links.values()].map(({ name, peer }) => [regionName(name), peer]));
   }
 
-  /** Those that are connected, and how many islands come through each. */
+  /** Connected relays, with the number of islands behind each. */
   get list(): readonly { readonly relay: string; readonly islands: number }[] {
     return [...this.#links.values()].map(({ name, islands }) => ({ relay: name, islands: islands.size }));
   }
@@ -118,10 +120,13 @@ export class Relays {
     return link?.peer === peer ? link : undefined;
   }
 
-  /** @throws HelioError HELIO-4003 where this run has no relays, HELIO-4004 when it said so before, HELIO-4006 when no version is common */
+  /**
+   * @throws HelioError HELIO-4003 if the run cannot use relays, HELIO-4004 for a second greeting, HELIO-4006 without a
+   * common version
+   */
   greet(peer: Peer, greeting: Greeting): void {
     if (peer.stage !== 'stranger')
-      throw new HelioError('HELIO-4004', 'A relay has greeted twice.', 'Open one connection a relay.');
+      throw new HelioError('HELIO-4004', 'A relay sent its greeting twice.', 'Open one connection per relay.');
     peer.stage = 'checking';
     agreedVersion(OWN_VERSIONS, greeting, 'relay');
     requireMean(this.#options.settings.outer);
@@ -132,7 +137,7 @@ export class Relays {
         'The run merges running statistics (batch normalization), which this relay cannot sum.',
         'Install a newer Heliotrope on the relay.',
       );
-    this.#requireWelcome(peer, greeting)
+    this.#authenticate(peer, greeting)
       .then((relay) => {
         if (peer.socket.readyState !== peer.socket.OPEN) return;
         if (relay !== undefined) this.#context.take({ kind: 'relay-came', relay });
@@ -141,20 +146,20 @@ export class Relays {
       .catch((error: unknown) => this.#context.refuse(peer, error));
   }
 
-  /** @returns what the run has to remember of it; undefined where it knows it already */
-  async #requireWelcome(
+  /** Authenticates a relay. @returns its record for the run's state; undefined if it is already known */
+  async #authenticate(
     { nonce }: Peer,
     { name, key, signature, invitation }: Greeting,
   ): Promise<KnownRelay | undefined> {
     const { run, hostKey, nowS } = this.#options;
     const refused = (what: string, remedy: string): HelioError => new HelioError('HELIO-4003', what, remedy);
     if (!(await isSignedBy(key, helloText(nonce, run, name), signature)))
-      throw refused(`The relay ${name} did not show that it holds its key.`, 'Sign the challenge of this connection.');
+      throw refused(`The relay ${name} did not prove that it owns its key.`, 'Sign the challenge of this connection.');
     const knownKey = (): string | undefined => this.#context.state().relays?.find((each) => each.name === name)?.key;
     let relay: KnownRelay | undefined;
     if (knownKey() !== key) {
       const { id } = await readInvitation(invitation, hostKey, run, nowS());
-      if (Object.hasOwn(this.#context.state().revoked ?? {}, id)) throw takenBack();
+      if (Object.hasOwn(this.#context.state().revoked ?? {}, id)) throw revokedInvitation();
       relay = { name, key, invitation: id };
     }
     const { islands, banned } = this.#context.state();
@@ -168,7 +173,11 @@ export class Relays {
       );
     this.sums.requireRested(name);
     if (this.#links.size >= MOST_RELAYS)
-      throw new RefusedForNow(`This run has ${MOST_RELAYS} relays.`, 'Join another one.', FULL_S);
+      throw new RefusedForNow(
+        `This run has reached its limit of ${MOST_RELAYS} relays.`,
+        'Connect the islands to an existing relay.',
+        FULL_S,
+      );
     return relay;
   }
 
@@ -218,7 +227,7 @@ export class Relays {
       restore: null,
       beginnings: [],
     });
-    // Between two merges: those that follow are sent after it.
+    // Queued between merges, so that later merges are sent after the model.
     this.#effectRunner.inTurn(async () => {
       for (const [fragment, version] of (await aggregation.steps()).entries()) {
         const { payload } = await aggregation.whole(fragment);
@@ -232,32 +241,38 @@ export class Relays {
     });
   }
 
-  /** Islands that have found another way while their relay was gone cross its thin link one by one. */
-  #callBack(): void {
+  /**
+   * Sends islands back to their recovered relay. Connected directly, each of them uses the site's slow link separately.
+   */
+  #redirectIslands(): void {
     const nowMs = this.#options.nowMs();
-    // One that has fallen silent is why they came: they would wait for it in vain.
+    // A silent relay is probably why they connected directly, so they are not sent back to it.
     const silentMs = nowMs - this.#options.settings.leaseMs / 2;
-    for (const [island, before] of this.#behind) {
+    for (const [island, before] of this.#lastRelays) {
       const { relay, calls, againMs } = before;
       const link = this.#links.get(relay);
-      if (calls === MOST_CALLS || nowMs < againMs || link?.isReady !== true || link.heardMs < silentMs) continue;
+      if (calls === MAX_REDIRECTS || nowMs < againMs || link?.isReady !== true || link.heardMs < silentMs) continue;
       const peer = this.#context.peer(island);
       if (peer === undefined || peer.relay !== undefined) continue;
-      this.#behind.set(island, { relay, calls: calls + 1, againMs: nowMs + CALL_AGAIN_MS * 10 ** calls });
+      this.#lastRelays.set(island, { relay, calls: calls + 1, againMs: nowMs + REDIRECT_BACKOFF_MS * 10 ** calls });
       peer.socket.close(RELAY_IS_BACK, 'its relay is back');
     }
   }
 
-  /** An island was let in through a relay. */
+  /** Remembers the relay through which an island was admitted. */
   admitted({ name, relay }: Peer): void {
-    if (name !== undefined && relay !== undefined) this.#behind.set(name, { relay, calls: 0, againMs: 0 });
+    if (name !== undefined && relay !== undefined) this.#lastRelays.set(name, { relay, calls: 0, againMs: 0 });
   }
 
-  /** A connection that a relay has opened for one of its islands. @throws HelioError HELIO-4013 when it is not one */
+  /** Marks a connection as opened by a relay for one of its islands. @throws HelioError HELIO-4013 for a wrong token */
   through(peer: Peer, token: string): void {
     const link = [...this.#links.values()].find((each) => each.token === token);
     if (link === undefined || peer.stage !== 'stranger')
-      throw new HelioError('HELIO-4013', 'No relay of this run has opened this connection.', 'It connects anew.');
+      throw new HelioError(
+        'HELIO-4013',
+        'This connection does not belong to a relay of this run.',
+        'The island reconnects automatically.',
+      );
     peer.relay = link.name;
     link.islands.add(peer);
     peer.socket.once('close', () => link.islands.delete(peer));
@@ -282,11 +297,15 @@ export class Relays {
       case 'leaving':
         return peer.socket.close(1000);
       default:
-        throw new HelioError('HELIO-4004', `A relay said ${message.kind}.`, 'Its islands say that for themselves.');
+        throw new HelioError(
+          'HELIO-4004',
+          `A relay sent the island message ${message.kind}.`,
+          'Only islands may send this message.',
+        );
     }
   }
 
-  /** What was merged, for all its islands at once. It comes before each is told of it. */
+  /** Sends a merge result to every relay, before its islands are notified. */
   push(packed: Packed): void {
     for (const { peer, hasModel } of this.#links.values()) if (hasModel) this.#transfer(peer, packed);
   }
@@ -296,28 +315,31 @@ export class Relays {
     transferMetered(peer.channel, peer.link, packed).catch((error: unknown) => this.#context.refuse(peer, error));
   }
 
-  /** It needs every merge, and would never catch up. Words would wait behind all that: it hears why when it asks again. */
+  /**
+   * Drops a relay that can never catch up. A message would queue behind its backlog, so it learns the reason when it
+   * reconnects.
+   */
   #overrun(peer: Peer): void {
     const name = peer.name!;
-    this.sums.rest(name, `Merges come faster than the link to the relay ${name} carries them.`);
+    this.sums.rest(name, `Merges arrive faster than the relay ${name} can download them.`);
     peer.socket.terminate();
     this.forget(peer);
   }
 
-  /** The run is over, or is paused: relays hear it as islands do. */
+  /** Sends a message to every relay. */
   tell(message: Word): void {
     for (const { peer } of this.#links.values()) peer.channel.send(message);
   }
 
-  /** To be called regularly. */
+  /** Handles revocations, bandwidth changes and timeouts. Call it regularly. */
   expire(): void {
     const nowMs = this.#options.nowMs();
-    this.#callBack();
+    this.#redirectIslands();
     const { relays, revoked = {} } = this.#context.state();
     for (const link of this.#links.values()) {
-      // With its islands: otherwise the run knows it still.
+      // Only a revocation with `islands` removes the relay from the run's state.
       if (Object.hasOwn(revoked, link.invitation) && relays?.some(({ name }) => name === link.name) !== true) {
-        this.#context.refuse(link.peer, takenBack());
+        this.#context.refuse(link.peer, revokedInvitation());
         this.forget(link.peer);
         continue;
       }
@@ -335,7 +357,7 @@ export class Relays {
     this.sums.expire();
   }
 
-  /** Its connection is over, and so are those of its islands: they go on by another way. */
+  /** Drops a relay and its islands' connections. The islands reconnect by another route. */
   forget(peer: Peer): void {
     const link = this.#linkOf(peer);
     if (link === undefined) return;
@@ -346,5 +368,5 @@ export class Relays {
   }
 }
 
-const takenBack = (): HelioError =>
-  new HelioError('HELIO-4003', 'The host has taken this invitation back.', 'Ask the host for another.');
+const revokedInvitation = (): HelioError =>
+  new HelioError('HELIO-4003', 'The host has revoked this invitation.', 'Ask the host for a new one.');

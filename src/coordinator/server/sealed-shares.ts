@@ -6,23 +6,23 @@ import { SpillBuffer } from './spill-buffer.ts';
 export type Shares = IslandMessage & { readonly kind: 'shares' };
 
 interface Announced {
-  /** Of the update that they are for. */
+  /** The hash of the update that the shares belong to. */
   readonly hash: string;
   readonly commitments: Uint8Array;
-  /** By place in the committee, in base64url as they came: they are passed on so. */
+  /** By committee position; kept in base64url, as they are forwarded unchanged. */
   readonly sealed: readonly (() => Uint8Array)[];
 }
 
-/** More of one sum is kept in a file: of a thousand sites it is some 200 MB. */
+/** Shares beyond this size spill to a file. A sum of 1,000 participants has about 200 MB. */
 const IN_MEMORY_BYTES = 64 * 1024 * 1024;
 
-/** A site whose connection breaks may have to hide its update anew. */
+/** A participant whose connection breaks may have to mask its update again. */
 const MOST_TIMES = 8;
 
-/** What the sites of one sum hand in beside their masked updates. */
+/** The encrypted secret shares that the participants of one secure sum send with their masked updates. */
 export class SealedShares {
   readonly session: string;
-  /** Of islands whose update has not come yet. */
+  /** Shares whose update has not arrived yet. */
   readonly #announced = new Map<string, Announced>();
   readonly #times = new Map<string, number>();
   readonly #kept = new Map<string, Announced & { readonly work: SignedWork }>();
@@ -32,7 +32,7 @@ export class SealedShares {
     this.session = session;
   }
 
-  /** What comes too often is not kept. @throws HelioError HELIO-3002 when the disk is full */
+  /** Stores an island's shares, unless it has sent too many. @throws HelioError HELIO-3002 if the disk is full */
   announce(island: string, { hash, commitments, sealed }: Shares): void {
     const times = (this.#times.get(island) ?? 0) + 1;
     if (times > MOST_TIMES) return;
@@ -44,7 +44,7 @@ export class SealedShares {
     });
   }
 
-  /** An update has come. @returns false where it is not the one that was announced */
+  /** Links an arrived update to its shares. @returns false if the shares were for another update */
   keep(island: string, work: SignedWork): boolean {
     const announced = this.#announced.get(island);
     if (announced?.hash !== work.hash) return false;

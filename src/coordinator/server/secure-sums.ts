@@ -26,22 +26,22 @@ import { SealedShares, type Shares } from './sealed-shares.ts';
 type Unmasked = IslandMessage & { readonly kind: 'unmasked' };
 type Witnessed = IslandMessage & { readonly kind: 'witnessed' };
 
-/** What a member has answered so far: long answers come in parts. */
+/** A committee member's answer so far; long answers arrive in parts. */
 interface Answer {
   readonly bytes: Uint8Array;
   length: number;
 }
 
-/** A sum whose sites are being asked, and what came of it. */
-interface Asked {
+/** A secure sum that is being unmasked. */
+interface Unmasking {
   readonly session: string;
   readonly fragment: number;
   readonly context: SumContext;
   readonly contributors: Contributor[];
-  /** The host's, of what is added up. */
+  /** The host's signature over the list of contributors. */
   readonly signature: string;
   readonly shares: SealedShares;
-  /** By site. */
+  /** By participant index. */
   readonly witnesses: Map<number, Witness>;
   isCommitteeAsked: boolean;
   readonly answerBytes: number;
@@ -58,26 +58,36 @@ export interface SecureSumsContext {
 
 type Options = Pick<ServerOptions, 'run' | 'sign' | 'settings'>;
 
-/** Each member of a large committee is sent some megabytes: so much of it waits in memory, unless all together take longer than this. */
+/**
+ * Each member of a large committee is sent megabytes. Sending pauses above this many buffered bytes, up to a total
+ * wait.
+ */
 const MOST_WAITING_BYTES = 64 * 1024 * 1024;
 const MOST_WAIT_MS = 10_000;
 
 const random = (bytes: number): Uint8Array => crypto.getRandomValues(new Uint8Array(bytes));
 
-/** Keeps what islands hand in beside their masked updates, and asks the committee of each sum. It never sees a seed of both kinds of one island. */
+/**
+ * Stores the shares sent with masked updates, and asks each sum's committee to unmask it. The coordinator never learns
+ * both the self-mask seed and the pairwise seeds of one island.
+ */
 export class SecureSums {
   readonly #options: Options;
   readonly #context: SecureSumsContext;
-  /** By fragment; of the sum that is under way. */
+  /** The current sum of each fragment. */
   readonly #pulled = new Map<number, { readonly context: SumContext; readonly shares: SealedShares }>();
-  readonly #asked = new Map<number, Asked>();
+  readonly #asked = new Map<number, Unmasking>();
 
   constructor(options: Options, context: SecureSumsContext) {
     this.#options = options;
     this.#context = context;
   }
 
-  /** What comes for a sum that is over is late, and no offence. @throws HelioError HELIO-4004 when it has another number of shares than the sum */
+  /**
+   * Stores an island's shares. Shares for a finished sum are ignored.
+   *
+   * @throws HelioError HELIO-4004 if their number is wrong
+   */
   handIn(island: string, shares: Shares): void {
     const stage = this.#context.state().fragments[shares.fragment]?.stage;
     if (stage?.kind !== 'pulling' || stage.sum?.session !== shares.session || has(stage.arrived, island)) return;
@@ -90,7 +100,11 @@ export class SecureSums {
       fromBase64(shares.commitments).length !== SEED_BYTES * partnersOf(site, sites.length, ring).length ||
       shares.sealed.length !== committee.length
     )
-      throw new HelioError('HELIO-4004', 'Shares do not fit their sum.', 'Send them as the pull asks for.');
+      throw new HelioError(
+        'HELIO-4004',
+        'The number of shares does not match the secure sum.',
+        'Send the shares that the pull requests.',
+      );
     pulled.shares.announce(island, shares);
   }
 
@@ -109,7 +123,7 @@ export class SecureSums {
     return contextOf(run, fragment, version, sum, settings.outer.secureAggregation?.committee);
   }
 
-  /** Whether an update that has come is an island's part of the sum that is under way. Then what came before it is kept. */
+  /** Whether an arrived update belongs to the current sum. If so, its shares are kept. */
   isPart(fragment: number, island: string, work: SignedWork): boolean {
     const stage = this.#context.state().fragments[fragment]?.stage;
     const pulled = this.#pulled.get(fragment);
@@ -121,7 +135,7 @@ export class SecureSums {
     );
   }
 
-  /** Asks for the masks that are left: first all sites to witness what is added up, where only some of them hold shares. */
+  /** Starts unmasking. If only some participants hold shares, all are first asked to sign the list of contributors. */
   async ask({ fragment, sum, contributors }: Effect & { readonly kind: 'unmask' }): Promise<void> {
     const { run, sign } = this.#options;
     const { session, sites, clipScale } = sum;
@@ -129,7 +143,7 @@ export class SecureSums {
     this.#pulled.delete(fragment);
     this.#asked.get(fragment)?.shares.clear();
     const signature = await sign(unmaskText(run, fragment, session, contributors));
-    const asked: Asked = {
+    const asked: Unmasking = {
       session,
       fragment,
       context,
@@ -151,7 +165,7 @@ export class SecureSums {
     for (const { island } of sites) this.#context.peer(island)?.channel.send(question);
   }
 
-  /** @throws HelioError HELIO-4008 when it has signed something else */
+  /** Accepts a signature over the list of contributors. @throws HelioError HELIO-4008 if it is invalid */
   async witness(island: string, { fragment, session, signature }: Witnessed): Promise<void> {
     const asked = this.#asked.get(fragment);
     if (asked?.session !== session || asked.isCommitteeAsked) return;
@@ -160,19 +174,23 @@ export class SecureSums {
     if (site < 0) return;
     const text = witnessText(this.#options.run, fragment, session, contributors);
     if (!(await isSignedBy(context.sites[site]!.key, text, signature)))
-      throw new HelioError('HELIO-4008', 'A witness has signed something else.', 'Sign the list that was sent.');
+      throw new HelioError(
+        'HELIO-4008',
+        "A participant's signature does not match the list of contributors.",
+        'Sign the list that was sent.',
+      );
     witnesses.set(site, { site, signature });
     if (witnesses.size >= context.witnesses && !asked.isCommitteeAsked) await this.#askCommittee(asked);
   }
 
-  /** Sends each member what is sealed for it. */
-  async #askCommittee(asked: Asked): Promise<void> {
+  /** Sends each committee member the shares that are encrypted for it. */
+  async #askCommittee(asked: Unmasking): Promise<void> {
     asked.isCommitteeAsked = true;
     const { session, fragment, context, contributors, signature, shares } = asked;
     const witnesses = context.witnesses === 0 ? {} : { witnesses: [...asked.witnesses.values()] };
     const sent: Peer[] = [];
     const waitingBytes = (): number => sent.reduce((sum, { socket }) => sum + socket.bufferedAmount, 0);
-    let patienceMs = MOST_WAIT_MS;
+    let remainingWaitMs = MOST_WAIT_MS;
     for (const [place, member] of context.committee.entries()) {
       if (this.#asked.get(fragment) !== asked || asked.masks !== undefined) return;
       const peer = this.#context.peer(context.sites[member]!.island);
@@ -189,11 +207,11 @@ export class SecureSums {
         ...witnesses,
       });
       sent.push(peer);
-      for (; patienceMs > 0 && waitingBytes() > MOST_WAITING_BYTES; patienceMs -= 10) await sleep(10);
+      for (; remainingWaitMs > 0 && waitingBytes() > MOST_WAITING_BYTES; remainingWaitMs -= 10) await sleep(10);
     }
   }
 
-  /** @throws HelioError HELIO-4004 when the answer has another length than what was asked for */
+  /** Accepts part of a committee member's answer. @throws HelioError HELIO-4004 if it is unrequested or too long */
   answer(island: string, { fragment, session, shares }: Unmasked): void {
     const asked = this.#asked.get(fragment);
     if (asked?.session !== session || asked.masks !== undefined) return;
@@ -202,15 +220,19 @@ export class SecureSums {
     const part = Buffer.from(shares, 'base64url');
     const answer = answers.get(place) ?? { bytes: new Uint8Array(asked.answerBytes), length: 0 };
     if (place < 0 || !asked.isCommitteeAsked || part.length === 0 || answer.length + part.length > answer.bytes.length)
-      throw new HelioError('HELIO-4004', 'Shares came that nobody asked for.', 'Answer what the committee is asked.');
+      throw new HelioError(
+        'HELIO-4004',
+        'An island sent unmasking shares that were not requested.',
+        'Send only the shares that the unmask request asks for.',
+      );
     answer.bytes.set(part, answer.length);
     answer.length += part.length;
     answers.set(place, answer);
-    if (answer.length === answer.bytes.length) this.#open(asked);
+    if (answer.length === answer.bytes.length) this.#tryUnmask(asked);
   }
 
-  /** Once as many members have answered as are needed. */
-  #open(asked: Asked): void {
+  /** Tries to recover the masks from the answers so far. */
+  #tryUnmask(asked: Unmasking): void {
     const { session, fragment, context, contributors, shares } = asked;
     const whole = [...asked.answers].filter(([, { bytes, length }]) => length === bytes.length);
     const answers = new Map(whole.map(([place, { bytes }]) => [place, bytes]));
@@ -223,19 +245,19 @@ export class SecureSums {
       shares.clear();
       this.#context.take({ kind: 'unmasked', fragment, session, masks: true });
     } else if (result.kind === 'unfit' && answers.size === context.committee.length) {
-      // With all answers there are enough that are true, so it is the site's own seed or hash that is not.
-      const liar = islandOf(contributors[result.contributor]!);
-      this.#context.take({ kind: 'offended', island: liar, reason: 'the shares of its masks do not fit' });
+      // With all answers in, enough are honest, so the contributor's own seed or commitment must be wrong.
+      const culprit = islandOf(contributors[result.contributor]!);
+      this.#context.take({ kind: 'offended', island: culprit, reason: 'its mask shares are inconsistent' });
       this.#context.take({ kind: 'unmasked', fragment, session, masks: false });
     }
   }
 
-  /** What a sum said of an adaptive clip. */
+  /** Reports the share of a sum's updates that were within the adaptive clipping norm. */
   measured(within: number): void {
     this.#context.take({ kind: 'clip-measured', within });
   }
 
-  /** What a merge of a fragment adds up, once; undefined where updates come in the clear. */
+  /** Consumes a fragment's unmasked sum for the merge; undefined if there is none. */
   take(fragment: number): OpenedSum | undefined {
     const asked = this.#asked.get(fragment);
     this.#asked.delete(fragment);

@@ -50,12 +50,12 @@ import { AskedMoments } from './work-checks.ts';
 
 export type Ending = Effect & { readonly kind: 'end' };
 
-/** A socket that has not said hello is closed after this. */
+/** A connection that sends no hello within this time is closed. */
 const HELLO_MS = 10_000;
-/** RFC 6455's registry: the service is restarting. */
+/** The WebSocket close code for "service restart". */
 const SERVICE_RESTART = 1012;
 
-/** The port is shared: what comes of a connection belongs to its run, also where a host asks whose an error was. */
+/** Runs share a port, so callbacks are bound to their run's async context, which attributes errors to the right run. */
 const own = AsyncLocalStorage.bind;
 
 /** Carries events from sockets to the pure machine, and its effects back. */
@@ -131,11 +131,11 @@ export class RunServer {
       ended: (effect) => this.#ended.resolve(effect),
       failed: (error) => this.#fail(error),
       overrun: (peer) => {
-        this.#peers.forget(peer, 'merges come much faster than its downlink carries them', 'thin-downlink');
+        this.#peers.forget(peer, 'merges arrive much faster than it can download them', 'thin-downlink');
         peer.socket.terminate();
       },
       unsent: (peer, error) => {
-        this.#fault(error, `what ${peer.name} is sent`);
+        this.#fault(error, `sending to ${peer.name}`);
         peer.socket.terminate();
       },
     };
@@ -365,7 +365,7 @@ export class RunServer {
     this.#peers.tell({ kind: 'paused' });
   }
 
-  /** When the run is over: islands that keep energy books hand in what they have used since the last quarter of an hour. */
+  /** After the run ends, waits briefly for the final reports of islands with an energy log. */
   async lastWords(): Promise<void> {
     const keepsBooks = (name: string): boolean => islandOf(this.#machine.state.islands, name)?.energy !== undefined;
     await lastWords(() => [...this.#peers.islands].some(keepsBooks));
@@ -449,7 +449,7 @@ export class RunServer {
     if (message.kind === 'alive') return this.#answerAlive(peer);
     const island = peer.name;
     if (island === undefined)
-      throw new HelioError('HELIO-4004', `The first message was ${message.kind}.`, 'Say hello first.');
+      throw new HelioError('HELIO-4004', `The first message was ${message.kind}.`, 'Send hello first.');
     if (!this.#peers.isThere(peer)) return;
     // That is its relay's word, and no sign of its own life.
     if (message.kind !== 'relayed-link') this.#peers.heard(peer, island);
@@ -483,7 +483,11 @@ export class RunServer {
         if (peer.relay !== undefined) peer.relayed = message;
         return this.#tellLink(peer, island);
       case 'unsummed':
-        throw new HelioError('HELIO-4004', 'An island answered as a relay.', 'Islands hand in their own updates.');
+        throw new HelioError(
+          'HELIO-4004',
+          'An island sent a message that only relays may send.',
+          'Islands upload their own updates.',
+        );
       case 'shares':
         return this.#secureSums.handIn(island, message);
       case 'witnessed':
@@ -553,9 +557,9 @@ export class RunServer {
   #receiveFrame(peer: Peer, data: Buffer): void {
     // Whoever has not been let in cannot make us keep anything.
     if (peer.name === undefined)
-      throw new HelioError('HELIO-4004', 'The first message was a frame.', 'Say hello first.');
+      throw new HelioError('HELIO-4004', 'The first message was a binary frame.', 'Send hello first.');
     if (peer.stage !== 'joined')
-      throw new HelioError('HELIO-4004', 'A frame came before what the island has.', 'Say what it has first.');
+      throw new HelioError('HELIO-4004', 'A binary frame arrived before the resume message.', 'Send resume first.');
     if (!this.#peers.isThere(peer) && !this.#relays.isLink(peer)) return;
     // Every piece is a sign of life: over a thin link heartbeats wait behind what is being sent.
     if (!this.#relays.isLink(peer)) this.#peers.heard(peer, peer.name);
@@ -573,7 +577,7 @@ export class RunServer {
     if (peer.name === undefined) this.#listener.guard.refused(peer.address);
     peer.stage = 'refused';
     const error = fault === 'bug' ? unexplained(cause) : (cause as HelioError);
-    if (fault === 'bug') this.#fault(cause, `what ${peer.name ?? 'a stranger'} sent`);
+    if (fault === 'bug') this.#fault(cause, `a message from ${peer.name ?? 'an unauthenticated client'}`);
     this.#metrics.refusals.inc({ code: error.code });
     peer.channel.send(refusal(error));
     if (fault === 'offence' && peer.name !== undefined && this.#peers.isThere(peer))

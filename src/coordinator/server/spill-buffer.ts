@@ -6,8 +6,8 @@ import { explainSystemError } from '../../util/errors.ts';
 import type { PayloadBuffer } from '../aggregation.ts';
 
 /**
- * Contributions wait in memory up to a limit, and beyond it in one temporary file: so the memory of a merge does not grow with the number of islands. A
- * contribution that is replaced keeps its place until the merge.
+ * Buffers updates in memory up to a limit, and spills the rest to a temporary file, so that memory does not grow with
+ * the number of islands. A replaced update keeps its space until the merge.
  */
 export class SpillBuffer implements PayloadBuffer {
   readonly #limitBytes: number;
@@ -26,7 +26,7 @@ export class SpillBuffer implements PayloadBuffer {
     return () => payload;
   }
 
-  // A method of its own: a function made beside the other one would keep the payload in memory.
+  // A separate method: a closure created in `put` would keep the payload in memory.
   #write(payload: EncodedFragment['payload']): () => EncodedFragment['payload'] {
     const { length } = payload;
     try {
@@ -37,17 +37,17 @@ export class SpillBuffer implements PayloadBuffer {
       file.length += length;
       return () => this.#read(file.descriptor, at, length);
     } catch (error) {
-      throw explainSystemError(error, 'keep contributions for their merge in the temporary folder');
+      throw explainSystemError(error, 'store updates in the temporary folder');
     }
   }
 
-  /** Into one buffer, which is good until the next is read. */
+  /** Reads into a shared buffer, which is valid until the next read. */
   #read(descriptor: number, at: number, length: number): EncodedFragment['payload'] {
     if (this.#buffer.length < length) this.#buffer = new Uint8Array(length);
     const payload = this.#buffer.subarray(0, length);
     for (let done = 0; done < length; ) {
       const count = readSync(descriptor, payload, done, length - done, at + done);
-      if (count === 0) throw new Error('the file of contributions is shorter than it was');
+      if (count === 0) throw new Error('the temporary file of updates was truncated');
       done += count;
     }
     return payload;

@@ -1,13 +1,13 @@
 import type { Reduction } from './reduction.ts';
 
-/** Once is a moment's trouble of a link; so many merges in a row is one that adds up nothing for others. */
+/** An island that is overtaken in this many consecutive merges is excluded from the direct exchange. */
 const MOST_IN_A_ROW = 3;
 
-/** Islands whose chunks others had first, merge after merge. */
+/** Tracks islands whose chunks are repeatedly finished first by a backup task. */
 export class Stragglers {
   readonly #inARow = new Map<string, number>();
 
-  /** @returns who is to hand in to the coordinator from now on */
+  /** @returns the islands that must upload to the coordinator from now on */
   after({ parts, overtaken, unreachable }: Pick<Reduction, 'parts' | 'overtaken' | 'unreachable'>): readonly string[] {
     const out = new Set(unreachable);
     for (const { island } of parts) {

@@ -2,22 +2,22 @@ import type { Reduce } from '../../protocol/butterfly.ts';
 import type { Content } from '../../protocol/frame.ts';
 import type { Reduction } from './reduction.ts';
 
-/** Who added up a chunk, and what came of it. */
+/** A chunk sum, and the island that computed it. */
 export interface Sum {
   readonly island: string;
   readonly hash: string;
-  /** Places of the parts that are not in it. */
+  /** Indexes of the parts that the sum lacks. */
   readonly missing: readonly number[];
 }
 
 interface Check {
   readonly question: Reduce;
-  /** The sum that was merged, and those of others since. */
+  /** The merged sum, followed by the recomputed ones. */
   readonly sums: readonly Sum[];
   readonly asked: string;
-  /** Who else can be asked. */
+  /** Islands that can still be asked. */
   readonly others: readonly string[];
-  /** So many equal sums decide. */
+  /** The number of equal sums that decides. */
   readonly needed: number;
 }
 
@@ -26,20 +26,23 @@ export interface Asked {
   readonly question: Reduce;
 }
 
-/** With fewer islands nobody could decide between two. */
-const FEWEST = 3;
-/** Where sums differ, so many equal ones are true, and of few islands more than half: or two that lie together would have honest ones banned. */
+/** With fewer islands, no third one can break a tie. */
+const MIN_ISLANDS = 3;
+/**
+ * A disagreement needs three equal sums, or a majority in a small run, so that two colluding islands cannot get an
+ * honest one banned.
+ */
 const MOST_NEEDED = 3;
 
-/** One of so many chunks at least is checked: of few, in some merges alone. */
+/** At least one in this many chunks is checked. With fewer chunks, only some merges are. */
 export const CHECKED_OF = 16;
 
 /**
- * Whether islands that add up for others do so truly: now and then a chunk is added up again, by another island. Which one, and by whom, nobody knows before all sums are
- * there. Floating-point sums in the same order are the same to the bit, and so are their hashes.
+ * Spot-checks chunk sums by having another island recompute one. The chunk and the island are drawn after all sums have
+ * arrived. Floating-point sums in the same order are bit-identical, so hashes can be compared.
  */
 export class SumChecks {
-  /** Of each fragment the newest: updates are there until the next ones are offered. */
+  /** The latest check of each fragment. Islands keep an update until they offer the next. */
   readonly #checks = new Map<number, Check>();
   readonly #randomInt: (below: number) => number;
 
@@ -47,7 +50,10 @@ export class SumChecks {
     this.#randomInt = randomInt;
   }
 
-  /** @param sums of all chunks @param there who can be asked @returns a question, where one is to be checked, and there are enough islands to decide */
+  /**
+   * @param there the connected islands
+   * @returns the recomputation request; undefined if no chunk was drawn, or there are too few islands
+   */
   begin(reduction: Reduction, sums: ReadonlyMap<number, Sum>, there: readonly string[]): Asked | undefined {
     const { fragment } = reduction.parts[0]!.offer;
     this.#checks.delete(fragment);
@@ -56,14 +62,14 @@ export class SumChecks {
     if (first === undefined) return undefined;
     const others = there.filter((island) => island !== first.island);
     const question = reduction.questionOf(chunk);
-    // Of the same parts: whoever says that it lacked some is checked as well.
+    // Recomputes from the same parts, so that a sum which reports missing parts is checked too.
     const parts = question.parts.filter((_, place) => !first.missing.includes(place));
-    if (others.length + 1 < FEWEST || parts.length === 0) return undefined;
+    if (others.length + 1 < MIN_ISLANDS || parts.length === 0) return undefined;
     const needed = Math.min(MOST_NEEDED, Math.floor((others.length + 1) / 2) + 1);
     return this.#ask({ question: { ...question, parts }, sums: [first], others, needed });
   }
 
-  /** Another one, whom nobody can foresee. */
+  /** Asks a randomly drawn island. */
   #ask({ question, sums, others, needed }: Omit<Check, 'asked'>): Asked | undefined {
     if (others.length === 0) return undefined;
     const at = this.#randomInt(others.length);
@@ -77,11 +83,11 @@ export class SumChecks {
     return asked === island && question?.version === version && question.chunk === chunk;
   }
 
-  /** A sum that is awaited. @returns who is to be asked next, and who added up something else than most others */
+  /** Compares a recomputed sum. @returns the next request, and the islands that the majority contradicts */
   take(fragment: number, sum: Sum): { readonly ask?: Asked | undefined; readonly liars: readonly string[] } {
     const check = this.#checks.get(fragment)!;
     this.#checks.delete(fragment);
-    // Of fewer parts it comes to another sum.
+    // A sum of fewer parts cannot be compared.
     if (sum.missing.length > 0) return { ask: this.#ask(check), liars: [] };
     const sums = [...check.sums, sum];
     const others = sums.filter(({ hash }) => hash !== sum.hash);

@@ -2,25 +2,28 @@ import type { EncodedFragment, Transfer } from '../../protocol/frame.ts';
 import type { SignedWork } from '../../protocol/work.ts';
 import type { Peer } from './peer.ts';
 
-/** Whoever computes the work of islands again: a host that pays for it. The coordinator has what such a check needs, and asks the island for the rest. */
+/**
+ * Verifies islands' work by recomputing it; implemented by a host that pays for the work. The coordinator supplies the
+ * inputs.
+ */
 export interface WorkChecks {
-  /** Whether an island that came with this invitation has to say what its rounds began with. */
+  /** Whether islands with this invitation are verified, and so must commit to each round's starting state. */
   isChecked(invitation: string | null): invitation is string;
-  /** Whether this contribution is looked at. The island never learns of a check that it stood. */
+  /** Whether to recompute this update. The island is never told of a check that it passed. */
   picks(work: Picked, invitation: string): boolean;
   check(work: HandedInWork): void;
 }
 
 export type Picked = Pick<HandedInWork, 'key' | 'tokens'>;
 
-/** A contribution that waits for its merge, with everything that it takes to compute it again. */
+/** A pending update, with everything needed to recompute it. */
 export interface HandedInWork {
   readonly island: string;
   readonly key: string;
-  /** Where it computes, as it says. */
+  /** The island's self-reported device. */
   readonly device: string | undefined;
   readonly shard: { readonly index: number; readonly count: number };
-  /** The global parameters that it differs from, their version, and the run's step then. */
+  /** The global parameters that the round started from, with their version and run step. */
   readonly parameters: Promise<EncodedFragment>;
   readonly version: number;
   readonly runStep: number;
@@ -31,34 +34,40 @@ export interface HandedInWork {
   /** Content hash of the update, which the island has signed. */
   readonly hash: string;
   readonly work: SignedWork;
-  /** Asks the island for the moments that it began with. */
+  /** Requests the optimizer state that the round started from. */
   readonly moments: () => Promise<Shown>;
-  /** The island is banned, and why. */
+  /** Bans the island. */
   readonly refute: (reason: string) => void;
 }
 
-/** How many times the usual steps a round may have that is to be computed again: as many as an island may be faster than the others (`claims.ts`). */
+/** Maximum size of a verified round, as a multiple of the inner steps. Matches the maximum speedup in `claims.ts`. */
 export const MOST_ROUNDS = 64;
 
-/** How long moments may take: they come behind what else the island sends, over a line of at least so many bits a second. */
-const SHOWN_MS = 120_000;
+/**
+ * Timeout for the optimizer state, which queues behind other uploads: a fixed time, plus the transfer at this
+ * bandwidth.
+ */
+const ANSWER_TIMEOUT_MS = 120_000;
 const BITS_PER_S = 4e6;
-/** Moments that an optimizer has of each parameter at most, and the bytes of each; and what lies beside them. */
+/** Size limit of the optimizer state: two float32 moments per parameter, plus metadata. */
 const BYTES_PER_ELEMENT = 8;
-const BYTES_BESIDE = 4_096;
+const METADATA_BYTES = 4_096;
 
-/** What became of the question: its connection may be gone, or it did not answer on one that was there. */
+/**
+ * The optimizer state, or why it is missing: the connection closed (`cut-off`), or the island did not answer
+ * (`not-shown`).
+ */
 export type Shown = Uint8Array | 'cut-off' | 'not-shown';
 
-/** Moments that islands were asked for: others are not taken. */
+/** Pending requests for islands' optimizer state. Unrequested uploads are ignored. */
 export class AskedMoments {
   readonly #mostBytes: number;
-  /** By island and hash: over a thin line the next question may come before the last answer. */
+  /** By island and hash: on a slow link, a new request can precede the previous answer. */
   readonly #asked = new Map<string, Map<string, (shown: Shown) => void>>();
 
-  /** @param elements that are trained */
+  /** @param elements the number of trained parameters */
   constructor(elements: number) {
-    this.#mostBytes = BYTES_PER_ELEMENT * elements + BYTES_BESIDE;
+    this.#mostBytes = BYTES_PER_ELEMENT * elements + METADATA_BYTES;
   }
 
   ask(peer: Peer, island: string, hash: string): Promise<Shown> {
@@ -66,7 +75,7 @@ export class AskedMoments {
     const { promise, resolve } = Promise.withResolvers<Shown>();
     const asked = this.#asked.get(island) ?? new Map<string, (shown: Shown) => void>();
     this.#asked.set(island, asked);
-    const mostMs = SHOWN_MS + (8_000 * this.#mostBytes) / BITS_PER_S;
+    const mostMs = ANSWER_TIMEOUT_MS + (8_000 * this.#mostBytes) / BITS_PER_S;
     const timer = setTimeout(() => answer('not-shown'), mostMs).unref();
     const answer = (shown: Shown): void => {
       clearTimeout(timer);
@@ -79,7 +88,7 @@ export class AskedMoments {
     return promise;
   }
 
-  /** What is sent unasked, or too late, is passed over. */
+  /** Whether to buffer an upload from this peer. */
   begins({ name }: Peer): boolean {
     return name !== undefined && (this.#asked.get(name)?.size ?? 0) > 0;
   }
@@ -92,7 +101,7 @@ export class AskedMoments {
     this.#asked.get(island)?.get(hash)?.(payload);
   }
 
-  /** Its connection is gone. */
+  /** Fails the pending requests of a disconnected island. */
   forget(island: string): void {
     for (const answer of [...(this.#asked.get(island)?.values() ?? [])]) answer('cut-off');
     this.#asked.delete(island);

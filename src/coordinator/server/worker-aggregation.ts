@@ -14,28 +14,28 @@ import {
 import { type AggregationState, piecesOf, type StatePart, type StatePieces } from '../state-pieces.ts';
 import { addUpMasks, areMany } from './mask-threads.ts';
 
-/** What a merge gives: the encoded fragment for the islands, and the averaged pseudo-gradient for the store, float32, with its hash. */
+/** The encoded broadcast, and the averaged float32 pseudo-gradient with its hash, for the store. */
 export interface MergeResult {
   readonly encoded: EncodedFragment;
   readonly delta: Uint8Array<ArrayBuffer>;
   readonly hash: string;
   readonly agreement: Agreement;
-  /** Share of the updates that were within an adaptive clip. */
+  /** Share of updates within the adaptive clipping norm. */
   readonly within?: number;
 }
 
-/** Of a fragment's parameters, float32. */
+/** The version of a fragment, and the hash of its float32 parameters. */
 export interface Digest {
   readonly version: number;
   readonly hash: string;
 }
 
-const SHELF_BYTES = 2 ** 30;
+const BUFFER_BYTES = 2 ** 30;
 
-/** `Aggregation` in a worker thread of its own, so that heartbeats and messages go on while it adds up. Calls keep their order. */
+/** Runs `Aggregation` in a worker thread, so that merges do not block heartbeats and messages. Calls run in order. */
 export class WorkerAggregation {
   readonly fragments: readonly Fragment[];
-  /** Bytes that a contribution to each fragment may have at most. */
+  /** Maximum size in bytes of an update, by fragment. */
   readonly mostBytes: readonly number[];
   readonly #isWhole: boolean;
   readonly #thread = new ThreadClient(new URL('./aggregation-thread', import.meta.url), 'aggregation');
@@ -47,15 +47,15 @@ export class WorkerAggregation {
   }
 
   /**
-   * @param state arrays by name, or pieces; neither is held whole here
-   * @param bufferBytes of contributions of all fragments that wait in memory; more wait on the disk
-   * @throws HelioError HELIO-3001 when the state does not fit the fragments
+   * @param state named arrays or pieces; either is streamed to the thread
+   * @param bufferBytes memory for pending updates of all fragments; the rest spills to disk
+   * @throws HelioError HELIO-3001 if the state does not fit the fragments
    */
   static async begin(
     fragments: readonly Fragment[],
     settings: AggregationSettings,
     state: StatePieces | (Pick<AggregationState, 'parameters'> & Partial<AggregationState>),
-    bufferBytes = SHELF_BYTES,
+    bufferBytes = BUFFER_BYTES,
   ): Promise<WorkerAggregation> {
     const aggregation = new WorkerAggregation(fragments, settings);
     const thread = aggregation.#thread;
@@ -71,7 +71,7 @@ export class WorkerAggregation {
     return aggregation;
   }
 
-  /** @throws HelioError HELIO-4004 when it cannot be read. @see Aggregation.contribute */
+  /** @throws HelioError HELIO-4004 if it cannot be decoded. @see Aggregation.contribute */
   contribute(fragment: number, island: string, encoded: EncodedFragment, mostLength: number): Promise<Measured> {
     return this.#thread.call('contribute', [fragment, island, encoded, mostLength], [encoded.payload.buffer]);
   }
@@ -84,17 +84,17 @@ export class WorkerAggregation {
     return this.#thread.call('merge', [fragment, weights, later]);
   }
 
-  /** @throws HelioError HELIO-4004 when it has another length than the fragment */
+  /** @throws HelioError HELIO-4004 if its size does not match the fragment */
   contributeMasked(fragment: number, session: string, island: string, payload: Uint8Array<ArrayBuffer>): Promise<void> {
     return this.#thread.call('contributeMasked', [fragment, session, island, payload], [payload.buffer]);
   }
 
-  /** Masks that are many are added up first: nothing else may be asked for meanwhile. */
+  /** A large set of masks is first summed in other threads. No other call may be made meanwhile. */
   mergeSum(fragment: number, sum: OpenedSum): Promise<MergeResult> {
     const merge = (masks: LeftSum['masks']): Promise<MergeResult> =>
       this.#thread.call('mergeSum', [fragment, { ...sum, masks }]);
     const words = wordsOf(this.fragments[fragment]!.elements);
-    // Whole numbers have two words each, to which masks are added as one.
+    // Exact integers span two words, and their masks are added with carry.
     return !this.#isWhole && areMany(sum.masks, words) ? addUpMasks(sum.masks, words).then(merge) : merge(sum.masks);
   }
 
@@ -111,14 +111,14 @@ export class WorkerAggregation {
     return this.#thread.call('mergeReduced', given);
   }
 
-  /** Takes an outer step again, that was committed before. @param delta is handed over */
+  /** Replays a committed outer step. @param delta is transferred to the thread */
   follow(fragment: number, delta: Uint8Array): Promise<void> {
     const { buffer, byteLength } = delta;
     const own = byteLength === buffer.byteLength ? (delta as Uint8Array<ArrayBuffer>) : delta.slice();
     return this.#thread.call('follow', [fragment, own], [own.buffer]);
   }
 
-  /** The version of a fragment after all merges that were asked for so far, and its hash. */
+  /** A fragment's version and hash, after all merges requested so far. */
   digest(fragment: number): Promise<Digest> {
     return this.#thread.call('digest', [fragment]);
   }
@@ -127,12 +127,12 @@ export class WorkerAggregation {
     return this.#thread.call('whole', [fragment]);
   }
 
-  /** Elements that are kept of a part of a fragment. */
+  /** The number of elements in one part of a fragment's state. */
   elements(part: StatePart, fragment: number): Promise<number> {
     return this.#thread.call('elements', [part, fragment]);
   }
 
-  /** A copy of some of them. Between two readings there must be no merge. */
+  /** Copies a range of one part. No merge may run between related reads. */
   read(part: StatePart, fragment: number, begin: number, end: number): Promise<Float32Array> {
     return this.#thread.call('read', [part, fragment, begin, end]);
   }
@@ -142,12 +142,12 @@ export class WorkerAggregation {
     return this.#thread.call('steps', []);
   }
 
-  /** Takes the mean of all merged models as the newest, where one is kept. */
+  /** Replaces θ with the running average of all merged models, if enabled. */
   settle(): Promise<void> {
     return this.#thread.call('settle', []);
   }
 
-  /** At the end: the parameters that a run ends with, by name, handed over and not copied. Nothing else can be asked for after it. */
+  /** Transfers the final parameters out of the thread, by name. No call may follow. */
   async takeResult(): Promise<ReadonlyMap<string, Float32Array>> {
     await this.settle();
     const parameters = new Map<string, Float32Array>();

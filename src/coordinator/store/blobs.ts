@@ -1,40 +1,39 @@
 import { createHash } from 'node:crypto';
 
-/** Large bytes by their SHA-256: checkpoints' tensors and merged pseudo-gradients. What has a name never changes. */
+/** Immutable blobs addressed by SHA-256: checkpoint tensors and merged pseudo-gradients. */
 export interface BlobStore {
-  /** Resolves when it outlives a power cut. */
+  /** Resolves once the blob is durable. */
   put(hash: string, bytes: Uint8Array): Promise<void>;
   /**
-   * The same for what is too large to be held whole.
+   * Like `put`, for a blob that is too large to hold in memory.
    *
-   * @param size of all pieces together; they may be of any lengths
-   * @throws HelioError HELIO-3001 when the pieces are not those of that name and size; nothing is kept of them then
+   * @param size the total size; pieces may have any length
+   * @throws HelioError HELIO-3001 if the hash or size does not match; nothing is stored then
    */
   putPieces(hash: string, size: number, pieces: Pieces): Promise<void>;
   /** @throws HelioError HELIO-3001 when it is missing or damaged */
   get(hash: string): Promise<Uint8Array>;
   /**
-   * The same in pieces of at most {@link PIECE_BYTES}. Its name is checked at the end: nothing that was read counts before the last
-   * piece is there and the iteration has ended without an error.
+   * Streams a blob in pieces of at most {@link PIECE_BYTES}. The hash is checked at the end, so the data is valid only
+   * once the iteration has finished without an error.
    */
   getPieces(hash: string): AsyncIterable<Uint8Array>;
   delete(hash: string): Promise<void>;
   list(): Promise<readonly string[]>;
-  /** Removes what processes that were killed have left half-written. */
+  /** Removes partial writes left by killed processes. */
   tidy(): Promise<void>;
-  /** @throws HelioError when the store cannot be used right now; it answers within a few seconds */
+  /** @throws HelioError within a few seconds if the store is unavailable */
   ping(): Promise<void>;
 }
 
 export type Pieces = AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
 
-/** Most bytes of a large blob that are held at once. */
+/** Maximum bytes of a streamed blob held in memory at once. */
 export const PIECE_BYTES = 2 ** 24;
 
-/** SHA-256 of bytes that are all here. */
 export function hashOf(bytes: Uint8Array): string {
   const hash = createHash('sha256');
-  // One update takes less than 2 GiB.
+  // `hash.update` accepts less than 2 GiB per call.
   for (let at = 0; at < bytes.length; at += UPDATE_BYTES) hash.update(bytes.subarray(at, at + UPDATE_BYTES));
   return hash.digest('hex');
 }

@@ -1,6 +1,6 @@
 import { HelioError } from '../../util/errors.ts';
 
-/** A value that both databases store alike. Whole numbers stay below 2⁵³. */
+/** A value that SQLite and PostgreSQL store alike. Integers stay below 2⁵³. */
 export type Value = string | number | null;
 export type Row = Readonly<Record<string, unknown>>;
 
@@ -10,18 +10,18 @@ export interface Transaction {
 }
 
 export interface Database {
-  /** Where it is, for messages; without any password. */
+  /** The location for messages, without credentials. */
   readonly place: string;
   /**
-   * Carries out `work` whole or not at all; when it resolves, it outlives a power cut.
+   * Runs `work` in an atomic transaction, and resolves once it is durable.
    *
-   * @throws HelioError HELIO-3002 to 3004 when it cannot be written, HELIO-3005 when another process has it
+   * @throws HelioError HELIO-3002 to 3004 if the write fails, HELIO-3005 if another process owns the run
    */
   transact<T>(work: (transaction: Transaction) => Promise<T>): Promise<T>;
-  /** @throws HelioError when it cannot be used right now; it answers within a few seconds */
+  /** @throws HelioError within a few seconds if the database is unavailable */
   ping(): Promise<void>;
   close(): Promise<void>;
 }
 
-/** Whether another process has what was to be written. */
+/** Whether an error means that another process owns the run. */
 export const isHeld = (error: unknown): boolean => error instanceof HelioError && error.code === 'HELIO-3005';

@@ -1,6 +1,6 @@
-/** Numbers that islands count, made fewer as they are kept: pure but for the buckets that are open. */
+/** Downsamples metrics into time buckets of several resolutions. No I/O. */
 
-/** Of a metric in a bucket of time: how many values, their least, greatest, sum, and the last of them. */
+/** The summary of one metric in one time bucket. */
 export type Point = readonly [count: number, min: number, max: number, sum: number, last: number];
 export type Points = Readonly<Record<string, Point>>;
 
@@ -8,7 +8,7 @@ export type Points = Readonly<Record<string, Point>>;
 export interface Bucket {
   readonly island: string;
   readonly resolutionS: ResolutionS;
-  /** When it begins, in seconds since 1970: a multiple of its resolution. */
+  /** The start in Unix time, a multiple of the resolution. */
   readonly bucketS: number;
   readonly points: Points;
 }
@@ -18,26 +18,29 @@ export interface Resolution {
   readonly resolutionS: ResolutionS;
   readonly keptS: number;
 }
-/** Of islands, from fine to coarse, and how long each is kept: an hour of ten seconds, a day of minutes, the rest in ten minutes. */
+/** Resolutions and retention for island metrics: 10 s for an hour, 1 min for a day, 10 min without a time limit. */
 export const RESOLUTIONS: readonly Resolution[] = [
   { resolutionS: 10, keptS: 3_600 },
   { resolutionS: 60, keptS: 86_400 },
   { resolutionS: 600, keptS: Number.POSITIVE_INFINITY },
 ];
-/** Of the run as a whole, which is one row where islands are thousands: an hour of seconds, ten hours of ten seconds, a week of minutes, the rest in ten minutes. */
+/**
+ * Run-level metrics take far fewer rows: 1 s for an hour, 10 s for ten hours, 1 min for a week, 10 min without a time
+ * limit.
+ */
 export const RUN_RESOLUTIONS: readonly Resolution[] = [
   { resolutionS: 1, keptS: 3_600 },
   { resolutionS: 10, keptS: 36_000 },
   { resolutionS: 60, keptS: 7 * 86_400 },
   { resolutionS: 600, keptS: Number.POSITIVE_INFINITY },
 ];
-/** In {@link RUN_RESOLUTIONS}, the finest that is gathered. */
+/** Index of the finest level of {@link RUN_RESOLUTIONS} that is collected. */
 const finestOf = (island: string): number => (island === '' ? 0 : 1);
 
-/** Buckets that wait to be stored at most; beyond, the oldest are lost, and counted. */
+/** Maximum buckets waiting to be stored. Beyond it, the oldest are dropped and counted. */
 const MOST_CLOSED = 100_000;
 
-/** A clock that was set back by more than this does not reach the bucket that is open for too long: it begins another. */
+/** If the clock is set back by more than this, a new bucket is started. */
 const SET_BACK_S = 600;
 
 export const bucketOf = (atS: number, resolutionS: number): number => Math.floor(atS / resolutionS) * resolutionS;
@@ -59,17 +62,14 @@ interface Open {
   points: Points;
 }
 
-/** Gathers values into buckets of the finest resolution, and each that is over into one of the next. */
+/** Collects values in the finest buckets, and rolls each finished bucket up into the next resolution. */
 export class Downsampler {
-  /** Of each island the bucket that is open, by level of resolution. */
+  /** The open buckets, by island and resolution level. */
   readonly #open = new Map<string, (Open | undefined)[]>();
   #closed: Bucket[] = [];
   #lost = 0;
 
-  /**
-   * Goes on from what was stored: what is over at one level and not yet in a bucket of the next. So nothing is missing from the coarse
-   * ones after a restart.
-   */
+  /** Restores the stored buckets that were not rolled up yet, so that coarse buckets are complete after a restart. */
   seed(stored: readonly Bucket[]): void {
     const known = new Set(stored.map(({ island, resolutionS, bucketS }) => `${resolutionS} ${bucketS} ${island}`));
     for (const bucket of stored.toSorted((a, b) => a.bucketS - b.bucketS)) {
@@ -87,13 +87,13 @@ export class Downsampler {
     this.addPoints(island, points, atS);
   }
 
-  /** The same of metrics that are several values each, as the losses of all islands. */
+  /** Adds metrics that already summarize several values, such as the losses of all islands. */
   addPoints(island: string, points: Points, atS: number): void {
     const level = finestOf(island);
     this.#add(island, level, bucketOf(atS, RUN_RESOLUTIONS[level]!.resolutionS), points);
   }
 
-  /** Closes the buckets that are over. */
+  /** Closes the buckets whose time has passed. */
   tick(nowS: number): void {
     for (const [island, levels] of this.#open) {
       for (const [level, { resolutionS }] of RUN_RESOLUTIONS.entries()) {
@@ -105,7 +105,7 @@ export class Downsampler {
     }
   }
 
-  /** Closes the finest of all buckets, before an end: the coarser ones follow from them. */
+  /** Closes the finest buckets before shutdown. The coarser ones are rebuilt from them. */
   closeFinest(): void {
     for (const [island, levels] of this.#open) {
       const level = finestOf(island);
@@ -113,7 +113,7 @@ export class Downsampler {
     }
   }
 
-  /** Takes buckets that are over, the oldest first. */
+  /** Removes and returns closed buckets, oldest first. */
   take(most: number): readonly Bucket[] {
     return this.#closed.splice(0, most);
   }
@@ -122,7 +122,7 @@ export class Downsampler {
     return this.#closed.length;
   }
 
-  /** @returns buckets that were lost since the last call, as too many waited */
+  /** @returns the number of buckets dropped since the last call */
   takeLost(): number {
     const lost = this.#lost;
     this.#lost = 0;
@@ -133,7 +133,7 @@ export class Downsampler {
     const levels = this.#open.get(island) ?? [];
     this.#open.set(island, levels);
     const before = levels[level]?.bucketS ?? bucketS;
-    // A clock that was set back a little goes on in the bucket that is open.
+    // After a small backward clock step, the open bucket continues.
     if (before < bucketS || before > bucketS + SET_BACK_S) this.#close(island, level);
     const open = levels[level];
     if (open === undefined) levels[level] = { bucketS, points };
@@ -146,7 +146,7 @@ export class Downsampler {
     levels[level] = undefined;
     this.#closed.push({ island, resolutionS: RUN_RESOLUTIONS[level]!.resolutionS, bucketS, points });
     if (this.#closed.length > MOST_CLOSED) {
-      // Many at once, as each time costs a copy of the rest.
+      // Drops a batch, because each splice copies the rest.
       this.#lost += this.#closed.splice(0, MOST_CLOSED / 10).length;
     }
     const coarser = RUN_RESOLUTIONS[level + 1];

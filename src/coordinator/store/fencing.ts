@@ -2,29 +2,31 @@ import { HelioError } from '../../util/errors.ts';
 import type { Transaction } from './database.ts';
 
 /**
- * Who holds a run. Taking it raises its epoch, a fencing token: every transaction begins with the writing of (epoch, number) into the
- * run's own row, which fails when another has taken the run since, and locks the row until the transaction has ended. So nothing of an
- * earlier holder lands after a later one began, however long it was asleep; and a holder that never heard whether a COMMIT was done
- * reads in the row whether it was.
+ * Records which process owns a run. Taking a run increments its epoch, a fencing token. Every transaction first writes
+ * (epoch, number) to the run's row, which fails after a takeover and locks the row until the transaction ends. So a
+ * previous owner cannot commit, however long it was suspended, and an owner that lost a COMMIT response can read the
+ * outcome from the row.
  */
 const TABLE = `CREATE TABLE IF NOT EXISTS helio_holders (run TEXT PRIMARY KEY, epoch BIGINT NOT NULL, number BIGINT NOT NULL,
   holder TEXT NOT NULL, renewed_s DOUBLE PRECISION NOT NULL, released BIGINT NOT NULL)`;
 
 /**
- * In `released`: 0 while it is held and a lock of its session shows so, 1 when it was let go, 2 while it is held by a host whose runs share connections: they have no such locks.
+ * Values of `released`: 0, owned and backed by a session lock; 1, released; 2, owned by a host with pooled connections,
+ * which has no session locks.
  */
-const [BY_SESSION, LET_GO, BY_HOST] = [0, 1, 2];
+const [BY_SESSION, RELEASED, BY_HOST] = [0, 1, 2];
 
-/** A holder that was not heard of for so long has gone, whatever its session looks like to the database. */
+/** Ownership expires after this long without a renewal, whatever the state of the session. */
 const STALE_S = 45;
 
 /**
- * A run that nobody took yet has epoch 0. A coordinator of version 0.1 takes none, and may be hosting it: only a lock of the session tells.
+ * A run that was never taken has epoch 0. Version 0.1 hosts runs without taking them; only its session lock shows that.
  */
-const isFree = (nowS: string): string => `epoch > 0 AND (released = ${LET_GO} OR renewed_s < ${nowS} - ${STALE_S})`;
+const isFree = (nowS: string): string => `epoch > 0 AND (released = ${RELEASED} OR renewed_s < ${nowS} - ${STALE_S})`;
 
 /**
- * A run that its hosts share out among themselves, in `helio_runs` of the same database: who has it there may take it here, and nobody else, however long it was asleep since.
+ * A run's assignment to one of several hosts, from `helio_runs` in the same database. Only the current assignee can
+ * take the run.
  */
 export interface Given {
   readonly copy: string;
@@ -32,31 +34,31 @@ export interface Given {
   readonly term: number;
 }
 
-/** A run as a database keeps it. */
+/** One process's claim on a run. */
 export interface Held {
   readonly run: string;
-  /** Name and a random number. */
+  /** The process name, with a random suffix. */
   readonly holder: string;
-  /** Of the database, for messages. */
+  /** The database's location, for messages. */
   readonly place: string;
-  /** Seconds by the database's own clock, in its SQL. */
+  /** An SQL expression for the database's clock, in seconds. */
   readonly nowS: string;
-  /** Undefined: whoever comes takes the run, once it is free. */
+  /** If undefined, any process may take the run once it is free. */
   readonly given: Given | undefined;
 }
 
 /**
- * Takes the run, unless another has it.
+ * Takes ownership of a run.
  *
- * @param alone whether no other session has a lock of it
+ * @param alone whether no other session holds the run's lock
  * @returns the new epoch
- * @throws HelioError HELIO-3005
+ * @throws HelioError HELIO-3005 if another process owns the run
  */
 export async function takeRun(transaction: Transaction, held: Held, alone: boolean): Promise<number> {
   const { run, holder, nowS, given } = held;
   await transaction.query(TABLE);
   await transaction.query(
-    `INSERT INTO helio_holders (run, epoch, number, holder, renewed_s, released) VALUES ($1, 0, 0, '', 0, ${LET_GO}) ON CONFLICT (run) DO NOTHING`,
+    `INSERT INTO helio_holders (run, epoch, number, holder, renewed_s, released) VALUES ($1, 0, 0, '', 0, ${RELEASED}) ON CONFLICT (run) DO NOTHING`,
     [run],
   );
   const take = `UPDATE helio_holders SET epoch = epoch + 1, number = 0, holder = $2, renewed_s = ${nowS}, released = ${given === undefined ? BY_SESSION : BY_HOST} WHERE run = $1`;
@@ -77,20 +79,20 @@ export async function takeRun(transaction: Transaction, held: Held, alone: boole
   );
   const by =
     Number(now?.epoch) === 0
-      ? 'of an earlier version of Heliotrope'
-      : `${nameOf(now?.holder)}, last heard of ${Math.round(Number(now?.silent_s))} s ago`;
+      ? 'one that runs an earlier version of Heliotrope'
+      : `${nameOf(now?.holder)}, last seen ${Math.round(Number(now?.silent_s))} s ago`;
   throw new HelioError(
     'HELIO-3005',
     `The run ${run} in ${held.place} is held by another process: ${by}.`,
-    'Wait for the coordinator that has it, or stop it.',
+    'Wait for that process to exit, or stop it.',
   );
 }
 
 /**
- * Begins a transaction of this epoch, with the next number.
+ * Starts the next numbered transaction of this epoch.
  *
- * @returns false when the transaction of this number is committed already
- * @throws HelioError HELIO-3005 when another has taken the run
+ * @returns false if this transaction is already committed
+ * @throws HelioError HELIO-3005 if another process has taken the run
  */
 export async function claim(transaction: Transaction, held: Held, epoch: number, number: number): Promise<boolean> {
   const [mine] = await transaction.query(
@@ -103,7 +105,7 @@ export async function claim(transaction: Transaction, held: Held, epoch: number,
   throw takenOver(held, row?.holder);
 }
 
-/** Says that the holder is alive. @throws HelioError HELIO-3005 when another has taken the run */
+/** Renews ownership. @throws HelioError HELIO-3005 if another process has taken the run */
 export async function renew(transaction: Transaction, held: Held, epoch: number): Promise<void> {
   const [mine] = await transaction.query(
     `UPDATE helio_holders SET renewed_s = ${held.nowS} WHERE run = $1 AND epoch = $2 RETURNING epoch`,
@@ -116,7 +118,7 @@ export async function renew(transaction: Transaction, held: Held, epoch: number)
 
 /** Releases the run: the next process can take it at once. */
 export async function release(transaction: Transaction, held: Held, epoch: number): Promise<void> {
-  await transaction.query(`UPDATE helio_holders SET released = ${LET_GO} WHERE run = $1 AND epoch = $2`, [
+  await transaction.query(`UPDATE helio_holders SET released = ${RELEASED} WHERE run = $1 AND epoch = $2`, [
     held.run,
     epoch,
   ]);
@@ -126,8 +128,8 @@ const takenOver = (held: Held, by: unknown): HelioError =>
   new HelioError(
     'HELIO-3005',
     `The run ${held.run} in ${held.place} was taken over by another process: ${nameOf(by)}.`,
-    'Let that one go on: nothing that this one decided since is committed, and its islands find the other.',
+    'No action is needed: this process has committed nothing since, and its islands reconnect to the new one.',
   );
 
-/** Without the number that only tells it from others. */
+/** The owner's name without its random suffix. */
 const nameOf = (holder: unknown): string => String(holder ?? 'unknown').replace(/#.*$/, '');

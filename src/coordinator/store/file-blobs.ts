@@ -19,7 +19,7 @@ export class FileBlobs implements BlobStore {
   }
 
   putPieces(hash: string, size: number, pieces: Pieces): Promise<void> {
-    return this.#write(hash, verified(hash, size, pieces, `What was to be ${this.#file(hash)}`));
+    return this.#write(hash, verified(hash, size, pieces, `The data for ${this.#file(hash)}`));
   }
 
   async get(hash: string): Promise<Uint8Array> {
@@ -63,12 +63,12 @@ export class FileBlobs implements BlobStore {
     }
   }
 
-  /** A folder that is not made yet is one that nothing was put in; a disk that does not answer is none. */
+  /** Checks the parent folder, since the blob folder is created only on the first write. */
   async ping(): Promise<void> {
     try {
       await within(stat(path.dirname(this.#folder)), PING_MS);
     } catch (error) {
-      throw explainSystemError(error, `look into ${this.#folder}`);
+      throw explainSystemError(error, `access ${this.#folder}`);
     }
   }
 
@@ -91,7 +91,7 @@ export class FileBlobs implements BlobStore {
       await rename(temporary, file);
       await syncFolder(this.#folder);
     } catch (error) {
-      // What is to be told is why it could not be written, and not why the rest of it could not be removed.
+      // Reports the write error, not a failure of the cleanup.
       await rm(temporary, { force: true }).catch(() => {});
       throw explainSystemError(error, `write ${file}`);
     }
@@ -107,16 +107,15 @@ export class FileBlobs implements BlobStore {
   }
 }
 
-/** How long a disk is waited for when it is only asked whether it is there. */
 const PING_MS = 3_000;
-/** After this, a half-written file belongs to nobody: whoever writes one changes it all the time. */
+/** A temporary file that was not modified for this long is abandoned. */
 const ABANDONED_MS = 3_600_000;
 
-/** Tells this process from an earlier one that had its id, as the first in a container always does. */
+/** Distinguishes this process from an earlier one with the same PID, which is usual in containers. */
 const startedMs = (): number => Math.floor(performance.timeOrigin);
 const TEMPORARY = /^[0-9a-f]{64}\.(?:([0-9a-f]{8})-)?(\d+)(?:-(\d+))?\.tmp$/;
 
-/** Whether nobody writes this file any more. */
+/** Whether a temporary file's writer is gone. */
 function isAbandoned(name: string, fileAgeMs: number): boolean {
   const [, host, pid, started] = TEMPORARY.exec(name) ?? [];
   if (pid === undefined) return false;
@@ -129,7 +128,7 @@ async function ageMs(file: string): Promise<number> {
   try {
     return Date.now() - (await stat(file)).mtimeMs;
   } catch (error) {
-    // Renamed meanwhile: it is somebody's.
+    // Its writer has renamed it meanwhile.
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return 0;
     throw error;
   }
@@ -170,13 +169,13 @@ function explainRead(error: unknown, file: string): HelioError {
   if ((error as NodeJS.ErrnoException).code !== 'ENOENT') return explainSystemError(error, `read ${file}`);
   return new HelioError(
     'HELIO-3001',
-    `${file} is missing, which the run's checkpoint needs.`,
+    `${file} is missing, but the run's checkpoint needs it.`,
     'Restore the folder from a copy (`heliotrope runs import`), or start the run afresh.',
     { cause: error },
   );
 }
 
-/** A renamed file is there after a power cut only when its folder has reached the disk; Windows has no such call, and needs none. */
+/** A rename is durable only once its folder is synced. Windows has no such call, and needs none. */
 async function syncFolder(folder: string): Promise<void> {
   if (process.platform === 'win32') return;
   const handle = await open(folder, 'r');

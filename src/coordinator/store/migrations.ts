@@ -4,9 +4,9 @@ import { RECEIPTS_TABLE } from './receipts.ts';
 import { RECORDS_TABLE, SERIES_TABLE } from './series-tables.ts';
 
 /**
- * The tables of a store, step by step from the oldest version that is still read: a store of any of them becomes one of the newest, in one
- * transaction, when it is opened. Steps only add, with defaults: a database may hold many runs, and a coordinator of the version before goes on
- * writing its own until it is restarted. A step that was released never changes; what comes later is a step of its own.
+ * Schema migrations from the oldest supported version, applied in one transaction when a store is opened. They only add
+ * tables and columns with defaults, because coordinators of the previous version may still write to the same database.
+ * A released migration never changes.
  */
 const STEPS: readonly { readonly version: number; readonly statements: readonly string[] }[] = [
   {
@@ -26,9 +26,9 @@ const STEPS: readonly { readonly version: number; readonly statements: readonly 
     version: 4,
     statements: [
       RECEIPTS_TABLE,
-      // Who was merged, as JSON; nothing where it was not kept yet.
+      // The merge record as JSON; null in rows from schema 3.
       'ALTER TABLE helio_merges ADD COLUMN what TEXT',
-      // 0: the coordinator's state alone, which islands have not saved theirs with. And who has not, of those that were asked, as JSON.
+      // `islands_saved` is 0 for a coordinator-only snapshot. `missing` lists the islands that did not save, as JSON.
       'ALTER TABLE helio_checkpoints ADD COLUMN islands_saved BIGINT NOT NULL DEFAULT 1',
       "ALTER TABLE helio_checkpoints ADD COLUMN missing TEXT NOT NULL DEFAULT '[]'",
       RECORDS_TABLE,
@@ -40,19 +40,19 @@ const STEPS: readonly { readonly version: number; readonly statements: readonly 
 const OLDEST = STEPS[0]!.version;
 export const SCHEMA_VERSION = STEPS.at(-1)!.version;
 
-/** Holds the version of the tables, as `schema`. */
+/** Holds the schema version under the name `schema`. */
 export const META_TABLE = 'CREATE TABLE IF NOT EXISTS helio_meta (name TEXT PRIMARY KEY, value TEXT NOT NULL)';
 
 /**
- * Makes the tables, or brings them to this version.
+ * Creates or migrates the tables. On an error, nothing is changed.
  *
- * @param place where it is, for messages
- * @throws HelioError HELIO-3007 when the store is of a newer version, HELIO-3001 when it is of one that is too old: nothing is changed
+ * @param place the store's location, for messages
+ * @throws HelioError HELIO-3007 if the schema is newer, HELIO-3001 if it is too old
  */
 export async function migrate(transaction: Transaction, place: string): Promise<void> {
   await transaction.query(META_TABLE);
   await transaction.query("INSERT INTO helio_meta (name, value) VALUES ('schema', '0') ON CONFLICT DO NOTHING");
-  // Whoever else opens it now waits here, and finds it done.
+  // Locks the row, so that concurrent processes wait here and then find the migration done.
   await transaction.query("UPDATE helio_meta SET value = value WHERE name = 'schema'");
   const [row] = await transaction.query("SELECT value FROM helio_meta WHERE name = 'schema'");
   const version = Number(row?.value);
@@ -63,7 +63,7 @@ export async function migrate(transaction: Transaction, place: string): Promise<
       `The store ${place} has version ${String(row?.value)}, and this Heliotrope reads versions ${OLDEST} to ${SCHEMA_VERSION}.`,
       version > SCHEMA_VERSION
         ? 'Install the newer Heliotrope that wrote it. Nothing was changed.'
-        : 'Go on with the Heliotrope that wrote it, or start the run afresh. Nothing was changed.',
+        : 'Resume with the version of Heliotrope that wrote it, or start a new run. Nothing was changed.',
     );
   for (const step of STEPS.filter((each) => each.version > version))
     for (const statement of step.statements) await transaction.query(statement);

@@ -4,13 +4,13 @@ import { hashOf, type Pieces } from './blobs.ts';
 
 /** Shared by the streaming methods of all blob stores: cutting, joining and checking. */
 
-/** @throws HelioError HELIO-3001 when the bytes are not those of that name */
+/** @throws HelioError HELIO-3001 if the bytes do not match the hash */
 export function verify(hash: string, bytes: Uint8Array, place: string): Uint8Array {
   if (hashOf(bytes) === hash) return bytes;
-  throw damaged(place, 'its SHA-256 is another');
+  throw damaged(place, 'its SHA-256 does not match');
 }
 
-/** Passes pieces on, and fails at the end when they are not those of that name (and size, where it is known). */
+/** Passes pieces through, and throws at the end if the hash, or the size if given, does not match. */
 export async function* verified(
   hash: string,
   size: number | undefined,
@@ -21,16 +21,16 @@ export async function* verified(
   let length = 0;
   for await (const piece of pieces) {
     length += piece.length;
-    // Told before anything is written that was never promised.
-    if (size !== undefined && length > size) throw damaged(place, `there is more of it than ${size} bytes`);
+    // Fails before any excess bytes are written.
+    if (size !== undefined && length > size) throw damaged(place, `it is larger than the expected ${size} bytes`);
     sum.update(piece);
     yield piece;
   }
-  if (size !== undefined && length !== size) throw damaged(place, `there are ${length} bytes of it instead of ${size}`);
-  if (sum.digest('hex') !== hash) throw damaged(place, 'its SHA-256 is another');
+  if (size !== undefined && length !== size) throw damaged(place, `it has ${length} bytes instead of ${size}`);
+  if (sum.digest('hex') !== hash) throw damaged(place, 'its SHA-256 does not match');
 }
 
-/** The same bytes in pieces of exactly `length`, but for the last. */
+/** Regroups a stream into pieces of exactly `length` bytes; the last may be shorter. */
 export async function* recut(pieces: Pieces, length: number): AsyncGenerator<Uint8Array> {
   let part = new Uint8Array(length);
   let filled = 0;
@@ -49,7 +49,7 @@ export async function* recut(pieces: Pieces, length: number): AsyncGenerator<Uin
   if (filled > 0) yield part.subarray(0, filled);
 }
 
-/** All of them in one, of a size that was checked. */
+/** Concatenates pieces whose total size has been verified. */
 export async function joined(size: number, pieces: Pieces): Promise<Uint8Array> {
   const whole = new Uint8Array(size);
   let at = 0;

@@ -3,11 +3,11 @@ import type { Row, Value } from './database.ts';
 import { SilenceError, within } from './retry.ts';
 
 /**
- * One connection to PostgreSQL that can break at any moment, and then fails what is asked of it and nothing else.
+ * One PostgreSQL connection. If it breaks, only its own queries fail. It has one caller at a time, every query has a
+ * timeout, and a network error destroys it.
  *
- * By node-postgres: postgres.js (3.4.9) ends the process when a connection is closed inside a transaction, as it writes to a socket that
- * is null in a timer of its own, where nobody can catch that. Here a connection is used by one caller for one thing at a time, every
- * question has a deadline, and after a failure of the line the connection is destroyed.
+ * Uses node-postgres, because postgres.js (3.4.9) crashes the process with an uncatchable error when a connection
+ * closes inside a transaction.
  */
 export class PostgresSession {
   readonly #client: pg.Client;
@@ -17,14 +17,14 @@ export class PostgresSession {
   private constructor(client: pg.Client, onLost: () => void) {
     this.#client = client;
     this.#onLost = onLost;
-    // Without these two the driver's own events would end the process.
+    // An unhandled driver event would crash the process.
     client.on('error', (error) => this.#lose(error));
     client.on('end', () => this.#lose(new Error('the connection was closed')));
   }
 
   /**
-   * @param name by which the database lists this session: of this process alone
-   * @param onLost called once when the connection has broken
+   * @param name the session's `application_name`, unique to this process
+   * @param onLost called once if the connection breaks
    */
   static async open(url: string, name: string, connectMs: number, onLost: () => void): Promise<PostgresSession> {
     const client = new pg.Client({ connectionString: url, keepAlive: true, keepAliveInitialDelayMillis: 10_000 });
@@ -45,7 +45,7 @@ export class PostgresSession {
     return this.#lost !== undefined;
   }
 
-  /** @returns rows, and the command that was carried out: ROLLBACK when a COMMIT was none */
+  /** @returns the rows and the command tag, which is ROLLBACK for a failed COMMIT */
   async query(
     sql: string,
     values: readonly Value[],
@@ -53,13 +53,13 @@ export class PostgresSession {
   ): Promise<{ readonly rows: readonly Row[]; readonly command: string }> {
     if (this.#lost !== undefined) throw this.#lost;
     try {
-      // With no values it is the simple protocol, and with some the extended one.
+      // A query without values uses the simple protocol; one with values uses the extended protocol.
       const asked = this.#client.query(values.length === 0 ? { text: sql } : { text: sql, values: [...values] });
-      return await this.#heardWithin(asked, answerMs);
+      return await this.#withIdleTimeout(asked, answerMs);
     } catch (error) {
       if (error instanceof pg.DatabaseError) throw error;
       this.destroy(error);
-      // The first reason, and with a code.
+      // Throws the original cause, which has an error code.
       throw this.#lost;
     }
   }
@@ -82,8 +82,8 @@ export class PostgresSession {
     this.#onLost();
   }
 
-  /** A long answer is none that does not come: the deadline counts from the last bytes. */
-  async #heardWithin<T>(answer: Promise<T>, ms: number): Promise<T> {
+  /** The timeout restarts whenever bytes arrive, so that a long response does not time out. */
+  async #withIdleTimeout<T>(answer: Promise<T>, ms: number): Promise<T> {
     let bytes = socketOf(this.#client).bytesRead;
     for (;;) {
       try {
@@ -97,7 +97,7 @@ export class PostgresSession {
   }
 }
 
-/** What the database does by itself for a client that it does not hear any more: no lock of it outlives it for long. */
+/** Server-side timeouts, so that the locks of a vanished client are released soon. */
 const SERVER_SIDE = [
   ['statement_timeout', '60s'],
   ['lock_timeout', '10s'],
@@ -107,14 +107,16 @@ const SERVER_SIDE = [
   ['tcp_keepalives_count', '3'],
 ] as const;
 
-/** The driver tells of a line that broke in words alone; what it says of keys and certificates is no such thing. */
+/**
+ * Adds an error code to network errors, which the driver reports only as text. Authentication and TLS errors get none.
+ */
 function withCode(error: Error): Error {
   const { code } = error as NodeJS.ErrnoException;
   const final = /SASL|SSL|password|certificate/i.test(error.message);
   return code !== undefined || final ? error : Object.assign(error, { code: 'ECONNRESET' });
 }
 
-/** Its type is not declared, and its kind changes with TLS. */
+/** The driver's socket is untyped, and is replaced when TLS starts. */
 const socketOf = (client: pg.Client): { destroy(): void; readonly bytesRead: number } =>
   (client as unknown as { readonly connection: { readonly stream: { destroy(): void; readonly bytesRead: number } } })
     .connection.stream;

@@ -7,26 +7,25 @@ import type { PostgresSession } from './postgres-session.ts';
 import { type Attempt, DEFAULT_RETRY, type RetryPolicy, within, withRetries } from './retry.ts';
 import { CONNECT_MS, openAlone, type SessionPool } from './session-pool.ts';
 
-/** How long it is tried for at first: an address may be wrong. */
+/** The retry limit for the first connection is short, since the address may be wrong. */
 const OPEN_MS = 20_000;
-/** A coordinator that was just killed still has its session for a moment. */
+/** The session of a killed coordinator lingers for a moment. */
 const HELD_MS = 2_000;
-/** While there is nothing to write, the holder shows this often that it is alive. */
+/** How often an idle owner renews its ownership. */
 const RENEW_MS = 10_000;
 const PING_MS = 4_000;
 
-/** A run of several hosts, whose runs share the connections of their host. */
+/** A run in a multi-host deployment, which uses its host's connection pool. */
 export interface GivenRun extends Given {
   readonly sessions: SessionPool;
 }
 
 /**
- * A database that many runs share, each held by one process ({@link takeRun}).
+ * Opens a shared database and takes ownership of one run in it ({@link takeRun}).
  *
  * @param url postgres://user:password@host:port/database
- * @param run whose memory it is
- * @param given where several hosts share their runs out: that this one has it
- * @throws HelioError HELIO-3006 when it cannot be reached, HELIO-3005 when another process has the run
+ * @param given the run's assignment to this host, in a multi-host deployment
+ * @throws HelioError HELIO-3006 if the database is unreachable, HELIO-3005 if another process owns the run
  */
 export async function openPostgres(
   url: string,
@@ -45,14 +44,14 @@ class PostgresDatabase implements Database {
   readonly #held: Held;
   readonly #retry: RetryPolicy;
   readonly #pool: SessionPool | undefined;
-  /** Its own, where it has no share in others. */
+  /** A dedicated connection, used if there is no pool. */
   #session: PostgresSession | undefined;
   #epoch = 0;
   /** The number of the last transaction that is known to be committed. */
   #committed = 0;
-  /** Why there is no next transaction. */
+  /** The error that ended this database for good. */
   #ended: HelioError | undefined;
-  /** What was begun last: one thing is done at a time, over one connection. */
+  /** The tail of the queue; operations run one at a time. */
   #last: Promise<unknown> = Promise.resolve();
   #waiting = 0;
   #ping: Promise<void> | undefined;
@@ -79,13 +78,13 @@ class PostgresDatabase implements Database {
           this.#epoch = await takeRun(transaction, this.#held, alone);
         });
       });
-    // One that was killed a moment ago counts as held until the database has seen its connection end.
-    const away = (error: unknown): string | undefined => {
+    // A killed process still owns the run until the database notices that its connection has closed.
+    const whyRetry = (error: unknown): string | undefined => {
       const justHeld = isHeld(error) && performance.now() - startMs < HELD_MS;
       return justHeld ? 'the run is held' : retryReason(error);
     };
     try {
-      await withRetries(this.#name, retry, ({ leftMs }) => attempt(leftMs), away);
+      await withRetries(this.#name, retry, ({ leftMs }) => attempt(leftMs), whyRetry);
     } catch (error) {
       await this.#session?.close();
       throw explainDatabase(error, this.place);
@@ -94,7 +93,7 @@ class PostgresDatabase implements Database {
   }
 
   transact<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
-    return this.#queued(() => this.#carryOut(work));
+    return this.#queued(() => this.#commitWithRetries(work));
   }
 
   ping(): Promise<void> {
@@ -102,7 +101,7 @@ class PostgresDatabase implements Database {
       if (this.#ended !== undefined) throw this.#ended;
       await this.#using(PING_MS, (session) => session.query('SELECT 1', [], PING_MS));
     };
-    // However many ask, the database is asked once.
+    // Concurrent callers share one ping.
     this.#ping ??= within(this.#queued(ask), PING_MS)
       .catch((error: unknown) => {
         throw explainDatabase(error, this.place);
@@ -118,9 +117,9 @@ class PostgresDatabase implements Database {
     await this.#queued(async () => {
       this.#ended ??= new HelioError('HELIO-3006', `The database ${this.place} was closed.`, 'Open it again.');
       if (this.#pool === undefined && this.#session?.lost !== false) return;
-      // Whoever comes next would wait for a moment without it.
+      // Releases the run, so that the next owner does not have to wait.
       await this.#using(2_000, (session) =>
-        release({ query: this.#asker(session, 2_000) }, this.#held, this.#epoch),
+        release({ query: this.#queryOn(session, 2_000) }, this.#held, this.#epoch),
       ).catch(() => {});
       await this.#session?.close();
     });
@@ -137,17 +136,18 @@ class PostgresDatabase implements Database {
     return mine;
   }
 
-  async #carryOut<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
+  async #commitWithRetries<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
     if (this.#ended !== undefined) throw this.#ended;
     const number = this.#committed + 1;
-    /** What `work` gave before a COMMIT that no answer came to. */
+    /** The result of `work` in an attempt whose COMMIT got no response. */
     let inDoubt: { readonly value: T } | undefined;
     const inSession = (session: PostgresSession): Promise<T> =>
       this.#inTransaction(session, async (transaction) => {
         const next = await claim(transaction, this.#held, this.#epoch, number);
         if (!next && inDoubt !== undefined) return inDoubt.value;
-        if (!next) throw new Error(`transaction ${number} of epoch ${this.#epoch} is there, and nobody sent it`);
-        // The row is ours: no earlier attempt can be committed any more.
+        if (!next)
+          throw new Error(`transaction ${number} of epoch ${this.#epoch} is committed, but this process never sent it`);
+        // This transaction holds the row lock, so no earlier attempt can still commit.
         inDoubt = undefined;
         const value = await work(transaction);
         inDoubt = { value };
@@ -160,14 +160,14 @@ class PostgresDatabase implements Database {
       return value;
     } catch (error) {
       const reason = explainDatabase(error, this.place);
-      // What follows could rest on what is not there, or miss what is: resuming reads which.
+      // The database's state is unknown, so further writes are unsafe. Resuming the run reads the actual state.
       if (isHeld(error) || inDoubt !== undefined) this.#ended = reason;
       throw reason;
     }
   }
 
   async #inTransaction<T>(session: PostgresSession, work: (transaction: Transaction) => Promise<T>): Promise<T> {
-    const query = this.#asker(session);
+    const query = this.#queryOn(session);
     await query('BEGIN');
     try {
       const result = await work({ query });
@@ -180,7 +180,7 @@ class PostgresDatabase implements Database {
     }
   }
 
-  #asker(session: PostgresSession, answerMs = this.#retry.answerMs) {
+  #queryOn(session: PostgresSession, answerMs = this.#retry.answerMs) {
     return async (sql: string, values: readonly Value[] = []): Promise<readonly Row[]> =>
       (await session.query(sql, values, answerMs)).rows;
   }
@@ -192,7 +192,7 @@ class PostgresDatabase implements Database {
 
   async #connected(connectMs: number): Promise<PostgresSession> {
     if (this.#session !== undefined && !this.#session.lost) return this.#session;
-    // A session's name has 63 bytes at most; the random number is what matters of it.
+    // `application_name` is limited to 63 bytes, so only the random suffix is used.
     const name = `heliotrope ${this.#held.holder.replace(/^.*#/, '')}`;
     this.#session = await openAlone(this.#url, name, connectMs, () => this.#renewLater(500));
     if (this.#epoch > 0) await this.#lockSession(this.#session);
@@ -200,40 +200,42 @@ class PostgresDatabase implements Database {
   }
 
   /**
-   * A courtesy to whoever would take the run: a lock of the session, which ends with it, also when this process is killed. Nothing rests
-   * on it, as it is lost with any connection.
+   * Takes an advisory lock that ends with the session, so that a successor can detect a killed process quickly.
+   * Correctness does not depend on it, as any lost connection drops it.
    */
   async #lockSession(session: PostgresSession): Promise<boolean> {
     const lock = 'SELECT pg_try_advisory_lock(hashtextextended($1, 0)) AS held';
-    const [row] = await this.#asker(session)(lock, [`heliotrope ${this.#held.run}`]);
+    const [row] = await this.#queryOn(session)(lock, [`heliotrope ${this.#held.run}`]);
     return row?.held === true;
   }
 
-  /** Shows that the holder is alive, over a new connection where the last one was lost. */
+  /** Schedules the next renewal of ownership, reconnecting if needed. */
   #renewLater(ms: number): void {
     clearTimeout(this.#renewal);
     if (this.#ended !== undefined || this.#epoch === 0) return;
     this.#renewal = setTimeout(() => {
       this.#renewLater(RENEW_MS);
-      // A transaction renews by itself, and is not kept waiting.
+      // Every transaction renews ownership, and must not be delayed.
       if (this.#waiting > 0) return;
       this.#queued(async () => {
         await this.#using(CONNECT_MS, (session) =>
-          renew({ query: this.#asker(session, CONNECT_MS) }, this.#held, this.#epoch),
+          renew({ query: this.#queryOn(session, CONNECT_MS) }, this.#held, this.#epoch),
         );
       }).catch((error: unknown) => {
-        // A database that is away is the next transaction's to wait for.
+        // An outage is handled by the next transaction's retries.
         if (isHeld(error)) this.#ended = explainDatabase(error, this.place);
       });
     }, ms).unref();
   }
 }
 
-/** Codes of the line, and of SQLSTATE what is of the database's state: connections, resources, a full disk, its operator, locks, a standby. */
-const PASSING = /^(E[A-Z]+|08...|53[013]00|57...|40001|40P01|55P03|25006|25P0[234])$/;
+/**
+ * Retryable errors: network codes, and SQLSTATEs for connections, resources, a full disk, shutdown, locks and standbys.
+ */
+const RETRYABLE = /^(E[A-Z]+|08...|53[013]00|57...|40001|40P01|55P03|25006|25P0[234])$/;
 const FINAL = new Set(['ENOTFOUND', 'EACCES', 'ENOENT']);
 
-/** Every transaction has its number, so that any may be tried again; this says for which that is of any use. */
+/** Why an error is worth retrying, or undefined. Transactions are numbered, so a retry is always safe. */
 function retryReason(error: unknown): string | undefined {
   if (error instanceof HelioError) return undefined;
   const { code, constraint, errors } = (error ?? {}) as {
@@ -241,27 +243,27 @@ function retryReason(error: unknown): string | undefined {
     readonly constraint?: string;
     readonly errors?: readonly unknown[];
   };
-  // Two that make the same tables at once: PostgreSQL's IF NOT EXISTS knows nothing of a table, or of its type, that another is making.
+  // `CREATE TABLE IF NOT EXISTS` can fail when two processes create the same table concurrently.
   const sameTables = (code === '23505' && /^pg_/.test(constraint ?? '')) || code === '42P07' || code === '42710';
-  if (!sameTables && (FINAL.has(String(code)) || !PASSING.test(String(code)))) return undefined;
+  if (!sameTables && (FINAL.has(String(code)) || !RETRYABLE.test(String(code)))) return undefined;
   const [first] = errors ?? [];
-  return whatOf(first ?? error);
+  return messageOf(first ?? error);
 }
 
-const whatOf = (error: unknown): string => {
+const messageOf = (error: unknown): string => {
   if (!(error instanceof Error)) return String(error);
-  // Where several addresses were tried, the error of all of them has no words.
+  // If several addresses were tried, the `AggregateError` has no message.
   const [first] = error instanceof AggregateError ? error.errors : [];
   return error.message || String((first as Error | undefined)?.message ?? error.name);
 };
 
-/** What is wrong with a database, for whoever named it. */
+/** Wraps a database error with advice for the operator. */
 export function explainDatabase(error: unknown, place: string): HelioError {
   if (error instanceof HelioError) return error;
   return new HelioError(
     'HELIO-3006',
-    `The database ${place} cannot be used: ${whatOf(error)}.`,
-    'Check its address, name and password, and that it runs; what was committed is kept.',
+    `The database ${place} cannot be used: ${messageOf(error)}.`,
+    'Check its address, name and password, and that it is running. Committed data is safe.',
     { cause: error },
   );
 }

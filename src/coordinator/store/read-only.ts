@@ -5,14 +5,14 @@ import type { Row, Transaction, Value } from './database.ts';
 import type { RunStore } from './run-store.ts';
 import { selectRecords, selectSeries } from './series.ts';
 
-/** What a run's database says of how it went. */
+/** Read access to a run's records and time series. */
 export type StoredHistory = Pick<RunStore, 'records' | 'series' | 'close'>;
 
 /**
- * Reads the database of a run that nobody hosts, and changes nothing in it: neither its version nor who has it. It is open for as long as an answer takes, so that
- * whoever looks keeps nobody from going on with the run.
+ * Reads the database of a run that is not being hosted, without migrating it or taking ownership. The file is opened
+ * per query, so that a reader never blocks resuming the run.
  *
- * @returns undefined where there is none, another process has it, or it is of a version that kept no series
+ * @returns undefined if the file is missing, locked, or from a version without time series
  */
 export function readStore(file: string): StoredHistory | undefined {
   if (!existsSync(file)) return undefined;
@@ -48,7 +48,7 @@ const readingFrom = (file: string): Transaction => ({
       return withDatabase(file, (database) => database.prepare(sql.replaceAll('$', '?')).all(...values));
     } catch (error) {
       if (!/database is locked/.test(String(error))) throw error;
-      throw new HelioError('HELIO-3005', 'The run is being hosted again.', 'Look again in a moment.', { cause: error });
+      throw new HelioError('HELIO-3005', 'The run is being hosted again.', 'Try again in a moment.', { cause: error });
     }
   },
 });

@@ -1,19 +1,19 @@
 import type { Receipt } from '../../protocol/receipts.ts';
 import type { Transaction } from './database.ts';
 
-/** What the host has signed of islands' work: kept beyond checkpoints, as an account that either side may show long after. */
+/** The host's signed receipt for an island's work. Receipts outlive checkpoints, as evidence for either side. */
 
 export interface SignedReceipt {
   readonly receipt: Receipt;
-  /** The host's. */
+  /** The host's signature. */
   readonly signature: string;
 }
 
-/** Seconds that receipts are kept at least: 400 days. */
-const KEPT_S = 400 * 86_400;
-/** What counts as time passed between two merges of a fragment: a clock that was put right makes no receipt a year older. */
+/** Minimum retention: 400 days. */
+const RETENTION_S = 400 * 86_400;
+/** The gap between two merges counts as at most a day of age, so that a clock jump cannot expire receipts. */
 const MOST_PAUSE_S = 86_400;
-/** Receipts that one question is answered with. */
+/** Maximum receipts per query. */
 const MOST_RECEIPTS = 10_000;
 /** Rows in one statement. */
 const ROWS = 500;
@@ -21,7 +21,7 @@ const ROWS = 500;
 export const RECEIPTS_TABLE = `CREATE TABLE IF NOT EXISTS helio_receipts (run TEXT NOT NULL, island TEXT NOT NULL, fragment BIGINT NOT NULL,
     merged BIGINT NOT NULL, at_s BIGINT NOT NULL, receipt TEXT NOT NULL, PRIMARY KEY (run, fragment, merged, island))`;
 
-/** A receipt that is there already is left as it is: a merge is signed for once. */
+/** Inserts receipts and ignores duplicates: each merge is signed once. */
 export async function insertReceipts(
   transaction: Transaction,
   run: string,
@@ -29,23 +29,25 @@ export async function insertReceipts(
 ): Promise<void> {
   for (let from = 0; from < receipts.length; from += ROWS) {
     const some = receipts.slice(from, from + ROWS);
-    const places = some.map((_, i) => `($1, ${[2, 3, 4, 5, 6].map((column) => `$${5 * i + column}`).join(', ')})`);
+    const placeholders = some.map(
+      (_, i) => `($1, ${[2, 3, 4, 5, 6].map((column) => `$${5 * i + column}`).join(', ')})`,
+    );
     const values = some.flatMap(({ receipt, signature }) => {
       const { island, fragment, merged, atS } = receipt;
       return [island, fragment, merged, atS, JSON.stringify({ receipt, signature })];
     });
     await transaction.query(
-      `INSERT INTO helio_receipts (run, island, fragment, merged, at_s, receipt) VALUES ${places.join(', ')} ON CONFLICT DO NOTHING`,
+      `INSERT INTO helio_receipts (run, island, fragment, merged, at_s, receipt) VALUES ${placeholders.join(', ')} ON CONFLICT DO NOTHING`,
       [run, ...values],
     );
   }
 }
 
 /**
- * Forgets receipts that are old by the clock, and behind which as much time has passed from merge to merge of their fragment. A clock alone may be years off, for a
- * while: a machine that begins at 1970, or that was told a wrong year. Merges are numbered in the order in which they were.
+ * Deletes receipts that are old both by the clock and by the summed gaps between their fragment's later merges. The
+ * clock alone may be years off, e.g. on a machine that boots at 1970.
  *
- * @param nowS seconds since 1970
+ * @param nowS Unix time
  */
 export async function purgeReceipts(transaction: Transaction, run: string, nowS: number): Promise<void> {
   const merges =
@@ -54,17 +56,17 @@ export async function purgeReceipts(transaction: Transaction, run: string, nowS:
   const passed = `CASE WHEN next_s - at_s > ${MOST_PAUSE_S} THEN ${MOST_PAUSE_S} WHEN next_s > at_s THEN next_s - at_s ELSE 0 END`;
   const ages = `SELECT fragment, merged, SUM(${passed}) OVER (PARTITION BY fragment ORDER BY merged DESC) AS age_s FROM (${pairs}) AS pairs`;
   const old = await transaction.query(
-    `SELECT fragment, MAX(merged) AS merged FROM (${ages}) AS ages WHERE age_s >= ${KEPT_S} GROUP BY fragment`,
+    `SELECT fragment, MAX(merged) AS merged FROM (${ages}) AS ages WHERE age_s >= ${RETENTION_S} GROUP BY fragment`,
     [run],
   );
   for (const { fragment, merged } of old)
     await transaction.query(
       'DELETE FROM helio_receipts WHERE run = $1 AND fragment = $2 AND merged <= $3 AND at_s < $4',
-      [run, Number(fragment), Number(merged), nowS - KEPT_S],
+      [run, Number(fragment), Number(merged), nowS - RETENTION_S],
     );
 }
 
-/** The newest ones, of one island or of all. */
+/** The latest receipts, for one island or all. */
 export async function selectReceipts(
   transaction: Transaction,
   run: string,
@@ -78,16 +80,16 @@ export async function selectReceipts(
   return rows.map((row) => JSON.parse(String(row.receipt)) as SignedReceipt);
 }
 
-/** Where a page of receipts ends. */
-type Place = readonly [atS: number, fragment: number, merged: number, island: string];
+/** A pagination cursor. */
+type Cursor = readonly [atS: number, fragment: number, merged: number, island: string];
 const PAGE = 5_000;
 
-/** All of them, the oldest first, a page at a time. @param after where the page before ended */
+/** One page of receipts, oldest first. @param after the end of the previous page */
 export async function selectReceiptsAfter(
   transaction: Transaction,
   run: string,
-  after: Place | undefined,
-): Promise<{ readonly receipts: readonly SignedReceipt[]; readonly end: Place | undefined }> {
+  after: Cursor | undefined,
+): Promise<{ readonly receipts: readonly SignedReceipt[]; readonly end: Cursor | undefined }> {
   const from = after === undefined ? '' : 'AND (at_s, fragment, merged, island) > ($2, $3, $4, $5)';
   const rows = await transaction.query(
     `SELECT receipt FROM helio_receipts WHERE run = $1 ${from} ORDER BY at_s, fragment, merged, island LIMIT ${PAGE}`,

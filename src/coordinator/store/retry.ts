@@ -1,37 +1,37 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 
-/** Tells whoever watches the run one sentence. */
+/** Shows one sentence to the run's operator. */
 export type Say = (sentence: string) => void;
 
-/** How long to retry a service that is away, and whom to tell. The run goes on in between; what is not committed is not sent. */
+/** How long to retry an unavailable service. The run continues meanwhile, but nothing uncommitted is broadcast. */
 export interface RetryPolicy {
-  /** After this the retries end. */
+  /** The total time limit for retries. */
   readonly forMs: number;
-  /** Asked before each retry: whether there is still a reason to wait. Left out: there is. */
+  /** Called before each retry; false gives up. By default, retries continue. */
   readonly isWorthIt?: (waitedMs: number) => boolean;
-  /** Silence after which `say` is told. */
+  /** The outage duration after which `say` is called. */
   readonly sayAfterMs: number;
-  /** Longest silence in one request: a server that never answers is left, and asked again over a new connection. */
+  /** The idle timeout of one request, after which it is retried on a new connection. */
   readonly answerMs: number;
   readonly say: Say;
 }
 
 export const DEFAULT_RETRY: RetryPolicy = { forMs: 60_000, sayAfterMs: 5_000, answerMs: 15_000, say: () => {} };
 
-/** What one attempt is given. */
+/** The context of one attempt. */
 export interface Attempt {
   /** Time left for all retries. */
   readonly leftMs: number;
-  /** To be called when the service answered something, or before it is busy for `busyMs`: silence is counted from then. */
+  /** Restarts the outage timer. Call it on any response, or before an operation that takes `busyMs`. */
   readonly heard: (busyMs?: number) => void;
 }
 
 /**
- * Tries until it works, the service is away for too long, or an error says that trying again changes nothing.
+ * Retries with backoff until success, the time limit, or a permanent error.
  *
- * @param name of the service, as a sentence begins: "The database postgres://…"
- * @param attempt ends by itself, `answerMs` after the last that it heard or sooner
- * @param retryReason why a retry may succeed after this error, in a few words; undefined when the error is final
+ * @param name the service, as the subject of a sentence: "The database postgres://…"
+ * @param attempt must time out by itself after `answerMs` without a response
+ * @param retryReason a short reason if the error is retryable, otherwise undefined
  */
 export async function withRetries<T>(
   name: string,
@@ -42,34 +42,34 @@ export async function withRetries<T>(
   const startMs = performance.now();
   const waitedMs = (): number => performance.now() - startMs;
   let why: string | undefined;
-  let said = false;
+  let hasWarned = false;
   let timer: NodeJS.Timeout | undefined;
-  const tell = (): void => {
-    if (said) return;
-    said = true;
+  const warn = (): void => {
+    if (hasWarned) return;
+    hasWarned = true;
     const because = why === undefined ? '' : ` (${why})`;
     const most = forMs < HOUR_MS ? seconds(forMs) : `${Math.round(forMs / HOUR_MS)} h`;
     say(`${name} has not answered for ${seconds(sayAfterMs)}${because}; waiting up to ${most}.`);
   };
   const heard = (busyMs = 0): void => {
     clearTimeout(timer);
-    timer = setTimeout(tell, sayAfterMs + busyMs);
+    timer = setTimeout(warn, sayAfterMs + busyMs);
   };
   heard();
   try {
     for (let tried = 0; ; tried++) {
       try {
         const result = await attempt({ leftMs: Math.max(1_000, forMs - waitedMs()), heard });
-        if (said) say(`${name} answers again, after ${seconds(waitedMs())}.`);
+        if (hasWarned) say(`${name} answers again, after ${seconds(waitedMs())}.`);
         return result;
       } catch (error) {
         why = retryReason(error);
         if (why === undefined || waitedMs() >= forMs || !isWorthIt(waitedMs())) throw error;
-        // Whatever it was said to be busy with, it has failed.
-        if (waitedMs() >= sayAfterMs) tell();
-        else if (!said) {
+        // The attempt has failed, so any `busyMs` allowance no longer applies.
+        if (waitedMs() >= sayAfterMs) warn();
+        else if (!hasWarned) {
           clearTimeout(timer);
-          timer = setTimeout(tell, sayAfterMs - waitedMs());
+          timer = setTimeout(warn, sayAfterMs - waitedMs());
         }
       }
       await sleep(Math.min(backoffMs(tried), Math.max(0, forMs - waitedMs())));
@@ -79,14 +79,14 @@ export async function withRetries<T>(
   }
 }
 
-/** From a tenth of a second to five, doubled each time; the half of it by chance, so that many do not come back at once. */
+/** Exponential backoff from 0.1 s to 5 s, with jitter. */
 const backoffMs = (tried: number): number => Math.min(5_000, 100 * 2 ** Math.min(tried, 6)) * (0.5 + Math.random() / 2);
 
 const HOUR_MS = 3_600_000;
 
 export const seconds = (ms: number): string => `${Math.round(ms / 100) / 10} s`;
 
-/** A wait that was longer than it may be. */
+/** A timeout. */
 export class SilenceError extends Error {
   readonly code = 'ETIMEDOUT';
 
@@ -96,7 +96,7 @@ export class SilenceError extends Error {
   }
 }
 
-/** What `promise` gives, if it gives it in time; what comes later is dropped. @throws SilenceError */
+/** Awaits a promise with a timeout; a later result is ignored. @throws SilenceError */
 export async function within<T>(promise: Promise<T>, ms: number): Promise<T> {
   const late = Promise.withResolvers<never>();
   const timer = setTimeout(() => late.reject(new SilenceError(ms)), ms);

@@ -1,13 +1,13 @@
 import type { Transaction, Value } from './database.ts';
 
-/** Rows in one statement: many spare round trips, and with very many numbered parameters SQLite takes long to read the statement. */
+/** Rows per statement. More would save round trips, but SQLite parses many numbered parameters slowly. */
 const MOST_ROWS = 128;
 
 /**
- * Inserts many rows with few statements.
+ * Inserts rows in batches.
  *
  * @param head `INSERT INTO TABLE (COLUMNS)`
- * @param tail what follows the values, as `ON CONFLICT …`
+ * @param tail a clause after the values, such as `ON CONFLICT …`
  */
 export async function insertRows(
   transaction: Transaction,
@@ -20,10 +20,10 @@ export async function insertRows(
     const count = Math.min(MOST_ROWS, 2 ** Math.floor(Math.log2(rows.length - at)));
     const some = rows.slice(at, at + count);
     const columns = some[0]!.length;
-    const places = some.map(
+    const placeholders = some.map(
       (_, i) => `(${Array.from({ length: columns }, (_, column) => `$${i * columns + column + 1}`).join(', ')})`,
     );
-    await transaction.query(`${head} VALUES ${places.join(', ')} ${tail}`, some.flat());
+    await transaction.query(`${head} VALUES ${placeholders.join(', ')} ${tail}`, some.flat());
     at += count;
   }
 }

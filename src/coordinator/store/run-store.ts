@@ -5,60 +5,60 @@ import type { SignedReceipt } from './receipts.ts';
 import type { KeptRecord, RecordQuery, SeriesPoint, SeriesQuery } from './series.ts';
 
 /**
- * A run's memory: an append-only log of the events that decided something, the merges that are done, and snapshots to begin from. What
- * was committed here happened; the rest never did.
+ * A run's durable state: an append-only event log, the committed merges, and snapshots to replay from. Only committed
+ * data survives a restart.
  */
 export interface RunStore {
-  /** Remembers an event with the next {@link flush}. @returns its number, rising by one */
+  /** Buffers an event until the next {@link flush}. @returns its sequence number */
   append(atMs: number, event: Event): number;
-  /** Commits all that is remembered, in one transaction. */
+  /** Commits all buffered events in one transaction. */
   flush(): Promise<void>;
-  /** A coordinator begins or goes on, with these settings. */
+  /** Records the settings with which a coordinator starts or resumes. */
   beginSession(settings: RunSettings): Promise<void>;
-  /** Commits a merge, and everything that led to it. */
+  /** Commits a merge together with all buffered events. */
   commitMerge(merge: CommittedMerge): Promise<void>;
-  /** Keeps the state of a checkpoint that islands are still saving. */
+  /** Stores the coordinator's part of a checkpoint that islands are still saving. */
   saveCheckpoint(checkpoint: Snapshot & { readonly id: string }): Promise<void>;
   /**
-   * Marks a checkpoint as complete, and forgets all but the newest `keep` and what led to them.
+   * Marks a checkpoint as complete. Deletes all but the latest `keep` checkpoints, and the events before them.
    *
-   * @param missing islands that did not save theirs
-   * @returns blobs that nothing refers to any more
+   * @param missing islands that did not save their state
+   * @returns the blobs that are no longer referenced
    */
   commitCheckpoint(id: string, keep: number, missing?: readonly string[]): Promise<readonly string[]>;
-  /** Keeps the coordinator's state after all that was appended so far, so that the next one replays nothing. There is one at most. */
+  /** Stores the one shutdown snapshot, so that the next coordinator has nothing to replay. */
   saveSuspended(suspended: Omit<Snapshot, 'seq'>): Promise<void>;
-  /** What the run is restored from: the newest complete checkpoint, if there is one, and what happened after it. */
+  /** The latest complete checkpoint, if any, and everything after it. */
   history(): Promise<History>;
-  /** Takes over what another store's {@link history} was. */
+  /** Imports another store's {@link history}. */
   load(history: History): Promise<void>;
-  /** Forgets the events after this one, which led to nothing that was committed. */
+  /** Deletes the events after `seq`, which led to nothing that was committed. */
   truncate(seq: number): Promise<void>;
   /**
-   * Keeps what the host has signed of a merge, for 400 days (`receipts.ts`).
+   * Stores the receipts of a merge for 400 days (`receipts.ts`).
    *
-   * @param purgeAtS seconds since 1970, where what is older is to be forgotten
+   * @param purgeAtS the current Unix time, if expired receipts should be deleted now
    */
   addReceipts(receipts: readonly SignedReceipt[], purgeAtS?: number): Promise<void>;
-  /** The newest receipts, of one island or of all. */
+  /** The latest receipts, for one island or all. */
   receipts(island: string | null): Promise<readonly SignedReceipt[]>;
   /** All receipts, the oldest first, a page at a time. */
   allReceipts(): AsyncIterable<readonly SignedReceipt[]>;
-  /** Keeps what happened and what islands counted, for whoever asks later; with `prune` it forgets what is too old or too much. */
+  /** Stores history records and metric buckets. With `pruneAtS`, also applies the retention limits. */
   keep(what: Kept): Promise<void>;
   records(query: RecordQuery): Promise<readonly KeptRecord[]>;
   series(query: SeriesQuery): Promise<readonly SeriesPoint[]>;
   /**
-   * Buckets of time that are not part of coarser ones yet.
+   * Buckets that have not been rolled up into coarser ones yet.
    *
-   * @param nowS seconds since 1970: what a clock that was wrong had written later is none of them
+   * @param nowS Unix time; later buckets, written under a wrong clock, are ignored
    */
   unfinishedSeries(nowS: number): Promise<readonly Bucket[]>;
-  /** Checkpoints that are still there, with the blobs that they are in. */
+  /** The stored checkpoints, with their blob hashes. */
   checkpoints(): Promise<readonly Pick<Checkpoint, 'id' | 'blobs'>[]>;
-  /** Every blob that is referred to. */
+  /** The hashes of all referenced blobs. */
   blobs(): Promise<readonly string[]>;
-  /** @throws HelioError when the store cannot be used right now; it answers within a few seconds */
+  /** @throws HelioError within a few seconds if the store is unavailable */
   ping(): Promise<void>;
   close(): Promise<void>;
 }
@@ -66,7 +66,7 @@ export interface RunStore {
 export interface Kept {
   readonly records: readonly KeptRecord[];
   readonly buckets: readonly Bucket[];
-  /** Seconds since 1970, where what is too old is to be forgotten. */
+  /** The current Unix time, if expired rows should be deleted now. */
   readonly pruneAtS?: number;
 }
 
@@ -78,16 +78,16 @@ export interface Snapshot {
   readonly blobs: Readonly<Record<string, string>>;
 }
 
-/** A snapshot that is complete. */
+/** A complete snapshot. */
 export interface Checkpoint extends Snapshot {
   readonly id: string;
-  /** False for the coordinator's state alone, as it was when it was suspended: islands were not asked to save theirs. */
+  /** False for a shutdown snapshot, which holds only the coordinator's state. */
   readonly islandsSaved: boolean;
-  /** Islands that were asked, and did not answer. */
+  /** Islands that were asked to save, but did not answer. */
   readonly missing: readonly string[];
 }
 
-/** The record of a merge: it happened exactly so, whatever a later version of Heliotrope would have decided. */
+/** A committed merge. It is authoritative, even if a later version of Heliotrope would decide differently. */
 export interface CommittedMerge {
   /** The event that decided it. */
   readonly seq: number;
@@ -95,22 +95,22 @@ export interface CommittedMerge {
   readonly version: number;
   /** Hash of the averaged pseudo-gradient. */
   readonly blob: string;
-  /** Who was merged, with what, and where that took the run; null where it was written before that was kept (schema 3). */
+  /** The contributors and the resulting steps; null in rows from schema 3. */
   readonly what: MergeRecord | null;
 }
 
 export interface MergeRecord {
   readonly contributions: readonly RecordedContribution[];
-  /** The fragment's step after it, that with its fraction, and the step of its next merge. */
+  /** The fragment's step after the merge, the same with its fraction, and the step of its next merge. */
   readonly runStep: number;
   readonly progress: number;
   readonly nextStep: number;
 }
 
 export interface RecordedContribution extends Merged {
-  /** The key of the island. */
+  /** The island's public key. */
   readonly key: string;
-  /** Content hash of what it sent; empty where it is not known. */
+  /** The content hash of its update; empty if unknown. */
   readonly sha256: string;
 }
 
@@ -124,6 +124,6 @@ export interface History {
   readonly checkpoint: Checkpoint | undefined;
   readonly events: readonly LoggedEvent[];
   readonly merges: readonly CommittedMerge[];
-  /** Settings by the number of the event that they count from. */
+  /** The settings of each session, with the event number after which they apply. */
   readonly sessions: readonly { readonly seq: number; readonly settings: RunSettings }[];
 }

@@ -6,17 +6,17 @@ import type { RetryPolicy } from './retry.ts';
 import { isRegion, type S3Answer, S3Client, type S3Options } from './s3-client.ts';
 import { AwsCredentialChain } from './s3-credentials.ts';
 
-/** Most bytes that go in one request; what is larger goes in parts. */
+/** Larger blobs use a multipart upload. */
 const WHOLE_BYTES = 4 * PIECE_BYTES;
-/** A store takes no more of one object. */
+/** The S3 limit on parts per object. */
 const MOST_PARTS = 10_000;
-/** Pages of a thousand names each. */
+/** Maximum pages of a listing, with 1,000 keys each. */
 const MOST_PAGES = 10_000;
-/** An upload in parts that is older than this is of a process that was killed. */
+/** An older multipart upload belongs to a killed process. */
 const ABANDONED_MS = 86_400_000;
 const COMPLETE_TRIES = 5;
 const PING_MS = 4_000;
-/** How long the store is waited for at first: an address may be wrong. */
+/** The retry limit at startup is short, since the address may be wrong. */
 const OPEN_MS = 20_000;
 
 /** One for each environment, so that all runs of a process share one set of temporary credentials. */
@@ -34,8 +34,8 @@ export function s3Options(url: string, environment: NodeJS.ProcessEnv): S3Option
   if (region !== undefined && endpoint === undefined && !isRegion(region)) {
     throw new HelioError(
       'HELIO-1006',
-      `${environment.AWS_REGION ? 'AWS_REGION' : 'AWS_DEFAULT_REGION'} is ${JSON.stringify(region)}, which is no region.`,
-      'Give one like eu-central-1, or leave it out.',
+      `${environment.AWS_REGION ? 'AWS_REGION' : 'AWS_DEFAULT_REGION'} is ${JSON.stringify(region)}, which is not a valid region.`,
+      'Set a region such as eu-central-1, or unset the variable.',
     );
   }
   const place = { url, endpoint, region: region ?? 'us-east-1', detectRegion: region === undefined };
@@ -55,19 +55,19 @@ export function s3Options(url: string, environment: NodeJS.ProcessEnv): S3Option
   return { ...place, accessKeyId: '', secretAccessKey: '', credentials };
 }
 
-/** Blobs as objects of an S3-compatible store, each written whole or not at all, and checked on both ends. */
+/** Blobs as objects in an S3-compatible store. Writes are atomic, and hashes are verified on upload and download. */
 export class S3Blobs implements BlobStore {
   readonly #client: S3Client;
   readonly #prefix: string;
 
-  /** @param run a folder of its own under the prefix */
+  /** @param run names the run's folder under the prefix */
   constructor(options: S3Options, run: string, retry: Partial<RetryPolicy> = {}) {
     this.#client = new S3Client(options, retry);
     const { pathname } = new URL(options.url);
     this.#prefix = [...pathname.split('/').filter((part) => part !== ''), run, 'blobs', ''].join('/');
   }
 
-  /** @throws HelioError HELIO-1006 when there are none */
+  /** @throws HelioError HELIO-1006 if no credentials are found */
   async requireCredentials(): Promise<void> {
     await this.#client.requireCredentials();
   }
@@ -78,7 +78,7 @@ export class S3Blobs implements BlobStore {
   }
 
   async putPieces(hash: string, size: number, pieces: Pieces): Promise<void> {
-    const whole = verified(hash, size, pieces, `What was to be ${this.#place(hash)}`);
+    const whole = verified(hash, size, pieces, `The data for ${this.#place(hash)}`);
     if (size <= WHOLE_BYTES) await this.#putObject(hash, await joined(size, whole));
     else await this.#putParts(hash, size, whole);
   }
@@ -111,15 +111,15 @@ export class S3Blobs implements BlobStore {
     }
     throw new HelioError(
       'HELIO-3006',
-      `The blob store ${this.#client.base} lists names without an end under ${this.#prefix}.`,
-      'Name another prefix with --blobs.',
+      `The blob store ${this.#client.base} returns an endless listing under ${this.#prefix}.`,
+      'Choose another prefix with --blobs.',
     );
   }
 
-  /** Uploads in parts that were begun and never ended are invisible, and paid for. */
+  /** Aborts abandoned multipart uploads, which are invisible but billed. */
   async tidy(): Promise<void> {
     const query = new URLSearchParams({ uploads: '', prefix: this.#prefix });
-    // Some stores do not list them, and some keys may not.
+    // Some stores cannot list uploads, and some credentials may not.
     const given = { method: 'GET', at: `?${query}`, accepts: [400, 403, 404, 405, 501] } as const;
     const text = textOf(await this.#client.request(given, { forMs: OPEN_MS }));
     for (const [, upload = ''] of text.matchAll(/<Upload>(.*?)<\/Upload>/gs)) {
@@ -144,18 +144,18 @@ export class S3Blobs implements BlobStore {
   #refused(method: string, hash: string, bytes: Uint8Array): HelioError {
     return new HelioError(
       'HELIO-3006',
-      `The blob store did not ${method} ${this.#place(hash)}: ${inside(new TextDecoder().decode(bytes), 'Code') ?? 'refused'}.`,
-      'Check its address, keys and bucket; what was committed is kept.',
+      `The blob store failed to ${method} ${this.#place(hash)}: ${inside(new TextDecoder().decode(bytes), 'Code') ?? 'refused'}.`,
+      'Check its address, keys and bucket. Committed data is safe.',
     );
   }
 
   async #putObject(hash: string, bytes: Uint8Array): Promise<void> {
-    // The store itself checks what arrives.
+    // The store verifies this hash.
     const headers = { 'x-amz-content-sha256': hash };
     await this.#client.request({ method: 'PUT', at: this.#at(hash), body: bytes, headers });
   }
 
-  /** In parts, of which each is checked where it arrives; there is an object only once all are there and their sum is right. */
+  /** Uploads in parts, each verified by the store. The object is completed only if the total hash matches. */
   async #putParts(hash: string, size: number, pieces: Pieces): Promise<void> {
     const at = this.#at(hash);
     const begun = textOf(await this.#client.request({ method: 'POST', at: `${at}?uploads` }));
@@ -183,11 +183,11 @@ export class S3Blobs implements BlobStore {
     for (let tried = 1; ; tried++) {
       try {
         const { bytes } = await this.#client.request({ method: 'POST', at, body }, { forMs: 0 });
-        // A store may begin to answer before it knows whether it can.
+        // S3 can report an error in the body of a 200 response.
         if (inside(new TextDecoder().decode(bytes), 'Code') === undefined) return;
         throw this.#refused('POST', hash, bytes);
       } catch (error) {
-        // Where the answer was lost, the object is there and the upload is gone. A store that is away is waited for in asking.
+        // If only the response was lost, the object exists. This HEAD request also waits out an outage.
         const { status, headers } = await this.#client.request({ method: 'HEAD', at: this.#at(hash), accepts: [404] });
         if (status !== 404 && Number(headers.get('content-length')) === size) return;
         if (tried === COMPLETE_TRIES) throw error;
@@ -201,7 +201,7 @@ export class S3Blobs implements BlobStore {
     await this.#client.request({ method: 'DELETE', at: `${at}?${query}`, accepts: [404, 405, 501] });
   }
 
-  /** An object of any size, asked for piece by piece: a line that breaks costs one piece. */
+  /** Downloads an object by ranges, so that a broken connection costs only one piece. */
   async *#ranges(hash: string, size: number): AsyncGenerator<Uint8Array> {
     for (let at = 0; at < size; ) {
       const range = `bytes=${at}-${Math.min(size, at + PIECE_BYTES) - 1}`;
@@ -217,7 +217,7 @@ export class S3Blobs implements BlobStore {
     if (status !== 404) return Number(headers.get('content-length') ?? 0);
     throw new HelioError(
       'HELIO-3001',
-      `${this.#place(hash)} is missing, which the run's checkpoint needs.`,
+      `${this.#place(hash)} is missing, but the run's checkpoint needs it.`,
       'Restore it from a copy, or start the run afresh.',
     );
   }
@@ -225,7 +225,7 @@ export class S3Blobs implements BlobStore {
 
 const textOf = ({ bytes }: S3Answer): string => new TextDecoder().decode(bytes);
 
-/** What is between the first <name> and </name>. */
+/** The text of the first XML element with this name. */
 const inside = (text: string, name: string): string | undefined => new RegExp(`<${name}>([^<]+)<`).exec(text)?.[1];
 
 const isCode = (bytes: Uint8Array, code: string): boolean => inside(new TextDecoder().decode(bytes), 'Code') === code;

@@ -19,11 +19,11 @@ export interface S3Options {
 
 export interface S3Request {
   readonly method: 'GET' | 'PUT' | 'POST' | 'DELETE' | 'HEAD';
-  /** What follows the bucket: `/KEY` or `?QUERY`. */
+  /** The part of the URL after the bucket: `/KEY` or `?QUERY`. */
   readonly at: string;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: Uint8Array | string;
-  /** Statuses of refusals that are an answer like any other. */
+  /** Error statuses that are returned instead of thrown. */
   readonly accepts?: readonly number[];
 }
 
@@ -35,17 +35,17 @@ export interface S3Answer {
 
 /** A connection that is slower than this counts as broken. */
 const SLOWEST_BYTES_PER_S = 256 * 1024;
-/** Of an answer: no request asks for more than a piece, a page of names or a sentence. */
+/** Maximum response size. No request needs more than one piece or one listing page. */
 const MOST_BYTES = 2 ** 30;
-/** What a store says of itself and not of the request, with a status of the 4xx. */
-const PASSING = /<Code>(RequestTimeout|IncompleteBody|OperationAborted|SlowDown)<\/Code>/;
+/** Error codes that are retryable despite a 4xx status. */
+const RETRYABLE = /<Code>(RequestTimeout|IncompleteBody|OperationAborted|SlowDown)<\/Code>/;
 /** The credentials have expired or were rotated. */
 const STALE_CREDENTIALS = /<Code>(ExpiredToken|TokenRefreshRequired|InvalidToken|InvalidAccessKeyId)<\/Code>/;
 
-/** A region becomes part of a host name, so nothing else may pass for one. */
+/** Validates a region, which becomes part of a host name. */
 export const isRegion = (text: string): boolean => /^[a-z0-9][a-z0-9-]{0,39}$/.test(text);
 
-/** Requests to one bucket of an S3-compatible store: signed, with a deadline each, and repeated while the store is away. */
+/** A client for one bucket of an S3-compatible store, with signing, timeouts and retries. */
 export class S3Client {
   readonly #options: S3Options;
   readonly #credentials: CredentialSource;
@@ -60,21 +60,23 @@ export class S3Client {
     this.#retry = { ...DEFAULT_RETRY, ...retry };
   }
 
-  /** Address of the bucket, for messages too. */
+  /** The bucket's URL, also used in messages. */
   get base(): string {
     const { url, endpoint } = this.#options;
     const amazon = `https://s3.${this.#region}.amazonaws.com${this.#region.startsWith('cn-') ? '.cn' : ''}`;
     return `${(endpoint ?? amazon).replace(/\/$/, '')}/${new URL(url).host}`;
   }
 
-  /** @throws HelioError HELIO-1006 when there are none. A failed refresh is left to the retries of the next request. */
+  /**
+   * @throws HelioError HELIO-1006 if no credentials are found. A failed refresh is left to the next request's retries.
+   */
   async requireCredentials(): Promise<void> {
     await this.#credentials.get().catch((error: unknown) => {
       if (error instanceof HelioError) throw error;
     });
   }
 
-  /** @throws HelioError HELIO-3006 when the store refuses it, or is away for longer than it is waited for; HELIO-1006 without credentials */
+  /** @throws HelioError HELIO-3006 if the store refuses or stays unavailable, HELIO-1006 without credentials */
   async request(request: S3Request, retry: Partial<RetryPolicy> = {}): Promise<S3Answer> {
     const given = { ...this.#retry, ...retry };
     const name = `The blob store ${this.base}`;
@@ -87,7 +89,7 @@ export class S3Client {
         'HELIO-3006',
         `${name} failed at ${`${request.method} ${request.at}`.trim()}: ${whyOf(error)}.`,
         region === undefined
-          ? 'Check its address, keys and bucket; what was committed is kept.'
+          ? 'Check its address, keys and bucket. Committed data is safe.'
           : `The bucket is in the region ${region}: set AWS_REGION=${region}${this.#options.endpoint === undefined ? '' : ', and the endpoint of that region in AWS_ENDPOINT_URL'}.`,
         { cause: error },
       );
@@ -166,7 +168,7 @@ export class S3Client {
       if (accepts.includes(answer.status) && refusal.otherRegion === undefined) return answer;
       throw refusal;
     } catch (error) {
-      // Fetch tells of an abort in its own words.
+      // Throws the timeout instead of fetch's generic abort error.
       throw abort.signal.aborted ? abort.signal.reason : error;
     } finally {
       clearTimeout(timer);
@@ -174,7 +176,7 @@ export class S3Client {
   }
 }
 
-/** The whole body; half an answer is none. */
+/** Reads the whole body, and throws if it is truncated. */
 async function readAll(response: Response, onBytes: () => void): Promise<Uint8Array> {
   const promised = Number(response.headers.get('content-length') ?? Number.NaN);
   const chunks: Uint8Array[] = [];
@@ -185,8 +187,8 @@ async function readAll(response: Response, onBytes: () => void): Promise<Uint8Ar
     onBytes();
     chunks.push(chunk);
     length += chunk.length;
-    if (length > MOST_BYTES) throw new Error(`an answer of more than ${MOST_BYTES} bytes`);
-    // An answer that only drips counts as silence.
+    if (length > MOST_BYTES) throw new Error(`the response exceeds ${MOST_BYTES} bytes`);
+    // A response that only trickles counts as a timeout.
     const tookMs = performance.now() - startMs;
     if (tookMs > 30_000 + (length / SLOWEST_BYTES_PER_S) * 1000) throw new SilenceError(tookMs);
   }
@@ -198,7 +200,7 @@ async function readAll(response: Response, onBytes: () => void): Promise<Uint8Ar
   return Buffer.concat(chunks, length);
 }
 
-/** The store has answered, and does not do it. */
+/** An error response from the store. */
 class RefusedError extends Error {
   readonly passes: boolean;
   /** The bucket's region, where the request was refused for naming another. */
@@ -213,7 +215,7 @@ class RefusedError extends Error {
       .replace(/\s+/g, ' ')
       .trim();
     super(`${status} ${words.slice(0, 200)}`.trim());
-    this.passes = status >= 500 || status === 408 || status === 429 || PASSING.test(text);
+    this.passes = status >= 500 || status === 408 || status === 429 || RETRYABLE.test(text);
     const region = headers.get('x-amz-bucket-region') ?? /<Region>([^<]*)</.exec(text)?.[1] ?? '';
     const isElsewhere = [301, 307, 400].includes(status) && isRegion(region) && region !== signedRegion;
     this.otherRegion = isElsewhere ? region : undefined;
@@ -225,7 +227,7 @@ class RefusedError extends Error {
 function retryReason(error: unknown): string | undefined {
   if (error instanceof HelioError) return undefined;
   if (error instanceof RefusedError) return error.passes ? whyOf(error) : undefined;
-  // An address that nothing can be sent to stays one; whatever else fetch throws is of the line.
+  // An invalid URL is permanent; any other fetch error is a network error.
   return error instanceof TypeError && /Invalid URL|Failed to parse/.test(error.message) ? undefined : whyOf(error);
 }
 

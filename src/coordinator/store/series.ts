@@ -12,9 +12,9 @@ import {
 } from './downsample.ts';
 import { insertRows } from './rows.ts';
 
-/** What happened in a run and what its islands counted, as a dashboard asks for it. Both are bounded: in age, in rows, and in each row's size. */
+/** Stores and queries a run's history records and time series. Both are limited in age, row count and row size. */
 
-/** Kinds of records that are kept one by one; progress of islands goes into buckets of time. */
+/** Kinds of records that are stored individually. Progress records go into time buckets instead. */
 export type RecordKind = Exclude<RunRecord['kind'], 'progress'>;
 const KINDS: Readonly<Record<RecordKind, true>> = {
   phase: true,
@@ -38,18 +38,18 @@ const KINDS: Readonly<Record<RecordKind, true>> = {
   'energy-refused': true,
 };
 export const RECORD_KINDS = Object.keys(KINDS) as readonly RecordKind[];
-/** The newest of each kind are kept, and this many characters of one. */
+/** Records retained per kind, and the maximum characters per record. */
 export const MOST_RECORDS = 20_000;
 const MOST_CHARACTERS = 8_192;
-/** Rows of one resolution, over all islands; the run's own are kept for ever. */
+/** Rows retained per resolution, over all islands. Run-level rows do not count. */
 export const MOST_BUCKETS = 500_000;
-/** Of one answer; the newest. */
-const MOST_ANSWERED = 100_000;
-/** Islands that the database looks for; of more all are read. */
-const MOST_NAMED = 128;
+/** Maximum rows per query; the newest are returned. */
+const MAX_RESULT_ROWS = 100_000;
+/** Maximum islands in an SQL filter. With more, all rows are read and filtered here. */
+const MAX_FILTERED_ISLANDS = 128;
 
 export interface KeptRecord {
-  /** Seconds since 1970. */
+  /** Unix time. */
   readonly atS: number;
   readonly record: RunRecord;
 }
@@ -57,17 +57,20 @@ export interface KeptRecord {
 export interface RecordQuery {
   readonly kinds: readonly RecordKind[];
   readonly fromS?: number;
-  /** Not part of it. */
+  /** Exclusive. */
   readonly toS?: number;
   readonly most?: number;
 }
 
 export interface SeriesQuery {
-  /** Metrics: of progress (`loss`, `tokens`, …), `sentBytes`, `receivedBytes`; of the run `validationLoss`, `runStep`, `contributions`, `agreement`, `correlation`, `outerStep`. */
+  /**
+   * Metric names. Per island: progress fields (`loss`, `tokens`, …), `sentBytes`, `receivedBytes`. Per run:
+   * `validationLoss`, `runStep`, `contributions`, `agreement`, `correlation`, `outerStep`.
+   */
   readonly names: readonly string[];
-  /** Of all islands, and of the run as a whole, where none are named; the run as a whole is ''. */
+  /** Defaults to all islands and the whole run, whose name is ''. */
   readonly islands?: readonly string[];
-  /** Seconds since 1970; `toS` is not part of it. */
+  /** Unix time; `toS` is exclusive. */
   readonly fromS: number;
   readonly toS: number;
   readonly resolutionS: ResolutionS;
@@ -76,7 +79,7 @@ export interface SeriesQuery {
 export interface SeriesPoint {
   readonly name: string;
   readonly island: string;
-  /** When its bucket begins, in seconds since 1970. */
+  /** The start of its bucket, in Unix time. */
   readonly atS: number;
   readonly count: number;
   readonly min: number;
@@ -85,7 +88,7 @@ export interface SeriesPoint {
   readonly last: number;
 }
 
-/** @param number of the first of them: each has its own */
+/** @param number the sequence number of the first record */
 export async function insertRecords(
   transaction: Transaction,
   run: string,
@@ -96,7 +99,7 @@ export async function insertRecords(
   await insertRows(transaction, 'INSERT INTO helio_records (run, number, kind, at_s, record)', rows);
 }
 
-/** The newest, oldest first. */
+/** The latest matching records, oldest first. */
 export async function selectRecords(
   transaction: Transaction,
   run: string,
@@ -117,7 +120,7 @@ export async function selectRecords(
 }
 
 export async function insertBuckets(transaction: Transaction, run: string, buckets: readonly Bucket[]): Promise<void> {
-  // A clock that was set back closes a bucket twice, and no statement may write a row twice.
+  // A clock that was set back can close a bucket twice, but one statement cannot upsert a row twice.
   const each = new Map<string, Bucket>();
   for (const bucket of buckets) {
     const key = `${bucket.resolutionS} ${bucket.bucketS} ${bucket.island}`;
@@ -135,7 +138,7 @@ export async function insertBuckets(transaction: Transaction, run: string, bucke
   await insertRows(transaction, 'INSERT INTO helio_series (run, resolution_s, bucket_s, island, points)', rows, tail);
 }
 
-/** Buckets that are over and not yet in one of the next resolution, perhaps: what a coordinator goes on from. */
+/** Recent buckets that may not have been rolled up yet, for a restarting coordinator. */
 export async function selectUnfinished(
   transaction: Transaction,
   run: string,
@@ -148,7 +151,7 @@ export async function selectUnfinished(
   if (row?.newest === null || row?.newest === undefined) return [];
   const found: Bucket[] = [];
   for (const [level, { resolutionS }] of RUN_RESOLUTIONS.entries()) {
-    // One before as well: it may have been over, and its coordinator killed before that was written.
+    // Includes the previous coarse bucket, which a crash may have kept from being written.
     const coarser = (RUN_RESOLUTIONS[level + 1] ?? RUN_RESOLUTIONS[level]!).resolutionS;
     const from = bucketOf(Number(row.newest), coarser) - coarser;
     found.push(...(await selectBuckets(transaction, run, resolutionS, from, nowS + 1)));
@@ -156,13 +159,13 @@ export async function selectUnfinished(
   return found;
 }
 
-/** Where a coarse bucket is not over yet, the finer ones of its time are put together. */
+/** Queries time series. An unfinished coarse bucket is assembled from finer ones. */
 export async function selectSeries(
   transaction: Transaction,
   run: string,
   { names, islands, fromS, toS, resolutionS }: SeriesQuery,
 ): Promise<readonly SeriesPoint[]> {
-  const only = islands !== undefined && islands.length <= MOST_NAMED ? islands : undefined;
+  const only = islands !== undefined && islands.length <= MAX_FILTERED_ISLANDS ? islands : undefined;
   const wanted = islands === undefined ? undefined : new Set(islands);
   const found = new Map<string, Bucket>();
   let from = bucketOf(fromS, resolutionS);
@@ -187,7 +190,7 @@ export async function selectSeries(
   );
 }
 
-/** In their order; of too many the newest. */
+/** Buckets in time order; the newest if there are too many. */
 async function selectBuckets(
   transaction: Transaction,
   run: string,
@@ -197,10 +200,10 @@ async function selectBuckets(
   islands?: readonly string[],
 ): Promise<readonly Bucket[]> {
   if (islands?.length === 0) return [];
-  const places = islands?.map((_, i) => `$${i + 5}`).join(', ');
+  const placeholders = islands?.map((_, i) => `$${i + 5}`).join(', ');
   const rows = await transaction.query(
     `SELECT bucket_s, island, points FROM helio_series WHERE run = $1 AND resolution_s = $2 AND bucket_s >= $3 AND bucket_s < $4
-      ${places === undefined ? '' : `AND island IN (${places})`} ORDER BY bucket_s DESC, island DESC LIMIT ${MOST_ANSWERED}`,
+      ${placeholders === undefined ? '' : `AND island IN (${placeholders})`} ORDER BY bucket_s DESC, island DESC LIMIT ${MAX_RESULT_ROWS}`,
     [run, resolutionS, Math.floor(fromS), Math.ceil(toS), ...(islands ?? [])],
   );
   return rows
@@ -213,7 +216,7 @@ async function selectBuckets(
     .toReversed();
 }
 
-/** Forgets what is too old or too much. */
+/** Applies the retention limits. */
 export async function prune(
   transaction: Transaction,
   run: string,
@@ -228,11 +231,11 @@ export async function prune(
     );
   const ofRun = "run = $1 AND resolution_s = $2 AND island = ''";
   for (const { resolutionS, keptS } of RUN_RESOLUTIONS)
-    await forget(transaction, ofRun, run, resolutionS, nowS - keptS);
+    await deleteBefore(transaction, ofRun, run, resolutionS, nowS - keptS);
   for (const { resolutionS, keptS } of RESOLUTIONS) {
     const which = "run = $1 AND resolution_s = $2 AND island <> ''";
-    await forget(transaction, which, run, resolutionS, nowS - keptS);
-    // Whole buckets of time, all islands alike.
+    await deleteBefore(transaction, which, run, resolutionS, nowS - keptS);
+    // Deletes whole time buckets, so that all islands keep the same range.
     await transaction.query(
       `DELETE FROM helio_series WHERE ${which} AND bucket_s <=
         (SELECT bucket_s FROM helio_series WHERE ${which} ORDER BY bucket_s DESC LIMIT 1 OFFSET $3)`,
@@ -241,7 +244,7 @@ export async function prune(
   }
 }
 
-async function forget(
+async function deleteBefore(
   transaction: Transaction,
   which: string,
   run: string,
@@ -256,7 +259,7 @@ async function forget(
     ]);
 }
 
-/** As JSON, of a bounded length: of long lists the first, of long sentences the beginning. */
+/** Serializes a record, truncating long lists and strings to bound its size. */
 function textOf(record: RunRecord): string {
   const text = JSON.stringify(record);
   if (text.length <= MOST_CHARACTERS) return text;
@@ -265,7 +268,7 @@ function textOf(record: RunRecord): string {
   return JSON.stringify({ ...record, shortened: true }, shorten);
 }
 
-/** What only varies has all five numbers of a point; of what grows the first and the last are enough. */
+/** These gauges store all five numbers of a point. For cumulative metrics, the first and last value are enough. */
 const VARYING: ReadonlySet<string> = new Set([
   'loss',
   'gradNorm',
@@ -275,7 +278,7 @@ const VARYING: ReadonlySet<string> = new Set([
   'training',
 ]);
 
-/** Short, as there are many rows: `[value]`, `[first, last]`, or the whole point. */
+/** Serializes points compactly, each as `[value]`, `[first, last]`, or all five numbers. */
 function textOfPoints(points: Points): string {
   const short: Record<string, readonly number[]> = {};
   for (const [name, point] of Object.entries(points)) {
@@ -304,6 +307,6 @@ function pointsIn(text: string): Points {
   return points;
 }
 
-/** Seven digits of a fraction are enough for a curve. */
+/** Seven significant digits are enough for a chart. */
 const rounded = (_: string, value: unknown): unknown =>
   typeof value === 'number' && !Number.isInteger(value) ? Number(value.toPrecision(7)) : value;

@@ -1,16 +1,16 @@
 import { PostgresSession } from './postgres-session.ts';
 
-/** Longest for a new connection, from the first packet to its settings. */
+/** The connection timeout, including session setup. */
 export const CONNECT_MS = 10_000;
-/** Commits take milliseconds: so many at a time are those of thousands of runs. A PostgreSQL takes a hundred connections, unless told otherwise. */
+/** Commits take milliseconds, so this serves thousands of runs. PostgreSQL allows 100 connections by default. */
 const MOST_SESSIONS = 8;
 
-interface Line {
+interface Slot {
   readonly name: string;
   session: PostgresSession | undefined;
 }
 
-/** Opens a session, and ends the one of that name which the database may not have seen end: it would hold rows until then. */
+/** Opens a session, and terminates any stale session of the same name, which could still hold row locks. */
 export async function openAlone(
   url: string,
   name: string,
@@ -28,37 +28,37 @@ export async function openAlone(
   return session;
 }
 
-/** A few connections that all runs of a host take turns on. */
+/** A connection pool that all runs of a host share. */
 export class SessionPool {
   readonly #url: string;
-  /** The one that was used last comes first: what is not needed is never opened. */
-  readonly #free: Line[];
-  readonly #waiting: ((line: Line) => void)[] = [];
+  /** A stack, so that connections are opened only when needed. */
+  readonly #free: Slot[];
+  readonly #waiting: ((slot: Slot) => void)[] = [];
   #isClosed = false;
 
-  /** @param name by which the database lists them: of this process alone */
+  /** @param name the `application_name` prefix, unique to this process */
   constructor(url: string, name: string) {
     this.#url = url;
     this.#free = Array.from({ length: MOST_SESSIONS }, (_, i) => ({ name: `${name} ${i}`, session: undefined }));
   }
 
-  /** Gives `work` a connection of its own until it ends; whoever asked first has the next one. */
+  /** Lends `work` a connection. Waiters are served in order. */
   async use<T>(connectMs: number, work: (session: PostgresSession) => Promise<T>): Promise<T> {
-    const line = this.#free.pop() ?? (await new Promise<Line>((resolve) => this.#waiting.push(resolve)));
+    const slot = this.#free.pop() ?? (await new Promise<Slot>((resolve) => this.#waiting.push(resolve)));
     try {
-      if (this.#isClosed) throw new Error('the connections of this host are closed');
-      if (line.session === undefined || line.session.lost)
-        line.session = await openAlone(this.#url, line.name, connectMs, () => {});
-      return await work(line.session);
+      if (this.#isClosed) throw new Error("this host's connection pool is closed");
+      if (slot.session === undefined || slot.session.lost)
+        slot.session = await openAlone(this.#url, slot.name, connectMs, () => {});
+      return await work(slot.session);
     } finally {
       const next = this.#waiting.shift();
-      if (next !== undefined) next(line);
-      else this.#free.push(line);
-      if (this.#isClosed) await line.session?.close();
+      if (next !== undefined) next(slot);
+      else this.#free.push(slot);
+      if (this.#isClosed) await slot.session?.close();
     }
   }
 
-  /** Those in use are closed as soon as that is over. */
+  /** Closes idle connections now, and the others when their work ends. */
   async close(): Promise<void> {
     this.#isClosed = true;
     await Promise.all(this.#free.map(({ session }) => session?.close()));

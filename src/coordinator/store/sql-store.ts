@@ -29,13 +29,13 @@ import {
   selectUnfinished,
 } from './series.ts';
 
-/** Events that are remembered at most while the database is away. */
+/** Maximum events buffered while the database is unavailable. */
 const MAX_PENDING = 1_000_000;
 
-/** What the coordinator's own state is kept under when it is suspended. */
+/** The checkpoint ID of the shutdown snapshot. */
 const SUSPENDED = 'suspended';
 
-/** A run's memory in a database: SQLite and PostgreSQL alike. Many events share one transaction, and one wait for the disk. */
+/** A {@link RunStore} on SQLite or PostgreSQL. Events are batched, so that many share one transaction and one fsync. */
 export class SqlRunStore implements RunStore {
   readonly #database: Database;
   readonly #run: string;
@@ -43,7 +43,7 @@ export class SqlRunStore implements RunStore {
   /** The number of the newest record. */
   #records: number;
   #pending: LoggedEvent[] = [];
-  /** The last transaction that was begun: they are carried out one after the other. */
+  /** The tail of the queue; transactions run one at a time. */
   #last: Promise<unknown> = Promise.resolve();
 
   private constructor(database: Database, run: string, { seq, records }: { seq: number; records: number }) {
@@ -53,7 +53,10 @@ export class SqlRunStore implements RunStore {
     this.#records = records;
   }
 
-  /** @param run its identity: a database may hold many @throws HelioError HELIO-3001 when a newer version has written it */
+  /**
+   * @param run the run's ID; a database may hold many runs
+   * @throws HelioError HELIO-3007 if the schema is newer, HELIO-3001 if it is too old
+   */
   static async open(database: Database, run: string): Promise<SqlRunStore> {
     const counted = await database.transact(async (transaction) => {
       await migrate(transaction, database.place);
@@ -72,8 +75,8 @@ export class SqlRunStore implements RunStore {
     if (this.#pending.length >= MAX_PENDING) {
       throw new HelioError(
         'HELIO-3006',
-        `${MAX_PENDING} events wait for the database ${this.#database.place}.`,
-        'Check that it runs, and resume the run.',
+        `${MAX_PENDING} events are waiting to be written to the database ${this.#database.place}.`,
+        'Check that the database is running, and resume the run.',
       );
     }
     this.#pending.push({ seq: ++this.#seq, atMs, event });
@@ -270,7 +273,7 @@ export class SqlRunStore implements RunStore {
     }
   }
 
-  /** One transaction with all events that wait, and then `work`. */
+  /** Runs one transaction that writes all buffered events, and then does `work`. */
   #transact<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
     const mine = this.#last.then(async () => {
       const events = this.#pending;
@@ -281,7 +284,7 @@ export class SqlRunStore implements RunStore {
       });
     });
     this.#last = mine;
-    // Whoever asked for it hears of a failure; so does everyone after it.
+    // A failure reaches this caller and all later ones; it is not an unhandled rejection.
     mine.catch(() => {});
     return mine;
   }

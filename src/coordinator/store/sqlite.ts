@@ -4,21 +4,20 @@ import { explainSystemError, HelioError } from '../../util/errors.ts';
 import type { Database, Row, Transaction, Value } from './database.ts';
 import { claim, type Held, takeRun } from './fencing.ts';
 
-/** How long somebody who reads may have a run's database. */
-const LOOK_MS = 1_000;
+/** How long to wait for a reader to release the file. */
+const BUSY_TIMEOUT_MS = 1_000;
 
 /**
- * A run's database in one file, held by one process. WAL with full synchronisation: a commit has reached the disk when it returns, and a
- * torn last record is none (docs/decisions/0005-embedded-store.md).
+ * Opens a run's SQLite file with an exclusive lock. WAL with full sync makes each commit durable, and discards a torn
+ * last record (docs/decisions/0005-embedded-store.md).
  *
- * @throws HelioError HELIO-3001 when the file is there and no sound database, HELIO-3005 when another process has it
+ * @throws HelioError HELIO-3001 if the file is corrupt, HELIO-3005 if another process holds it
  */
 export function openSqlite(file: string): Database {
-  if (isCutOff(file)) throw cutOff(file);
+  if (isTruncated(file)) throw truncated(file);
   let database: DatabaseSync;
   try {
-    // Whoever only looks has it for a moment.
-    database = new DatabaseSync(file, { timeout: LOOK_MS });
+    database = new DatabaseSync(file, { timeout: BUSY_TIMEOUT_MS });
     database.exec('PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;');
     const [check] = database.prepare('PRAGMA quick_check(1)').all();
     if (check?.quick_check !== 'ok') throw new Error(`malformed: ${String(check?.quick_check)}`);
@@ -36,7 +35,7 @@ export function openSqlite(file: string): Database {
   const transaction: Transaction = {
     query: async (sql: string, values: readonly Value[] = []): Promise<readonly Row[]> => prepared(sql).all(...values),
   };
-  const whole = async <T>(work: () => Promise<T>): Promise<T> => {
+  const atomically = async <T>(work: () => Promise<T>): Promise<T> => {
     try {
       database.exec('BEGIN IMMEDIATE');
       const result = await work();
@@ -47,7 +46,7 @@ export function openSqlite(file: string): Database {
       throw explain(error, file, 'write');
     }
   };
-  // The lock of the file keeps others out; where it means nothing, as on some network file systems, the epoch does.
+  // The file lock excludes other processes. Where locks do not work, as on some network file systems, the epoch does.
   const held: Held = {
     run: '',
     holder: `process ${process.pid}`,
@@ -60,13 +59,14 @@ export function openSqlite(file: string): Database {
   return {
     place: file,
     async transact(work) {
-      epoch ??= await whole(() => takeRun(transaction, held, true));
+      epoch ??= await atomically(() => takeRun(transaction, held, true));
       const mine = epoch;
-      // A file that was deleted takes writes for as long as it is open, and all of them would be lost.
+      // A deleted file still accepts writes while it is open, and they would all be lost.
       if (file !== ':memory:' && !existsSync(file)) throw deleted(file);
       const number = committed + 1;
-      const result = await whole(async () => {
-        if (!(await claim(transaction, held, mine, number))) throw new Error(`transaction ${number} is there already`);
+      const result = await atomically(async () => {
+        if (!(await claim(transaction, held, mine, number)))
+          throw new Error(`transaction ${number} is already committed`);
         return work(transaction);
       });
       committed = number;
@@ -85,21 +85,21 @@ export function openSqlite(file: string): Database {
   };
 }
 
-/** SQLite writes a page as soon as it makes a file, and would take an empty one for new. */
-const isCutOff = (file: string): boolean => statSync(file, { throwIfNoEntry: false })?.size === 0;
+/** Detects a truncated file. SQLite never leaves a database empty, but would treat an empty file as new. */
+const isTruncated = (file: string): boolean => statSync(file, { throwIfNoEntry: false })?.size === 0;
 
-const cutOff = (file: string): HelioError =>
+const truncated = (file: string): HelioError =>
   new HelioError(
     'HELIO-3001',
-    `The database ${file} is empty: all that was in it is gone.`,
-    'Bring it back from a copy. If nothing was ever in it, as after a disk that was full from the beginning, delete it.',
+    `The database ${file} is empty: its contents are lost.`,
+    'Restore it from a copy. If it never held data, for example because the disk was full when it was created, delete it.',
   );
 
 const deleted = (file: string): HelioError =>
   new HelioError(
     'HELIO-3001',
     `The database ${file} was deleted while it was in use.`,
-    'Bring its folder back from a copy and start it again, or begin afresh.',
+    'Restore its folder from a copy and restart, or start a new run.',
   );
 
 function explain(error: unknown, file: string, doing: 'open' | 'read' | 'write'): HelioError {
@@ -108,14 +108,14 @@ function explain(error: unknown, file: string, doing: 'open' | 'read' | 'write')
     return new HelioError(
       'HELIO-3005',
       `The run's database ${file} is held by another process.`,
-      'Wait for the coordinator that has it, or stop it.',
+      'Wait for that process to exit, or stop it.',
       { cause: error },
     );
   }
   if (/not a database|malformed/.test(text)) {
     return new HelioError(
       'HELIO-3001',
-      `${file} is damaged, or no run's database (${text.replace(/^Error: /, '')}).`,
+      `${file} is damaged, or is not a run's database (${text.replace(/^Error: /, '')}).`,
       'Restore it from a copy (`heliotrope runs import`), or start the run afresh. Nothing was changed.',
       { cause: error },
     );

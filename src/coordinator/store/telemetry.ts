@@ -5,24 +5,24 @@ import { Downsampler, type Points } from './downsample.ts';
 import type { RunStore } from './run-store.ts';
 import type { KeptRecord } from './series.ts';
 
-/** Records that wait for the store at most; beyond, the oldest are lost, and counted. */
+/** Maximum buffered records. Beyond it, the oldest are dropped and counted. */
 const MOST_WAITING = 20_000;
-/** Rows of one transaction: others wait for the same database. */
+/** Rows per transaction, limited so that other writers are not delayed. */
 const MOST_ROWS = 2_000;
 const FLUSH_MS = 1_000;
 const PRUNE_S = 60;
-/** A look at the run as a whole takes at most this share of the time: with very many islands it is taken less often. */
-const LOOK_SHARE = 0.01;
+/** Run-level sampling takes at most this share of the time, so it is less frequent with very many islands. */
+const SAMPLING_SHARE = 0.01;
 
-/** What the store loses while it is away, or falls behind. */
+/** Counts of data dropped while the store was unavailable or too slow. */
 export interface Lost {
   readonly records: number;
   readonly buckets: number;
 }
 
 /**
- * Writes the records of a run to its store once a second, in the background: nobody waits for it. Memory is bounded: if the store is away for
- * long, the newest records are kept, and the loss is reported.
+ * Writes a run's records and metrics to its store once a second, in the background. Memory is bounded: during a long
+ * outage, the newest records are kept and the loss is reported.
  */
 export class Telemetry {
   readonly #store: Pick<RunStore, 'keep' | 'unfinishedSeries'>;
@@ -34,8 +34,8 @@ export class Telemetry {
   #prunedAtS = 0;
   #writing: Promise<void> = Promise.resolve();
   #isWriting = false;
-  #look: () => Points = () => ({});
-  #nextLookMs = 0;
+  #sample: () => Points = () => ({});
+  #nextSampleMs = 0;
   readonly #timer: NodeJS.Timeout;
 
   private constructor(
@@ -50,7 +50,7 @@ export class Telemetry {
     this.#timer.unref();
   }
 
-  /** @param nowS seconds since 1970 */
+  /** @param nowS Unix time */
   static async begin(
     store: Pick<RunStore, 'keep' | 'unfinishedSeries'>,
     nowS: () => number,
@@ -61,7 +61,7 @@ export class Telemetry {
     return telemetry;
   }
 
-  /** @param values what is counted besides, as bytes */
+  /** @param values extra metrics for a progress record, such as byte counts */
   take(record: RunRecord, values: Readonly<Record<string, number>> = {}): void {
     const atS = this.#nowS();
     if (record.kind === 'progress') {
@@ -76,35 +76,35 @@ export class Telemetry {
     if (this.#records.length > MOST_WAITING) this.#lostRecords += this.#records.splice(0, MOST_WAITING / 10).length;
   }
 
-  /** Looks at the run as a whole from now on, once a second. */
-  watch(look: () => Points): void {
-    this.#look = look;
+  /** Samples run-level metrics from this function once a second. */
+  watch(sample: () => Points): void {
+    this.#sample = sample;
   }
 
-  /** What waits in memory. */
+  /** The amount of buffered data. */
   get waiting(): { readonly records: number; readonly buckets: number } {
     return { records: this.#records.length, buckets: this.#downsampler.waiting };
   }
 
-  /** Flushes everything, including the ten seconds that are not over. */
+  /** Flushes everything, including the open buckets. */
   async close(): Promise<void> {
     clearInterval(this.#timer);
     await this.#writing;
-    this.#lookNow();
+    this.#sampleNow();
     this.#downsampler.closeFinest();
     while (this.#records.length > 0 || this.#downsampler.waiting > 0) if (!(await this.#write())) return;
   }
 
-  #lookNow(): void {
+  #sampleNow(): void {
     const beganMs = performance.now();
-    const points = this.#look();
+    const points = this.#sample();
     if (Object.keys(points).length > 0) this.#downsampler.addPoints('', points, this.#nowS());
     const endedMs = performance.now();
-    this.#nextLookMs = endedMs + (endedMs - beganMs) / LOOK_SHARE;
+    this.#nextSampleMs = endedMs + (endedMs - beganMs) / SAMPLING_SHARE;
   }
 
   #begin(): void {
-    if (performance.now() >= this.#nextLookMs) this.#lookNow();
+    if (performance.now() >= this.#nextSampleMs) this.#sampleNow();
     if (this.#isWriting) return;
     this.#isWriting = true;
     this.#writing = this.#write().then(() => {
@@ -112,7 +112,7 @@ export class Telemetry {
     });
   }
 
-  /** @returns whether it was stored; whoever writes next hears why not, as the store is the run's own memory */
+  /** @returns whether the write succeeded. The error itself reaches the store's next writer. */
   async #write(): Promise<boolean> {
     const nowS = this.#nowS();
     this.#downsampler.tick(nowS);
@@ -121,7 +121,7 @@ export class Telemetry {
     if (lost.records + lost.buckets > 0) this.#onLost(lost);
     const records = this.#records.splice(0, MOST_ROWS);
     const buckets = this.#downsampler.take(MOST_ROWS);
-    // Also where the clock was set back.
+    // The absolute value covers a clock that was set back.
     const isPruning = Math.abs(nowS - this.#prunedAtS) >= PRUNE_S;
     if (records.length + buckets.length === 0 && !isPruning) return true;
     if (isPruning) this.#prunedAtS = nowS;
@@ -129,14 +129,14 @@ export class Telemetry {
       await this.#store.keep({ records, buckets, ...(isPruning ? { pruneAtS: nowS } : {}) });
       return true;
     } catch (error) {
-      // Whoever has taken the run writes it down from there on.
+      // After a takeover, the new owner records the run, so no loss is reported.
       if (!isHeld(error)) this.#onLost({ records: records.length, buckets: buckets.length });
       return false;
     }
   }
 }
 
-/** Of the run's series; what is not known is left out. */
+/** The run-level metrics of an agreement record, without unknown values. */
 export function agreementPoints(agreement: Agreement): Readonly<Record<string, number>> {
   const { correlation, outerStep } = agreement;
   const known = { agreement: meanCosine(agreement), correlation, outerStep };

@@ -7,8 +7,8 @@ import { z } from 'zod';
 const SERVICE = '_heliotrope._tcp.local';
 
 /**
- * What a run announces: its name, its addresses, and that it takes codes. Anybody can announce the same, so none of it is trusted: host and joiner
- * prove to each other that they know the code; without a code, an island asks to join.
+ * The TXT record of a run. Announcements can be forged, so none is trusted: host and island prove to each other that
+ * they know the code, or the island asks the host for approval.
  */
 const textSchema = z.object({
   run: z.string().regex(/^[A-Za-z0-9._-]{1,80}$/),
@@ -34,54 +34,55 @@ type Answer = NonNullable<ResponsePacket['answers']>[number];
 export interface Announcement {
   readonly run: string;
   readonly port: number;
-  /** Addresses of this machine on which it listens: no others are named. */
+  /** The addresses on which the run listens; only these are announced. */
   readonly hosts: readonly string[];
   readonly secure: boolean;
   readonly fingerprint: string | null;
 }
 
-/** Runs of one sender that are read; further ones are ignored. */
+/** Limits on discovered runs, in total and per sender, and on addresses per run. */
 const MAX_FOUND = 64;
 const MAX_FOUND_OF_SENDER = 8;
 const MAX_ADDRESSES = 8;
-/** A packet may be lost. */
+/** Queries are repeated, since packets may be lost. */
 const ASK_EVERY_MS = 1_000;
 
 /**
- * Says that a run is there: at once, again a second later (RFC 6762, section 8.3), and whenever somebody asks.
+ * Announces a run now, again after a second (RFC 6762, section 8.3), and on every query. On a network without
+ * multicast, this silently does nothing.
  *
- * @returns takes it back. A network without multicast is no error: nobody finds the run there, and that is all
+ * @returns a function that withdraws the announcement
  */
 export function announce(announcement: Announcement): () => Promise<void> {
   const records = recordsOf(announcement);
   const names = new Set(records.map(({ name }) => name.toLowerCase()));
   const mdns = multicastDns();
-  const say = (ttl: number, done?: () => void): void => mdns.respond(withTtl(records, ttl), done);
+  const respond = (ttl: number, done?: () => void): void => mdns.respond(withTtl(records, ttl), done);
   mdns.on('error', () => {});
   mdns.on('warning', () => {});
-  mdns.on('ready', () => say(TTL_S));
-  const again = setTimeout(() => say(TTL_S), ASK_EVERY_MS).unref();
+  mdns.on('ready', () => respond(TTL_S));
+  const again = setTimeout(() => respond(TTL_S), ASK_EVERY_MS).unref();
   mdns.on('query', ({ questions }) => {
-    if ((questions ?? []).some(({ name }) => names.has(name.toLowerCase()))) say(TTL_S);
+    if ((questions ?? []).some(({ name }) => names.has(name.toLowerCase()))) respond(TTL_S);
   });
   return () =>
     new Promise((resolve) => {
       clearTimeout(again);
-      say(0, () => mdns.destroy(() => resolve()));
+      respond(0, () => mdns.destroy(() => resolve()));
     });
 }
 
-/** Two minutes, as RFC 6762, section 10 has it for what goes with a host. */
+/** The TTL that RFC 6762, section 10, recommends for host records. */
 const TTL_S = 120;
 
 const withTtl = (records: readonly Answer[], ttl: number): Answer[] => records.map((record) => ({ ...record, ttl }));
 
-/** Name, place, text and addresses of a run, for one packet. */
+/** The PTR, SRV, TXT and address records of a run, for one packet. */
 export function recordsOf({ run, port, secure, fingerprint, hosts }: Announcement): readonly Answer[] {
   const name = `${run.replaceAll('.', '-')}.${SERVICE}`;
   const target = `${hostname().replace(/\.local$/, '')}.local`;
-  const said = { run, codes: 'yes', tls: secure ? 'yes' : 'no', ...(fingerprint === null ? {} : { fingerprint }) };
-  const text = Object.entries(said).map(([key, value]) => Buffer.from(`${key}=${value}`));
+  const fields = { run, codes: 'yes', tls: secure ? 'yes' : 'no', ...(fingerprint === null ? {} : { fingerprint }) };
+  const text = Object.entries(fields).map(([key, value]) => Buffer.from(`${key}=${value}`));
   return [
     { type: 'PTR', name: SERVICE, data: name },
     { type: 'SRV', name, data: { port, target } },
@@ -94,9 +95,9 @@ export function recordsOf({ run, port, secure, fingerprint, hosts }: Announcemen
 }
 
 /**
- * Looks for runs for so long, or until the signal.
+ * Searches for runs until the time is up or the signal aborts.
  *
- * @param onFound told each as it is found: several may have one name, of which one at most is the run that is meant
+ * @param onFound called for each run; several may share a name, of which at most one is genuine
  */
 export function findRuns(
   seconds: number,
@@ -117,7 +118,7 @@ export function findRuns(
     const timer = setTimeout(done, 1_000 * seconds);
     const asking = setInterval(ask, ASK_EVERY_MS);
     signal.addEventListener('abort', done);
-    // A network without multicast is no error: nothing is found there.
+    // A network without multicast is not an error; the search just finds nothing.
     mdns.on('error', () => {});
     mdns.on('warning', () => {});
     mdns.on('ready', ask);
@@ -135,26 +136,25 @@ export function findRuns(
 }
 
 /**
- * The runs that a response names, whole: it has name, place, text and addresses in one packet, as ours do.
+ * Parses the runs that one packet describes completely. Records from different packets are never combined, so that one
+ * sender cannot alter another's announcement.
  *
- * Nothing is put together from several packets, so that nobody can change what another has said.
- *
- * @param sender where it came from, which is the best guess at where the run is
+ * @param sender the packet's source address, which is the best guess for the run's address
  */
 export function runsIn(packet: Pick<ResponsePacket, 'answers' | 'additionals'>, sender: string): readonly FoundRun[] {
   const records = [...(packet.answers ?? []), ...(packet.additionals ?? [])];
   const names = records.flatMap((record) => (record.type === 'PTR' && record.name === SERVICE ? [record.data] : []));
   return [...new Set(names)].flatMap((name) => {
-    const place = records.find((record) => record.type === 'SRV' && record.name === name);
+    const service = records.find((record) => record.type === 'SRV' && record.name === name);
     const text = records.find((record) => record.type === 'TXT' && record.name === name);
-    if (place?.type !== 'SRV' || text?.type !== 'TXT') return [];
-    const { port, target } = place.data;
-    const said = textSchema.safeParse(pairsIn(text.data));
-    if (!said.success || !Number.isInteger(port) || port < 1) return [];
+    if (service?.type !== 'SRV' || text?.type !== 'TXT') return [];
+    const { port, target } = service.data;
+    const fields = textSchema.safeParse(pairsIn(text.data));
+    if (!fields.success || !Number.isInteger(port) || port < 1) return [];
     const own = records.flatMap((r) => ((r.type === 'A' || r.type === 'AAAA') && r.name === target ? [r.data] : []));
-    // An address that is good on one link alone is none.
+    // Link-local addresses are unusable without a zone ID.
     const hosts = [...new Set([sender, ...own])].filter((host) => isIP(host) !== 0 && !/^fe80:/i.test(host));
-    const { run, codes, tls, fingerprint } = said.data;
+    const { run, codes, tls, fingerprint } = fields.data;
     return [
       {
         run,

@@ -3,14 +3,15 @@ import { networkInterfaces } from 'node:os';
 import { countedAs } from '../address.ts';
 
 /**
- * How often a code may be guessed. A code has {@link CODE_BITS} bits, and each exchange tries one: what is counted is every exchange that
- * begins, and given back when the code was right.
+ * Rate-limits guesses of a join code, which has {@link CODE_BITS} bits. Every exchange counts as a guess when it
+ * starts, and is refunded if the code was right.
  *
- * Strangers must not block those who know the code, so there are two limits. Addresses that were not wrong several times share one; the others share
- * a second, slower one. To exhaust the first, an attacker needs a new address for every {@link KNOWN_AFTER} guesses.
+ * An attacker must not lock out legitimate users, so there are two shared limits: one for addresses with few wrong
+ * guesses, and a slower one for the rest. Exhausting the first takes a new address for every {@link KNOWN_AFTER}
+ * guesses.
  */
 
-/** A burst at once, then one in each interval. */
+/** A burst size, and the refill interval. */
 interface Rate {
   readonly burst: number;
   readonly everyMs: number;
@@ -19,11 +20,11 @@ interface Rate {
 const PER_ADDRESS: Rate = { burst: 10, everyMs: 60_000 };
 const FRESH: Rate = { burst: 60, everyMs: 10_000 };
 const KNOWN: Rate = { burst: 20, everyMs: 60_000 };
-/** Wrong guesses after which an address counts as one that guesses, for a day after the last. */
+/** Wrong guesses after which an address uses the slower limit, until a day after its last guess. */
 const KNOWN_AFTER = 3;
 const REMEMBER_MS = 86_400_000;
 
-/** The most that all addresses together guess in the long run. */
+/** The sustained maximum over all addresses. */
 export const GUESSES_PER_DAY = 86_400_000 / FRESH.everyMs + 86_400_000 / KNOWN.everyMs;
 
 /** One guess that was allowed. */
@@ -33,18 +34,18 @@ export interface Guess {
 }
 
 interface Guesser {
-  /** When all that it took is given back, as the generic cell rate algorithm has it (ITU-T I.371). */
+  /** When its bucket is full again, as in the generic cell rate algorithm (ITU-T I.371). */
   fullMs: number;
   wrong: number;
   lastMs: number;
 }
 
 export class GuessLimiter {
-  /** The one that guessed longest ago first. At most as many as the limits allow in a day. */
+  /** Least recently used first. The rate limits bound the size to one day's guesses. */
   readonly #guessers = new Map<string, Guesser>();
   readonly #lanes = { fresh: { rate: FRESH, fullMs: 0 }, known: { rate: KNOWN, fullMs: 0 } };
 
-  /** @returns the guess, which counts as wrong until it is given back; or the seconds after which to come again */
+  /** @returns the guess, which counts as wrong until refunded, or the seconds to wait */
   take(address: string, nowMs: number): Guess | { readonly afterS: number } {
     this.#forget(nowMs);
     const block = countedAs(address);
@@ -62,7 +63,7 @@ export class GuessLimiter {
     return { block, lane };
   }
 
-  /** It was right. */
+  /** Refunds a correct guess. */
   giveBack({ block, lane }: Guess): void {
     const [guesser, shared] = [this.#guessers.get(block), this.#lanes[lane]];
     shared.fullMs -= shared.rate.everyMs;
@@ -79,14 +80,17 @@ export class GuessLimiter {
   }
 }
 
-/** How long until one more may happen. */
+/** Milliseconds until the next guess is allowed. */
 const wait = (fullMs: number, { burst, everyMs }: Rate, nowMs: number): number =>
   Math.max(0, fullMs - nowMs - (burst - 1) * everyMs);
 
 /** An IPv4 address mapped into IPv6 counts as IPv4; the zone of a link-local address is ignored. */
 const withoutZone = (address: string): string => address.replace(/%.*$/, '').replace(/^::ffff:(?=\d+\.)/i, '');
 
-/** Private, link-local and loopback addresses, and the networks that this machine itself is in: who finds a run by multicast has one. */
+/**
+ * Whether an address is private, link-local, loopback, or in one of this machine's subnets, as any multicast client's
+ * is.
+ */
 export function isLocal(address: string): boolean {
   const local = new BlockList();
   for (const [network, bits] of PRIVATE) local.addSubnet(network, bits, network.includes(':') ? 'ipv6' : 'ipv4');
@@ -98,7 +102,7 @@ export function isLocal(address: string): boolean {
   return plain !== '' && local.check(plain, isIPv6(plain) ? 'ipv6' : 'ipv4');
 }
 
-/** What calls a larger part of the world its own network is a route, not a network. */
+/** An interface with a shorter prefix is a route, not a local network. */
 const MIN_NETWORK_BITS = 8;
 const PRIVATE: readonly (readonly [network: string, bits: number])[] = [
   ['127.0.0.0', 8],

@@ -1,4 +1,4 @@
-/** 256 words of each kind, short, told apart on the telephone, in no list twice. */
+/** Two disjoint lists of 256 short words that are easy to tell apart when spoken. */
 const ADJECTIVES = `
   agile airy alert amber ample awake azure balmy bold brave breezy brief bright brisk broad bronze busy calm
   candid canny cheery chilly civic civil clean clear clever cloudy cobalt cold comic cool copper cosmic cozy
@@ -46,6 +46,9 @@ export const CODE_BITS = Math.log2(ADJECTIVES.length * NOUNS.length * NUMBERS);
 
 export const CODE_PATTERN = /^[a-z]+-[a-z]+-\d{1,2}$/i;
 
-/** A code with which an island joins a run; short, so that one person can tell it to another. @param random a whole number below the one given, unpredictable */
+/**
+ * Generates a join code that is short enough to say aloud. @param random returns an unpredictable integer below its
+ * argument
+ */
 export const newCode = (random: (below: number) => number): string =>
   `${ADJECTIVES[random(ADJECTIVES.length)]}-${NOUNS[random(NOUNS.length)]}-${random(NUMBERS)}`;

@@ -1,15 +1,18 @@
 import * as opaque from '@serenity-kit/opaque';
 
 /**
- * The code as a password of OPAQUE (RFC 9807, by opaque-ke): both sides prove that they know it, and agree on a key. Whoever does not know it
- * learns one thing from an exchange: whether one guess was right.
+ * Uses the join code as an OPAQUE password (RFC 9807, via opaque-ke): both sides prove that they know it, and derive a
+ * session key. An attacker can test only one guess per exchange.
  *
- * The host registers the code with itself when it starts; nothing of that is kept.
+ * The host registers the code with itself at startup, and stores nothing.
  */
 
 const USER = 'code';
 const IDENTIFIERS = { client: 'heliotrope joiner', server: 'heliotrope host' };
-/** Key stretching protects a stolen record, and none is stored; so the smallest setting: 64 MiB, about 0.2 s on each side. */
+/**
+ * Key stretching only protects stored records, and none is stored, so this is the smallest setting: 64 MiB, about 0.2
+ * s.
+ */
 const STRETCHING = 'memory-constrained';
 
 export interface HostSecrets {
@@ -37,7 +40,7 @@ export async function registerCode(code: string): Promise<HostSecrets> {
   return { setup, record: registrationRecord };
 }
 
-/** @returns undefined when the message is none */
+/** @returns undefined if the message is malformed */
 export const hostBegins = ({ setup, record }: HostSecrets, request: string) =>
   attempted(() => {
     const { serverLoginState, loginResponse } = opaque.server.startLogin({

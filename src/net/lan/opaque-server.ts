@@ -8,27 +8,27 @@ import { seal } from './sealed.ts';
 export interface CodeTried {
   readonly outcome: 'right' | 'wrong' | 'turned away';
   readonly address: string;
-  /** ID of the invitation that was given, to revoke it by; null where none was given. */
+  /** The ID of the issued invitation, for revoking it; null if none was issued. */
   readonly invitation: string | null;
-  /** Wrong codes and attempts that were turned away, of all addresses since the code was made. */
+  /** Wrong codes and rejected attempts from all addresses since the code was created. */
   readonly wrong: number;
   readonly turnedAway: number;
 }
 
 export interface OpaqueServerOptions {
   readonly code: string;
-  /** What whoever knows the code is told: an invitation link of his own. */
+  /** Creates an individual invitation for a client that knows the code. */
   readonly invite: () => Promise<{ readonly id: string; readonly link: string }>;
   readonly nowMs: () => number;
   readonly onTried: (tried: CodeTried) => void;
 }
 
-/** An exchange is finished within this, or the code counts as wrong. */
+/** An exchange that takes longer counts as a wrong guess. */
 const ATTEMPT_MS = 30_000;
-/** The rates of guesses let through fewer. */
+/** A safety limit; the guess limiter allows fewer. */
 const MAX_ATTEMPTS = 256;
-/** Refused attempts can be many: they are logged once in so long. */
-const TELL_EVERY_MS = 60_000;
+/** Rejected attempts are logged at most this often. */
+const LOG_EVERY_MS = 60_000;
 
 interface Attempt {
   readonly state: string;
@@ -37,7 +37,7 @@ interface Attempt {
   readonly timer: NodeJS.Timeout;
 }
 
-/** The host's side of a run's code. */
+/** The host's side of the join code exchange. */
 export class OpaqueServer implements JoinCodeServer {
   readonly #options: OpaqueServerOptions;
   readonly #secrets: HostSecrets;
@@ -45,7 +45,7 @@ export class OpaqueServer implements JoinCodeServer {
   readonly #attempts = new Map<string, Attempt>();
   #wrong = 0;
   #turnedAway = 0;
-  #toldMs = Number.NEGATIVE_INFINITY;
+  #loggedMs = Number.NEGATIVE_INFINITY;
 
   private constructor(options: OpaqueServerOptions, secrets: HostSecrets) {
     this.#options = options;
@@ -62,7 +62,7 @@ export class OpaqueServer implements JoinCodeServer {
       return this.#turnAway(address, { kind: 'later', afterS: ATTEMPT_MS / 1_000 });
     const guess = this.#guessLimiter.take(address, this.#options.nowMs());
     if ('afterS' in guess) return this.#turnAway(address, { kind: 'later', ...guess });
-    // From here on it counts: with the answer, one code can be tried.
+    // The guess counts from here on, because the response lets the client test one code.
     const begun = hostBegins(this.#secrets, request);
     if (begun === undefined) {
       this.#wrongFrom(address);
@@ -80,7 +80,7 @@ export class OpaqueServer implements JoinCodeServer {
     const begun = this.#attempts.get(attempt);
     if (begun === undefined) return undefined;
     const { state, guess, address, timer } = begun;
-    // Once only, whatever comes of it.
+    // Each attempt can be finished only once.
     this.#attempts.delete(attempt);
     clearTimeout(timer);
     const sessionKey = hostFinishes(state, request);
@@ -90,26 +90,26 @@ export class OpaqueServer implements JoinCodeServer {
     }
     this.#guessLimiter.giveBack(guess);
     const { id, link } = await this.#options.invite();
-    this.#say('right', address, id);
+    this.#report('right', address, id);
     return seal(link, sessionKey, attempt);
   }
 
   #turnAway(address: string, answer: CodeBegun): CodeBegun {
     this.#turnedAway++;
     const nowMs = this.#options.nowMs();
-    if (nowMs - this.#toldMs >= TELL_EVERY_MS) {
-      this.#toldMs = nowMs;
-      this.#say('turned away', address);
+    if (nowMs - this.#loggedMs >= LOG_EVERY_MS) {
+      this.#loggedMs = nowMs;
+      this.#report('turned away', address);
     }
     return answer;
   }
 
   #wrongFrom(address: string): void {
     this.#wrong++;
-    this.#say('wrong', address);
+    this.#report('wrong', address);
   }
 
-  #say(outcome: CodeTried['outcome'], address: string, invitation: string | null = null): void {
+  #report(outcome: CodeTried['outcome'], address: string, invitation: string | null = null): void {
     this.#options.onTried({ outcome, address, invitation, wrong: this.#wrong, turnedAway: this.#turnedAway });
   }
 }

@@ -3,9 +3,9 @@ import { request as httpsRequest } from 'node:https';
 
 export interface Answer {
   readonly status: number;
-  /** Seconds after which to come again, where the answer says so. */
+  /** The Retry-After header in seconds, if present. */
   readonly retryAfterS: number | undefined;
-  /** JSON, or undefined where it is none or too long. */
+  /** The parsed JSON; undefined if the body is invalid or too long. */
   readonly body: unknown;
 }
 
@@ -13,10 +13,11 @@ const ANSWER_MS = 15_000;
 const MAX_ANSWER_BYTES = 16_384;
 
 /**
- * Sends JSON to an unverified host, with limits on time and size. The certificate is not checked: the OPAQUE messages prove who sent them.
+ * Posts JSON to an unverified host, with limits on time and size. The certificate is not checked, because OPAQUE
+ * authenticates the messages.
  *
  * @param address HOST:PORT
- * @throws Error when nobody answers in time
+ * @throws Error if the host does not respond in time
  */
 export function postJson(
   address: string,
@@ -31,7 +32,7 @@ export function postJson(
     method: 'POST',
     headers: { 'content-type': 'application/json', 'content-length': Buffer.byteLength(payload) },
     agent: false as const,
-    // The whole exchange, also one that answers a byte at a time.
+    // The timeout covers the whole exchange, including a response that trickles.
     signal: AbortSignal.any([signal, AbortSignal.timeout(ANSWER_MS)]),
   };
   return new Promise((resolve, reject) => {
@@ -45,7 +46,7 @@ export function postJson(
       response.on('data', (piece: Buffer) => {
         bytes += piece.length;
         if (bytes <= MAX_ANSWER_BYTES) return void pieces.push(piece);
-        // Another program answered.
+        // A response this large comes from some other program.
         resolve({ status: response.statusCode ?? 0, retryAfterS: undefined, body: undefined });
         request.destroy();
       });

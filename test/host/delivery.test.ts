@@ -10,12 +10,13 @@ import type { DataSurroundings, PieceStore } from '../../src/island/data/data-po
 import { openDelivered } from '../../src/island/data/delivered-data.ts';
 import { trustedFiles } from '../../src/island/node/data/data-files.ts';
 import { openIslandData, openRunData } from '../../src/island/node/data/island-data.ts';
-import { type Preparation, prepareData } from '../../src/island/node/data/job-data.ts';
 import { PieceFiles } from '../../src/island/node/data/piece-files.ts';
+import type { Preparation } from '../../src/island/node/data/preparation.ts';
 import { DataRequests } from '../../src/island/node/transport/data-requests.ts';
 import type { DataOffer } from '../../src/protocol/delivery.ts';
 import type { Job } from '../../src/protocol/run-file.ts';
 import { DeliveredShards } from '../../src/run/data/delivered-shards.ts';
+import { prepareData } from '../../src/run/data/prepare-data.ts';
 import { sharedJob } from '../../src/run/prepare/shared-job.ts';
 import { type Hosted, hosted, Puppet } from '../coordinator/hosted.ts';
 import { IS_SOAK } from '../soak.ts';

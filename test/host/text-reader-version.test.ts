@@ -4,7 +4,7 @@ import path from 'node:path';
 import { afterAll, expect, it, vi } from 'vitest';
 import { offerForTextReader, requireTextReader } from '../../src/coordinator/server/text-readers.ts';
 import { trustedFiles } from '../../src/island/node/data/data-files.ts';
-import { tokenizerOf } from '../../src/island/node/data/job-data.ts';
+import { tokenizerOf } from '../../src/island/node/data/preparation.ts';
 import { openOwnText, openRunText } from '../../src/island/node/data/run-data.ts';
 import type { DataOffer } from '../../src/protocol/delivery.ts';
 import { type OpenedRun, openRun, type RunOrigin } from '../../src/run/lifecycle/open-run.ts';

@@ -4,12 +4,12 @@ import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { fragmentsOf, modelOf } from '../../src/island/core/layout.ts';
-import { prepareData } from '../../src/island/node/data/job-data.ts';
 import { NodeTrainerMachine } from '../../src/island/node/trainer/platform.ts';
 import { LocalTrainer } from '../../src/island/trainer/local-trainer.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import { pack } from '../../src/outer/fragments.ts';
+import { prepareData } from '../../src/run/data/prepare-data.ts';
 
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-masks-'));
 afterAll(() => rmSync(home, { recursive: true }));

@@ -2,7 +2,7 @@ import path from 'node:path';
 import { type ColumnReport, reportTable } from '../../data/tables/column-report.ts';
 import type { Contract } from '../../island/core/contract.ts';
 import { withOwnData } from '../../island/core/data-access.ts';
-import type { Preparation } from '../../island/node/data/job-data.ts';
+import type { Preparation } from '../../island/node/data/preparation.ts';
 import { openOwnExamples } from '../../island/node/data/run-data.ts';
 import { answeredIn, answeredWords, readAnswered } from '../../island/node/federation/answer-log.ts';
 import { ownNumbers } from '../../island/node/federation/question-data.ts';

@@ -1,6 +1,6 @@
 import path from 'node:path';
 import { trainingOf } from '../../island/core/layout.ts';
-import type { Preparation } from '../../island/node/data/job-data.ts';
+import type { Preparation } from '../../island/node/data/preparation.ts';
 import { flopPerTokenOf } from '../../market/flop-per-token.ts';
 import type { Speeds, Workload } from '../../market/throughput.ts';
 import { isLanguage, type ModelConfig, parametersOf } from '../../ml/models/model.ts';

@@ -10,7 +10,7 @@ import { readNumberColumn } from '../../data/tables/number-column.ts';
 import { listed } from '../../data/tables/table-parts.ts';
 import { columnFinder } from '../../formats/cells.ts';
 import { counted, quoted } from '../../formats/problems.ts';
-import type { Preparation } from '../../island/node/data/job-data.ts';
+import type { Preparation } from '../../island/node/data/preparation.ts';
 import type { Predictor } from '../../ml/models/predictor.ts';
 import { HelioError } from '../../util/errors.ts';
 import { distinctName, type InputCell, type Predictions, type Task } from './predictions.ts';

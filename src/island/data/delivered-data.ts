@@ -15,9 +15,9 @@ import { BYTES_OF, type DataOffer, type PieceArray, type ShardIndex } from '../.
 import type { Job } from '../../protocol/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSizes } from '../core/layout.ts';
-import { streamedBatches } from '../streamed-batches.ts';
 import { DataPort, type DataSurroundings } from './data-port.ts';
 import { PieceLoader } from './piece-loader.ts';
+import { streamedBatches } from './streamed-batches.ts';
 
 /**
  * The run's data as the coordinator delivers them, for an island that has none of its own and perhaps no file system: this file and what it imports work in a

@@ -7,8 +7,8 @@ import { DEFAULT_CACHE_GB, parseDatasetName } from '../../config/hub/dataset-nam
 import type { BlockSource, DataIndex } from '../../coordinator/server/data-source.ts';
 import { bytesPerTokenOf } from '../../data/token-stream.ts';
 import { cacheKeyOf, streamedDatasetOf } from '../../island/node/data/hub-dataset-files.ts';
-import { tokenizerOf } from '../../island/node/data/job-data.ts';
 import { PieceFiles } from '../../island/node/data/piece-files.ts';
+import { tokenizerOf } from '../../island/node/data/preparation.ts';
 import type { StreamIndex } from '../../protocol/delivery.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { writeWhole } from '../../util/files.ts';

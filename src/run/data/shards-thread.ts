@@ -12,7 +12,8 @@ import {
 import path from 'node:path';
 import type { DataPart } from '../../coordinator/server/data-source.ts';
 import { trustedFiles } from '../../island/node/data/data-files.ts';
-import { isPacked, type Preparation, tokenizerOf } from '../../island/node/data/job-data.ts';
+import { isPacked } from '../../island/node/data/job-data.ts';
+import { type Preparation, tokenizerOf } from '../../island/node/data/preparation.ts';
 import { openRunExamples, openRunText } from '../../island/node/data/run-data.ts';
 import type { ShardIndex } from '../../protocol/delivery.ts';
 import type { Job } from '../../protocol/run-file.ts';

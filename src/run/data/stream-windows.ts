@@ -8,7 +8,7 @@ import { type TokenizedText, tokenize } from '../../data/text/tokenized-text.ts'
 import { bytesPerTokenOf, encodeTokens, MASKED } from '../../data/token-stream.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { streamedDatasetOf } from '../../island/node/data/hub-dataset-files.ts';
-import { type Preparation, readOptionsOf, tokenizerOf } from '../../island/node/data/job-data.ts';
+import { type Preparation, readOptionsOf, tokenizerOf } from '../../island/node/data/preparation.ts';
 import { MAX_BLOCK_TOKENS } from '../../protocol/delivery.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import { HelioError } from '../../util/errors.ts';

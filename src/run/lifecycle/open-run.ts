@@ -5,7 +5,7 @@ import { fetchHubModel, hubNameOf, placeOfModel } from '../../config/hub/model.t
 import { readRunFile, writeRunFile } from '../../config/run-file.ts';
 import { namedData, withData } from '../../island/core/data-access.ts';
 import { isHubDataset } from '../../island/node/data/hub-dataset-files.ts';
-import type { Preparation } from '../../island/node/data/job-data.ts';
+import type { Preparation } from '../../island/node/data/preparation.ts';
 import { isWebFile } from '../../island/node/data/web-files.ts';
 import { isExternal } from '../../protocol/external.ts';
 import { isQuestion } from '../../protocol/question.ts';

@@ -6,14 +6,7 @@ import { fetchHubDatasets } from '../../config/hub/dataset.ts';
 import { fetchHubModel, placeOfModel } from '../../config/hub/model.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { fragmentsOf, modelOf, momentumFragmentsOf, personalOf } from '../../island/core/layout.ts';
-import {
-  type DataSummary,
-  DEFAULT_VOCABULARY,
-  type Preparation,
-  prepareData,
-  type Targets,
-  tokenizerOf,
-} from '../../island/node/data/job-data.ts';
+import { type Preparation, tokenizerOf } from '../../island/node/data/preparation.ts';
 import { type OpenedModel, openWeights } from '../../ml/models/hugging-face.ts';
 import { huggingFaceConfigOf, isLanguage, type ModelConfig, parametersOf } from '../../ml/models/model.ts';
 import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
@@ -23,6 +16,9 @@ import { joinArrays, LazyArrays, lazySources } from '../../ml/tensor/tensor-sour
 import type { Fragment } from '../../outer/fragments.ts';
 import type { Job } from '../../protocol/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
+import type { DataSummary, Targets } from '../data/data-summary.ts';
+import { prepareData } from '../data/prepare-data.ts';
+import { DEFAULT_VOCABULARY } from '../data/prepare-text.ts';
 
 /** Everything of a run that is settled before the first island comes. */
 export interface PreparedRun {

@@ -20,7 +20,8 @@ import type { DataSurroundings } from '../../data/data-port.ts';
 import { type LoadedData, openDelivered, openDeliveredHeldOut } from '../../data/delivered-data.ts';
 import { ownFiles, trustedFiles } from './data-files.ts';
 import { streamedDatasetOf } from './hub-dataset-files.ts';
-import { isPacked, type Preparation } from './job-data.ts';
+import { isPacked } from './job-data.ts';
+import type { Preparation } from './preparation.ts';
 import {
   openOwnExamples,
   openOwnText,

@@ -14,17 +14,8 @@ import { type TokenizedText, tokenizePassages } from '../../../data/text/tokeniz
 import type { Tokenizer } from '../../../data/tokenizer.ts';
 import { heldOutShare } from '../../../protocol/job.ts';
 import type { Job } from '../../../protocol/run-file.ts';
-import {
-  checkText,
-  corpusOf,
-  type Preparation,
-  readExamples,
-  readOptionsOf,
-  textNotices,
-  tokenizerOf,
-  tokensNeeded,
-  wholeOf,
-} from './job-data.ts';
+import { checkText, corpusOf, readExamples, textNotices, tokensNeeded, wholeOf } from './job-data.ts';
+import { type Preparation, readOptionsOf, type TextPreparation, tokenizerOf } from './preparation.ts';
 import type { DownloadOptions } from './web-files.ts';
 
 /**
@@ -37,7 +28,6 @@ export interface Shard {
   readonly count: number;
 }
 
-type TextPreparation = Preparation & { readonly kind: 'text' };
 export type ExamplePreparation = Preparation & { readonly kind: 'table' | 'images' };
 
 /** Another one where the same text and tokenizer give other tokens than they did before. */

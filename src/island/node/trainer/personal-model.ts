@@ -8,7 +8,7 @@ import type { Job } from '../../../protocol/run-file.ts';
 import { writeWhole } from '../../../util/files.ts';
 import { namedData, withData, withOwnData } from '../../core/data-access.ts';
 import type { Assignment } from '../../core/trainer-interface.ts';
-import type { Preparation } from '../data/job-data.ts';
+import type { Preparation } from '../data/preparation.ts';
 import { isWebFile } from '../data/web-files.ts';
 
 /**

@@ -1,9 +1,9 @@
-import { type Batch, tokenBatch } from '../data/batches.ts';
-import { decodeTokens } from '../data/token-stream.ts';
-import { BYTES_OF, MAX_BLOCK_TOKENS, type StreamIndex } from '../protocol/delivery.ts';
-import { HelioError } from '../util/errors.ts';
-import type { DataPort } from './data/data-port.ts';
-import { gunzipExactly } from './data/piece-loader.ts';
+import { type Batch, tokenBatch } from '../../data/batches.ts';
+import { decodeTokens } from '../../data/token-stream.ts';
+import { BYTES_OF, MAX_BLOCK_TOKENS, type StreamIndex } from '../../protocol/delivery.ts';
+import { HelioError } from '../../util/errors.ts';
+import type { DataPort } from './data-port.ts';
+import { gunzipExactly } from './piece-loader.ts';
 
 /** Blocks that are prefetched beyond those of the next batch. */
 const PREFETCH_BLOCKS = 2;

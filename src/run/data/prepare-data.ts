@@ -1,0 +1,38 @@
+import { fetchNamed } from '../../island/node/data/data-files.ts';
+import type { Preparation } from '../../island/node/data/preparation.ts';
+import type { Job } from '../../protocol/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
+import type { DataSummary } from './data-summary.ts';
+import { prepareExamples } from './prepare-examples.ts';
+import { prepareText } from './prepare-text.ts';
+
+/**
+ * Opens the data of a job, and makes the tokenizer or measures the table.
+ *
+ * @param given the preparation of a run that is resumed, or the tokenizer of a base model
+ * @param isNew whether the run begins now; otherwise it keeps reading text as `given` says
+ * @throws HelioError HELIO-1001 when architecture and data do not belong together, HELIO-1003, HELIO-1004
+ */
+export async function prepareData(
+  job: Job,
+  folder: string,
+  given?: Preparation,
+  isNew = given === undefined,
+): Promise<DataSummary> {
+  const { data } = job;
+  const language = job.model.architecture !== 'mlp' && job.model.architecture !== 'cnn';
+  if (language !== 'paths' in data) {
+    throw new HelioError(
+      'HELIO-1001',
+      `model.architecture ${job.model.architecture} does not fit data that are ${'paths' in data ? 'text' : 'table' in data ? 'a table' : 'images'}.`,
+      language
+        ? 'Write `model: { architecture: mlp }` for tables, mlp or cnn for images.'
+        : 'Write `model: { architecture: llama }` for text, or gpt2.',
+    );
+  }
+  await fetchNamed(job, (sentence) => process.stderr.write(`${sentence}\n`));
+  if ('paths' in data) return prepareText(job, folder, given, isNew);
+  if (job.model.architecture === 'cnn' && 'table' in data)
+    throw new HelioError('HELIO-1001', 'model.architecture cnn does not fit a table.', 'Choose mlp.');
+  return prepareExamples(job, folder, given);
+}

@@ -1,0 +1,93 @@
+import {
+  checkExamples,
+  type ExampleSet,
+  measureScaling,
+  measureTargets,
+  type Scaling,
+  splitExamples,
+} from '../../data/examples.ts';
+import type { TableLayout } from '../../data/tables/layout.ts';
+import { trustedFiles } from '../../island/node/data/data-files.ts';
+import { readExamples } from '../../island/node/data/job-data.ts';
+import type { Preparation } from '../../island/node/data/preparation.ts';
+import { heldOutShare, holdsOutOwn } from '../../protocol/job.ts';
+import type { Job } from '../../protocol/run-file.ts';
+import type { DataSummary } from './data-summary.ts';
+
+export async function prepareExamples(job: Job, folder: string, given: Preparation | undefined): Promise<DataSummary> {
+  const {
+    set,
+    layout,
+    channels,
+    format,
+    notices = [],
+    readings,
+  } = await readExamples(job, trustedFiles(job, folder), given);
+  const { training, validation } = splitExamples(set.count, heldOutShare(job));
+  checkExamples(training, 'The training part');
+  // With private data each site holds out its own examples, and the host's file may only describe the columns.
+  if (!holdsOutOwn(job)) checkExamples(validation, 'The held-out part');
+  const known = given !== undefined && given.kind !== 'text' ? given : undefined;
+  // A pixel alone may be black but for a few images, which would dazzle a perceptron: pixels are scaled together.
+  const groups = channels ?? set.shape.reduce((product, d) => product * d, 1);
+  const scaling = known?.scaling ?? measureScaling(set, training, groups);
+  const outputs = known?.outputs ?? set.outputs;
+  const common = { scaling, shape: set.shape, outputs };
+  const preparation: Preparation =
+    layout === undefined
+      ? { kind: 'images', ...common, ...(format === undefined ? {} : { format }) }
+      : { kind: 'table', layout, ...common, ...targetScalingOf(set, training, known) };
+  return {
+    preparation,
+    sizes: { kind: 'examples', shape: set.shape, outputs },
+    training: training.length,
+    heldOut: validation.length,
+    targets: { perEpoch: training.length, perStep: job.batch },
+    readings,
+    notices: [
+      ...notices,
+      ...(job.model.task === undefined ? numbersAsClasses(layout) : []),
+      ...(job.data.private ? toldToSites(layout, set.count) : []),
+    ],
+  };
+}
+
+/** How a private table is read is told to all: the names in its columns, and how its numbers spread. Of whom it holds, nobody should learn that. */
+function toldToSites(layout: TableLayout | undefined, rows: number): readonly string[] {
+  if (layout === undefined) return [];
+  const named = [...layout.features, ...layout.targets].flatMap((column) =>
+    column.kind === 'category' ? [column] : [],
+  );
+  const single = named.find(({ values }) => values.length > FEW_CLASSES && 2 * values.length > rows);
+  return [
+    `every site is told the names in ${named.map(({ name }) => name).join(', ')}, and mean and deviation of each number in this table: let its rows be invented ones`,
+    ...(single === undefined
+      ? []
+      : [
+          `${single.name} has ${single.values.length} different names in ${rows} rows, AND EVERY SITE IS TOLD THEM: take the column out if they name people`,
+        ]),
+  ];
+}
+
+/** More than the ten digits: a number of things, or of years, is rarely meant as a class. */
+const FEW_CLASSES = 10;
+
+function numbersAsClasses(layout: TableLayout | undefined): readonly string[] {
+  const [target] = layout?.targets ?? [];
+  if (target?.kind !== 'category' || target.values.length <= FEW_CLASSES) return [];
+  if (!target.values.every((value) => Number.isFinite(Number(value)))) return [];
+  return [
+    `${target.name} has ${target.values.length} different numbers, which are taken as classes: to predict a number, set model.task: regression.`,
+  ];
+}
+
+/** Of a regression. A run that was begun without it goes on without it. */
+function targetScalingOf(
+  set: ExampleSet,
+  training: Uint32Array,
+  known: Preparation | undefined,
+): { readonly targetScaling?: Scaling } {
+  if (set.targets instanceof BigInt64Array) return {};
+  if (known === undefined) return { targetScaling: measureTargets(set, training) };
+  return known.kind === 'table' && known.targetScaling !== undefined ? { targetScaling: known.targetScaling } : {};
+}

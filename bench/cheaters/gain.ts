@@ -1,4 +1,4 @@
-import { chanceAfter, chanceOfCheck, HELD, NEWCOMER } from '../../src/market/checks/chance.ts';
+import { chanceAfter, chanceOfCheck, HELD, NEWCOMER } from '../../src/market/core/verification-rate.ts';
 import type { Random } from '../../src/util/random.ts';
 
 /** What a provider earns who cheats, by the market's own rules of how often work is looked at and how long its pay is held. */

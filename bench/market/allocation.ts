@@ -1,11 +1,11 @@
 import { loadHighs } from '../../src/energy/schedule/load-highs.ts';
-import { missingOf, takenOf } from '../../src/market/handlers/ends.ts';
-import { reliabilityOf } from '../../src/market/handlers/reputation.ts';
-import { carryOut } from '../../src/market/market.ts';
-import { bidsOn } from '../../src/market/matching/bidding.ts';
-import { choose } from '../../src/market/matching/choose.ts';
-import { type Market, newMarket } from '../../src/market/state.ts';
-import { type OfferTerms, perMTokensMicro, speedFor, type Wants } from '../../src/market/terms.ts';
+import { carryOut } from '../../src/market/core/market.ts';
+import { bidsOn } from '../../src/market/core/matching/bidding.ts';
+import { missingOf, takenOf } from '../../src/market/core/matching/capacity.ts';
+import { choose } from '../../src/market/core/matching/choose.ts';
+import { reliabilityOf } from '../../src/market/core/matching/reputation.ts';
+import { type Market, newMarket } from '../../src/market/core/model/state.ts';
+import { type OfferTerms, perMTokensMicro, speedFor, type Wants } from '../../src/market/core/model/terms.ts';
 import { type Random, seededRandom } from '../../src/util/random.ts';
 import { keyOf, offerOf } from './people.ts';
 

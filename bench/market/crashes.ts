@@ -1,10 +1,10 @@
 import path from 'node:path';
 import type { Database } from '../../src/coordinator/store/database.ts';
 import { openSqlite } from '../../src/coordinator/store/sqlite.ts';
-import { imbalanceOf } from '../../src/market/ledger/ledger.ts';
-import { type Asked, carryOut, type Done, tick } from '../../src/market/market.ts';
+import { imbalanceOf } from '../../src/market/core/ledger/ledger.ts';
+import { type Asked, carryOut, type Done, tick } from '../../src/market/core/market.ts';
+import { type Market, newMarket, restore } from '../../src/market/core/model/state.ts';
 import { MarketStore } from '../../src/market/server/market-store.ts';
-import { type Market, newMarket, restore } from '../../src/market/state.ts';
 import { HelioError } from '../../src/util/errors.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { receiptOf } from '../../test/market/world.ts';

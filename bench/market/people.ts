@@ -1,5 +1,5 @@
-import type { Command } from '../../src/market/commands.ts';
-import type { OfferTerms } from '../../src/market/terms.ts';
+import type { Command } from '../../src/market/core/model/commands.ts';
+import type { OfferTerms } from '../../src/market/core/model/terms.ts';
 import { bidTerms, OFFER } from '../../test/market/world.ts';
 
 /** Those who take part in the markets of the benchmarks, and what they ask for. */

@@ -20,7 +20,7 @@ import type { OuterSettings } from '../../src/outer/settings.ts';
 import { upCodecsOf } from '../../src/outer/up-codecs.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';
-import type { Job } from '../../src/protocol/run-file.ts';
+import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { standing } from '../../src/protocol/standing.ts';
 import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/protocol/versions.ts';
 import type { Random } from '../../src/util/random.ts';

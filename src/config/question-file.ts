@@ -1,7 +1,7 @@
 import { STRATEGIES } from '../outer/settings.ts';
-import type { Asking } from '../protocol/question.ts';
-import { type Job, jobSchema, type RunFile } from '../protocol/run-file.ts';
-import type { Question } from '../protocol/run-file-question.ts';
+import type { Asking } from '../protocol/run-file/job.ts';
+import type { Question } from '../protocol/run-file/question.ts';
+import { type Job, jobSchema, type RunFile } from '../protocol/run-file/run-file.ts';
 
 /**
  * A question as a run: of one round, in which each site hands in its numbers as if they were an update. So it is merged, masked, recovered and written down as any other.

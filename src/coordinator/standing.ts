@@ -1,5 +1,5 @@
-import { stepText } from '../protocol/endless.ts';
 import type { IslandMessage } from '../protocol/messages.ts';
+import { stepText } from '../protocol/run-file/endless.ts';
 import { type Standing, standing } from '../protocol/standing.ts';
 import { CATCHES_UP } from './backpressure.ts';
 import { entryOf } from './persistent-map.ts';

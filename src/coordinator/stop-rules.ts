@@ -1,4 +1,4 @@
-import { isEndless } from '../protocol/endless.ts';
+import { isEndless } from '../protocol/run-file/endless.ts';
 import { countTraining } from './due.ts';
 import { beginEvaluation } from './evaluation.ts';
 import { isEpsilonSpent } from './secure-sum.ts';

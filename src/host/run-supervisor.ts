@@ -1,7 +1,7 @@
 import type { IncomingMessage } from 'node:http';
 import { allIslands } from '../coordinator/roster.ts';
-import { isExternal, MODEL_AWAITED } from '../protocol/external.ts';
-import { RefusedForNow } from '../protocol/refusal.ts';
+import { MODEL_AWAITED, RefusedForNow } from '../protocol/refusal.ts';
+import { isExternal } from '../protocol/run-file/external.ts';
 import type { ServeLine, Summary } from '../report/records.ts';
 import { runIdentity } from '../run/folder/run-identity.ts';
 import { AwaitedModel, anotherIslandSends } from '../run/lifecycle/awaited-model.ts';

@@ -1,6 +1,6 @@
 import { type CodecName, codecParts } from '../protocol/codec-names.ts';
-import { isEndless } from '../protocol/endless.ts';
-import type { FRAGMENTATIONS, STRATEGY_NAMES, TOPOLOGIES } from '../protocol/outer-names.ts';
+import { isEndless } from '../protocol/run-file/endless.ts';
+import type { FRAGMENTATIONS, STRATEGY_NAMES, TOPOLOGIES } from '../protocol/run-file/outer-names.ts';
 import { type OuterRates, outerRatesOf } from './outer-rates.ts';
 import type { Sampling } from './sampling.ts';
 

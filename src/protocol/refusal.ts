@@ -1,5 +1,4 @@
 import { type ErrorCode, HelioError } from '../util/errors.ts';
-import { MODEL_AWAITED } from './external.ts';
 import type { CoordinatorMessage } from './messages.ts';
 
 /** A temporary refusal: the client may retry after `retryAfterS`. */
@@ -35,3 +34,6 @@ export const isFinal = ({ code, retryAfterS }: Refusal): boolean =>
 
 /** Like `isFinal`, for a built-in island, which can never supply the external model that a run waits for. */
 export const isFinalToIsland = (refusal: Refusal): boolean => refusal.code === MODEL_AWAITED || isFinal(refusal);
+
+/** The refusal code while a run waits for its first island to upload the model. */
+export const MODEL_AWAITED = 'HELIO-4010';

@@ -1,10 +1,9 @@
 import type { Terms } from '../island/core/contract.ts';
 import { roundsIn } from '../outer/settings.ts';
 import { reachOf } from '../privacy/secure-sum/ring.ts';
-import { isEndless } from '../protocol/endless.ts';
-import { heldOutShare, holdsOutOwn, unitOf } from '../protocol/job.ts';
-import { type Asking, isQuestion } from '../protocol/question.ts';
-import type { Job } from '../protocol/run-file.ts';
+import { isEndless } from '../protocol/run-file/endless.ts';
+import { type Asking, heldOutShare, holdsOutOwn, isQuestion, unitOf } from '../protocol/run-file/job.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
 import { MAX_COMMITTEE, MAX_COMPLETE_SITES, type ShareHolders } from '../protocol/secure-sum.ts';
 import { bytes, count, duration, integer, percent } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';

@@ -4,7 +4,7 @@ import { mergedCodec } from '../outer/settings.ts';
 import { bytesPerRound } from '../outer/shared-momentum.ts';
 import { bitRate } from '../protocol/link-quality.ts';
 import { ON_WIRE } from '../protocol/link-share.ts';
-import type { Job } from '../protocol/run-file.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
 import { count, duration } from '../util/format.ts';
 
 /** What a host's cap means for a run, before anybody waits for it. @param bitsPerS null: it has none */

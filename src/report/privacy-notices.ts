@@ -2,7 +2,7 @@ import { roundsOfOne, wantedOf } from '../outer/sampling.ts';
 import { roundsIn } from '../outer/settings.ts';
 import { epsilonOf } from '../privacy/differential/accountant.ts';
 import { withinError } from '../privacy/differential/clip.ts';
-import type { Job } from '../protocol/run-file.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
 
 /** Of the share of updates within the clip. */
 const WORST_SEEN = 0.2;

@@ -7,8 +7,8 @@ import {
   noiseOf,
   numbersIn,
 } from '../privacy/federated-analytics/measures.ts';
-import type { Asking } from '../protocol/question.ts';
-import { isNumbers, type Question, type QuestionColumn } from '../protocol/run-file-question.ts';
+import type { Asking } from '../protocol/run-file/job.ts';
+import { isNumbers, type Question, type QuestionColumn } from '../protocol/run-file/question.ts';
 import { count, integer } from '../util/format.ts';
 
 /** What a question wants of a site, for whoever has to approve it. */

@@ -1,6 +1,6 @@
 import type { Answer, CategoriesAnswer, Estimate, NumbersAnswer } from '../privacy/federated-analytics/answer.ts';
 import { measuresOf, noiseOf, siteDeviation } from '../privacy/federated-analytics/measures.ts';
-import type { Asking } from '../protocol/question.ts';
+import type { Asking } from '../protocol/run-file/job.ts';
 import { csvRow } from '../util/csv.ts';
 import { count, integer } from '../util/format.ts';
 import type { RunLine } from './api-schema.ts';

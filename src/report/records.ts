@@ -5,7 +5,7 @@ import type { SiteQuality } from '../coordinator/site-quality.ts';
 import type { Quality } from '../energy/figure.ts';
 import type { CodeTried } from '../net/lan/opaque-server.ts';
 import type { Answer } from '../privacy/federated-analytics/answer.ts';
-import type { Unit } from '../protocol/job.ts';
+import type { Unit } from '../protocol/run-file/job.ts';
 import type { HomeTotals } from '../simulate/home-records.ts';
 import type { Simulation } from './simulation.ts';
 

@@ -5,7 +5,7 @@ import { lineChart } from '../../bench/quality/chart.ts';
 import { buildProgram } from '../../src/cli/program.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { editDistance } from '../../src/formats/yaml-document.ts';
-import { jobSchema } from '../../src/protocol/run-file.ts';
+import { jobSchema } from '../../src/protocol/run-file/run-file.ts';
 import { COMMANDS } from '../../src/util/command-prefix.ts';
 import { ERROR_CODES } from '../../src/util/errors.ts';
 import { bytes, compact, duration, gramsCO2e, percent, watthours } from '../../src/util/format.ts';

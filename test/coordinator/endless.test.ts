@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { react } from '../../src/coordinator/state-machine.ts';
-import { ENDLESS_STEPS } from '../../src/protocol/endless.ts';
+import { ENDLESS_STEPS } from '../../src/protocol/run-file/endless.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { Numbers } from './numbers.ts';
 import { type Chances, settingsFor, World } from './world.ts';

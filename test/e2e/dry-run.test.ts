@@ -1,7 +1,7 @@
 import { existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { ENDLESS_STEPS } from '../../src/protocol/endless.ts';
+import { ENDLESS_STEPS } from '../../src/protocol/run-file/endless.ts';
 import type { Summary } from '../../src/report/records.ts';
 import { type Plan, plannedSteps } from '../../src/run/estimate/dry-run.ts';
 import { IS_SOAK } from '../soak.ts';

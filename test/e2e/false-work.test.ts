@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect, it, onTestFinished } from 'vitest';
-import type { Rented } from '../../src/market/agents/tenant.ts';
+import type { Rented } from '../../src/market/agents/tenant/tenant.ts';
 import type { Mine } from '../../src/market/server/schema.ts';
 import type { Findings } from '../../src/run/verification/findings-file.ts';
 import { run, SOURCE_CLI, scratch, start, tinyRun } from './command.ts';

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import type { StatementLine } from '../../src/market/ledger/statement.ts';
+import type { StatementLine } from '../../src/market/core/ledger/statement.ts';
 import { tinyRun } from './command.ts';
 import { ALWAYS, openedMarket, sumOf, type Trained } from './on-market.ts';
 

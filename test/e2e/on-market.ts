@@ -3,7 +3,7 @@ import path from 'node:path';
 import { expect, onTestFinished } from 'vitest';
 import { keptIdentity } from '../../src/config/identity-file.ts';
 import { MarketClient } from '../../src/market/agents/market-client.ts';
-import type { Rented } from '../../src/market/agents/tenant.ts';
+import type { Rented } from '../../src/market/agents/tenant/tenant.ts';
 import type { Mine } from '../../src/market/server/schema.ts';
 import type { Summary } from '../../src/report/records.ts';
 import { type Outcome, type Running, run, scratch, start } from './command.ts';

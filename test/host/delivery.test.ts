@@ -14,7 +14,7 @@ import { PieceFiles } from '../../src/island/node/data/piece-files.ts';
 import type { Preparation } from '../../src/island/node/data/preparation.ts';
 import { DataRequests } from '../../src/island/node/transport/data-requests.ts';
 import type { DataOffer } from '../../src/protocol/delivery.ts';
-import type { Job } from '../../src/protocol/run-file.ts';
+import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { DeliveredShards } from '../../src/run/data/delivered-shards.ts';
 import { prepareData } from '../../src/run/data/prepare-data.ts';
 import { sharedJob } from '../../src/run/prepare/shared-job.ts';

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { resolveRunFile, writeRunFile } from '../../src/config/run-file.ts';
 import { innerStepsAt, roundsIn } from '../../src/outer/settings.ts';
-import { ENDLESS_STEPS, stepText } from '../../src/protocol/endless.ts';
+import { ENDLESS_STEPS, stepText } from '../../src/protocol/run-file/endless.ts';
 import { contractLines } from '../../src/report/contract-text.ts';
 
 const jobOf = (text: string) => resolveRunFile(`data: a\n${text}`, 'run.yaml', '.');

@@ -2,7 +2,7 @@ import path from 'node:path';
 import { expect, it } from 'vitest';
 import { parse } from 'yaml';
 import type { ModelConfig } from '../../src/ml/models/model.ts';
-import type { Job } from '../../src/protocol/run-file.ts';
+import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { energySummary } from '../../src/report/energy-text.ts';
 import { modelCard } from '../../src/report/model-card.ts';
 import type { Summary } from '../../src/report/records.ts';

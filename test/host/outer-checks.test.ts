@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { checkContinued, checkOuter, outerNotices } from '../../src/config/checks/outer-checks.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import { STRATEGY_NAMES } from '../../src/protocol/outer-names.ts';
+import { STRATEGY_NAMES } from '../../src/protocol/run-file/outer-names.ts';
 
 const job = (outer: string, more = 'stop: { steps: 2000 }') =>
   resolveJob(parseRunFile(`data: a\nouter: { ${outer} }\n${more}`, 'f'), 'f');

@@ -6,7 +6,7 @@ import { afterAll, describe, expect, it } from 'vitest';
 import { permittedFiles } from '../../src/config/permitted-files.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { namedData } from '../../src/island/core/data-access.ts';
-import type { Job } from '../../src/protocol/run-file.ts';
+import type { Job } from '../../src/protocol/run-file/run-file.ts';
 
 /** A run file that somebody sends names what it likes, and a host reads what its operator opened. */
 

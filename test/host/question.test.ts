@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob, writeRunFile } from '../../src/config/run-file.ts';
 import type { Answer } from '../../src/privacy/federated-analytics/answer.ts';
-import { readJob } from '../../src/protocol/job.ts';
+import { readJob } from '../../src/protocol/run-file/job.ts';
 import { answerPage } from '../../src/report/answer-page.ts';
 import { answerCsv, answerLines } from '../../src/report/question-text.ts';
 

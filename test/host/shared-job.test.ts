@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import { readJob } from '../../src/protocol/job.ts';
+import { readJob } from '../../src/protocol/run-file/job.ts';
 import { sharedJob } from '../../src/run/prepare/shared-job.ts';
 
 const told = (data: unknown, more: object = {}) =>

@@ -11,7 +11,7 @@ import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
-import { questionSchema } from '../../src/protocol/run-file-question.ts';
+import { questionSchema } from '../../src/protocol/run-file/question.ts';
 import { readingLines } from '../../src/report/column-text.ts';
 import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
 import { sharedJob } from '../../src/run/prepare/shared-job.ts';

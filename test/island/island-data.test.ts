@@ -19,7 +19,7 @@ import {
 import { tokenizerOf } from '../../src/island/node/data/preparation.ts';
 import { placeOf } from '../../src/island/node/data/web-files.ts';
 import { seedOf } from '../../src/island/trainer/local-trainer.ts';
-import type { Job } from '../../src/protocol/run-file.ts';
+import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { prepareData } from '../../src/run/data/prepare-data.ts';
 import { sharedJob } from '../../src/run/prepare/shared-job.ts';
 import { writeWhole } from '../../src/util/files.ts';

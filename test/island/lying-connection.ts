@@ -2,8 +2,8 @@ import type { CoordinatorConnection, Incoming } from '../../src/island/core/plat
 import { decodeFloats, type Packed } from '../../src/protocol/frame.ts';
 import { contentHash } from '../../src/protocol/hash.ts';
 import { type Identity, updateText } from '../../src/protocol/identity.ts';
-import { readJob } from '../../src/protocol/job.ts';
 import type { IslandMessage } from '../../src/protocol/messages.ts';
+import { readJob } from '../../src/protocol/run-file/job.ts';
 import type { Random } from '../../src/util/random.ts';
 import type { Known, Lie } from '../coordinator/liars.ts';
 

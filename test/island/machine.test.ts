@@ -10,7 +10,7 @@ import {
 import { activity, reactIsland } from '../../src/island/core/state-machine.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 import { coordinatorMessageSchema } from '../../src/protocol/messages.ts';
-import type { Job } from '../../src/protocol/run-file.ts';
+import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { settingsFor } from '../coordinator/world.ts';
 
 const welcomeTo = (outer: OuterSettings): Welcome => ({

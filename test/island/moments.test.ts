@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { packMoments, unpackMoments } from '../../src/island/features/verification/optimizer-state.ts';
-import type { Job } from '../../src/protocol/run-file.ts';
+import type { Job } from '../../src/protocol/run-file/run-file.ts';
 
 const INNER = { clipNorm: 1, muonMomentum: 0.8, sgdMomentum: 0.9 } as Job['inner'];
 const MOMENTS = new Map([

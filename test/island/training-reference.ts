@@ -8,7 +8,7 @@ import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { type ModelConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters, type ParameterSpec } from '../../src/ml/tensor/parameters.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
-import type { Job } from '../../src/protocol/run-file.ts';
+import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { seededRandom } from '../../src/util/random.ts';
 
 /** What islands of other engines are compared with: the losses of small runs, on data and from parameters that are a formula. */

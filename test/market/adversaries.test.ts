@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { reliabilityOf } from '../../src/market/handlers/reputation.ts';
-import { escrowOf } from '../../src/market/ledger/accounts.ts';
-import { availableMicro } from '../../src/market/ledger/ledger.ts';
+import { escrowOf } from '../../src/market/core/ledger/accounts.ts';
+import { availableMicro } from '../../src/market/core/ledger/ledger.ts';
+import { reliabilityOf } from '../../src/market/core/matching/reputation.ts';
 import { BEGIN_S, bidTerms, islandKey, keyOf, OFFER, receiptOf, World } from './world.ts';
 
 /** People who keep to the form and lie, and people who have no luck. */

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { type Command, commandSchema } from '../../src/market/commands.ts';
-import { screenAll, screeningSentences } from '../../src/market/matching/screen.ts';
-import { TABLES } from '../../src/market/state.ts';
+import { screenAll, screeningSentences } from '../../src/market/core/matching/screen.ts';
+import { type Command, commandSchema } from '../../src/market/core/model/commands.ts';
+import { TABLES } from '../../src/market/core/model/state.ts';
 import { BEGIN_S, bidTerms, HOST, islandKey, keyOf, OFFER, receiptOf, WANTS, World } from './world.ts';
 
 /** What cannot be is a clear error, and changes nothing. */

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { chanceAfter, chanceOfCheck, NEWCOMER } from '../../src/market/checks/chance.ts';
-import { reliabilityOf } from '../../src/market/handlers/reputation.ts';
-import { imbalanceOf } from '../../src/market/ledger/ledger.ts';
+import { imbalanceOf } from '../../src/market/core/ledger/ledger.ts';
+import { reliabilityOf } from '../../src/market/core/matching/reputation.ts';
+import { chanceAfter, chanceOfCheck, NEWCOMER } from '../../src/market/core/verification-rate.ts';
 import { keyOf, World } from './world.ts';
 
 const REJECT = { kind: 'reject', check: 'computed-again', evidence: 'its steps lead elsewhere' } as const;

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { earningsOf } from '../../src/market/matching/earnings.ts';
+import { earningsOf } from '../../src/market/core/matching/earnings.ts';
 
 it('a day brings what is rented of it, at the prices that others ask, less the power', () => {
   const prices = [400_000, 100_000, 200_000, 300_000, 500_000];

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { JournalCheck } from '../../src/market/ledger/journal.ts';
-import { imbalanceOf } from '../../src/market/ledger/ledger.ts';
+import { JournalCheck } from '../../src/market/core/ledger/journal.ts';
+import { imbalanceOf } from '../../src/market/core/ledger/ledger.ts';
 import { checkMarket, moves, play, WHAT } from './histories.ts';
 import { World } from './world.ts';
 

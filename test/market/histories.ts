@@ -1,10 +1,12 @@
 import fc from 'fast-check';
 import { expect } from 'vitest';
-import type { Command } from '../../src/market/commands.ts';
-import { coverage } from '../../src/market/handlers/coverage.ts';
-import { escrowOf, fundsOf } from '../../src/market/ledger/accounts.ts';
-import { availableMicro, imbalanceOf } from '../../src/market/ledger/ledger.ts';
-import { HEALTH_STATES } from '../../src/market/lifecycle/health.ts';
+import { escrowOf, fundsOf } from '../../src/market/core/ledger/accounts.ts';
+import { availableMicro, imbalanceOf } from '../../src/market/core/ledger/ledger.ts';
+import type { Table } from '../../src/market/core/ledger/table.ts';
+import { coverage } from '../../src/market/core/matching/capacity.ts';
+import type { Command } from '../../src/market/core/model/commands.ts';
+import { HEALTH_STATES } from '../../src/market/core/model/health.ts';
+import { owedBy } from '../../src/market/core/model/state.ts';
 import {
   bidStanding,
   deploymentStanding,
@@ -12,9 +14,7 @@ import {
   leaseStanding,
   orderStanding,
   paymentStanding,
-} from '../../src/market/standing.ts';
-import { owedBy } from '../../src/market/state.ts';
-import type { Table } from '../../src/market/table.ts';
+} from '../../src/market/core/status.ts';
 import { standingSchema } from '../../src/protocol/standing.ts';
 import { HelioError } from '../../src/util/errors.ts';
 import { bidTerms, HOST, islandKey, keyOf, OFFER, receiptOf, WANTS, type World } from './world.ts';

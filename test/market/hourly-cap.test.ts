@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { priceOfWork } from '../../src/market/matching/bidding.ts';
-import { sustainedTokensPerS } from '../../src/market/throughput.ts';
+import { priceOfWork } from '../../src/market/core/matching/bidding.ts';
+import { sustainedTokensPerS } from '../../src/market/core/model/throughput.ts';
 import { islandKey, OFFER, receiptOf, World } from './world.ts';
 
 const HOURLY_MICRO = 100_000;

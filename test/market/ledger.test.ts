@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { appendTo, JournalCheck, type KeptJournalRecord, NO_RECORDS } from '../../src/market/ledger/journal.ts';
+import { appendTo, JournalCheck, type KeptJournalRecord, NO_RECORDS } from '../../src/market/core/ledger/journal.ts';
 import {
   accountOf,
   availableMicro,
@@ -12,9 +12,9 @@ import {
   imbalanceOf,
   newLedger,
   REMEMBERED_S,
-} from '../../src/market/ledger/ledger.ts';
-import { costMicro, formatCredits, parseCredits, plus } from '../../src/market/ledger/money.ts';
-import { statementCsv, statementOf } from '../../src/market/ledger/statement.ts';
+} from '../../src/market/core/ledger/ledger.ts';
+import { costMicro, formatCredits, parseCredits, plus } from '../../src/market/core/ledger/money.ts';
+import { statementCsv, statementOf } from '../../src/market/core/ledger/statement.ts';
 
 const pay = (id: string, from: string, to: string, amountMicro: number, kind: 'pay' | 'pend' = 'pay'): Entry => ({
   kind,

@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
-import type { Command } from '../../src/market/commands.ts';
-import { freeIslandsOf } from '../../src/market/handlers/ends.ts';
-import { escrowOf } from '../../src/market/ledger/accounts.ts';
-import { availableMicro, imbalanceOf } from '../../src/market/ledger/ledger.ts';
-import { whoFits } from '../../src/market/matching/screen.ts';
-import { deploymentStanding, leaseStanding, orderStanding } from '../../src/market/standing.ts';
+import { escrowOf } from '../../src/market/core/ledger/accounts.ts';
+import { availableMicro, imbalanceOf } from '../../src/market/core/ledger/ledger.ts';
+import { freeIslandsOf } from '../../src/market/core/matching/capacity.ts';
+import { whoFits } from '../../src/market/core/matching/screen.ts';
+import type { Command } from '../../src/market/core/model/commands.ts';
+import { deploymentStanding, leaseStanding, orderStanding } from '../../src/market/core/status.ts';
 import { BEGIN_S, bidTerms, keyOf, OFFER, receiptOf, WANTS, World } from './world.ts';
 
 const begun = (more = {}, wants = {}, stands = false) => {

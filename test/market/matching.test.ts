@@ -1,14 +1,14 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { missingOf, takenOf } from '../../src/market/handlers/ends.ts';
-import { reliabilityOf } from '../../src/market/handlers/reputation.ts';
-import { bidsOn } from '../../src/market/matching/bidding.ts';
-import { type Choosable, choose } from '../../src/market/matching/choose.ts';
-import { quoteFor } from '../../src/market/matching/quote.ts';
-import { whoFits } from '../../src/market/matching/screen.ts';
-import { hoursAhead } from '../../src/market/matching/windows.ts';
-import type { Wants } from '../../src/market/terms.ts';
-import { PREFERENCES, type Preference } from '../../src/protocol/run-file-market.ts';
+import { bidsOn } from '../../src/market/core/matching/bidding.ts';
+import { missingOf, takenOf } from '../../src/market/core/matching/capacity.ts';
+import { type Choosable, choose } from '../../src/market/core/matching/choose.ts';
+import { quoteFor } from '../../src/market/core/matching/quote.ts';
+import { reliabilityOf } from '../../src/market/core/matching/reputation.ts';
+import { whoFits } from '../../src/market/core/matching/screen.ts';
+import { hoursAhead } from '../../src/market/core/matching/windows.ts';
+import type { Wants } from '../../src/market/core/model/terms.ts';
+import { PREFERENCES, type Preference } from '../../src/protocol/run-file/market.ts';
 import { BEGIN_S, keyOf, OFFER, WANTS, World } from './world.ts';
 
 const RULES = { noticeS: 60, validS: 120 };

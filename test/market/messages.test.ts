@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
-import { csvOf } from '../../src/market/ledger/csv.ts';
-import { screenAll, screeningSentences } from '../../src/market/matching/screen.ts';
-import { deploymentStanding } from '../../src/market/standing.ts';
+import { csvOf } from '../../src/market/core/ledger/csv.ts';
+import { screenAll, screeningSentences } from '../../src/market/core/matching/screen.ts';
+import { deploymentStanding } from '../../src/market/core/status.ts';
 import { OFFER, WANTS, World } from './world.ts';
 
 it('a deployment that has spent nothing says that its credits are left, and when they will run out', () => {

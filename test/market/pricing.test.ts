@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { priceForMicro, pricesSchema, usualPriceMicro } from '../../src/market/matching/pricing.ts';
+import { priceForMicro, pricesSchema, usualPriceMicro } from '../../src/market/core/matching/pricing.ts';
 
 const prices = (more: object) => pricesSchema.parse({ hour: 0.1, ...more });
 

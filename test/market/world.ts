@@ -1,10 +1,10 @@
-import type { Command, CommandOf } from '../../src/market/commands.ts';
-import { fundsOf } from '../../src/market/ledger/accounts.ts';
-import type { KeptJournalRecord } from '../../src/market/ledger/journal.ts';
-import { availableMicro } from '../../src/market/ledger/ledger.ts';
-import { carryOut, type Done, tick } from '../../src/market/market.ts';
-import { type GenuineReceipt, type MarketRules, newMarket, USUAL_RULES } from '../../src/market/state.ts';
-import type { BidTerms, OfferTerms, Wants } from '../../src/market/terms.ts';
+import { fundsOf } from '../../src/market/core/ledger/accounts.ts';
+import type { KeptJournalRecord } from '../../src/market/core/ledger/journal.ts';
+import { availableMicro } from '../../src/market/core/ledger/ledger.ts';
+import { carryOut, type Done, tick } from '../../src/market/core/market.ts';
+import type { Command, CommandOf } from '../../src/market/core/model/commands.ts';
+import { type GenuineReceipt, type MarketRules, newMarket, USUAL_RULES } from '../../src/market/core/model/state.ts';
+import type { BidTerms, OfferTerms, Wants } from '../../src/market/core/model/terms.ts';
 
 /** A market with a clock that a test turns, and people who are called by one letter. */
 export const keyOf = (name: string): string => name.padEnd(43, name);

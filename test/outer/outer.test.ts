@@ -5,7 +5,7 @@ import { cutIntoFragments, type Fragment, pack, unpack } from '../../src/outer/f
 import { contributionOf, type MergeRule, mergeFragment, pseudoGradient, weightOf } from '../../src/outer/merge.ts';
 import { freshFragment, type GlobalFragment, outerStep } from '../../src/outer/outer-optimizer.ts';
 import { chooseSettings, STRATEGIES } from '../../src/outer/settings.ts';
-import { FRAGMENTATIONS } from '../../src/protocol/outer-names.ts';
+import { FRAGMENTATIONS } from '../../src/protocol/run-file/outer-names.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { formula, reference, relativeError, unpackFloats } from '../ml/models/reference.ts';
 

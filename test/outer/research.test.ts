@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { checkOuter } from '../../src/config/checks/outer-checks.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { named } from '../../src/outer/named.ts';
-import { jobSchema } from '../../src/protocol/run-file.ts';
+import { jobSchema } from '../../src/protocol/run-file/run-file.ts';
 import { ROOT, run, scratch, tinyRun } from '../e2e/command.ts';
 
 const read = (source: string) => resolveJob(parseRunFile(source, 'f'), 'f');

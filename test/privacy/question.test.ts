@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { answerOf, type CategoriesAnswer, type NumbersAnswer } from '../../src/privacy/federated-analytics/answer.ts';
 import { measuresOf, noiseOf } from '../../src/privacy/federated-analytics/measures.ts';
 import { tally, type Values, withNoise } from '../../src/privacy/federated-analytics/tally.ts';
-import { type Question, questionSchema } from '../../src/protocol/run-file-question.ts';
+import { type Question, questionSchema } from '../../src/protocol/run-file/question.ts';
 import { random } from './federation.ts';
 
 /** Tables of several sites, and what a question makes of them; each expected value is computed from the pooled rows in another way. */

@@ -5,7 +5,7 @@ import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
 import type { Mask } from '../../src/privacy/secure-sum/masks.ts';
 import type { SumRule } from '../../src/privacy/secure-sum/sum-rule.ts';
 import { fromPairs, openWhole, packWhole, toPairs } from '../../src/privacy/secure-sum/whole-numbers.ts';
-import type { Asking } from '../../src/protocol/question.ts';
+import type { Asking } from '../../src/protocol/run-file/job.ts';
 import { prepareQuestion } from '../../src/run/prepare/prepare-question.ts';
 import { random } from './federation.ts';
 

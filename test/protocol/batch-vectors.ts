@@ -10,7 +10,7 @@ import { exampleBatchesOf, rowsOfSet } from '../../src/data/examples.ts';
 import { chapters, permutation } from '../../src/data/permutation.ts';
 import { idOf, isMasked, MASKED, streamOf } from '../../src/data/token-stream.ts';
 import { seedOf } from '../../src/island/trainer/local-trainer.ts';
-import type { Job } from '../../src/protocol/run-file.ts';
+import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { seededRandom } from '../../src/util/random.ts';
 
 /** In which order an island trains on its data, for islands in another language that want to see the same batches. */

@@ -3,7 +3,6 @@ import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { FrameAssembler, type Transfer } from '../../src/protocol/frame.ts';
 import { helloText, isSignedBy, updateText } from '../../src/protocol/identity.ts';
-import { readJob } from '../../src/protocol/job.ts';
 import { faultOf } from '../../src/protocol/manifest.ts';
 import {
   type CoordinatorMessage,
@@ -14,6 +13,7 @@ import {
   parseMessage,
 } from '../../src/protocol/messages.ts';
 import { isGenuine } from '../../src/protocol/receipts.ts';
+import { readJob } from '../../src/protocol/run-file/job.ts';
 import { frameOf, type SessionLine } from './record-session.ts';
 import { vectors } from './vectors.ts';
 

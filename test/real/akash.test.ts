@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { findAkashSdk } from '../../scripts/akash-sdk.mjs';
 import { akashSdl } from '../../src/cli/deploy/akash.ts';
-import { BLOCKS_AN_HOUR, groupsOf, sdlSchema } from '../../src/market/sdl.ts';
+import { BLOCKS_AN_HOUR, groupsOf, sdlSchema } from '../../src/market/core/sdl.ts';
 
 /**
  * What we write and read, against Akash's own parser. Install it with `node scripts/akash-sdk.mjs`. HELIOTROPE_TEST_SDLS may name a folder of further SDLs,

@@ -24,7 +24,7 @@ import { FileBlobs } from '../../coordinator/store/file-blobs.ts';
 import type { History } from '../../coordinator/store/run-store.ts';
 import { namedData } from '../../island/core/data-access.ts';
 import { isHubDataset } from '../../island/node/data/hub-dataset-files.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { RECEIPTS_FILE } from '../../report/receipt-lines.ts';
 import type { Summary } from '../../report/records.ts';
 import { BLOBS, HISTORY, isOfRun, unpackRun } from '../../run/archive/archive-file.ts';

@@ -4,7 +4,7 @@ import path from 'node:path';
 import { type FirstRound, trainFirstRound } from '../../island/node/federation/dry-run.ts';
 import { readModel } from '../../island/node/federation/read-terms.ts';
 import { writeSafetensors } from '../../ml/tensor/safetensors-file.ts';
-import { isQuestion } from '../../protocol/question.ts';
+import { isQuestion } from '../../protocol/run-file/job.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeWhole } from '../../util/files.ts';
 import { bytes, count } from '../../util/format.ts';

@@ -1,8 +1,8 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { keptJobOf } from '../../config/run-file.ts';
-import { unitOf } from '../../protocol/job.ts';
 import { isGenuine } from '../../protocol/receipts.ts';
+import { unitOf } from '../../protocol/run-file/job.ts';
 import { RECEIPTS_FILE, type ReceiptOfFile, readReceipts } from '../../report/receipt-lines.ts';
 import { findRun } from '../../run/folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';

@@ -8,7 +8,7 @@ import { answeredIn, answeredWords, readAnswered } from '../../island/node/feder
 import { ownNumbers } from '../../island/node/federation/question-data.ts';
 import { type Offer, readTerms } from '../../island/node/federation/read-terms.ts';
 import { stateFolder } from '../../island/node/storage/state-folder.ts';
-import { type Asking, isQuestion } from '../../protocol/question.ts';
+import { type Asking, isQuestion } from '../../protocol/run-file/job.ts';
 import { columnLines } from '../../report/column-text.ts';
 import { contractLines } from '../../report/contract-text.ts';
 import { numberLines } from '../../report/question-terms.ts';

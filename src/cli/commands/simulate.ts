@@ -6,7 +6,7 @@ import { parseRunFile, resolveJob } from '../../config/run-file.ts';
 import { readSource } from '../../config/source-file.ts';
 import { wantedOf } from '../../outer/sampling.ts';
 import { effectiveTokens } from '../../plan/index.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { SIMULATED_WORLD } from '../../report/simulation.ts';
 import { worldLines } from '../../report/world-report.ts';
 import { WorldFolder } from '../../run/simulated/world-folder.ts';

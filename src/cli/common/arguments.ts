@@ -1,6 +1,6 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { PROVIDERS } from '../../ml/engine/session.ts';
-import { PREFERENCES } from '../../protocol/run-file-market.ts';
+import { PREFERENCES } from '../../protocol/run-file/market.ts';
 import { MOST_STREAMS } from '../../protocol/streams.ts';
 
 /** How arguments of commands are read. What cannot be is told with the option that it was given for. */

@@ -1,6 +1,6 @@
 import { stringify } from 'yaml';
-import { MICRO } from '../../market/ledger/money.ts';
-import { BLOCKS_AN_HOUR, uactOfHour } from '../../market/sdl.ts';
+import { MICRO } from '../../market/core/ledger/money.ts';
+import { BLOCKS_AN_HOUR, uactOfHour } from '../../market/core/sdl.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type DeployedIsland, identity, torchrun } from './island.ts';
 import { forKubelet } from './kubernetes.ts';

@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { readRunFile } from '../../config/run-file.ts';
-import { flopPerTokenOf } from '../../market/flop-per-token.ts';
-import type { Wants } from '../../market/terms.ts';
+import type { Wants } from '../../market/core/model/terms.ts';
+import { flopPerTokenOf } from '../../market/core/model/throughput.ts';
 import { whyUnchecked } from '../../run/verification/checkable.ts';
 import { findingsIn } from '../../run/verification/findings-file.ts';
 import { count } from '../../util/format.ts';

@@ -1,8 +1,8 @@
 import { randomBytes } from 'node:crypto';
-import { fundsOf } from '../../market/ledger/accounts.ts';
-import { JournalCheck, type KeptJournalRecord } from '../../market/ledger/journal.ts';
-import { formatCredits, parseCredits } from '../../market/ledger/money.ts';
-import { statementCsv } from '../../market/ledger/statement.ts';
+import { fundsOf } from '../../market/core/ledger/accounts.ts';
+import { JournalCheck, type KeptJournalRecord } from '../../market/core/ledger/journal.ts';
+import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
+import { statementCsv } from '../../market/core/ledger/statement.ts';
 import type { Desk } from '../../market/server/schema.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';

@@ -1,10 +1,10 @@
 import { totalmem } from 'node:os';
 import { LIFECYCLE_G_PER_KWH } from '../../energy/accounting/index.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
-import { flopPerTokenOf } from '../../market/flop-per-token.ts';
-import { formatCredits } from '../../market/ledger/money.ts';
-import { type Prices, usualPriceMicro } from '../../market/matching/pricing.ts';
-import type { OfferTerms, Window } from '../../market/terms.ts';
+import { formatCredits } from '../../market/core/ledger/money.ts';
+import { type Prices, usualPriceMicro } from '../../market/core/matching/pricing.ts';
+import type { OfferTerms, Window } from '../../market/core/model/terms.ts';
+import { flopPerTokenOf } from '../../market/core/model/throughput.ts';
 import { BENCHMARK_PARAMETERS } from '../../run/estimate/benchmark.ts';
 import { assumedIntensity, type Rehearsal, rehearse, SLOT_MS, type Slot } from '../provide/rehearsal.ts';
 

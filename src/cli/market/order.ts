@@ -1,10 +1,10 @@
 import path from 'node:path';
 import { readRunFile } from '../../config/run-file.ts';
 import { priceOf } from '../../market/agents/bid-text.ts';
-import { formatCredits, parseCredits } from '../../market/ledger/money.ts';
+import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
+import type { Wants } from '../../market/core/model/terms.ts';
 import type { QuoteView } from '../../market/server/schema.ts';
-import type { Wants } from '../../market/terms.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Run } from '../../report/api-schema.ts';
 import type { Summary } from '../../report/records.ts';
 import { readRunFileAndBase } from '../../run/folder/find-model.ts';

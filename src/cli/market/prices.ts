@@ -2,10 +2,10 @@ import path from 'node:path';
 import { readSource } from '../../config/source-file.ts';
 import { parseYaml } from '../../formats/yaml-document.ts';
 import type { MarketClient } from '../../market/agents/market-client.ts';
-import { scriptPriceMicro } from '../../market/agents/price-script.ts';
-import type { ProviderOptions } from '../../market/agents/provider.ts';
-import { MICRO, parseCredits } from '../../market/ledger/money.ts';
-import { type Prices, priceForMicro, pricesSchema } from '../../market/matching/pricing.ts';
+import { scriptPriceMicro } from '../../market/agents/provider/price-script.ts';
+import type { ProviderOptions } from '../../market/agents/provider/provider.ts';
+import { MICRO, parseCredits } from '../../market/core/ledger/money.ts';
+import { type Prices, priceForMicro, pricesSchema } from '../../market/core/matching/pricing.ts';
 
 /** One number is enough; a file says more. */
 export function pricesOf({ price, prices }: { readonly price?: string; readonly prices?: string }): Prices {

@@ -1,6 +1,6 @@
 import { priceOf } from '../../market/agents/bid-text.ts';
-import { fundsOf } from '../../market/ledger/accounts.ts';
-import { formatCredits } from '../../market/ledger/money.ts';
+import { fundsOf } from '../../market/core/ledger/accounts.ts';
+import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { Mine } from '../../market/server/schema.ts';
 import type { Standing } from '../../protocol/standing.ts';
 import { count, duration, integer } from '../../util/format.ts';

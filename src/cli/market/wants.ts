@@ -1,11 +1,11 @@
 import { readSource } from '../../config/source-file.ts';
 import { parseYaml } from '../../formats/yaml-document.ts';
-import { flopPerTokenOf } from '../../market/flop-per-token.ts';
-import { parseCredits } from '../../market/ledger/money.ts';
-import { groupsOf, type SdlGroup, sdlSchema } from '../../market/sdl.ts';
-import type { Hours, Wants } from '../../market/terms.ts';
-import type { Job } from '../../protocol/run-file.ts';
-import type { Preference } from '../../protocol/run-file-market.ts';
+import { parseCredits } from '../../market/core/ledger/money.ts';
+import type { Hours, Wants } from '../../market/core/model/terms.ts';
+import { flopPerTokenOf } from '../../market/core/model/throughput.ts';
+import { groupsOf, type SdlGroup, sdlSchema } from '../../market/core/sdl.ts';
+import type { Preference } from '../../protocol/run-file/market.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { nextTime } from '../../util/time-of-day.ts';

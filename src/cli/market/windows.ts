@@ -1,5 +1,5 @@
-import { NEWCOMER } from '../../market/checks/chance.ts';
-import { formatCredits, parseCredits } from '../../market/ledger/money.ts';
+import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
+import { NEWCOMER } from '../../market/core/verification-rate.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
 import { nextTime } from '../../util/time-of-day.ts';

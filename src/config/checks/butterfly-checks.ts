@@ -1,5 +1,5 @@
 import { codecParts } from '../../protocol/codec-names.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Rule } from './rule.ts';
 
 /** Contradictions of a run file that `outer-checks.ts` refuses: what islands cannot do that add up among each other. */

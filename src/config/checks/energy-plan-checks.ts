@@ -1,4 +1,4 @@
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /** @throws HelioError HELIO-1001 for a plan that has no goal */

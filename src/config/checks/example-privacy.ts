@@ -1,4 +1,4 @@
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Rule } from './rule.ts';
 
 /** What contradicts `inner.differentialPrivacy`, the protection of single examples. */

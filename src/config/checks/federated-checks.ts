@@ -1,4 +1,4 @@
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Rule } from './rule.ts';
 
 /** Contradictions of a run file that `outer-checks.ts` refuses: what SCAFFOLD and parts of a model that stay on their islands cannot go together with. */

@@ -7,7 +7,7 @@ import {
   type ParameterCounts,
 } from '../../island/core/memory-need.ts';
 import { requireMemory } from '../../ml/engine/machine-memory.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { placeOfModel } from '../hub/model.ts';
 
 /** Refuses a run that cannot fit this machine. The `folder` is where the job's relative paths start. */

@@ -1,6 +1,6 @@
 import { sparseCodecOf } from '../../outer/settings.ts';
-import { isExternal } from '../../protocol/external.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import { isExternal } from '../../protocol/run-file/external.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Rule } from './rule.ts';
 
 /** Contradictions of a run file that `outer-checks.ts` refuses: what settings of Muon's momentum cannot go with. */

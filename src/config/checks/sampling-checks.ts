@@ -1,5 +1,5 @@
 import { pickedOf, wantedOf } from '../../outer/sampling.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { MAX_COMPLETE_SITES, MAX_SUM_SITES } from '../../protocol/secure-sum.ts';
 import type { Rule } from './rule.ts';
 

@@ -1,6 +1,6 @@
-import { isEndless } from '../../protocol/endless.ts';
-import { isExternal } from '../../protocol/external.ts';
-import type { Job, RunFile } from '../../protocol/run-file.ts';
+import { isEndless } from '../../protocol/run-file/endless.ts';
+import { isExternal } from '../../protocol/run-file/external.ts';
+import type { Job, RunFile } from '../../protocol/run-file/run-file.ts';
 
 /** What a run file leaves open of `inner`. */
 

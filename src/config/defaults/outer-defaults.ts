@@ -1,8 +1,8 @@
 import { roundsOfOne } from '../../outer/sampling.ts';
 import { chooseSettings, type DifferentialPrivacy, type RunShape, roundsIn, STRATEGIES } from '../../outer/settings.ts';
 import { noiseFor } from '../../privacy/differential/accountant.ts';
-import { isEndless } from '../../protocol/endless.ts';
-import { type RunFile, USUAL_MERGES } from '../../protocol/run-file.ts';
+import { isEndless } from '../../protocol/run-file/endless.ts';
+import { type RunFile, USUAL_MERGES } from '../../protocol/run-file/run-file.ts';
 import { optimizerOf } from './inner-defaults.ts';
 
 /** What a run file leaves open of `outer`. */

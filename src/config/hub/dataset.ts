@@ -13,8 +13,8 @@ import {
   manifestFileOf,
 } from '../../island/node/data/hub-dataset-files.ts';
 import type { DownloadOptions } from '../../island/node/data/web-files.ts';
-import { isEndless } from '../../protocol/endless.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import { isEndless } from '../../protocol/run-file/endless.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { bytesOf, writePieces, writeWhole } from '../../util/files.ts';
 import { HubUnavailable } from './client.ts';

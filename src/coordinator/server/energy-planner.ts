@@ -3,7 +3,7 @@ import { HOUR_MS } from '../../energy/series.ts';
 import { isMomentum } from '../../outer/shared-momentum.ts';
 import type { GridPlan, IslandForecast } from '../../protocol/forecast.ts';
 import type { CoordinatorMessage } from '../../protocol/messages.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { standing } from '../../protocol/standing.ts';
 import type { RunRecord } from '../events.ts';
 import { has } from '../persistent-map.ts';

@@ -1,7 +1,7 @@
-import { isExternal } from '../../protocol/external.ts';
-import { holdsOutOwn } from '../../protocol/job.ts';
 import { MAX_HELLO_BYTES } from '../../protocol/messages.ts';
 import { RefusedForNow } from '../../protocol/refusal.ts';
+import { isExternal } from '../../protocol/run-file/external.ts';
+import { holdsOutOwn } from '../../protocol/run-file/job.ts';
 import { standing } from '../../protocol/standing.ts';
 import { agreedVersion, CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';

@@ -3,7 +3,7 @@ import type { JoinCodeServer } from '../../net/join-code-routes.ts';
 import type { Traffic } from '../../net/traffic-counter.ts';
 import type { WebFile } from '../../protocol/delivery.ts';
 import type { Payload } from '../../protocol/frame.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { RunRecord } from '../events.ts';
 import type { RunSettings, RunState } from '../state.ts';
 import type { BlobStore } from '../store/blobs.ts';

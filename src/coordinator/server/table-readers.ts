@@ -1,5 +1,5 @@
 import type { DataOffer } from '../../protocol/delivery.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /** Keeps islands without the capability `tables` from reading a table differently than the host does. */

@@ -1,5 +1,5 @@
 import type { DataOffer } from '../../protocol/delivery.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSource } from './data-source.ts';
 

@@ -1,6 +1,6 @@
 import type { Context } from 'hono';
-import { OPERATORS } from '../../market/commands.ts';
-import { readerOf } from '../../market/message.ts';
+import { readerOf } from '../../market/core/message.ts';
+import { OPERATORS } from '../../market/core/model/commands.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import { deskOf, offersOf, planOf, quoteOf, windowsOf } from '../../market/server/views.ts';
 import { remembered } from '../../run/views/memoize.ts';

@@ -1,6 +1,7 @@
 import { createRoute, z } from '@hono/zod-openapi';
-import { commandSchema } from '../../market/commands.ts';
-import { messageSchema } from '../../market/message.ts';
+import { messageSchema } from '../../market/core/message.ts';
+import { commandSchema } from '../../market/core/model/commands.ts';
+import { idSchema, wantsSchema } from '../../market/core/model/terms.ts';
 import {
   aboutSchema,
   deskSchema,
@@ -14,7 +15,6 @@ import {
   statementSchema,
   windowsSchema,
 } from '../../market/server/schema.ts';
-import { idSchema, wantsSchema } from '../../market/terms.ts';
 import { body, get, json, REFUSALS } from './routes.ts';
 
 /**

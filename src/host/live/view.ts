@@ -1,7 +1,7 @@
 import { emptyMap, entryOf, type PersistentMap, withEntry } from '../../coordinator/persistent-map.ts';
 import type { Phase } from '../../coordinator/state.ts';
-import { isEndless } from '../../protocol/endless.ts';
 import { toldLoss } from '../../protocol/messages.ts';
+import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { LiveRecord } from '../../report/records.ts';
 import { type Growth, grown, perS } from './growth.ts';
 

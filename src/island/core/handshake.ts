@@ -1,9 +1,9 @@
 import { countFragments } from '../../outer/shared-momentum.ts';
 import { helloText } from '../../protocol/identity.ts';
 import { runInvitedTo } from '../../protocol/invitation.ts';
-import { readJob } from '../../protocol/job.ts';
 import { faultOf } from '../../protocol/manifest.ts';
 import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
+import { readJob } from '../../protocol/run-file/job.ts';
 import { CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { IslandHost } from './platform.ts';

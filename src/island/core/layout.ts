@@ -18,7 +18,7 @@ import { type Schedule, summedFactors } from '../../ml/training/schedule.ts';
 import type { TrainerOptions } from '../../ml/training/trainer.ts';
 import { cutIntoFragments, type Fragment, type TensorLayout } from '../../outer/fragments.ts';
 import type { OuterSettings } from '../../outer/settings.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /**

@@ -1,8 +1,9 @@
 import type { OuterSettings } from '../../outer/settings.ts';
 import { countFragments } from '../../outer/shared-momentum.ts';
-import { MODEL_AWAITED, onlyPyTorch } from '../../protocol/external.ts';
 import type { Content } from '../../protocol/frame.ts';
 import type { CoordinatorMessage } from '../../protocol/messages.ts';
+import { MODEL_AWAITED } from '../../protocol/refusal.ts';
+import { onlyPyTorch } from '../../protocol/run-file/external.ts';
 import { agreedVersion, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
 import { ruled, sayAway } from '../features/energy/pause.ts';

@@ -2,7 +2,7 @@ import type { OuterSettings } from '../../outer/settings.ts';
 import type { GridPlan } from '../../protocol/forecast.ts';
 import type { Content } from '../../protocol/frame.ts';
 import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Sum } from '../../protocol/secure-sum.ts';
 import type { Standing } from '../../protocol/standing.ts';
 import type { ThinLink } from '../../protocol/thin-link.ts';

@@ -5,7 +5,7 @@ import type { Hiding, MaskedUpdate } from '../../privacy/secure-sum/masked.ts';
 import type { CodecName } from '../../protocol/codec-names.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Work } from '../../protocol/work.ts';
 import type { DataAccess } from './data-access.ts';
 import type { FragmentClock } from './fragment-clock.ts';

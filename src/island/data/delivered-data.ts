@@ -12,7 +12,7 @@ import { type ExampleRows, exampleBatchesOf, exampleEvaluationBatches, rowsByNum
 import { decodeTokens, type TokenStream } from '../../data/token-stream.ts';
 import type { StreamIndex } from '../../protocol/delivery.ts';
 import { BYTES_OF, type DataOffer, type PieceArray, type ShardIndex } from '../../protocol/delivery.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSizes } from '../core/layout.ts';
 import { DataPort, type DataSurroundings } from './data-port.ts';

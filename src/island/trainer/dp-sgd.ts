@@ -6,7 +6,7 @@ import { nearlyExactEpsilon } from '../../privacy/differential/loss-distribution
 import { type NoisePlan, planNoise } from '../../privacy/differential/noise-plan.ts';
 import { chanceOf, poissonSample } from '../../privacy/differential/poisson-sample.ts';
 import type { NoisySteps } from '../../privacy/differential/sampled-gaussian.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { LoadedExamples } from '../data/delivered-data.ts';
 import type { CheckpointPlace } from './checkpoint.ts';

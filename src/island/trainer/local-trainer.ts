@@ -9,7 +9,7 @@ import { type Fragment, shapeOf, unpack } from '../../outer/fragments.ts';
 import { wantedOf } from '../../outer/sampling.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';
 import { digest } from '../../protocol/hash.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Work } from '../../protocol/work.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { FragmentClock } from '../core/fragment-clock.ts';

@@ -1,4 +1,4 @@
-import { formatCredits } from '../ledger/money.ts';
+import { formatCredits } from '../core/ledger/money.ts';
 import type { BidView } from '../server/schema.ts';
 
 /** Describes a bid's price to its tenant, and why it is or is not accepted automatically. */

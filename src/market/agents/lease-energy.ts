@@ -1,7 +1,7 @@
 import type { IslandShare } from '../../coordinator/run-energy.ts';
 import { sourceShares } from '../../report/energy-text.ts';
 import { gramsCO2e, watthours } from '../../util/format.ts';
-import type { LeaseEnergy } from '../terms.ts';
+import type { LeaseEnergy } from '../core/model/terms.ts';
 
 /** An island's energy use and emissions, for the receipt of its lease. */
 

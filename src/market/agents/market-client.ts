@@ -4,12 +4,12 @@ import { isLoopback } from '../../net/address.ts';
 import { type Address, addressOfUrl, ask, type Question } from '../../net/http-client.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { Command } from '../commands.ts';
-import type { KeptJournalRecord } from '../ledger/journal.ts';
-import type { StatementLine } from '../ledger/statement.ts';
-import { signMessage, signReading } from '../message.ts';
+import type { KeptJournalRecord } from '../core/ledger/journal.ts';
+import type { StatementLine } from '../core/ledger/statement.ts';
+import { signMessage, signReading } from '../core/message.ts';
+import type { Command } from '../core/model/commands.ts';
+import type { Wants } from '../core/model/terms.ts';
 import type { About, MarketPlan, Mine, OfferLine, QuoteAsked, QuoteView, Windows } from '../server/schema.ts';
-import type { Wants } from '../terms.ts';
 
 const REMEDY = 'Check that the market is running and that no firewall blocks it.';
 /** Attempts per command when the market is unreachable. Retries are safe, because messages are idempotent. */
@@ -149,3 +149,6 @@ function nameTheMarket(error: unknown): never {
   if (!(error instanceof HelioError) || error.code !== 'HELIO-4002') throw error;
   throw new HelioError(error.code, error.what.replace('No coordinator', 'No market'), REMEDY, { cause: error });
 }
+
+/** Maximum receipts per message, to stay within the market's request size limit. */
+export const MOST_RECEIPTS = 50;

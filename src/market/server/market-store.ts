@@ -7,9 +7,9 @@ import {
   type KeptJournalRecord,
   NO_RECORDS,
   readRecord,
-} from '../ledger/journal.ts';
-import type { Done } from '../market.ts';
-import { type MarketChange, TABLES as TABLE_NAMES } from '../state.ts';
+} from '../core/ledger/journal.ts';
+import type { Done } from '../core/market.ts';
+import { type MarketChange, TABLES as TABLE_NAMES } from '../core/model/state.ts';
 
 /**
  * Persistence of a market: its current rows and its complete journal. A command's effects are written in one

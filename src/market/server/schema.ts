@@ -1,9 +1,16 @@
 import { z } from 'zod';
-import { PREFERENCES } from '../../protocol/run-file-market.ts';
+import { PREFERENCES } from '../../protocol/run-file/market.ts';
 import { standingSchema } from '../../protocol/standing.ts';
-import { HEALTH_STATES } from '../lifecycle/health.ts';
-import { CONDITIONS } from '../matching/screen.ts';
-import { hoursSchema, leaseEnergySchema, offerSchema, priceSchema, runSchema, wantsSchema } from '../terms.ts';
+import { CONDITIONS } from '../core/matching/screen.ts';
+import { HEALTH_STATES } from '../core/model/health.ts';
+import {
+  hoursSchema,
+  leaseEnergySchema,
+  offerSchema,
+  priceSchema,
+  runSchema,
+  wantsSchema,
+} from '../core/model/terms.ts';
 
 /**
  * Response schemas of the market API. Amounts are integer micro-credits, times are Unix seconds, and participants are

@@ -1,11 +1,13 @@
-import { freeIslandsOf, missingOf } from '../handlers/ends.ts';
-import { reliabilityOf, trustIn } from '../handlers/reputation.ts';
-import { soldHoursOf } from '../handlers/tenant.ts';
-import { claimOf, debtOf, escrowOf, fundsOf } from '../ledger/accounts.ts';
-import { accountOf, availableMicro } from '../ledger/ledger.ts';
-import { quoteFor } from '../matching/quote.ts';
-import { expectedOf, screenAll, screeningSentences } from '../matching/screen.ts';
-import { hoursAhead } from '../matching/windows.ts';
+import { soldHoursOf } from '../core/handlers/tenant.ts';
+import { claimOf, debtOf, escrowOf, fundsOf } from '../core/ledger/accounts.ts';
+import { accountOf, availableMicro } from '../core/ledger/ledger.ts';
+import { freeIslandsOf, missingOf } from '../core/matching/capacity.ts';
+import { quoteFor } from '../core/matching/quote.ts';
+import { reliabilityOf, trustIn } from '../core/matching/reputation.ts';
+import { expectedOf, screenAll, screeningSentences } from '../core/matching/screen.ts';
+import { hoursAhead } from '../core/matching/windows.ts';
+import type { Bid, Lease, Market, Order, Payment } from '../core/model/state.ts';
+import { perMTokensMicro, type Wants } from '../core/model/terms.ts';
 import {
   bidStanding,
   deploymentStanding,
@@ -14,9 +16,7 @@ import {
   leaseStanding,
   orderStanding,
   paymentStanding,
-} from '../standing.ts';
-import type { Bid, Lease, Market, Order, Payment } from '../state.ts';
-import { perMTokensMicro, type Wants } from '../terms.ts';
+} from '../core/status.ts';
 import {
   type BidView,
   type Desk,

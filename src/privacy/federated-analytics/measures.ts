@@ -1,4 +1,4 @@
-import { isNumbers, type Question, type QuestionColumn } from '../../protocol/run-file-question.ts';
+import { isNumbers, type Question, type QuestionColumn } from '../../protocol/run-file/question.ts';
 import { epsilonOf, noiseFor } from '../differential/accountant.ts';
 
 /**

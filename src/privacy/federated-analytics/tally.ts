@@ -1,4 +1,4 @@
-import { isNumbers, type Question } from '../../protocol/run-file-question.ts';
+import { isNumbers, type Question } from '../../protocol/run-file/question.ts';
 import { DiscreteGaussian } from '../differential/discrete-gaussian.ts';
 import { COUNTED, centreOf, type Measure, measuresOf, noiseOf, numbersIn, SITES, siteDeviation } from './measures.ts';
 

@@ -19,7 +19,7 @@ import {
   tokenIdsOf,
 } from '../../ml/models/tokenizer-files.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
-import { isExternal } from '../../protocol/external.ts';
+import { isExternal } from '../../protocol/run-file/external.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeWhole } from '../../util/files.ts';
 import { readHosting } from '../folder/hosting-file.ts';

@@ -1,6 +1,6 @@
 import { fetchNamed } from '../../island/node/data/data-files.ts';
 import type { Preparation } from '../../island/node/data/preparation.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary } from './data-summary.ts';
 import { prepareExamples } from './prepare-examples.ts';

@@ -10,8 +10,8 @@ import type { TableLayout } from '../../data/tables/layout.ts';
 import { trustedFiles } from '../../island/node/data/data-files.ts';
 import { readExamples } from '../../island/node/data/job-data.ts';
 import type { Preparation } from '../../island/node/data/preparation.ts';
-import { heldOutShare, holdsOutOwn } from '../../protocol/job.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import { heldOutShare, holdsOutOwn } from '../../protocol/run-file/job.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { DataSummary } from './data-summary.ts';
 
 export async function prepareExamples(job: Job, folder: string, given: Preparation | undefined): Promise<DataSummary> {

@@ -17,7 +17,7 @@ import {
   tokenizerOf,
 } from '../../island/node/data/preparation.ts';
 import { filesBeside } from '../../ml/models/tokenizer-files.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary } from './data-summary.ts';
 

@@ -16,7 +16,7 @@ import { isPacked } from '../../island/node/data/job-data.ts';
 import { type Preparation, tokenizerOf } from '../../island/node/data/preparation.ts';
 import { openRunExamples, openRunText } from '../../island/node/data/run-data.ts';
 import type { ShardIndex } from '../../protocol/delivery.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { explainSystemError } from '../../util/errors.ts';
 import { makeFolder, writeWhole } from '../../util/files.ts';
 import { answerCalls, notify } from '../../util/remote-calls.ts';

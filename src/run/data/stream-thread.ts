@@ -1,5 +1,5 @@
 import type { Preparation } from '../../island/node/data/preparation.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { answerCalls, notify } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 import { type Cursor, type Window, WindowReader } from './stream-windows.ts';

@@ -10,7 +10,7 @@ import type { Tokenizer } from '../../data/tokenizer.ts';
 import { streamedDatasetOf } from '../../island/node/data/hub-dataset-files.ts';
 import { type Preparation, readOptionsOf, tokenizerOf } from '../../island/node/data/preparation.ts';
 import { MAX_BLOCK_TOKENS } from '../../protocol/delivery.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /**

@@ -9,7 +9,7 @@ import { isRemoteData, trustedFiles } from '../../island/node/data/data-files.ts
 import { corpusOf } from '../../island/node/data/job-data.ts';
 import { stateFolder } from '../../island/node/storage/state-folder.ts';
 import { isLanguage } from '../../ml/models/model.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { LiveRecord } from '../../report/records.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writePieces, writeWhole } from '../../util/files.ts';

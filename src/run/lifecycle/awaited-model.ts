@@ -1,8 +1,7 @@
 import { renameSync, rmSync } from 'node:fs';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import path from 'node:path';
-import { MODEL_AWAITED } from '../../protocol/external.ts';
-import { RefusedForNow } from '../../protocol/refusal.ts';
+import { MODEL_AWAITED, RefusedForNow } from '../../protocol/refusal.ts';
 import { HelioError } from '../../util/errors.ts';
 import { removeLocalToken, writeLocalToken } from '../folder/admin-token.ts';
 import { adminTokenOf, runIdentity } from '../folder/run-identity.ts';

@@ -8,7 +8,7 @@ import type { RunSettings, RunState } from '../../coordinator/state.ts';
 import { initialState, react, runStepOf } from '../../coordinator/state-machine.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
-import { isEndless, stepText } from '../../protocol/endless.ts';
+import { isEndless, stepText } from '../../protocol/run-file/endless.ts';
 import type { Summary } from '../../report/records.ts';
 import { HelioError } from '../../util/errors.ts';
 import { openCheckpoint } from '../checkpoints/run-checkpoint.ts';

@@ -3,7 +3,7 @@ import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { type Answer, answerOf } from '../../privacy/federated-analytics/answer.ts';
 import { SITES } from '../../privacy/federated-analytics/measures.ts';
 import { fromPairs } from '../../privacy/secure-sum/whole-numbers.ts';
-import type { Asking } from '../../protocol/question.ts';
+import type { Asking } from '../../protocol/run-file/job.ts';
 import { answerPage } from '../../report/answer-page.ts';
 import { answerCsv } from '../../report/question-text.ts';
 import { writeWhole } from '../../util/files.ts';

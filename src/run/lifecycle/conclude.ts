@@ -1,7 +1,7 @@
 import path from 'node:path';
 import type { Ending, RunServer } from '../../coordinator/server/server.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
-import { isQuestion } from '../../protocol/question.ts';
+import { isQuestion } from '../../protocol/run-file/job.ts';
 import { readValidation } from '../../report/metrics.ts';
 import { modelCard } from '../../report/model-card.ts';
 import type { Summary } from '../../report/records.ts';

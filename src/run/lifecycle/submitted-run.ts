@@ -5,7 +5,7 @@ import { parseRunFile, resolveRunFile } from '../../config/run-file.ts';
 import { isFolder, listImages } from '../../data/images/listing.ts';
 import { Tally } from '../../data/images/tally.ts';
 import { namedData } from '../../island/core/data-access.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { movePaths } from './open-run.ts';
 
 /** A run file that somebody sends to a host. */

@@ -12,7 +12,7 @@ import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
 import { isLanguage } from '../../ml/models/model.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { generate } from '../../ml/training/generate.ts';
-import { unitOf } from '../../protocol/job.ts';
+import { unitOf } from '../../protocol/run-file/job.ts';
 import { energySummary } from '../../report/energy-text.ts';
 import type { ValidationCurve } from '../../report/metrics.ts';
 import type { IslandDetail, Summary } from '../../report/records.ts';

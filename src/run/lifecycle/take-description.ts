@@ -4,7 +4,7 @@ import path from 'node:path';
 import { placeOfModel } from '../../config/hub/model.ts';
 import { openSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import { readInvitation } from '../../protocol/invitation.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeWhole } from '../../util/files.ts';
 import { descriptionIn } from '../prepare/external/described-model.ts';

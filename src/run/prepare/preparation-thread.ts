@@ -1,4 +1,4 @@
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { answerCalls } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 import { type OwnRun, prepareRun } from './prepare-run.ts';

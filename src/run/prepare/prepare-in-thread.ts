@@ -1,4 +1,4 @@
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import type { Prepared } from './preparation-thread.ts';
 import { type OwnRun, prepareRun } from './prepare-run.ts';

@@ -2,7 +2,7 @@ import { checkOuter } from '../../config/checks/outer-checks.ts';
 import { LazyArrays, lazySources } from '../../ml/tensor/tensor-source.ts';
 import { cutIntoFragments } from '../../outer/fragments.ts';
 import { measuresOf, numbersIn } from '../../privacy/federated-analytics/measures.ts';
-import type { Asking } from '../../protocol/question.ts';
+import type { Asking } from '../../protocol/run-file/job.ts';
 import type { PreparedRun } from './prepare-run.ts';
 
 /** The tensor that the sites' numbers are added up in: a pair for each (`secure-sum/whole-numbers.ts`). */

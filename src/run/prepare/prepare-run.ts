@@ -14,7 +14,7 @@ import { countParameters, initializeParameter, type ParameterArrays, trainable }
 import { layOutSafetensors, type SafetensorsLayout } from '../../ml/tensor/safetensors-layout.ts';
 import { joinArrays, LazyArrays, lazySources } from '../../ml/tensor/tensor-source.ts';
 import type { Fragment } from '../../outer/fragments.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary, Targets } from '../data/data-summary.ts';
 import { prepareData } from '../data/prepare-data.ts';

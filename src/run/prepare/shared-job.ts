@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { hubNameOf } from '../../config/hub/model.ts';
 import { namedData, withData } from '../../island/core/data-access.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 
 /** What stands for a file of the host's. */
 export const WITHHELD = 'withheld';

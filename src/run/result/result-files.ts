@@ -1,9 +1,9 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { keptJobOf, writeRunFile } from '../../config/run-file.ts';
-import { isExternal } from '../../protocol/external.ts';
-import { isQuestion } from '../../protocol/question.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import { isExternal } from '../../protocol/run-file/external.ts';
+import { isQuestion } from '../../protocol/run-file/job.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { requireWeights, whyPartial } from '../checkpoints/trained-model.ts';
 import { isOfModel } from '../folder/model-files.ts';

@@ -9,7 +9,7 @@ import { listed, openTable, requireColumn } from '../../data/tables/table-parts.
 import type { TokenizedText } from '../../data/text/tokenized-text.ts';
 import { exampleBatches, heldOutBatches, textBatches } from '../../island/node/data/island-data.ts';
 import { openRunExamples, openRunText } from '../../island/node/data/run-data.ts';
-import { heldOutShare } from '../../protocol/job.ts';
+import { heldOutShare } from '../../protocol/run-file/job.ts';
 import type { Lessons } from '../../simulate/learning/learner.ts';
 import { type Dealing, deal } from '../../simulate/learning/partition.ts';
 import { HelioError } from '../../util/errors.ts';

@@ -5,7 +5,7 @@ import type { RunRecord } from '../../coordinator/events.ts';
 import { assumedFromGrid } from '../../coordinator/run-energy.ts';
 import type { Machine } from '../../coordinator/server/peer.ts';
 import { type EnergyInterval, intervalLine } from '../../energy/accounting/index.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { LiveRecord, Summary } from '../../report/records.ts';
 import { SIMULATED_WORLD } from '../../report/simulation.ts';
 import type { HomeRecord } from '../../simulate/home-records.ts';

@@ -1,5 +1,5 @@
 import { streamedDatasetOf } from '../../island/node/data/hub-dataset-files.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 
 /**
  * What an island keeps and has to show grows with them: 5 to 8 bytes each. Over a home's line of 20 Mbit/s that is up to eight minutes here, about as long as a round of such a

@@ -1,7 +1,7 @@
 import type { HandedInWork, Picked, Shown, WorkChecks } from '../../coordinator/server/work-checks.ts';
-import { chanceAfter } from '../../market/checks/chance.ts';
+import { chanceAfter } from '../../market/core/verification-rate.ts';
 import { mostInnerSteps } from '../../outer/settings.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Findings } from './findings-file.ts';
 import type { Judgement } from './judge.ts';

@@ -1,5 +1,5 @@
 import { costName } from '../../coordinator/run-totals.ts';
-import { unitOf } from '../../protocol/job.ts';
+import { unitOf } from '../../protocol/run-file/job.ts';
 import type { Curve, EnergyCurve } from '../../report/api-schema.ts';
 import { siteClockOf } from '../folder/stored-homes.ts';
 import { growth, runSeries, sums } from './run-series.ts';

@@ -1,9 +1,8 @@
 import { codecFor } from '../../outer/codecs/index.ts';
 import { mergedCodec } from '../../outer/settings.ts';
-import { isExternal, onlyPyTorch } from '../../protocol/external.ts';
 import { readInvitation } from '../../protocol/invitation.ts';
-import { unitOf } from '../../protocol/job.ts';
-import { isQuestion } from '../../protocol/question.ts';
+import { isExternal, onlyPyTorch } from '../../protocol/run-file/external.ts';
+import { isQuestion, unitOf } from '../../protocol/run-file/job.ts';
 import type { Offer } from '../../report/api-schema.ts';
 import { HelioError } from '../../util/errors.ts';
 import { VERSION } from '../../util/package.ts';

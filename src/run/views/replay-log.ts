@@ -10,7 +10,7 @@ import type { KeptRecord } from '../../coordinator/store/series.ts';
 import { SqlRunStore } from '../../coordinator/store/sql-store.ts';
 import { openSqlite } from '../../coordinator/store/sqlite.ts';
 import { agreementPoints } from '../../coordinator/store/telemetry.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { streamMetrics } from '../../report/metrics.ts';
 
 /**

@@ -1,6 +1,6 @@
 import type { Registry } from 'prom-client';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Checkpoint, IslandDetail, IslandView, Run, RunCommand, RunLine, Site } from '../../report/api-schema.ts';
 import type { Submission } from '../lifecycle/submitted-run.ts';
 

@@ -1,8 +1,7 @@
 import { nameOfModel } from '../../config/hub/model.ts';
-import { stepText } from '../../protocol/endless.ts';
-import { isExternal } from '../../protocol/external.ts';
-import { unitOf } from '../../protocol/job.ts';
-import { isQuestion } from '../../protocol/question.ts';
+import { stepText } from '../../protocol/run-file/endless.ts';
+import { isExternal } from '../../protocol/run-file/external.ts';
+import { isQuestion, unitOf } from '../../protocol/run-file/job.ts';
 import type { Run, RunLine } from '../../report/api-schema.ts';
 import { questionSentence } from '../../report/question-text.ts';
 import { duration, integer, roughly, watthours } from '../../util/format.ts';

@@ -6,7 +6,7 @@ import type { LocalTrainer, OwnState } from '../../island/trainer/local-trainer.
 import type { Fragment } from '../../outer/fragments.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { SharedTrainer } from './shared-trainer.ts';
 
 /** What a client trains on, and what the run holds out; both are there at once. */

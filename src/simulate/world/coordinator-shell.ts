@@ -14,7 +14,7 @@ import { type Fragment, manifestOf } from '../../outer/fragments.ts';
 import { mergedCodec, sendsWhole } from '../../outer/settings.ts';
 import { isMomentum } from '../../outer/shared-momentum.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
-import type { Job } from '../../protocol/run-file.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
 import type { Learning } from '../learning/learning.ts';
 import { ButterflyShell } from './butterfly/butterfly-shell.ts';

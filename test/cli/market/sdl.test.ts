@@ -5,8 +5,8 @@ import { expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { akashSdl } from '../../../src/cli/deploy/akash.ts';
 import { wantsOf, withSdl } from '../../../src/cli/market/wants.ts';
-import { screenAll, screeningSentences } from '../../../src/market/matching/screen.ts';
-import { groupsOf, sdlSchema } from '../../../src/market/sdl.ts';
+import { screenAll, screeningSentences } from '../../../src/market/core/matching/screen.ts';
+import { groupsOf, sdlSchema } from '../../../src/market/core/sdl.ts';
 import { OFFER, World } from '../../market/world.ts';
 
 /** Like the examples of Akash's documentation. */

@@ -1,7 +1,7 @@
 import { rmSync } from 'node:fs';
 import { expect, it, onTestFinished } from 'vitest';
-import { type Command, islandText } from '../../../src/market/commands.ts';
-import { type Message, signMessage, signReading } from '../../../src/market/message.ts';
+import { type Message, signMessage, signReading } from '../../../src/market/core/message.ts';
+import { type Command, islandText } from '../../../src/market/core/model/commands.ts';
 import { MarketHost, marketFolder } from '../../../src/market/server/market-host.ts';
 import type { Mine } from '../../../src/market/server/schema.ts';
 import { type Identity, newIdentity, updateText } from '../../../src/protocol/identity.ts';

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { newestOf } from '../../../src/market/agents/newest-receipts.ts';
+import { newestOf } from '../../../src/market/agents/tenant/merged-tokens.ts';
 import { receiptOf } from '../../market/world.ts';
 
 it('what an island missed is handed in from where the market is, the oldest first', () => {

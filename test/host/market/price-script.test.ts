@@ -2,7 +2,7 @@ import { mkdtempSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { scriptPriceMicro } from '../../../src/market/agents/price-script.ts';
+import { scriptPriceMicro } from '../../../src/market/agents/provider/price-script.ts';
 
 /** A program of a provider's, in JavaScript as everybody here has it. */
 function script(body: string): string {

@@ -3,9 +3,9 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it } from 'vitest';
 import { keptIdentity } from '../../../src/config/identity-file.ts';
-import { LeasedIsland } from '../../../src/market/agents/leased-islands.ts';
 import type { MarketClient } from '../../../src/market/agents/market-client.ts';
-import type { Command } from '../../../src/market/commands.ts';
+import { LeasedIsland } from '../../../src/market/agents/provider/leased-island.ts';
+import type { Command } from '../../../src/market/core/model/commands.ts';
 import { receiptOf } from '../../market/world.ts';
 import { VirtualMarket } from './virtual-market.ts';
 

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { islandsOfLease } from '../../../src/cli/market/rent.ts';
-import type { SeenIsland } from '../../../src/market/agents/lease-monitor.ts';
+import type { SeenIsland } from '../../../src/market/agents/tenant/lease-monitor.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
 import { signInvitation, writeLink } from '../../../src/protocol/invitation.ts';
 import { standing } from '../../../src/protocol/standing.ts';

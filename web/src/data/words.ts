@@ -1,4 +1,4 @@
-import { stepText } from '../../../src/protocol/endless.ts';
+import { stepText } from '../../../src/protocol/run-file/endless.ts';
 import type { IslandView, RunLine } from '../../../src/report/api-schema.ts';
 import { isOver, wordsOf } from '../design/states.ts';
 

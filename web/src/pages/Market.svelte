@@ -1,7 +1,7 @@
 <script lang="ts">
   import type { About, Desk, OfferLine, Windows } from '../../../src/market/server/schema.ts';
-  import { formatCredits } from '../../../src/market/ledger/money.ts';
-  import { flopPerTokenOf } from '../../../src/market/flop-per-token.ts';
+  import { formatCredits } from '../../../src/market/core/ledger/money.ts';
+  import { flopPerTokenOf } from '../../../src/market/core/model/throughput.ts';
   import { integer } from '../charts/curves.ts';
   import { ApiError, get, sendFor } from '../data/api.ts';
   import { live } from '../data/live.svelte.ts';

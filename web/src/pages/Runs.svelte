@@ -1,6 +1,6 @@
 <script lang="ts">
   import type { RunLine } from '../../../src/report/api-schema.ts';
-  import { isEndless } from '../../../src/protocol/endless.ts';
+  import { isEndless } from '../../../src/protocol/run-file/endless.ts';
   import { compact, gramsCO2e, integer, UNITS, watthours } from '../charts/curves.ts';
   import Sparkline from '../charts/Sparkline.svelte';
   import { live } from '../data/live.svelte.ts';

@@ -1,5 +1,5 @@
-import type { Unit } from '../../../protocol/job.ts';
 import { NO_PROGRESS, type Progress } from '../../../protocol/messages.ts';
+import type { Unit } from '../../../protocol/run-file/job.ts';
 import type { IslandHost } from '../platform.ts';
 import type { IslandTrainer } from '../trainer-interface.ts';
 

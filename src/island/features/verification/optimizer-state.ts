@@ -1,6 +1,6 @@
 import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import type { TrainerState } from '../../../ml/training/trainer.ts';
-import type { Job } from '../../../protocol/run-file.ts';
+import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
 
 /**

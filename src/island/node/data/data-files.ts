@@ -1,6 +1,6 @@
 import path from 'node:path';
 import { filesOf } from '../../../data/text/corpus-files.ts';
-import type { Job } from '../../../protocol/run-file.ts';
+import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { type DataAccess, namedData, withOwnData } from '../../core/data-access.ts';
 import { datasetFiles, isHubDataset } from './hub-dataset-files.ts';
 import { fetchWebFiles, isWebFile, ownDownloads, placeOf, webFileOf } from './web-files.ts';

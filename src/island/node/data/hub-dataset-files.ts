@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
-import type { Job } from '../../../protocol/run-file.ts';
+import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { bytesOf } from '../../../util/files.ts';
 import { stateFolder } from '../storage/state-folder.ts';

@@ -5,8 +5,8 @@ import { readIdx } from '../../../data/images/idx.ts';
 import { type ImageFormat, readImageFolders } from '../../../data/images/image-folder.ts';
 import { isFolder } from '../../../data/images/listing.ts';
 import { quoted } from '../../../formats/problems.ts';
-import { heldOutShare } from '../../../protocol/job.ts';
-import type { Job } from '../../../protocol/run-file.ts';
+import { heldOutShare } from '../../../protocol/run-file/job.ts';
+import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
 
 /** A run's image preprocessing. */

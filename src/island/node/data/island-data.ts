@@ -12,8 +12,8 @@ import {
 import { exampleBatchesOf, exampleEvaluationBatches, rowsByNumber, rowsOfSet } from '../../../data/examples.ts';
 import type { TokenizedText } from '../../../data/text/tokenized-text.ts';
 import type { DataOffer, WebFile } from '../../../protocol/delivery.ts';
-import { holdsOutOwn } from '../../../protocol/job.ts';
-import type { Job } from '../../../protocol/run-file.ts';
+import { holdsOutOwn } from '../../../protocol/run-file/job.ts';
+import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { type DataAccess, dataArePrivate } from '../../core/data-access.ts';
 import type { DataSurroundings } from '../../data/data-port.ts';

@@ -15,8 +15,8 @@ import {
 import { filesOf } from '../../../data/text/corpus-files.ts';
 import type { TextFile } from '../../../data/text/text-file.ts';
 import { unpackFiles } from '../../../data/text/unpack.ts';
-import { heldOutShare } from '../../../protocol/job.ts';
-import type { Job } from '../../../protocol/run-file.ts';
+import { heldOutShare } from '../../../protocol/run-file/job.ts';
+import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { stateFolder } from '../storage/state-folder.ts';
 import { trustedFiles } from './data-files.ts';

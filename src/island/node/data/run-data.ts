@@ -12,8 +12,8 @@ import {
 import type { Passages } from '../../../data/text/corpus.ts';
 import { type TokenizedText, tokenizePassages } from '../../../data/text/tokenized-text.ts';
 import type { Tokenizer } from '../../../data/tokenizer.ts';
-import { heldOutShare } from '../../../protocol/job.ts';
-import type { Job } from '../../../protocol/run-file.ts';
+import { heldOutShare } from '../../../protocol/run-file/job.ts';
+import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { checkText, corpusOf, readExamples, textNotices, tokensNeeded, wholeOf } from './job-data.ts';
 import { type Preparation, readOptionsOf, type TextPreparation, tokenizerOf } from './preparation.ts';
 import type { DownloadOptions } from './web-files.ts';

@@ -4,7 +4,7 @@ import { openTable, type TablePart } from '../../../data/tables/table-parts.ts';
 import { parseNumbers } from '../../../formats/numbers.ts';
 import { MOST_ROWS } from '../../../privacy/federated-analytics/measures.ts';
 import { tally, type Values } from '../../../privacy/federated-analytics/tally.ts';
-import { isNumbers, type Question } from '../../../protocol/run-file-question.ts';
+import { isNumbers, type Question } from '../../../protocol/run-file/question.ts';
 import { HelioError } from '../../../util/errors.ts';
 
 /** A site's local statistics for a federated analytics query, before noise and masking. */

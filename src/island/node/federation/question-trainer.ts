@@ -2,7 +2,7 @@ import type { Evaluation, StepResult } from '../../../ml/training/trainer.ts';
 import { measuresOf, noiseOf } from '../../../privacy/federated-analytics/measures.ts';
 import { withNoise } from '../../../privacy/federated-analytics/tally.ts';
 import { toPairs } from '../../../privacy/secure-sum/whole-numbers.ts';
-import { isQuestion } from '../../../protocol/question.ts';
+import { isQuestion } from '../../../protocol/run-file/job.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { dataArePrivate } from '../../core/data-access.ts';
 import type { Assignment, IslandTrainer } from '../../core/trainer-interface.ts';

@@ -2,7 +2,7 @@ import { requireMemory } from '../../../ml/engine/machine-memory.ts';
 import { type Fragment, fragmentsIn } from '../../../outer/fragments.ts';
 import { decodeFloats } from '../../../protocol/frame.ts';
 import { contentHash } from '../../../protocol/hash.ts';
-import type { Job } from '../../../protocol/run-file.ts';
+import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { LEFT_AFTER_REVIEW } from '../../../protocol/standing.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { Terms } from '../../core/contract.ts';

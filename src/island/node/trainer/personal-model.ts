@@ -4,7 +4,7 @@ import { saveWeights } from '../../../ml/models/hugging-face.ts';
 import type { ModelConfig } from '../../../ml/models/model.ts';
 import { inOwnUnits } from '../../../ml/models/own-units.ts';
 import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
-import type { Job } from '../../../protocol/run-file.ts';
+import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { writeWhole } from '../../../util/files.ts';
 import { namedData, withData, withOwnData } from '../../core/data-access.ts';
 import type { Assignment } from '../../core/trainer-interface.ts';

@@ -9,7 +9,7 @@ import { LazyArrays } from '../../../ml/tensor/tensor-source.ts';
 import { cutIntoFragments, manifestOf } from '../../../outer/fragments.ts';
 import { withStatistics } from '../../../outer/statistics.ts';
 import { MAX_WELCOME_BYTES } from '../../../protocol/messages.ts';
-import type { Job } from '../../../protocol/run-file.ts';
+import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { readJson } from '../../folder/run-folder.ts';
 import type { PreparedRun } from '../prepare-run.ts';

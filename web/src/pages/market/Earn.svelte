@@ -1,7 +1,7 @@
 <script lang="ts">
   import type { About, OfferLine } from '../../../../src/market/server/schema.ts';
-  import { formatCredits, MICRO } from '../../../../src/market/ledger/money.ts';
-  import { earningsOf } from '../../../../src/market/matching/earnings.ts';
+  import { formatCredits, MICRO } from '../../../../src/market/core/ledger/money.ts';
+  import { earningsOf } from '../../../../src/market/core/matching/earnings.ts';
 
   /** Before anything is installed: what a machine like those on offer would bring here, after its power. */
   const { islands, offers }: { islands: About['islands']; offers: readonly OfferLine[] } = $props();

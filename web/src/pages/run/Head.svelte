@@ -1,6 +1,6 @@
 <script lang="ts">
   import type { Run } from '../../../../src/report/api-schema.ts';
-  import { isEndless, stepText } from '../../../../src/protocol/endless.ts';
+  import { isEndless, stepText } from '../../../../src/protocol/run-file/endless.ts';
   import { asSentence, clockOf, dateOf, utcOf } from '../../data/words.ts';
   import Fix from '../../design/Fix.svelte';
   import Sentence from '../../design/Sentence.svelte';

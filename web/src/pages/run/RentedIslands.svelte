@@ -1,6 +1,6 @@
 <script lang="ts">
   import type { Rental } from '../../../../src/market/server/schema.ts';
-  import { formatCredits } from '../../../../src/market/ledger/money.ts';
+  import { formatCredits } from '../../../../src/market/core/ledger/money.ts';
   import { duration, gramsCO2e, integer, watthours } from '../../charts/curves.ts';
   import { live } from '../../data/live.svelte.ts';
   import Scroll from '../../design/Scroll.svelte';

@@ -1,0 +1,152 @@
+import { existsSync } from 'node:fs';
+import path from 'node:path';
+import { keptIdentity } from '../../../config/identity-file.ts';
+import type { SignedReceipt } from '../../../coordinator/store/receipts.ts';
+import { islandText } from '../../core/model/commands.ts';
+import type { LeaseView } from '../../server/schema.ts';
+import type { MarketClient } from '../market-client.ts';
+import { MOST_RECEIPTS } from '../market-client.ts';
+import { NewReceipts } from './new-receipts.ts';
+
+/** The child process of an island that was started for a lease. */
+export interface StartedIsland {
+  /** Resolves when the island starts training; stays pending if it never does. */
+  readonly trains: Promise<void>;
+  /** The exit status; null if the process was killed. */
+  readonly ended: Promise<number | null>;
+  /** Whether the owner's policy currently pauses the island. */
+  isPaused?(): boolean;
+  stop(): void;
+}
+
+export interface IslandPlace {
+  readonly name: string;
+  /** Holds the island's key, checkpoints and receipts. */
+  readonly folder: string;
+  /** The tenant's invitation link. Untrusted. */
+  readonly invitation: string;
+}
+export type StartIsland = (spec: IslandPlace) => StartedIsland;
+/** Interval between receipt submissions. Each submission creates a payment. */
+const PAYMENT_INTERVAL_MS = 60_000;
+/** Restart limit for an island that keeps crashing. */
+const MAX_STARTS = 20;
+
+/** Supervises one island of a lease: restarts it after a crash, and submits its receipts to the market. */
+export class LeasedIsland {
+  readonly #lease: LeaseView;
+  readonly #spec: IslandPlace;
+  readonly #client: MarketClient;
+  readonly #startIsland: StartIsland;
+  readonly #receipts: NewReceipts;
+  #started: StartedIsland | undefined;
+  /** Receipts that the market has not accepted yet. */
+  #unsent: readonly SignedReceipt[] = [];
+  #starts = 0;
+  #paidMs = Number.NEGATIVE_INFINITY;
+  #isRegistered = false;
+  /** True while it resubmits receipts from before a restart, most of which the market already has. */
+  #isBehind = false;
+  /** The island has exited successfully. */
+  #isDone = false;
+  #isTraining = false;
+  /** The running process, once it has started training. */
+  #working: StartedIsland | undefined;
+  /** Idle time not yet reported to the market, counted up to `#countedMs`. */
+  #idleMs = 0;
+  #countedMs = performance.now();
+
+  constructor(lease: LeaseView, spec: IslandPlace, client: MarketClient, startIsland: StartIsland) {
+    this.#lease = lease;
+    this.#spec = spec;
+    this.#client = client;
+    this.#startIsland = startIsland;
+    this.#receipts = new NewReceipts(spec.folder);
+  }
+
+  /** Whether the restart limit has been reached. */
+  get isHopeless(): boolean {
+    return this.#started === undefined && this.#starts >= MAX_STARTS;
+  }
+
+  /** Starts the island unless it is running. */
+  run(): void {
+    if (this.#started !== undefined || this.#isDone || this.isHopeless) return;
+    this.#starts++;
+    const started = this.#startIsland(this.#spec);
+    this.#started = started;
+    void started.trains.then(() => {
+      this.#countIdle();
+      this.#isTraining = true;
+      if (this.#started === started) this.#working = started;
+    });
+    void started.ended.then((status) => {
+      this.#countIdle();
+      if (status === 0) this.#isDone = true;
+      this.#started = this.#working = undefined;
+    });
+  }
+
+  /** Attributes the time since the last call to the island's present state. */
+  #countIdle(): void {
+    const nowMs = performance.now();
+    if (this.#working === undefined || this.#working.isPaused?.()) this.#idleMs += nowMs - this.#countedMs;
+    this.#countedMs = nowMs;
+  }
+
+  /**
+   * Registers the island's key with the market and submits new receipts.
+   *
+   * @returns whether receipts were submitted
+   * @throws HelioError if the market rejects them or is unreachable; the next call retries
+   */
+  async report(): Promise<boolean> {
+    const { id: lease, provider } = this.#lease;
+    this.#countIdle();
+    if (!this.#isRegistered && (await this.#wasRegistered())) {
+      this.#isRegistered = true;
+      this.#isBehind = true;
+    }
+    if (!this.#isRegistered && !this.#isTraining) return false;
+    if (!this.#isRegistered) {
+      const identity = await keptIdentity(this.#keyFile);
+      const island = { key: identity.publicKey, signature: await identity.sign(islandText(lease, provider)) };
+      await this.#client.send({ kind: 'islands', lease, islands: [island] });
+      this.#isRegistered = true;
+    }
+    const isEarly = this.#started !== undefined && performance.now() - this.#paidMs < PAYMENT_INTERVAL_MS;
+    if (this.#unsent.length === 0 && !isEarly) this.#unsent = this.#receipts.next(MOST_RECEIPTS);
+    if (this.#unsent.length === 0) return false;
+    const idleMs = this.#idleMs;
+    await this.#client.send({ kind: 'work', lease, receipts: [...this.#unsent], idleS: Math.round(idleMs) / 1000 });
+    this.#idleMs -= idleMs;
+    // Skip the interval after a full batch, and for the first new work after a restart.
+    if (this.#unsent.length < MOST_RECEIPTS) {
+      if (!this.#isBehind) this.#paidMs = performance.now();
+      this.#isBehind = false;
+    }
+    this.#unsent = [];
+    return true;
+  }
+
+  get #keyFile(): string {
+    return path.join(this.#spec.folder, 'island.key');
+  }
+
+  /** Whether the island was registered before the provider restarted. Its earlier receipts must then be resubmitted. */
+  async #wasRegistered(): Promise<boolean> {
+    const { keys } = this.#lease;
+    if (keys.length === 0 || !existsSync(this.#keyFile)) return false;
+    return keys.includes((await keptIdentity(this.#keyFile)).publicKey);
+  }
+
+  /** Resolves when the process has exited. */
+  async stop(): Promise<void> {
+    const started = this.#started;
+    if (started === undefined) return;
+    started.stop();
+    await started.ended;
+    // A stopped island exits with status 0, but may be started again.
+    this.#isDone = false;
+  }
+}

@@ -1,0 +1,50 @@
+import { HelioError } from '../../../util/errors.ts';
+import type { JournalEvent } from '../ledger/journal.ts';
+import { type Entered, type Entry, enter } from '../ledger/ledger.ts';
+import type { Table } from '../ledger/table.ts';
+import type { Market } from '../model/state.ts';
+
+/** The state and outputs of one command while it executes. */
+export interface Desk {
+  readonly market: Market;
+  /** The command's id. Created objects are named after it, which makes commands idempotent. */
+  readonly id: string;
+  readonly nowS: number;
+  /** The sender's public key; null for the market's clock or operator. */
+  readonly by: string | null;
+  /** The time of a participant's last heartbeat. */
+  readonly heardS: (provider: string) => number;
+  readonly events: JournalEvent[];
+  readonly entries: Entered[];
+}
+
+/**
+ * Records an entry in the ledger and the journal.
+ *
+ * @throws HelioError like {@link enter}
+ */
+export function book(context: Desk, entry: Entry): void {
+  const entered = enter(context.market, entry, context.nowS);
+  if (entered !== undefined) context.entries.push(entered);
+}
+
+export function note(context: Desk, kind: string, id: string, reason?: string): void {
+  context.events.push(reason === undefined ? { kind, id } : { kind, id, reason });
+}
+
+/**
+ * Looks up a row that the sender owns.
+ *
+ * @throws HelioError HELIO-7005 if it is missing or belongs to someone else; the error does not reveal which
+ */
+export function ownRow<Row extends object>(
+  context: Desk,
+  table: Table<Row>,
+  name: string,
+  id: string,
+  owners: (row: Row) => readonly string[],
+): Row {
+  const row = table.get(id);
+  if (row !== undefined && context.by !== null && owners(row).includes(context.by)) return row;
+  throw new HelioError('HELIO-7005', `You have no ${name} ${id}.`, 'Copy its id from `heliotrope market status`.');
+}

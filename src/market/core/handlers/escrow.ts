@@ -1,0 +1,248 @@
+/** Escrow, debts and fees. The `what` texts are hashed into the journal. */
+
+import { claimOf, debtOf, escrowOf, FEES, fundsOf } from '../ledger/accounts.ts';
+import { accountOf, availableMicro } from '../ledger/ledger.ts';
+import { costMicro } from '../ledger/money.ts';
+import { ESCROW, GROUP, LEASE } from '../model/lifecycles.ts';
+import { type Deployment, type Lease, owedBy, type Payment } from '../model/state.ts';
+import { moved } from '../model/transitions.ts';
+import { book, type Desk, note } from './context.ts';
+
+/** How long an overdrawn deployment waits for credits, if its tenant chose to pause. */
+const PAUSE_S = 3_600;
+
+/**
+ * Applies incoming funds: pays the recipient's debts, and resumes overdrawn deployments. The loop also visits the
+ * entries that it appends, since their recipients may have debts too.
+ */
+export function useWhatCameIn(context: Desk): void {
+  for (const { kind, from, to } of context.entries) {
+    if (kind === 'pend') continue;
+    const [, what, whose = ''] = /^(funds|escrow|claim):(.+)$/.exec(kind === 'void' ? from : to) ?? [];
+    if (what === 'funds') settleDebts(context, whose);
+    if (what === 'escrow') refill(context, whose);
+    if (what === 'claim' && kind !== 'void') settleDebts(context, from.slice(debtOf('').length));
+  }
+}
+
+/** Pays a tenant's debts to providers, oldest first, as far as its funds allow. */
+function settleDebts(context: Desk, tenant: string): void {
+  const { market } = context;
+  if (accountOf(market, debtOf(tenant)).balanceMicro === 0) return;
+  const owed = market.payments.of(owedBy(tenant)).toSorted((a, b) => a.life.sinceS - b.life.sinceS);
+  for (const payment of owed) {
+    const amountMicro = Math.min(payment.owedMicro, availableMicro(market, fundsOf(tenant)));
+    if (amountMicro === 0) return;
+    // The remaining debt makes the id of each partial payment unique.
+    const id = `${payment.id}:${payment.owedMicro}`;
+    const { provider } = payment;
+    const what = `what ${payment.lease} still had to get`;
+    book(context, { kind: 'pay', id: `settle:${id}`, from: fundsOf(tenant), to: fundsOf(provider), amountMicro, what });
+    book(context, { kind: 'pay', id: `settled:${id}`, from: claimOf(provider), to: debtOf(tenant), amountMicro, what });
+    takeFee(context, payment, amountMicro, id);
+    market.payments.set(payment.id, { ...payment, owedMicro: payment.owedMicro - amountMicro });
+  }
+}
+
+/** Marks a deployment as overdrawn. Its leases pause until credits are added or it times out. */
+export function overdraw(context: Desk, id: string): void {
+  const { market, nowS } = context;
+  const deployment = market.deployments.get(id)!;
+  if (deployment.escrow.state !== 'open') return;
+  const closesAtS = deployment.whenOverdrawn === 'close' ? nowS : nowS + PAUSE_S;
+  market.deployments.set(id, {
+    ...deployment,
+    escrow: moved(ESCROW, id, deployment.escrow, 'overdrawn', nowS),
+    closesAtS,
+  });
+  moveLeases(context, deployment, 'active', 'insufficient-funds');
+  note(context, 'deployment-overdrawn', id);
+}
+
+/** Resumes an overdrawn deployment after a deposit. */
+function refill(context: Desk, id: string): void {
+  const { market, nowS } = context;
+  const deployment = market.deployments.get(id);
+  if (deployment?.escrow.state !== 'overdrawn') return;
+  market.deployments.set(id, {
+    ...deployment,
+    escrow: moved(ESCROW, id, deployment.escrow, 'open', nowS),
+    closesAtS: null,
+  });
+  moveLeases(context, deployment, 'insufficient-funds', 'active');
+  note(context, 'deployment-refilled', id);
+}
+
+function moveLeases(
+  context: Desk,
+  { id }: Deployment,
+  from: Lease['life']['state'],
+  to: 'active' | 'insufficient-funds',
+): void {
+  const { market, nowS } = context;
+  for (const each of market.leases.of(id)) {
+    if (each.life.state !== from) continue;
+    // Bill the time up to the pause. Paused time is free.
+    const lease = payHours(context, each);
+    const paidUntilS = lease.paidUntilS === null ? null : Math.max(lease.paidUntilS, nowS);
+    market.leases.set(lease.id, { ...lease, paidUntilS, life: moved(LEASE, lease.id, lease.life, to, nowS) });
+  }
+  const [before, after] =
+    to === 'active' ? (['insufficient-funds', 'open'] as const) : (['open', 'insufficient-funds'] as const);
+  for (const group of market.groups.of(id))
+    if (group.life.state === before)
+      market.groups.set(group.id, { ...group, life: moved(GROUP, group.id, group.life, after, nowS) });
+}
+
+/**
+ * Refunds a closed deployment's available escrow to its tenant.
+ *
+ * @param because makes the id of each refund unique
+ */
+export function returnRest(context: Desk, { id, tenant, life }: Deployment, because: string): void {
+  const amountMicro = availableMicro(context.market, escrowOf(id));
+  if (life.state !== 'closed' || amountMicro === 0) return;
+  const what = 'what was left of a deployment';
+  book(context, {
+    kind: 'pay',
+    id: `rest:${id}:${because}`,
+    from: escrowOf(id),
+    to: fundsOf(tenant),
+    amountMicro,
+    what,
+  });
+}
+
+/**
+ * Maximum time billed at once, as after a long outage; the rest follows. This keeps amounts within the safe integer
+ * range.
+ */
+const MAX_BILLED_S = 86_400;
+
+/** Bills a lease's fixed hourly price up to its provider's last heartbeat. */
+export function payHours(context: Desk, lease: Lease): Lease {
+  const { market, nowS, heardS } = context;
+  const longestS = (lease.paidUntilS ?? nowS) + MAX_BILLED_S;
+  const untilS = Math.min(nowS, heardS(lease.provider), lease.hours?.untilS ?? nowS, longestS);
+  const seconds = (untilS - (lease.paidUntilS ?? untilS)) * lease.islands;
+  const dueMicro =
+    seconds <= 0 || lease.life.state !== 'active' ? 0 : costMicro(seconds, lease.price.perHourMicro, 3_600);
+  if (dueMicro === 0) return lease;
+  const amountMicro = Math.min(dueMicro, availableMicro(market, escrowOf(lease.deployment)));
+  if (amountMicro > 0) {
+    const to = fundsOf(lease.provider);
+    const what = `hours of ${lease.id}`;
+    book(context, {
+      kind: 'pay',
+      id: `hours:${lease.id}:${untilS}`,
+      from: escrowOf(lease.deployment),
+      to,
+      amountMicro,
+      what,
+    });
+  }
+  const paid = { ...lease, paidUntilS: untilS };
+  market.leases.set(lease.id, paid);
+  if (amountMicro < dueMicro) {
+    oweHours(context, paid, dueMicro - amountMicro);
+    overdraw(context, lease.deployment);
+  }
+  return market.leases.get(lease.id)!;
+}
+
+/** Hourly charges cannot be disputed, so a shortfall becomes a debt immediately. */
+function oweHours(context: Desk, lease: Lease, shortMicro: number): void {
+  const { market, nowS } = context;
+  const { tenant, provider } = lease;
+  const id = `${lease.id}.${lease.payments + 1}`;
+  const owedMicro = cappedDebt(context, lease, shortMicro);
+  if (owedMicro === 0) return;
+  const what = `hours of ${lease.id}`;
+  book(context, {
+    kind: 'pay',
+    id: `owed:${id}`,
+    from: debtOf(tenant),
+    to: claimOf(provider),
+    amountMicro: owedMicro,
+    what,
+  });
+  const life = { state: 'closed', end: 'paid', sinceS: nowS } as const;
+  market.payments.set(id, { ...paymentOf(context, lease, id), upToTokens: lease.tokens, owedMicro, life });
+  market.leases.set(lease.id, { ...lease, payments: lease.payments + 1 });
+}
+
+/** Caps a new debt to the safe integer range. At extreme prices an overflow would keep every payment from closing. */
+function cappedDebt({ market }: Desk, { tenant, provider }: Lease, amountMicro: number): number {
+  const known = [tenant, provider].map((key) =>
+    market.payments.of(key).reduce((sum, { owedMicro }) => sum + owedMicro, 0),
+  );
+  return Math.max(0, Math.min(amountMicro, Number.MAX_SAFE_INTEGER - Math.max(...known)));
+}
+
+const paymentOf = ({ market, nowS }: Desk, { id: lease, deployment, tenant, provider }: Lease, id: string) => ({
+  id,
+  lease,
+  deployment,
+  tenant,
+  provider,
+  coveredMicro: 0,
+  dueAtS: nowS + market.rules.objectionS,
+  objection: null,
+  answer: null,
+});
+
+/** Creates a pending payment, which holds the cost of work until it is confirmed. */
+export function hold(context: Desk, lease: Lease, dueMicro: number, upToTokens: number): void {
+  const { market, nowS } = context;
+  const { id: leaseId, deployment, tenant, provider } = lease;
+  const id = `${leaseId}.${lease.payments + 1}`;
+  const coveredMicro = Math.min(dueMicro, availableMicro(market, escrowOf(deployment)));
+  const shortMicro = dueMicro - coveredMicro;
+  const owedMicro = shortMicro === 0 ? 0 : cappedDebt(context, lease, shortMicro);
+  const what = `work of ${leaseId}`;
+  if (coveredMicro > 0)
+    book(context, {
+      kind: 'pend',
+      id: `work:${id}`,
+      from: escrowOf(deployment),
+      to: fundsOf(provider),
+      amountMicro: coveredMicro,
+      what,
+    });
+  if (owedMicro > 0)
+    book(context, {
+      kind: 'pend',
+      id: `owed:${id}`,
+      from: debtOf(tenant),
+      to: claimOf(provider),
+      amountMicro: owedMicro,
+      what,
+    });
+  market.payments.set(id, {
+    ...paymentOf(context, lease, id),
+    upToTokens,
+    coveredMicro,
+    owedMicro,
+    life: { state: 'pending', sinceS: nowS },
+  });
+  market.leases.set(leaseId, { ...lease, payments: lease.payments + 1, billedMicro: lease.billedMicro + dueMicro });
+  note(context, 'payment-held', id);
+  if (shortMicro > 0) overdraw(context, deployment);
+}
+
+/** Posts or voids the pending transfers of a payment. */
+export function release(context: Desk, payment: Payment, isPaid: boolean): void {
+  const { id, coveredMicro, owedMicro } = payment;
+  const kind = isPaid ? 'post' : 'void';
+  if (coveredMicro > 0) book(context, { kind, id: `work:${id}`, amountMicro: coveredMicro });
+  if (owedMicro > 0) book(context, { kind, id: `owed:${id}`, amountMicro: owedMicro });
+  if (isPaid) takeFee(context, payment, coveredMicro, id);
+}
+
+/** @param part makes the transfer id unique within a payment */
+function takeFee(context: Desk, { id, provider }: Payment, paidMicro: number, part: string): void {
+  const amountMicro = costMicro(paidMicro, context.market.rules.feePermille, 1_000);
+  if (amountMicro === 0) return;
+  const what = `the market's share of ${id}`;
+  book(context, { kind: 'pay', id: `fee:${part}`, from: fundsOf(provider), to: FEES, amountMicro, what });
+}

@@ -1,0 +1,53 @@
+import { HelioError } from '../../../util/errors.ts';
+import { fundsOf, OUTSIDE } from '../ledger/accounts.ts';
+import { availableMicro } from '../ledger/ledger.ts';
+import { formatCredits } from '../ledger/money.ts';
+import type { CommandOf } from '../model/commands.ts';
+import { impossible } from '../model/transitions.ts';
+import { book, type Desk, note } from './context.ts';
+import { AFTERWARDS_S } from './payments.ts';
+
+/** Top-ups and payouts. The operator confirms each one after the real payment. */
+
+export function topUp(context: Desk, { account, amountMicro, reference }: CommandOf<'top-up'>): string {
+  // The reference makes a top-up idempotent.
+  const id = `top-up:${reference}`;
+  book(context, { kind: 'pay', id, from: OUTSIDE, to: fundsOf(account), amountMicro, what: `paid in: ${reference}` });
+  return id;
+}
+
+/** Holds the amount until the operator confirms the payout. */
+export function payout(context: Desk, { amountMicro, to }: CommandOf<'payout'>): string {
+  const { market, id, nowS } = context;
+  const key = context.by!;
+  // Idempotent, even after the payout has completed.
+  if (market.transfers.get(`payout:${id}`) !== undefined) return id;
+  const haveMicro = availableMicro(market, fundsOf(key));
+  if (haveMicro < amountMicro)
+    throw new HelioError(
+      'HELIO-7003',
+      `You asked for a payout of ${formatCredits(amountMicro)} credits, and have ${formatCredits(haveMicro)} available.`,
+      `${haveMicro > 0 ? `Ask for ${formatCredits(haveMicro)} or less. ` : ''}\`heliotrope ledger statement\` shows what you have earned, and \`heliotrope market status\` the payments that are pending.`,
+    );
+  const last = market.leases
+    .of(key)
+    .find(({ tenant, life }) => tenant === key && life.state === 'closed' && life.sinceS + AFTERWARDS_S > nowS);
+  if (last !== undefined)
+    throw impossible(
+      `Your lease ${last.id} ended less than ${AFTERWARDS_S / 60} minutes ago, and its provider may still submit work.`,
+      `Ask again in ${Math.ceil((last.life.sinceS + AFTERWARDS_S - nowS) / 60)} minutes.`,
+    );
+  book(context, { kind: 'pend', id: `payout:${id}`, from: fundsOf(key), to: OUTSIDE, amountMicro, what: 'paid out' });
+  market.payouts.set(id, { id, key, amountMicro, to, askedS: nowS });
+  note(context, 'payout-asked', id);
+  return id;
+}
+
+export function endPayout(context: Desk, { payout: id, paid }: CommandOf<'end-payout'>): string {
+  const asked = context.market.payouts.get(id);
+  if (asked === undefined) throw impossible(`There is no pending payout ${id}.`, 'See `heliotrope ledger payouts`.');
+  book(context, { kind: paid ? 'post' : 'void', id: `payout:${id}`, amountMicro: asked.amountMicro });
+  context.market.payouts.delete(id);
+  note(context, 'payout-ended', id, paid ? 'paid' : 'refused');
+  return id;
+}

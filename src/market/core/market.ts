@@ -1,0 +1,142 @@
+/** The market's state machine: `carryOut` executes a command and `tick` applies timeouts. Both are pure and atomic. */
+
+import { audit } from './handlers/audits.ts';
+import { passTime, tidy } from './handlers/clock.ts';
+import type { Desk } from './handlers/context.ts';
+import { useWhatCameIn } from './handlers/escrow.ts';
+import { endPayout, payout, topUp } from './handlers/funds.ts';
+import { decide, dispute, work } from './handlers/payments.ts';
+import { bid, endLease, islands, offer, reclaim, withdraw } from './handlers/provider.ts';
+import { object, reject } from './handlers/rejection.ts';
+import { reportHealth } from './handlers/replacement.ts';
+import {
+  accept,
+  confirm,
+  deploy,
+  deposit,
+  endDeployment,
+  endGroup,
+  pauseGroup,
+  resell,
+  resumeGroup,
+  takeOver,
+} from './handlers/tenant.ts';
+import { appendTo, type KeptJournalRecord } from './ledger/journal.ts';
+import type { Command } from './model/commands.ts';
+import { dropAll, type GenuineReceipt, keepAll, type Market, type MarketChange } from './model/state.ts';
+
+/** The effects of a command. They must be persisted atomically. */
+export interface Done {
+  readonly changes: readonly MarketChange[];
+  /** Undefined if the command produced no events or ledger entries. */
+  readonly record: KeptJournalRecord | undefined;
+  /** The id of the created or changed object. */
+  readonly id: string;
+}
+
+export interface Asked {
+  readonly command: Command;
+  /** The message id, which makes the command idempotent. */
+  readonly id: string;
+  /** The signer's public key; null for the operator. */
+  readonly by: string | null;
+  readonly nowS: number;
+  readonly heardS: (provider: string) => number;
+  /** For a `work` command: the receipts with valid signatures. */
+  readonly receipts?: readonly GenuineReceipt[];
+}
+
+/**
+ * Executes a command atomically. On error the market is unchanged.
+ *
+ * @throws HelioError HELIO-7001 to 7006
+ */
+export const carryOut = (market: Market, { command, receipts = [], ...asked }: Asked): Done =>
+  transact({ market, events: [], entries: [], ...asked }, (context) => dispatch(context, command, receipts));
+
+/**
+ * Applies timeouts and periodic billing. Call it about once per second.
+ *
+ * @param isTidy also prune objects that were closed long ago
+ */
+export const tick = (market: Market, nowS: number, heardS: Desk['heardS'], isTidy = false): Done =>
+  transact(
+    { market, id: `tick-${market.head.number + 1}`, by: null, nowS, heardS, events: [], entries: [] },
+    (context) => {
+      passTime(context);
+      if (isTidy) tidy(context);
+      return context.id;
+    },
+  );
+
+function transact(context: Desk, work: (context: Desk) => string): Done {
+  const { market, events, entries, by, nowS } = context;
+  try {
+    const id = work(context);
+    useWhatCameIn(context);
+    const hasHappened = events.length > 0 || entries.length > 0;
+    const record = hasHappened ? appendTo(market.head, { atS: nowS, by, events, entries }) : undefined;
+    if (record !== undefined) market.head = { number: record.number, hash: record.hash };
+    return { changes: keepAll(market), record, id };
+  } catch (error) {
+    dropAll(market);
+    throw error;
+  }
+}
+
+function dispatch(context: Desk, command: Command, receipts: readonly GenuineReceipt[]): string {
+  switch (command.kind) {
+    case 'deploy':
+      return deploy(context, command);
+    case 'deposit':
+      return deposit(context, command);
+    case 'accept':
+      return accept(context, command);
+    case 'pause-group':
+      return pauseGroup(context, command);
+    case 'resume-group':
+      return resumeGroup(context, command);
+    case 'close-group':
+      return endGroup(context, command);
+    case 'close-deployment':
+      return endDeployment(context, command);
+    case 'confirm':
+      return confirm(context, command);
+    case 'report-health':
+      return reportHealth(context, command);
+    case 'reject':
+      return reject(context, command);
+    case 'object':
+      return object(context, command);
+    case 'audit':
+      return audit(context, command);
+    case 'resell':
+      return resell(context, command);
+    case 'take-over':
+      return takeOver(context, command);
+    case 'offer':
+      return offer(context, command);
+    case 'bid':
+      return bid(context, command);
+    case 'withdraw':
+      return withdraw(context, command);
+    case 'islands':
+      return islands(context, command);
+    case 'work':
+      return work(context, command, receipts);
+    case 'reclaim':
+      return reclaim(context, command);
+    case 'dispute':
+      return dispute(context, command);
+    case 'close-lease':
+      return endLease(context, command);
+    case 'payout':
+      return payout(context, command);
+    case 'top-up':
+      return topUp(context, command);
+    case 'end-payout':
+      return endPayout(context, command);
+    case 'decide':
+      return decide(context, command);
+  }
+}

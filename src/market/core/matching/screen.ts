@@ -1,0 +1,230 @@
+import { formatCredits } from '../ledger/money.ts';
+import type { Market, Offer } from '../model/state.ts';
+import { type OfferTerms, overlap, perMTokensMicro, speedFor, type Wants, type Window } from '../model/terms.ts';
+import { isAudited, reliabilityOf, speedKeptBy } from './reputation.ts';
+
+/**
+ * Bid screening, as in Akash's AEP-67: which offers match an order, and which requirement excluded each of the others,
+ * so that a tenant knows what to relax.
+ */
+export const CONDITIONS = [
+  'speed',
+  'memory',
+  'accelerator',
+  'uplink',
+  'region',
+  'attributes',
+  'price',
+  'carbon',
+  'reliability',
+  'audits',
+  'hours',
+] as const;
+export type Condition = (typeof CONDITIONS)[number];
+
+type TrackRecords = Pick<Market, 'reputations' | 'audits'>;
+
+/** An offer's expected throughput, total price and carbon intensity for one order. */
+export interface Expected {
+  readonly tokensPerS: number;
+  readonly perMTokensMicro: number;
+  readonly perHourMicro: number;
+  readonly gPerKWh: number;
+}
+
+export type Screened =
+  | { readonly offer: Offer; readonly fails: readonly Condition[]; readonly expected: Expected }
+  | { readonly offer: Offer; readonly fails: readonly []; readonly expected: Expected };
+
+const NOW_S = 1;
+
+/** The offer's windows that overlap the order's hours or, without hours, the present. */
+function windowsIn({ windows, islands, perHourMicro, gPerKWh }: OfferTerms, wants: Wants, nowS: number) {
+  const hours = wants.hours ?? { fromS: nowS, untilS: nowS + NOW_S };
+  if (windows.length === 0) return [{ ...hours, islands, perHourMicro, gPerKWh, chance: 1 }];
+  return windows.filter((window) => overlap(window, hours));
+}
+
+/**
+ * The overlapping windows within the order's price and carbon limits. One cloudy day does not exclude the whole offer.
+ */
+export const fittingIn = (terms: OfferTerms, wants: Wants, nowS: number): readonly Window[] =>
+  windowsIn(terms, wants, nowS).filter(
+    ({ perHourMicro, gPerKWh }) =>
+      isClean(wants, gPerKWh) &&
+      isCheap(wants, { perHourMicro, perMTokensMicro: workPriceMicro(terms, wants, perHourMicro) }),
+  );
+
+/** The token price, from the machine's own throughput. Time spent waiting for the run does not raise it. */
+export const workPriceMicro = (terms: OfferTerms, wants: Wants, perHourMicro: number): number =>
+  perMTokensMicro({ price: { perMTokensMicro: 0, perHourMicro }, tokensPerS: speedFor(terms, wants) });
+
+export function expectedOf(market: TrackRecords, { provider, terms }: Offer, wants: Wants, nowS: number): Expected {
+  const fitting = fittingIn(terms, wants, nowS);
+  const there = fitting.length > 0 ? fitting : windowsIn(terms, wants, nowS);
+  // Use the highest price and carbon intensity of all windows, so that the figures hold for each.
+  const [perHourMicro, gPerKWh] =
+    there.length === 0
+      ? [terms.perHourMicro, terms.gPerKWh]
+      : [Math.max(...there.map((each) => each.perHourMicro)), Math.max(...there.map((each) => each.gPerKWh))];
+  return {
+    tokensPerS: speedFor(terms, wants) * Math.min(1, speedKeptBy(market, provider)),
+    gPerKWh,
+    perHourMicro,
+    perMTokensMicro: workPriceMicro(terms, wants, perHourMicro),
+  };
+}
+
+interface Candidate {
+  readonly market: TrackRecords;
+  readonly offer: Offer;
+  readonly wants: Wants;
+  readonly expected: Expected;
+  readonly nowS: number;
+}
+const atLeast = (has: number | null, wanted: number | undefined): boolean =>
+  wanted === undefined || (has ?? 0) >= wanted;
+
+function hasAccelerators(offer: OfferTerms, { accelerator, acceleratorModels, acceleratorCount }: Wants): boolean {
+  const { accelerator: model, acceleratorVendor: vendor } = offer;
+  return (
+    (accelerator === undefined || accelerator === model || accelerator === vendor) &&
+    (acceleratorModels === undefined || acceleratorModels.some((each) => each === model)) &&
+    atLeast(model === null ? 0 : (offer.acceleratorCount ?? 1), acceleratorCount)
+  );
+}
+
+const CHECKS: Readonly<Record<Condition, (asked: Candidate) => boolean>> = {
+  speed: ({ expected, wants }) => atLeast(expected.tokensPerS, wants.tokensPerS),
+  memory: ({ offer, wants }) => atLeast(offer.terms.memoryGB, wants.memoryGB),
+  accelerator: ({ offer, wants }) => hasAccelerators(offer.terms, wants),
+  uplink: ({ offer, wants }) => atLeast(offer.terms.uplinkMbitPerS, wants.uplinkMbitPerS),
+  region: ({ offer: { terms }, wants: { regions } }) =>
+    regions === undefined || regions.some((each) => each.toLowerCase() === terms.region?.toLowerCase()),
+  attributes: ({ offer: { terms }, wants: { attributes } }) =>
+    attributes === undefined ||
+    Object.entries(attributes).every(
+      ([name, value]) => Object.hasOwn(terms.attributes, name) && terms.attributes[name] === value,
+    ),
+  price: ({ wants, expected }) => isCheap(wants, expected),
+  carbon: ({ wants, expected }) => isClean(wants, expected.gPerKWh),
+  reliability: ({ market, offer, wants }) =>
+    wants.minReliability === undefined ||
+    // Compare whole percentages, so that 0.67 admits a new provider with 2/3.
+    Math.round(100 * reliabilityOf(market, offer.provider)) >= Math.round(100 * wants.minReliability),
+  audits: ({ market, offer, wants, nowS }) =>
+    wants.signedBy === undefined || isAudited(market, offer, wants.signedBy, nowS),
+  hours: ({ offer, wants, nowS }) => windowsIn(offer.terms, wants, nowS).length > 0,
+};
+
+export function screen(market: TrackRecords, offer: Offer, wants: Wants, nowS: number): Screened {
+  const expected = expectedOf(market, offer, wants, nowS);
+  const asked = { market, offer, wants, expected, nowS };
+  return { offer, fails: CONDITIONS.filter((each) => !CHECKS[each](asked)), expected };
+}
+
+/** Whether a price is within the order's limits. */
+export const isCheap = (
+  { maxPerMTokensMicro, maxPerHourMicro }: Pick<Wants, 'maxPerMTokensMicro' | 'maxPerHourMicro'>,
+  { perMTokensMicro: perMTokens, perHourMicro }: Pick<Expected, 'perMTokensMicro' | 'perHourMicro'>,
+): boolean =>
+  perMTokens <= (maxPerMTokensMicro ?? Number.POSITIVE_INFINITY) &&
+  perHourMicro <= (maxPerHourMicro ?? Number.POSITIVE_INFINITY);
+
+const isClean = ({ maxGPerKWh }: Pick<Wants, 'maxGPerKWh'>, gPerKWh: number): boolean =>
+  maxGPerKWh === undefined || gPerKWh <= maxGPerKWh;
+
+/** The result of screening all offers against an order. */
+export interface Screening {
+  readonly offers: number;
+  /** The cheapest first. */
+  readonly fit: readonly Screened[];
+  /** For each requirement: the offers that fail it, and those that fail only it. */
+  readonly excluded: readonly { readonly condition: Condition; readonly offers: number; readonly alone: number }[];
+}
+
+export function screenAll(market: TrackRecords & Pick<Market, 'offers'>, wants: Wants, nowS: number): Screening {
+  const screened = [...market.offers.entries()].map(([, offer]) => screen(market, offer, wants, nowS));
+  const fit = screened
+    .filter(({ fails }) => fails.length === 0)
+    .sort((a, b) => a.expected.perMTokensMicro - b.expected.perMTokensMicro);
+  const excluded = CONDITIONS.map((condition) => {
+    const out = screened.filter(({ fails }) => (fails as readonly Condition[]).includes(condition));
+    return { condition, offers: out.length, alone: out.filter(({ fails }) => fails.length === 1).length };
+  }).filter(({ offers }) => offers > 0);
+  return { offers: screened.length, fit, excluded };
+}
+
+/** Maximum providers invited to bid on an order. */
+const MAX_INVITED = 200;
+
+/**
+ * Shortlists providers from a list sorted by price: half by price and half by reliability. Keys are free, so a flood of
+ * cheap fake offers must not displace established providers.
+ */
+export function mostWorth<Fit>(
+  market: TrackRecords,
+  fit: readonly Fit[],
+  providerOf: (each: Fit) => string,
+): readonly Fit[] {
+  if (fit.length <= MAX_INVITED) return fit;
+  const cheap = fit.slice(0, MAX_INVITED / 2);
+  const known = fit
+    .slice(MAX_INVITED / 2)
+    .map((each) => ({ each, reliability: reliabilityOf(market, providerOf(each)) }))
+    .sort((a, b) => b.reliability - a.reliability);
+  return [...cheap, ...known.slice(0, MAX_INVITED / 2).map(({ each }) => each)];
+}
+
+/** The providers to invite for bids. Stops at each offer's first failed requirement, for speed. */
+export function whoFits(market: TrackRecords & Pick<Market, 'offers'>, wants: Wants, nowS: number): readonly string[] {
+  const fit: { readonly provider: string; readonly price: number }[] = [];
+  for (const [provider, offer] of market.offers.entries()) {
+    const expected = expectedOf(market, offer, wants, nowS);
+    const asked = { market, offer, wants, expected, nowS };
+    if (CONDITIONS.every((each) => CHECKS[each](asked))) fit.push({ provider, price: expected.perMTokensMicro });
+  }
+  fit.sort((a, b) => a.price - b.price);
+  return mostWorth(market, fit, ({ provider }) => provider).map(({ provider }) => provider);
+}
+
+const DESCRIPTIONS: Readonly<Record<Condition, (wants: Wants) => string>> = {
+  speed: ({ tokensPerS }) => `at least ${tokensPerS} tokens/s`,
+  memory: ({ memoryGB }) => `at least ${memoryGB} GB of memory`,
+  accelerator: ({ accelerator, acceleratorModels, acceleratorCount = 1 }) =>
+    `${acceleratorCount === 1 ? 'the accelerator' : `${acceleratorCount} accelerators`} ${acceleratorModels?.join(' or ') ?? accelerator ?? 'of any kind'}`,
+  uplink: ({ uplinkMbitPerS }) => `an uplink of ${uplinkMbitPerS} Mbit/s`,
+  region: ({ regions }) => `the region ${regions?.join(' or ')}`,
+  attributes: ({ attributes }) =>
+    Object.entries(attributes ?? {})
+      .map(([name, value]) => `${name} ${value}`)
+      .join(', '),
+  price: ({ maxPerMTokensMicro: tokens, maxPerHourMicro: hour }) =>
+    [
+      ...(tokens === undefined ? [] : [`${formatCredits(tokens)} credits per million tokens`]),
+      ...(hour === undefined ? [] : [`${formatCredits(hour)} credits per hour`]),
+    ].join(' or '),
+  carbon: ({ maxGPerKWh }) => `${maxGPerKWh} g/kWh`,
+  reliability: ({ minReliability }) => `a reliability of ${Math.round(100 * (minReliability ?? 0))} %`,
+  audits: () => "a trusted auditor's signature",
+  hours: () => 'availability in the requested hours',
+};
+
+/** An offer exceeds an upper limit, and lacks anything else. */
+function verbOf(condition: Condition, offers: number): string {
+  const s = offers === 1 ? 's' : '';
+  return condition === 'price' || condition === 'carbon' ? `exceed${s} the limit of` : `lack${s}`;
+}
+
+/** `3 of 40 offers fit. 30 lack at least 500 tokens/s; 7 would fit without that.` */
+export function screeningSentences({ offers, fit, excluded }: Screening, wants: Wants): readonly string[] {
+  if (offers === 0) return ['No islands are on offer now. Use --stand to keep the order open until some are.'];
+  const first = `${fit.length} of ${offers} offer${offers === 1 ? '' : 's'} fit${fit.length === 1 || offers === 1 ? 's' : ''}.`;
+  const others = excluded
+    .toSorted((a, b) => b.alone - a.alone || b.offers - a.offers)
+    .map(
+      ({ condition, offers: out, alone }) =>
+        `${out} ${verbOf(condition, out)} ${DESCRIPTIONS[condition](wants)}; ${alone} would fit without that.`,
+    );
+  return [first, ...others];
+}

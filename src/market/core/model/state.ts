@@ -1,0 +1,285 @@
+import type { Receipt } from '../../../protocol/receipts.ts';
+import { type ChainHead, NO_RECORDS } from '../ledger/journal.ts';
+import { type Account, type Ledger, newLedger, type Transfer } from '../ledger/ledger.ts';
+import { type RowChange, Table } from '../ledger/table.ts';
+import type { LeaseHealth } from './health.ts';
+import type {
+  BidLife,
+  DeploymentLife,
+  EscrowLife,
+  GroupLife,
+  LeaseLife,
+  OrderLife,
+  PaymentLife,
+} from './lifecycles.ts';
+import type { BidTerms, Hours, LeaseEnergy, OfferTerms, Price, RunOfLease, Wants } from './terms.ts';
+
+/** The market's rows. Participants are identified by public key, and times are Unix seconds. */
+
+export interface Deployment {
+  readonly id: string;
+  readonly tenant: string;
+  readonly run: RunOfLease;
+  readonly whenOverdrawn: 'pause' | 'close';
+  readonly life: DeploymentLife;
+  readonly escrow: EscrowLife;
+  /** While overdrawn: when the deployment closes unless credits are added. */
+  readonly closesAtS: number | null;
+}
+
+export interface Group {
+  readonly id: string;
+  readonly deployment: string;
+  readonly tenant: string;
+  readonly wants: Wants;
+  readonly biddingS: number;
+  readonly stands: boolean;
+  /** The number of orders created so far. */
+  readonly orders: number;
+  readonly life: GroupLife;
+}
+
+export interface Order {
+  readonly id: string;
+  readonly group: string;
+  readonly deployment: string;
+  readonly tenant: string;
+  readonly wants: Wants;
+  /** Providers whose offers match, and who are invited to bid. */
+  readonly asked: readonly string[];
+  /** The end of bidding; null if there is no deadline. */
+  readonly bidsUntilS: number | null;
+  /** How often the order has reopened for bids; absent means never. */
+  readonly reopenings?: number | undefined;
+  readonly life: OrderLife;
+}
+
+export interface Bid {
+  readonly id: string;
+  readonly provider: string;
+  /** The order's tenant, who is notified of the bid. Absent in bids stored by earlier versions. */
+  readonly tenant?: string | undefined;
+  readonly terms: BidTerms;
+  readonly hours: Hours | undefined;
+  readonly validUntilS: number;
+  readonly life: BidLife;
+}
+
+export interface Lease {
+  readonly id: string;
+  readonly order: string;
+  readonly group: string;
+  readonly deployment: string;
+  readonly tenant: string;
+  readonly provider: string;
+  readonly run: RunOfLease;
+  readonly invitation: string;
+  readonly islands: number;
+  readonly price: Price;
+  readonly tokensPerS: number;
+  readonly gPerKWh: number;
+  readonly noticeS: number;
+  /** Undefined: until the run is over. */
+  readonly hours: Hours | undefined;
+  readonly beganS: number;
+  /** The end of the notice period, once the provider has given notice. */
+  readonly reclaimedAtS: number | null;
+  /** Tokens proven by receipts, and tokens confirmed by the tenant. */
+  readonly tokens: number;
+  readonly confirmedTokens: number;
+  readonly billedMicro: number;
+  /** Idle island-seconds, as reported by the provider. */
+  readonly idleS?: number | undefined;
+  /** As last reported by the tenant. */
+  readonly energy?: LeaseEnergy | undefined;
+  readonly payments: number;
+  /** The time up to which the hourly price is paid; null until an island is registered. */
+  readonly paidUntilS: number | null;
+  /** The premium at which another tenant may take over the lease (from `soldFromS` on); null if it is not for sale. */
+  readonly premiumMicro: number | null;
+  readonly soldFromS?: number | undefined;
+  /** Set after a failed verification. No further work of the lease is paid. */
+  readonly rejected?: Objection | undefined;
+  /** As last reported by the tenant. */
+  readonly health?: LeaseHealth | undefined;
+  readonly life: LeaseLife;
+}
+
+/** An island registered for a lease, and its counted tokens per fragment. */
+export interface LeasedIsland {
+  readonly key: string;
+  readonly lease: string;
+  readonly run: string;
+  readonly fragments: readonly { readonly fragment: number; readonly merged: number; readonly tokens: number }[];
+}
+
+/** The name of a failed verification check, and its evidence. */
+export interface Objection {
+  readonly check: string;
+  readonly evidence: string;
+}
+
+export interface Payment {
+  readonly id: string;
+  readonly lease: string;
+  readonly deployment: string;
+  readonly tenant: string;
+  readonly provider: string;
+  /** The lease's cumulative tokens at billing time. */
+  readonly upToTokens: number;
+  /** The part held in escrow, and the part that escrow did not cover. */
+  readonly coveredMicro: number;
+  readonly owedMicro: number;
+  /** When the payment closes automatically, unless it is contested. */
+  readonly dueAtS: number;
+  readonly objection: Objection | null;
+  readonly answer: string | null;
+  readonly life: PaymentLife;
+}
+
+export interface Offer {
+  readonly provider: string;
+  readonly terms: OfferTerms;
+  readonly updatedS: number;
+}
+
+/** A participant's track record. Counts decay with a half-life of {@link HALF_LIFE_S}. */
+export interface Reputation {
+  readonly kept: number;
+  readonly broken: number;
+  /** Tokens delivered, and tokens promised for the same time. */
+  readonly tokens: number;
+  readonly promisedTokens: number;
+  /** As a tenant: lost disputes, and deployments that ran out of credits. */
+  readonly wronged: number;
+  readonly atS: number;
+}
+
+export const HALF_LIFE_S = 30 * 86_400;
+
+/** A provider's throughput as measured by an auditor. */
+export interface Audit {
+  readonly provider: string;
+  readonly auditor: string;
+  /** Per island. */
+  readonly flopPerS: number;
+  readonly atS: number;
+}
+
+export interface Payout {
+  readonly id: string;
+  readonly key: string;
+  readonly amountMicro: number;
+  readonly to: string;
+  readonly askedS: number;
+}
+
+export interface MarketRules {
+  /** The fee on payments for work, in thousandths. */
+  readonly feePermille: number;
+  /** How long a tenant may object to a payment, and how long a provider may dispute an objection. */
+  readonly objectionS: number;
+  readonly disputeS: number;
+  /** A provider's heartbeat timeout, after which its leases are replaced. */
+  readonly silentS: number;
+}
+export const USUAL_RULES: MarketRules = { feePermille: 0, objectionS: 86_400, disputeS: 86_400, silentS: 300 };
+
+export interface Market extends Ledger {
+  readonly rules: MarketRules;
+  readonly deployments: Table<Deployment>;
+  readonly groups: Table<Group>;
+  readonly orders: Table<Order>;
+  readonly bids: Table<Bid>;
+  readonly leases: Table<Lease>;
+  readonly islands: Table<LeasedIsland>;
+  readonly payments: Table<Payment>;
+  readonly offers: Table<Offer>;
+  readonly reputations: Table<Reputation>;
+  readonly audits: Table<Audit>;
+  readonly payouts: Table<Payout>;
+  /** The last record of the journal. */
+  head: ChainHead;
+}
+
+export const newMarket = (rules: MarketRules = USUAL_RULES): Market => ({
+  rules,
+  ...newLedger(),
+  deployments: new Table(({ tenant, life }) => [tenant, life.state]),
+  groups: new Table(({ deployment, tenant }) => [deployment, tenant]),
+  orders: new Table(({ group, tenant, asked, life }) => [
+    group,
+    tenant,
+    life.state,
+    ...(life.state === 'open' ? asked : []),
+  ]),
+  bids: new Table(({ provider, terms, life }) => [provider, terms.order, life.state]),
+  leases: new Table(({ order, deployment, tenant, provider, life }) => [
+    order,
+    deployment,
+    tenant,
+    provider,
+    life.state,
+  ]),
+  islands: new Table(({ lease, key }) => [lease, key]),
+  payments: new Table(({ lease, tenant, provider, owedMicro, life }) => [
+    lease,
+    provider,
+    tenant,
+    life.state,
+    ...(life.state === 'closed' && owedMicro > 0 ? [owedBy(tenant)] : []),
+  ]),
+  offers: new Table(),
+  reputations: new Table(),
+  audits: new Table(({ provider }) => [provider]),
+  payouts: new Table(({ key }) => [key]),
+  head: NO_RECORDS,
+});
+
+/** The index key of a tenant's payments with unpaid debt. */
+export const owedBy = (tenant: string): string => `owed by ${tenant}`;
+
+export const TABLES = [
+  'accounts',
+  'transfers',
+  'deployments',
+  'groups',
+  'orders',
+  'bids',
+  'leases',
+  'islands',
+  'payments',
+  'offers',
+  'reputations',
+  'audits',
+  'payouts',
+] as const;
+export type TableName = (typeof TABLES)[number];
+
+/** A changed row; `row` is undefined if it was deleted. */
+export interface MarketChange {
+  readonly table: TableName;
+  readonly id: string;
+  readonly row: object | undefined;
+}
+
+/** Commits the pending changes of all tables, and returns them. */
+export const keepAll = (market: Market): readonly MarketChange[] =>
+  TABLES.flatMap((table) =>
+    (market[table].keep() as readonly RowChange<object>[]).map(([id, row]) => ({ table, id, row })),
+  );
+
+export function dropAll(market: Market): void {
+  for (const table of TABLES) market[table].drop();
+}
+
+/** Loads stored rows into a market. */
+export function restore(market: Market, changes: Iterable<MarketChange>, head: ChainHead): void {
+  for (const { table, id, row } of changes) if (row !== undefined) (market[table] as Table<object>).set(id, row);
+  keepAll(market);
+  market.head = head;
+}
+
+/** A receipt whose host and island signatures have been verified. */
+export type GenuineReceipt = Receipt & { readonly genuine: true };
+export type { Account, Transfer };

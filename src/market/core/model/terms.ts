@@ -1,0 +1,152 @@
+import { z } from 'zod';
+import { KEY_PATTERN } from '../../../protocol/identity.ts';
+import { speedsSchema, sustainedTokensPerS, workloadSchema } from './throughput.ts';
+
+/** Wire schemas of orders, offers and bids. Names carry their units, and times are Unix seconds. */
+
+const MAX_MICRO = 1_000_000_000_000;
+const micro = z.int().min(0).max(MAX_MICRO);
+const time = z.int().min(0).max(100_000_000_000);
+const word = z
+  .string()
+  .min(1)
+  .max(64)
+  .regex(/^[A-Za-z0-9][A-Za-z0-9 ._/-]*$/);
+const key = z.string().regex(KEY_PATTERN);
+export const idSchema = z.string().regex(/^[A-Za-z0-9_.:-]{1,100}$/);
+const wattHours = z.number().min(0).max(1e12);
+const islands = z.int().min(1).max(100);
+
+/** Labels of a provider's machine, such as `region: de` or `gpu: rtx-4090`. */
+const attributes = z
+  .record(word, word)
+  .refine((all) => Object.keys(all).length <= 32, 'At most 32 attributes are allowed.');
+
+export const hoursSchema = z
+  .object({ fromS: time, untilS: time })
+  .refine(({ fromS, untilS }) => fromS < untilS, 'untilS must be after fromS.');
+export type Hours = z.output<typeof hoursSchema>;
+
+/** A price per million tokens, plus a fixed price per island-hour that is due even when the island is idle. */
+export const priceSchema = z.object({
+  perMTokensMicro: micro,
+  perHourMicro: micro,
+  /** The hourly cap: the maximum cost of one island's tokens per hour of training. */
+  maxPerHourMicro: micro.optional(),
+});
+export type Price = z.output<typeof priceSchema>;
+
+/** A group's requirements for its islands. Omitted fields are unconstrained. */
+export const wantsSchema = z.object({
+  islands,
+  /** Training FLOPs per token, forward and backward. Converts an island's FLOP/s to tokens per second. */
+  flopPerToken: z.number().min(1).max(1e18),
+  workload: workloadSchema.optional(),
+  tokensPerS: z.number().min(0).max(1e12).optional(),
+  memoryGB: z.number().min(0).max(1e6).optional(),
+  /** An accelerator model or vendor. */
+  accelerator: word.optional(),
+  /** Acceptable accelerator models. */
+  acceleratorModels: z.array(word).min(1).max(100).optional(),
+  /** Minimum accelerators per island. */
+  acceleratorCount: z.int().min(1).max(1_024).optional(),
+  uplinkMbitPerS: z.number().min(0).max(1e6).optional(),
+  regions: z.array(word).min(1).max(50).optional(),
+  attributes: attributes.optional(),
+  /** Public keys of trusted auditors, one of whom must have confirmed the offer's speed. */
+  signedBy: z.array(key).min(1).max(20).optional(),
+  /** Maximum total price per million tokens. */
+  maxPerMTokensMicro: micro.optional(),
+  /** Maximum price per island-hour at full throughput. */
+  maxPerHourMicro: micro.optional(),
+  maxGPerKWh: z.number().min(0).max(10_000).optional(),
+  /** Minimum fraction of leases that the provider has fulfilled. */
+  minReliability: z.number().min(0).max(1).optional(),
+  /** Default: from now until the run ends. */
+  hours: hoursSchema.optional(),
+});
+export type Wants = z.output<typeof wantsSchema>;
+
+/** A time range in which a provider expects to be available. */
+export const windowSchema = z
+  .object({
+    fromS: time,
+    untilS: time,
+    islands,
+    /** The probability that the islands are available, given the solar forecast. */
+    chance: z.number().min(0).max(1),
+    perHourMicro: micro,
+    gPerKWh: z.number().min(0).max(10_000),
+  })
+  .refine(({ fromS, untilS }) => fromS < untilS, 'untilS must be after fromS.');
+export type Window = z.output<typeof windowSchema>;
+
+/** A provider's measured resources and list price. Only a bid is binding. */
+export const offerSchema = z.object({
+  name: word,
+  islands,
+  /** Training FLOP/s of one island. */
+  flopPerS: z.number().min(1).max(1e18),
+  speeds: speedsSchema.optional(),
+  memoryGB: z.number().min(0).max(1e6),
+  accelerator: word.nullable(),
+  acceleratorVendor: word.optional(),
+  /** Accelerators per island; default 1 if `accelerator` is set. */
+  acceleratorCount: z.int().min(1).max(1_024).optional(),
+  uplinkMbitPerS: z.number().min(0).max(1e6).nullable(),
+  region: word.nullable(),
+  attributes,
+  /** Power draw of one island while training. */
+  watts: z.number().min(0).max(1e7),
+  /** The current price per island-hour of training. */
+  perHourMicro: micro,
+  gPerKWh: z.number().min(0).max(10_000),
+  /** Availability windows; empty means always available. */
+  windows: z.array(windowSchema).max(200),
+});
+export type OfferTerms = z.output<typeof offerSchema>;
+
+/** A provider's response to an order. */
+export const bidSchema = z.object({
+  order: idSchema,
+  islands,
+  price: priceSchema,
+  /** Expected throughput of one island on this run. */
+  tokensPerS: z.number().min(0).max(1e12),
+  gPerKWh: z.number().min(0).max(10_000),
+  /** A part of the order's hours; default: all of them. */
+  hours: hoursSchema.optional(),
+  chance: z.number().min(0).max(1),
+  /** The notice period before the provider stops. Islands train, and are paid, until it ends. */
+  noticeS: z.int().min(0).max(86_400),
+  validS: z.int().min(5).max(3_600),
+});
+export type BidTerms = z.output<typeof bidSchema>;
+
+/**
+ * Energy use by physical source and location-based emissions of a lease's islands, as counted by the run's coordinator.
+ */
+export const leaseEnergySchema = z.object({
+  computeWh: z.object({ pv: wattHours, battery: wattHours, grid: wattHours, unallocated: wattHours }),
+  gCO2e: z.number().min(0).max(1e12),
+});
+export type LeaseEnergy = z.output<typeof leaseEnergySchema>;
+
+/** The run that the islands join: its id, and the key that signs its receipts. */
+export const runSchema = z.object({ id: z.string().regex(/^[A-Za-z0-9._-]{1,80}$/), host: key });
+export type RunOfLease = z.output<typeof runSchema>;
+
+/** Tokens per second of one island on a run. */
+export const speedFor = sustainedTokensPerS;
+
+/** The total price per million tokens at full throughput, including the hourly part. */
+export function perMTokensMicro({ price, tokensPerS }: Pick<BidTerms, 'price' | 'tokensPerS'>): number {
+  const hours = 1e6 / (3_600 * Math.max(tokensPerS, 1e-9));
+  return price.perMTokensMicro + price.perHourMicro * hours;
+}
+
+export const isWithin = (inner: Hours, outer: Hours): boolean =>
+  inner.fromS >= outer.fromS && inner.untilS <= outer.untilS;
+
+export const overlap = (a: Hours | undefined, b: Hours | undefined): boolean =>
+  a === undefined || b === undefined || (a.fromS < b.untilS && b.fromS < a.untilS);

@@ -1,0 +1,70 @@
+import { z } from 'zod';
+
+/**
+ * The throughput estimate behind a bid: tokens per second of wall time, sustained over whole rounds. It combines the
+ * provider's measured speed at the model's size with the run's cost per token and per round. `npm run bench market --
+ * --only earnings` compares it with real runs.
+ */
+
+const flop = z.number().min(1).max(1e18);
+
+/** A run's actual compute and communication cost, beyond the 6 FLOPs per parameter and token. */
+export const workloadSchema = z.object({
+  /** FLOPs per paid token, including attention, the optimizer, validation and merges. */
+  flopPerToken: flop,
+  tokensPerRound: z.number().min(1).max(1e15),
+  /** Merges per round that block training, and the bytes uploaded for them; 0 if training overlaps them. */
+  blockingMerges: z.number().min(0).max(1e6),
+  blockingBytes: z.number().min(0).max(1e15),
+});
+export type Workload = z.output<typeof workloadSchema>;
+
+/**
+ * FLOP/s measured at several model sizes (`flopPerToken` is 6 × parameters), counting operations as a workload does.
+ */
+export const speedsSchema = z
+  .array(z.object({ flopPerToken: flop, flopPerS: flop }))
+  .min(1)
+  .max(16);
+export type Speeds = z.output<typeof speedsSchema>;
+
+/** Assumed latency of one merge: round trips to the coordinator and its disk write. */
+const MERGE_LATENCY_S = 0.05;
+/** Used if the offer states no upload bandwidth. */
+const DEFAULT_UPLINK_MBIT_PER_S = 20;
+
+/** The measured fields of an offer. */
+interface Measured {
+  readonly flopPerS: number;
+  readonly speeds?: Speeds | undefined;
+  readonly uplinkMbitPerS?: number | null;
+}
+
+export function sustainedTokensPerS(
+  { flopPerS, speeds, uplinkMbitPerS }: Measured,
+  { flopPerToken, workload }: { readonly flopPerToken: number; readonly workload?: Workload | undefined },
+): number {
+  // Older providers measure a single model, and bid by this formula.
+  if (speeds === undefined) return flopPerS / flopPerToken;
+  const computeS = (workload?.flopPerToken ?? flopPerToken) / flopPerSAt(speeds, flopPerToken);
+  if (workload === undefined) return 1 / computeS;
+  const { tokensPerRound, blockingMerges, blockingBytes } = workload;
+  const uploadS = (8 * blockingBytes) / (1e6 * (uplinkMbitPerS || DEFAULT_UPLINK_MBIT_PER_S));
+  return 1 / (computeS + (blockingMerges * MERGE_LATENCY_S + uploadS) / tokensPerRound);
+}
+
+/**
+ * Small models use the hardware far less efficiently. Interpolates on log-log axes, and is constant beyond the measured
+ * sizes.
+ */
+function flopPerSAt(speeds: Speeds, flopPerToken: number): number {
+  const sorted = speeds.toSorted((a, b) => a.flopPerToken - b.flopPerToken);
+  const below = sorted.findLast((point) => point.flopPerToken <= flopPerToken);
+  const above = sorted.find((point) => point.flopPerToken > flopPerToken);
+  if (below === undefined || above === undefined) return (below ?? above)!.flopPerS;
+  const share = Math.log(flopPerToken / below.flopPerToken) / Math.log(above.flopPerToken / below.flopPerToken);
+  return below.flopPerS * (above.flopPerS / below.flopPerS) ** share;
+}
+
+/** Training FLOPs per token: 2 per parameter forward and 4 backward (Kaplan et al. 2020, section 2.1). */
+export const flopPerTokenOf = (parameters: number): number => 6 * parameters;

@@ -1,0 +1,65 @@
+import { HelioError } from '../../util/errors.ts';
+import { isExternal } from './external.ts';
+import type { Question } from './question.ts';
+import { type Job, jobSchema } from './run-file.ts';
+
+/** The unit in which a run counts training data. */
+export type Unit = 'tokens' | 'examples';
+
+export const unitOf = ({ data, model }: Pick<Job, 'data' | 'model'>): Unit =>
+  isExternal({ model }) ? (model.unit ?? 'tokens') : 'paths' in data ? 'tokens' : 'examples';
+
+/** The fraction of the data held out for validation; 0 for an external model. */
+export const heldOutShare = ({ data }: Pick<Job, 'data'>): number => ('heldOut' in data ? data.heldOut : 0);
+
+/**
+ * Whether each island validates on its own held-out examples. Private data have no shared validation set. Private text
+ * is not held out, because a site may have little of it.
+ */
+export const holdsOutOwn = ({ data }: Pick<Job, 'data'>): boolean =>
+  data.private && ('table' in data || 'images' in data);
+
+/** One attempt per nesting level at which a newer run file may have unknown keys. */
+const MAX_TRIES = 8;
+
+/**
+ * Parses the resolved run file sent by a coordinator. Unknown keys are dropped and returned in `unknown`.
+ *
+ * @throws HelioError HELIO-4006 if a known key has a value that this version does not support
+ */
+export function readJob(given: Readonly<Record<string, unknown>>): {
+  readonly job: Job;
+  readonly unknown: readonly string[];
+} {
+  const json = structuredClone(given);
+  const unknown: string[] = [];
+  for (let tried = 0; tried < MAX_TRIES; tried++) {
+    const { data, error } = jobSchema.safeParse(json);
+    if (data !== undefined) return { job: data, unknown };
+    const extra = error.issues.flatMap((issue) => (issue.code === 'unrecognized_keys' ? [issue] : []));
+    const [issue] = error.issues;
+    if (extra.length === 0)
+      throw new HelioError(
+        'HELIO-4006',
+        `The run needs a feature that this version of Heliotrope lacks: ${issue!.path.join('.')}: ${issue!.message}.`,
+        'Install the same version as the host.',
+      );
+    for (const { path, keys } of extra) {
+      const at = path.reduce<unknown>((inner, key) => (inner as Record<PropertyKey, unknown>)[key], json);
+      for (const key of keys) {
+        delete (at as Record<string, unknown>)[key];
+        unknown.push([...path, key].join('.'));
+      }
+    }
+  }
+  throw new HelioError(
+    'HELIO-4006',
+    'The run file comes from another version of Heliotrope.',
+    'Install the same version as the host.',
+  );
+}
+
+/** A federated analytics job: it queries the sites' tables and trains no model. */
+export type Asking = Job & { readonly question: Question };
+
+export const isQuestion = (job: Job): job is Asking => job.question !== undefined;

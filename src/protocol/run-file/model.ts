@@ -1,0 +1,144 @@
+import { z } from 'zod';
+import { count, positive } from './numbers.ts';
+
+/** The `model` section of a run file. */
+
+/** `base`: defined by `model.config`. `external`: defined by the islands' PyTorch code. `question`: no model. */
+const ARCHITECTURES = ['llama', 'gpt2', 'mlp', 'cnn', 'base', 'external', 'question'] as const;
+
+/** The `model` keys that each architecture accepts. */
+const MODEL_KEYS: Readonly<Record<(typeof ARCHITECTURES)[number], readonly string[]>> = {
+  llama: [
+    'layers',
+    'width',
+    'heads',
+    'keyValueHeads',
+    'hiddenWidth',
+    'tied',
+    'ropeTheta',
+    'normEpsilon',
+    'base',
+    'lora',
+  ],
+  gpt2: ['layers', 'width', 'heads', 'base', 'lora'],
+  base: ['base', 'lora', 'config'],
+  mlp: ['hidden', 'task', 'personal'],
+  cnn: ['stages', 'personal'],
+  external: ['weights', 'unit', 'tokensPerStep'],
+  question: [],
+};
+
+/** A typical config.json has a few kilobytes. */
+const MAX_CONFIG_CHARS = 65_536;
+
+const loraSchema = z.strictObject({
+  rank: count(1_024).default(8).describe('Rank of each adapter matrix.'),
+  alpha: positive
+    .max(10_000)
+    .default(16)
+    .describe('LoRA scale: the output of each adapter is multiplied by alpha / rank.'),
+  targets: z
+    .array(z.string().regex(/^[a-z0-9_]+$/))
+    .min(1)
+    .max(32)
+    .optional()
+    .describe(
+      'Name suffixes of the modules to adapt, like target_modules in PEFT. Default: all attention and MLP matrices.',
+    ),
+});
+
+export const modelSchema = z
+  .strictObject({
+    architecture: z
+      .enum(ARCHITECTURES)
+      .default('llama')
+      .describe(
+        "Model architecture: llama (default) or gpt2 for text, mlp for tables (their default), mlp or cnn for images. Models are saved in the Hugging Face layout. With model.base, the architecture of the base model is used. external: any model, trained by the islands' own PyTorch loops on their own data; inner, batch, context, tokenizer and sample then have no effect. question: no model; see `question`.",
+      ),
+    layers: count(128).optional().describe('Number of transformer blocks. Default: 4.'),
+    width: count(16_384)
+      .optional()
+      .describe('Hidden size (width of the residual stream); must be divisible by heads. Default: 128.'),
+    heads: count(256).optional().describe('Number of attention heads. Default: 4.'),
+    keyValueHeads: count(256)
+      .optional()
+      .describe('Number of key and value heads (grouped-query attention). Default: heads.'),
+    hiddenWidth: count(65_536).optional().describe('Intermediate size of the SwiGLU MLP. Default: 8/3 of width.'),
+    tied: z.boolean().optional().describe("Tie the output layer's weights to the input embedding. Default: true."),
+    ropeTheta: positive
+      .max(1e9)
+      .optional()
+      .describe('Base frequency of the rotary position embedding (RoPE). Default: 10,000.'),
+    normEpsilon: positive.max(0.1).optional().describe('Epsilon of the RMSNorm layers. Default: 1e-5.'),
+    hidden: z
+      .array(count(65_536))
+      .min(1)
+      .max(64)
+      .optional()
+      .describe('mlp: widths of the hidden layers. Default: [128].'),
+    task: z
+      .enum(['classification', 'regression', 'auto'])
+      .optional()
+      .describe(
+        'mlp: prediction task. auto chooses regression if the target has fractions or more than ten distinct numbers; it is the default if architecture is omitted. Otherwise, by default, up to 256 distinct integers are treated as classes.',
+      ),
+    stages: z
+      .array(count(4_096))
+      .min(1)
+      .max(8)
+      .optional()
+      .describe('cnn: number of channels in each stage. Default: [32, 64].'),
+    personal: z
+      .literal('head')
+      .optional()
+      .describe(
+        "mlp, cnn: personalized federated learning. With head, each island trains its own last layer and never uploads it; `join` prints where the site's model is saved.",
+      ),
+    base: z
+      .string()
+      .min(1)
+      .optional()
+      .describe(
+        'Pretrained model to fine-tune: a Hugging Face Hub model (OWNER/NAME), a folder in that layout, or a run. Its dimensions and tokenizer are used.',
+      ),
+    lora: loraSchema.optional().describe('Train low-rank adapters (LoRA) and keep the base model frozen.'),
+    weights: z
+      .string()
+      .min(1)
+      .optional()
+      .describe(
+        'external: initial weights, as a safetensors file, a folder in the Hugging Face layout or a Hub model; its config and tokenizer are kept. If omitted, the first island uploads the model.',
+      ),
+    unit: z
+      .enum(['tokens', 'examples'])
+      .optional()
+      .describe('external: the unit in which islands count training data. Default: tokens.'),
+    tokensPerStep: count(2 ** 30)
+      .optional()
+      .describe(
+        'external: maximum tokens or examples per step of one island. Updates that claim more are excluded. Default: 16,777,216.',
+      ),
+    config: z
+      .record(z.string().max(100), z.json())
+      .refine((config) => JSON.stringify(config).length <= MAX_CONFIG_CHARS, 'is too long')
+      .optional()
+      .describe("The base model's config.json. Filled in automatically, so that islands can build the model."),
+  })
+  .prefault({})
+  .superRefine((model, context) => {
+    for (const [key, value] of Object.entries(model)) {
+      if (key === 'architecture' || value === undefined || MODEL_KEYS[model.architecture].includes(key)) continue;
+      const message = `does not apply to ${model.architecture}, which accepts ${MODEL_KEYS[model.architecture].join(', ')}`;
+      context.addIssue({ code: 'custom', path: [key], message });
+    }
+    if (model.architecture === 'base' && model.base === undefined)
+      context.addIssue({
+        code: 'custom',
+        path: ['architecture'],
+        message: 'needs model.base, which defines the architecture',
+      });
+    if (model.config !== undefined && model.base === undefined)
+      context.addIssue({ code: 'custom', path: ['config'], message: 'needs model.base, the model that it describes' });
+    if (model.lora !== undefined && model.base === undefined)
+      context.addIssue({ code: 'custom', path: ['lora'], message: 'needs model.base, the weights that are adapted' });
+  });

@@ -1,0 +1,293 @@
+import { z } from 'zod';
+import { CODEC_PATTERN, type CodecName, NUMBER_CODECS } from '../codec-names.ts';
+import { ISLAND_NAME } from '../identity.ts';
+import { MAX_SUM_SITES } from '../secure-sum.ts';
+import { count, positive, share } from './numbers.ts';
+import { FRAGMENTATIONS, STRATEGY_NAMES, TOPOLOGIES } from './outer-names.ts';
+
+/** The `outer` section of a run file: how the islands' updates are merged. */
+
+const codec = z
+  .string()
+  .regex(
+    CODEC_PATTERN,
+    `must be one of ${NUMBER_CODECS.join(', ')}, optionally prefixed with top-1/N+ (N from 2 to 4096) or low-rank-R+ (R from 1 to 256)`,
+  )
+  // The pattern guarantees the type.
+  .transform((name) => name as CodecName);
+
+const differentialPrivacySchema = z.strictObject({
+  epsilon: positive
+    .max(1_000)
+    .describe('Site-level privacy budget ε for the whole run. The run stops before exceeding it.'),
+  delta: positive.lt(1).default(1e-5).describe('Failure probability δ of the (ε, δ) privacy guarantee.'),
+  clip: positive
+    .max(1e6)
+    .default(1)
+    .describe("Maximum L2 norm of a site's update per round. Larger updates are scaled down to it."),
+  adaptiveClip: z
+    .literal(true)
+    .optional()
+    .describe(
+      'Adapt the clipping norm to the median update norm, starting from `clip`. Suited to about 30 or more sites per round.',
+    ),
+  noise: positive
+    .min(1e-3)
+    .max(1e6)
+    .optional()
+    .describe(
+      'Noise multiplier z: the standard deviation of the noise in a sum, divided by `clip`. Default: the smallest value for which ε lasts for all merges.',
+    ),
+});
+
+const samplingSchema = z
+  .strictObject({
+    sites: count(10_000).optional().describe('Number of islands sampled per round.'),
+    share: positive
+      .max(1)
+      .optional()
+      .describe('Probability with which each island is sampled per round (Poisson sampling), such as 0.1.'),
+    by: z
+      .enum(['chance', 'weight'])
+      .default('chance')
+      .describe(
+        'chance: sample uniformly. weight: sample in proportion to outer.siteWeights, then weight the sampled islands equally.',
+      ),
+    spare: z
+      .number()
+      .min(0)
+      .max(10)
+      .default(0)
+      .describe('Fraction of extra islands to sample, to allow for stragglers: 0.3 samples 130 instead of 100.'),
+    deadlineS: positive
+      .max(31_536_000)
+      .optional()
+      .describe(
+        'Round deadline in seconds. After it, the round ends once one island has finished; the others upload their partial work.',
+      ),
+  })
+  .refine(
+    ({ sites, share }) => (sites === undefined) !== (share === undefined),
+    'needs either sites or share, but not both',
+  );
+
+/** Only the coordinator runs averaging rules and outer optimizers, so islands accept any name. */
+const ruleName = z.string().regex(/^[\w-]{1,64}$/, 'must be 1 to 64 letters, digits, dashes and underscores');
+
+export const outerFields = {
+  innerSteps: count(100_000).describe('Inner steps (H) between two merges of a fragment.'),
+  innerStepsGrowth: z
+    .number()
+    .min(0)
+    .max(10)
+    .describe('Growth factor c: H grows as c · √step, from innerSteps up to 100. 0 keeps H constant.'),
+  startSteps: z
+    .int()
+    .min(0)
+    .max(1_000_000)
+    .describe('Number of initial steps that are merged after every step (synchronous warm-up).'),
+  stepsBySpeed: z
+    .boolean()
+    .describe('Give slower islands fewer inner steps per round, so that all islands finish at the same time.'),
+  fragments: count(1_000).describe(
+    'Number of fragments (P) into which the parameters are split. Each is merged on its own schedule.',
+  ),
+  fragmentation: z
+    .enum(FRAGMENTATIONS)
+    .describe(
+      'How parameters are assigned to fragments: balanced (equal sizes), sequential (adjacent layers) or strided (interleaved layers).',
+    ),
+  rate: positive.max(10).describe('Learning rate (η) of the outer optimizer.'),
+  optimizer: ruleName,
+  momentum: z.number().min(0).lt(1).describe('Momentum (μ) of the outer optimizer; β₁ for adam and yogi.'),
+  momentumPeriod: count(100_000).describe('delayed-nesterov: number of merges (N) between two momentum updates.'),
+  secondMomentum: z.number().min(0).lt(1).describe('adam, yogi: decay rate (β₂) of the second moment.'),
+  adaptivity: positive.max(1).describe('adam, yogi: the constant (τ) added to the denominator of the update.'),
+  tailAverage: z
+    .number()
+    .min(0)
+    .max(1_000)
+    .describe(
+      'Exponent γ of weight averaging. The result is the average of all merged models, with weight n^γ for the n-th: roughly the last 1 / (γ + 1) of the run. 0 uses only the last model.',
+    ),
+  shareMomentumEvery: count(100)
+    .optional()
+    .describe(
+      "Average Muon's momentum (the slow one, with inner.slowMomentum) across islands every this many rounds; joining islands start from the average. If omitted, each island keeps its own.",
+    ),
+  quorum: z
+    .union([z.literal('all'), count(100_000)])
+    .describe('Number of islands that must be ready to merge before the grace period starts, or all.'),
+  pull: z
+    .enum(['present', 'due'])
+    .describe(
+      'Which islands take part in a merge: present (all connected islands) or due (only those that have finished their inner steps).',
+    ),
+  graceS: z
+    .number()
+    .min(0)
+    .max(86_400)
+    .describe('Grace period: maximum seconds that a merge waits for stragglers once the quorum is reached.'),
+  maxStaleness: z
+    .int()
+    .min(0)
+    .max(10_000)
+    .describe('Maximum staleness of an update, in merges since its base version. Staler updates are excluded.'),
+  overlapSteps: z
+    .int()
+    .min(0)
+    .max(100_000)
+    .describe(
+      'Inner steps (τ) that an island keeps training while a fragment is being merged, to overlap communication and computation.',
+    ),
+  exactOverlap: z
+    .boolean()
+    .describe(
+      'Upload a fragment exactly at the step at which it is due, and apply the merged result exactly τ steps later; these steps count towards H (Streaming DiLoCo).',
+    ),
+  localShare: share.describe(
+    'Fraction (α) of its local parameters that an island keeps when it applies a merged fragment.',
+  ),
+  carryOver: z
+    .boolean()
+    .describe(
+      'Reapply the progress made during a merge on top of the merged fragment, and include it in the next update.',
+    ),
+  oneStepDelay: z
+    .boolean()
+    .describe('Apply each merged fragment one round late, when the next update is made (DiLoCoX).'),
+  weighting: z
+    .enum(['tokens', 'tokens-times-rate'])
+    .describe(
+      'Weight of an update in a merge: tokens (FedAvg), or tokens-times-rate, which is tokens × tokens per step (Decoupled DiLoCo).',
+    ),
+  siteWeights: z
+    .record(z.string().regex(ISLAND_NAME, 'must be an island name, as in `heliotrope join --name`'), positive.max(1e6))
+    .optional()
+    .describe(
+      'Weight multipliers by island name: `{ north: 2 }` doubles the weight of that island. Default: 1 for each.',
+    ),
+  stalenessDiscount: z
+    .number()
+    .min(0)
+    .max(10)
+    .optional()
+    .describe(
+      'Staleness exponent a: the weight of an update that is s merges stale is multiplied by (1 + s)^-a. FedBuff uses 0.5.',
+    ),
+  sampling: samplingSchema
+    .optional()
+    .describe('Client sampling: only a subset of the islands trains in each round. If omitted, all islands train.'),
+  topology: z
+    .enum(TOPOLOGIES)
+    .describe(
+      'star (default): islands upload to the coordinator, which averages. butterfly: islands that can reach each other run a peer-to-peer all-reduce.',
+    ),
+  averaging: ruleName,
+  faultyShare: z
+    .number()
+    .min(0)
+    .lt(0.5)
+    .describe('Fraction of malicious (Byzantine) islands that trimmed-mean, krum and multi-krum must tolerate.'),
+  normBound: z
+    .number()
+    .min(1)
+    .max(1e6)
+    .describe(
+      'Maximum norm of an update, as a multiple of the median norm. Larger updates are scaled down. Needs at least three islands.',
+    ),
+  proximal: z
+    .number()
+    .min(0)
+    .max(100)
+    .describe(
+      'FedProx coefficient (μ) of the proximal term, which pulls inner steps towards the latest global parameters.',
+    ),
+  upCodec: codec.describe(
+    'Compression of uploads. f32 is lossless; other codecs (int4, e3m0, int2, sign …) quantize deltas with error feedback. top-1/64+int4 keeps the largest 1/64 of the values; low-rank-8+int4 factorizes matrices at rank 8 or less.',
+  ),
+  errorFeedback: z
+    .boolean()
+    .optional()
+    .describe(
+      "Add each delta's compression error to the next delta, in both directions. Default: true, unless the default strategy chooses int2 itself. Without error feedback, int2 shrinks the update norm by a quarter: raise outer.rate by a third.",
+    ),
+  secureAggregation: z
+    .strictObject({
+      minSites: z
+        .int()
+        .min(3)
+        .max(MAX_SUM_SITES)
+        .default(3)
+        .describe('Minimum number of islands in a sum. A sum with fewer updates is never unmasked.'),
+      range: positive
+        .max(1e6)
+        .default(8)
+        .describe(
+          'Maximum absolute change of a parameter per round. Larger changes are clipped, and the island reports it.',
+        ),
+      whole: z
+        .literal(true)
+        .optional()
+        .describe('Sum integers exactly, for federated analytics. Set automatically from `question`.'),
+      committee: z
+        .literal('all')
+        .optional()
+        .describe(
+          'Islands that hold the secret shares for unmasking. all: every island, up to 128, so that a third of them would have to collude with the coordinator. Default: ten islands, or about 70 in a sum of more than 128.',
+        ),
+    })
+    .optional()
+    .describe(
+      'Secure aggregation: the coordinator learns only the weighted mean of the updates. Needs outer.averaging mean and outer.upCodec f32.',
+    ),
+  differentialPrivacy: differentialPrivacySchema
+    .optional()
+    .describe(
+      'Site-level differential privacy: islands clip their updates and add noise, so that the sum reveals little about any one site. Needs outer.secureAggregation.',
+    ),
+  downCodec: codec.describe(
+    'Compression of the merged fragments that islands download; same values as upCodec. With `pull: due` or sampling, fragments are always sent in full as f32.',
+  ),
+};
+export const strategy = z.enum(STRATEGY_NAMES);
+
+/** The averaging rules and outer optimizers that a coordinator has registered. */
+export interface RuleNames {
+  readonly averagings: readonly string[];
+  readonly optimizers: readonly string[];
+}
+
+const rulesAmong = ({ averagings, optimizers }: RuleNames) => ({
+  optimizer: z
+    .enum(optimizers)
+    .pipe(ruleName)
+    .describe(
+      'Outer optimizer that applies the merged pseudo-gradient: nesterov (DiLoCo), delayed-nesterov (asynchronous merges), momentum (FedAvgM), adam or yogi.',
+    ),
+  averaging: z
+    .enum(averagings)
+    .pipe(ruleName)
+    .describe(
+      'Rule that combines the updates: mean, radial-directional, onwards (drops components that oppose the momentum), heloco (rotates updates towards the momentum), or a Byzantine-robust rule: median, trimmed-mean, krum, multi-krum or geometric-median.',
+    ),
+});
+
+/** @param names the accepted rule names; if omitted, any name is accepted */
+export const outerSchemaOf = (names?: RuleNames) =>
+  z
+    .strictObject({
+      strategy: strategy
+        .default('auto')
+        .describe(
+          'Preset that supplies defaults for the other outer keys. auto chooses them from the size of the run.',
+        ),
+      ...z.object({ ...outerFields, ...(names && rulesAmong(names)) }).partial().shape,
+    })
+    .describe("How the islands' updates are merged. Omitted keys take their values from the strategy.")
+    .prefault({});
+
+/** Privacy settings of a resolved job, in which `noise` is required. */
+export const resolvedPrivacy = differentialPrivacySchema
+  .extend({ noise: differentialPrivacySchema.shape.noise.unwrap() })
+  .optional();

@@ -1,0 +1,434 @@
+import { z } from 'zod';
+import { dataSchema, tokenizerSchema } from './data.ts';
+import { ENDLESS_STEPS, isEndless } from './endless.ts';
+import { marketSchema } from './market.ts';
+import { modelSchema } from './model.ts';
+import { count, positive, share } from './numbers.ts';
+import { outerFields, outerSchemaOf, type RuleNames, resolvedPrivacy, strategy } from './outer.ts';
+import { questionSchema } from './question.ts';
+
+/**
+ * The run file: model, data, optimizers and stop conditions. These schemas are the TypeScript types, the validator and,
+ * through `npm run schema`, the published JSON Schema.
+ */
+
+const context = z.int().min(2).max(65_536);
+
+/** `inner.differentialPrivacy`: example-level privacy with DP-SGD. */
+const examplePrivacy = z.strictObject({
+  epsilon: positive
+    .max(1_000)
+    .describe(
+      'Example-level privacy budget ε over all steps of an island. The island stops training before exceeding it.',
+    ),
+  delta: positive
+    .lt(1)
+    .default(1e-5)
+    .describe('Failure probability δ of the (ε, δ) privacy guarantee. Choose it well below 1 / (examples per island).'),
+  clip: positive
+    .max(1e6)
+    .default(1)
+    .describe(
+      'Maximum L2 norm of each per-example gradient. Larger gradients are scaled down to it. Replaces clipNorm.',
+    ),
+  noise: positive
+    .min(0.2)
+    .max(1e5)
+    .optional()
+    .describe(
+      "Noise multiplier z: the standard deviation of the noise per step, divided by `clip`. Default: the smallest value for which the island's ε lasts for the whole run.",
+    ),
+});
+
+const optimizer = z.enum(['muon', 'adamw', 'sgd']);
+const schedule = z.enum(['cosine', 'constant', 'wsd', 'inverse-time']);
+
+const holdSteps = count(ENDLESS_STEPS);
+const warmUpSteps = z.int().min(0).max(1_000_000);
+
+const weightDecay = z.union([
+  z.number().min(0).max(10),
+  z.strictObject({
+    matrix: z.number().min(0).max(10).default(0).describe('Weight decay of weight matrices.'),
+    embedding: z.number().min(0).max(10).default(0).describe('Weight decay of embeddings.'),
+    kernel: z.number().min(0).max(10).default(0).describe('Weight decay of convolution kernels.'),
+    vector: z.number().min(0).max(10).default(0).describe('Weight decay of biases and normalization weights.'),
+  }),
+]);
+const momentum = z.number().min(0).lt(1);
+
+const innerSchema = z
+  .strictObject({
+    optimizer: optimizer
+      .optional()
+      .describe(
+        'Inner optimizer. muon (default) uses Muon for the matrices of the blocks and AdamW for the rest. The default for full fine-tuning of model.base is adamw. With model.architecture external, name the optimizer that the islands use (default: adamw), because the outer defaults depend on it.',
+      ),
+    rate: positive
+      .max(10)
+      .optional()
+      .describe(
+        "Peak learning rate. Default: 0.004 for AdamW, 0.05 for SGD, and 0.6 / √steps for Muon, limited to between 0.004 and 0.03. Muon's default is doubled with the data-parallel strategy. With 2-bit updates it is up to 1.4 times higher at widths below 128, and up to 1.6 times higher with stop.steps and a batch above 8. Defaults are lower with model.base.",
+      ),
+    adamRate: positive
+      .max(10)
+      .optional()
+      .describe(
+        "With Muon: AdamW's peak learning rate for embeddings, biases and norms. Default: 0.8 times Muon's rate; with 2-bit updates, 3.2 / width if that is larger, up to 0.05.",
+      ),
+    muonMomentum: momentum
+      .optional()
+      .describe(
+        'Nesterov momentum of Muon. Default: 0.8, or 0.7 with 2-bit updates and rounds of fewer than 10 steps. Small batches need less than the 0.95 used for large ones.',
+      ),
+    slowMomentum: z
+      .strictObject({
+        halfLifeSteps: count(100_000)
+          .default(35)
+          .describe('Half-life of the slow momentum, in steps. It should span several rounds.'),
+        share: positive
+          .lt(1)
+          .default(0.3)
+          .describe('Weight of the slow momentum in the mix that Muon orthogonalizes; the fast momentum has the rest.'),
+      })
+      .optional()
+      .describe('Add a second, slow momentum to Muon (MT-DAO). It needs 4 bytes of memory per matrix parameter.'),
+    newtonSchulzSteps: count(20)
+      .default(3)
+      .describe('Newton–Schulz iterations with which Muon orthogonalizes an update.'),
+    betas: z
+      .tuple([z.number().min(0).lt(1), z.number().min(0).lt(1)])
+      .default([0.9, 0.95])
+      .describe('AdamW decay rates [β₁, β₂] of the first and second moments.'),
+    epsilon: positive.default(1e-8).describe('AdamW epsilon, added to the denominator of the update.'),
+    sgdMomentum: momentum
+      .optional()
+      .describe('Nesterov momentum of SGD; default 0.9, and 0 with outer.strategy scaffold.'),
+    weightDecay: weightDecay
+      .optional()
+      .describe(
+        'Decoupled weight decay: one value for all parameters except biases and norms, or one per parameter group. Default: 0.1, or 0 with sgd. With 2-bit updates: 0.05 on matrices only, or 0.025 without a step limit.',
+      ),
+    schedule: schedule
+      .optional()
+      .describe(
+        'Learning rate schedule after the warm-up: cosine; constant; wsd (constant, then linear decay); or inverse-time (constant, then proportional to 1 / step). Default: cosine, or inverse-time without a step limit.',
+      ),
+    holdSteps: holdSteps
+      .optional()
+      .describe(
+        'inverse-time: the step at which the learning rate starts to decay. Default: 150, or 300 with 2-bit updates and no step limit.',
+      ),
+    decayShare: share.default(0.2).describe('wsd: fraction of the steps over which the learning rate decays.'),
+    warmUpSteps: warmUpSteps
+      .optional()
+      .describe('Steps of learning rate warm-up. Default: 20, or 10 with 2-bit updates; at most half of the run.'),
+    finalShare: share.default(0.05).describe('Minimum learning rate of the schedule, as a fraction of the peak.'),
+    clipNorm: positive
+      .optional()
+      .describe(
+        'Maximum global gradient norm. Default: 1, or 10 with outer.strategy scaffold, which corrects the gradient after clipping.',
+      ),
+    microBatches: count(1_024)
+      .default(1)
+      .describe('Number of micro-batches per batch (gradient accumulation). More use less memory for the same step.'),
+    recompute: z
+      .boolean()
+      .default(false)
+      .describe('Recompute activations in the backward pass (gradient checkpointing). Saves memory and costs time.'),
+    dropout: z.number().min(0).max(0.9).default(0).describe('Dropout probability.'),
+    labelSmoothing: z
+      .number()
+      .min(0)
+      .max(0.9)
+      .default(0)
+      .describe('Label smoothing of the cross-entropy loss, from 0 to 0.9.'),
+    differentialPrivacy: examplePrivacy
+      .optional()
+      .describe(
+        'Train with DP-SGD, so that the model reveals little about any one example (table row, image or document).',
+      ),
+    precision: z
+      .enum(['float32', 'float16', 'bfloat16'])
+      .default('float32')
+      .describe(
+        'Precision of matrix multiplications; parameters stay in float32. Islands whose device lacks it cannot join.',
+      ),
+  })
+  .prefault({});
+
+const DEFAULT_STEPS = 400;
+
+const stopSchema = z
+  .strictObject({
+    steps: z
+      .union([count(ENDLESS_STEPS), z.literal('endless')])
+      .optional()
+      .describe(
+        `Inner steps per island; also the length of the learning rate schedule. endless: run until another stop condition is met or the run is stopped. Default: ${DEFAULT_STEPS}, or endless if another condition is set.`,
+      ),
+    tokens: count(Number.MAX_SAFE_INTEGER).optional().describe('Stop once this many tokens have been merged.'),
+    loss: positive.optional().describe('Stop once the validation loss is at or below this value.'),
+    patience: count(1_000_000)
+      .optional()
+      .describe('Early stopping: stop after this many consecutive validations without a lower loss.'),
+    minutes: positive.optional().describe('Stop at the first merge after this many minutes of training.'),
+  })
+  .prefault({})
+  .transform(({ steps, ...rules }) => {
+    const hasOtherCondition = Object.values(rules).some((rule) => rule !== undefined);
+    const maxSteps = steps ?? (hasOtherCondition ? 'endless' : DEFAULT_STEPS);
+    return { steps: maxSteps === 'endless' ? ENDLESS_STEPS : maxSteps, ...rules };
+  });
+
+const ASYNC_INTERVAL_NOTE = 'With `pull: due`, the interval is at least a quarter of the number of islands.';
+
+/** Default intervals of validation and checkpoints, in merges. */
+export const USUAL_MERGES = { evaluation: 2, checkpoints: 5 } as const;
+
+const everyMerges = (what: string, defaultMerges: number) =>
+  count(1_000_000)
+    .optional()
+    .describe(
+      `${what} every this many merges of the whole model. ${ASYNC_INTERVAL_NOTE} Default: ${defaultMerges}, or ${2 * defaultMerges} with the short rounds of the default 2-bit strategy.`,
+    );
+
+const evaluationSchema = z.strictObject({
+  everyMerges: everyMerges('Validate', USUAL_MERGES.evaluation),
+  tokens: count(100_000_000).default(32_768).describe('Number of held-out tokens or examples per validation.'),
+});
+
+const checkpointsSchema = z.strictObject({
+  everyMerges: everyMerges('Save a checkpoint', USUAL_MERGES.checkpoints),
+  keep: count(1_000).default(2).describe('Number of most recent checkpoints to keep.'),
+});
+
+const common = {
+  name: z
+    .string()
+    .regex(/^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/, 'must be letters, digits, dots, dashes and underscores')
+    .optional()
+    .describe("Name of the run and of its folder under runs/. Default: the run file's name."),
+  question: questionSchema.optional(),
+  model: modelSchema.describe('The model to train.'),
+  data: dataSchema,
+  tokenizer: tokenizerSchema,
+  inner: innerSchema.describe('The inner optimizer, which each island runs locally between merges.'),
+  batch: count(65_536).default(8).describe('Batch size per island and step, in sequences or examples.'),
+  context: context
+    .optional()
+    .describe(
+      "Sequence length of a language model, in tokens. Default: 128; with model.base, 256 or the base model's maximum if that is smaller.",
+    ),
+  islands: count(10_000).default(4).describe('Number of islands. The data are split into this many shards.'),
+  stop: stopSchema.describe('Stop conditions. The run ends when the first one is met.'),
+  evaluation: evaluationSchema.prefault({}).describe('Validation on held-out data during the run.'),
+  checkpoints: checkpointsSchema.prefault({}).describe('Checkpoints from which the run can resume.'),
+  sample: z
+    .strictObject({
+      prompt: z
+        .string()
+        .min(1)
+        .max(10_000)
+        .optional()
+        .describe('Prompt for the sample in the report. Default: the first words of the held-out text.'),
+      chat: z
+        .boolean()
+        .optional()
+        .describe('Format the prompt as a user message in a chat. Default: true if the data are conversations.'),
+      tokens: count(4_096).default(100).describe('Number of tokens to generate.'),
+      temperature: z.number().min(0).max(10).default(0.8).describe('Sampling temperature; 0 is greedy decoding.'),
+    })
+    .prefault({})
+    .describe('The text sample that is generated for the report.'),
+  energy: z
+    .strictObject({
+      wattsPerCore: positive.max(10_000).default(10).describe('Assumed power draw of one busy CPU core, in W.'),
+      intensityGPerKWh: z
+        .number()
+        .min(0)
+        .max(5_000)
+        .default(475)
+        .describe('Assumed carbon intensity of the electricity, in gCO2e/kWh. The default is the world average.'),
+      location: z
+        .string()
+        .trim()
+        .min(1)
+        .max(200)
+        .optional()
+        .describe('Location of the islands for the model card, as free text, such as "Freiburg, Germany".'),
+      plan: z
+        .strictObject({
+          deadline: z.iso
+            .datetime({ offset: true })
+            .describe(
+              'Time by which stop.tokens should be trained, such as 2027-03-01T08:00:00Z or 2027-03-01T09:00:00+01:00.',
+            ),
+          objective: z
+            .enum(['carbon', 'cost'])
+            .default('carbon')
+            .describe('What the plan minimizes for grid power: carbon emissions or cost.'),
+          trust: z
+            .enum(['low', 'mid', 'high'])
+            .default('mid')
+            .describe(
+              'Solar forecast to plan with: low (10th percentile), mid (most likely) or high (90th percentile).',
+            ),
+        })
+        .optional()
+        .describe("Schedule the islands' use of grid power to meet a deadline. Needs stop.tokens."),
+    })
+    .prefault({})
+    .describe('Energy accounting and planning.'),
+  market: marketSchema
+    .optional()
+    .describe('Requirements for rented islands, used by `heliotrope train RUN.yaml --on market --budget CREDITS`.'),
+  seed: z
+    .int()
+    .min(0)
+    .max(2 ** 32 - 1)
+    .default(1)
+    .describe('Random seed for weight initialization and data order.'),
+};
+
+/** Built-in architectures need `data`; external models must not have it. */
+function checkData(
+  {
+    model,
+    data,
+  }: { readonly model: z.output<typeof modelSchema>; readonly data?: z.output<typeof dataSchema> | undefined },
+  context: z.RefinementCtx,
+): void {
+  const isNamed = data !== undefined && ('paths' in data || 'table' in data || 'images' in data);
+  const refuse = (message: string): void => context.addIssue({ code: 'custom', path: ['data'], message });
+  if (model.architecture === 'question') return;
+  if (model.architecture !== 'external' && !isNamed) refuse('expected text, a table or images, received undefined');
+  if (model.architecture === 'external' && isNamed)
+    refuse('does not apply to model.architecture external, where islands load their own data: remove it');
+}
+
+/**
+ * Checks that a job's settings match its `question`. Islands rely on this: each site uploads its statistics exactly
+ * once, under secure aggregation.
+ */
+function checkQuestion(
+  {
+    question,
+    model,
+    outer,
+    stop,
+  }: {
+    readonly question?: z.output<typeof questionSchema> | undefined;
+    readonly model: z.output<typeof modelSchema>;
+    readonly outer: Pick<RunFile['outer'], 'secureAggregation' | 'differentialPrivacy'>;
+    readonly stop: z.output<typeof stopSchema>;
+  },
+  context: z.RefinementCtx,
+): void {
+  const { secureAggregation: secure, differentialPrivacy } = outer;
+  const hasQuestion = question !== undefined;
+  const isConsistent = hasQuestion
+    ? model.architecture === 'question' &&
+      secure?.whole === true &&
+      secure.minSites === question.minSites &&
+      differentialPrivacy === undefined &&
+      stop.steps === 1
+    : model.architecture !== 'question' && secure?.whole === undefined;
+  if (!isConsistent)
+    context.addIssue({ code: 'custom', path: ['question'], message: 'conflicts with the other settings of the run' });
+}
+
+const fileOf = (names?: RuleNames) =>
+  z.strictObject({ ...common, data: dataSchema.optional(), outer: outerSchemaOf(names) });
+type FileSchema = ReturnType<typeof fileOf>;
+export type RunFile = z.output<FileSchema>;
+
+/** Keys that apply only to training, and conflict with `question`. */
+const TRAINING_KEYS = [
+  'model',
+  'data',
+  'tokenizer',
+  'inner',
+  'outer',
+  'batch',
+  'context',
+  'stop',
+  'evaluation',
+  'sample',
+] as const;
+
+/** The run-file schema. Without `names`, any averaging rule and outer optimizer name is accepted. */
+export function runFileSchemaOf(names?: RuleNames): FileSchema {
+  const schema = fileOf(names);
+  return schema.superRefine((file, context) => checkFile(file, schema.shape, context));
+}
+
+function checkFile(file: RunFile, fields: FileSchema['shape'], context: z.RefinementCtx): void {
+  const isPrivate = file.outer.differentialPrivacy !== undefined || file.inner.differentialPrivacy !== undefined;
+  if (isPrivate && isEndless(file.stop.steps))
+    context.addIssue({
+      code: 'custom',
+      path: ['stop', 'steps'],
+      message: 'must be a number with differentialPrivacy, because the noise level depends on it',
+    });
+  if (file.question === undefined) {
+    if (file.model.architecture === 'question')
+      context.addIssue({ code: 'custom', path: ['question'], message: 'is required with model.architecture question' });
+    if (file.outer.secureAggregation?.whole)
+      context.addIssue({
+        code: 'custom',
+        path: ['outer', 'secureAggregation', 'whole'],
+        message: 'applies only with `question`: remove it',
+      });
+    return checkData(file, context);
+  }
+  // Omitted keys have their default values by now.
+  const given = TRAINING_KEYS.filter(
+    (key) => JSON.stringify(file[key]) !== JSON.stringify(fields[key].parse(undefined)),
+  );
+  for (const key of given)
+    context.addIssue({
+      code: 'custom',
+      path: [key],
+      message: 'applies only to training and cannot be combined with `question`: remove it',
+    });
+}
+
+/** A run file with all defaults resolved. It is saved as `run.yaml` in the run's folder and sent to islands. */
+export const jobSchema = z
+  .strictObject({
+    ...common,
+    name: common.name.unwrap(),
+    context,
+    inner: innerSchema.unwrap().extend({
+      optimizer,
+      rate: positive.max(10),
+      adamRate: positive.max(10),
+      schedule: schedule.default('cosine'),
+      warmUpSteps,
+      holdSteps: holdSteps.default(150),
+      muonMomentum: momentum.default(0.8),
+      sgdMomentum: momentum.default(0.9),
+      weightDecay: weightDecay.default(0.1),
+      clipNorm: positive.default(1),
+    }),
+    evaluation: evaluationSchema
+      .extend({ everyMerges: count(1_000_000).default(USUAL_MERGES.evaluation) })
+      .prefault({}),
+    checkpoints: checkpointsSchema
+      .extend({ everyMerges: count(1_000_000).default(USUAL_MERGES.checkpoints) })
+      .prefault({}),
+    // Coordinators of earlier versions omit the keys that have defaults here.
+    outer: z.strictObject({
+      strategy,
+      ...outerFields,
+      innerStepsGrowth: outerFields.innerStepsGrowth.default(0),
+      tailAverage: outerFields.tailAverage.default(0),
+      exactOverlap: outerFields.exactOverlap.default(false),
+      topology: outerFields.topology.default('star'),
+      differentialPrivacy: resolvedPrivacy,
+    }),
+  })
+  .superRefine(checkData)
+  .superRefine(checkQuestion);
+export type Job = z.output<typeof jobSchema>;

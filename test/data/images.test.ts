@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
@@ -198,4 +198,16 @@ describe('a folder of images', () => {
     );
     await expect(read({ 'cat/a.png': png(1), 'dog/a.webp': 'RIFF' })).rejects.toThrow(/only one class, "cat"/);
   });
+});
+
+it('keeps a run on the images that it began with', async () => {
+  const folder = folderWith(scratch, CLEAN);
+  const { set, format, listing } = await readImageFolders([folder]);
+  const added = path.join(folder, 'cat/0.png');
+  writeFileSync(added, png(5));
+  utimesSync(added, new Date(), new Date(Date.now() + 60_000));
+  const resumed = await readImageFolders([folder], { format, listing });
+  expect([resumed.set, resumed.notices]).toEqual([set, [expect.stringContaining('Left out 1 image added after')]]);
+  rmSync(path.join(folder, 'cat/a.png'));
+  expect((await readImageFolders([folder], { format, listing })).notices[0]).toContain('The held-out set changes');
 });

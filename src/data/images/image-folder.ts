@@ -8,6 +8,7 @@ import type { ExampleSet } from '../examples.ts';
 import { permutation } from '../permutation.ts';
 import { compareNames, findClassRoot, listImages } from './listing.ts';
 import { type ImageSize, loadImage, SKIPPED, sizeOfImage, writePixels } from './load.ts';
+import { type ImageListing, listingOf, originalImages } from './original-listing.ts';
 import { Tally } from './tally.ts';
 
 /** How images become examples. It is decided once for a run and stored with it. */
@@ -20,6 +21,8 @@ export interface ImageFormat extends ImageSize {
 export interface ImageFolderOptions {
   /** The format of an existing run. Without it, the images decide. */
   readonly format?: ImageFormat | undefined;
+  /** The files that an existing run began with. Only for the run's own folders. */
+  readonly listing?: ImageListing | undefined;
   readonly size?: ImageSize | undefined;
   /** A size that is chosen here has sides that are multiples of this. */
   readonly sideMultiple?: number;
@@ -29,6 +32,7 @@ export interface ImageFolder {
   /** [channels, height, width] in 0 … 1, as `readIdx` gives them. */
   readonly set: ExampleSet;
   readonly format: ImageFormat;
+  readonly listing: ImageListing;
   /** What was skipped or converted. */
   readonly notices: readonly string[];
 }
@@ -49,7 +53,8 @@ export async function readImageFolders(
   const tally = new Tally();
   const isClass = isClassOf(known?.classes ?? []);
   const roots = folders.map((folder) => findClassRoot(folder, 'train', isClass));
-  const listed = roots.flatMap(({ root }) => listClasses(root, tally));
+  const found = roots.flatMap(({ root }) => listClasses(root, tally));
+  const { images: listed, notices: changes } = originalImages(found, options.listing);
   const size = known ?? options.size ?? chooseSize(listed, options.sideMultiple ?? 1);
   checkMemory(source, listed.length, size, known?.channels ?? 1);
   const images: (ClassImage & { readonly planes: readonly Uint8Array[] })[] = [];
@@ -76,7 +81,9 @@ export async function readImageFolders(
   return {
     set: { count: ordered.length, shape: [channels, height, width], features, targets, outputs: classes.length },
     format: { channels, height, width, classes },
+    listing: listingOf(listed),
     notices: [
+      ...changes,
       ...roots.flatMap(({ notices }) => notices),
       ...tally.notices(),
       ...(channels === 3 && grayscale > 0 ? [`Converted ${counted(grayscale, 'grayscale image')} to RGB.`] : []),

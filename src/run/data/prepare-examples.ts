@@ -20,6 +20,7 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
     layout,
     channels,
     format,
+    listing,
     notices = [],
     readings,
   } = await readExamples(job, trustedFiles(job, folder), given);
@@ -35,7 +36,7 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
   const common = { scaling, shape: set.shape, outputs };
   const preparation: Preparation =
     layout === undefined
-      ? { kind: 'images', ...common, ...(format === undefined ? {} : { format }) }
+      ? { kind: 'images', ...common, ...(format && { format }), ...(listing && { listing }) }
       : { kind: 'table', layout, ...common, ...targetScalingOf(set, training, known) };
   return {
     preparation,

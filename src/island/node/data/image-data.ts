@@ -4,6 +4,7 @@ import { type ExampleSet, isHeldOut, type Scaling } from '../../../data/examples
 import { readIdx } from '../../../data/images/idx.ts';
 import { type ImageFormat, readImageFolders } from '../../../data/images/image-folder.ts';
 import { isFolder } from '../../../data/images/listing.ts';
+import type { ImageListing } from '../../../data/images/original-listing.ts';
 import { quoted } from '../../../formats/problems.ts';
 import { heldOutShare } from '../../../protocol/run-file/job.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
@@ -19,6 +20,8 @@ export interface ImagePreparation {
   readonly outputs: number;
   /** Missing in runs of version 0.1.0. */
   readonly format?: ImageFormat;
+  /** The files that the run began with, if its images are in folders. */
+  readonly listing?: ImageListing | undefined;
 }
 
 export interface JobImages {
@@ -26,6 +29,7 @@ export interface JobImages {
   readonly set: ExampleSet;
   readonly channels: number;
   readonly format: ImageFormat | undefined;
+  readonly listing: ImageListing | undefined;
   readonly notices: readonly string[];
 }
 
@@ -43,16 +47,18 @@ export async function readImages(job: Job, files: readonly string[], given?: Ima
   const read = files.every(isFolder)
     ? await readImageFolders(files, {
         format: given && imageFormatOf(given),
+        listing: given?.listing,
         size: typeof size === 'number' ? { height: size, width: size } : size,
         // Each CNN stage halves the height and width.
         sideMultiple: model.architecture === 'cnn' ? 2 ** (model.stages?.length ?? DEFAULT_STAGES) : 1,
       })
-    : readIdxPair(files, given, size !== undefined);
+    : { ...readIdxPair(files, given, size !== undefined), listing: undefined };
   const { set, format } = read;
   return {
     set: model.architecture === 'mlp' ? { ...set, shape: [productOf(set.shape)] } : set,
     channels: format.channels,
     format: given === undefined ? format : given.format,
+    listing: (given ?? read).listing,
     notices: [...read.notices, ...(given === undefined ? splitNotices(job, set, format) : [])],
   };
 }

@@ -1,6 +1,7 @@
 import path from 'node:path';
 import type { ExampleSet } from '../../../data/examples.ts';
 import type { ImageFormat } from '../../../data/images/image-folder.ts';
+import type { ImageListing } from '../../../data/images/original-listing.ts';
 import { readTableExamples } from '../../../data/tables/index.ts';
 import type { ColumnReading } from '../../../data/tables/infer-layout.ts';
 import type { TableLayout } from '../../../data/tables/layout.ts';
@@ -69,6 +70,7 @@ export async function readExamples(
   readonly layout: TableLayout | undefined;
   readonly channels?: number;
   readonly format?: ImageFormat | undefined;
+  readonly listing?: ImageListing | undefined;
   readonly notices?: readonly string[];
   readonly readings?: readonly ColumnReading[];
 }> {

@@ -151,7 +151,8 @@ export async function openOwnExamples(
   preparation: ExamplePreparation,
   files: readonly string[],
 ): Promise<SomeExamples> {
-  const { set, notices } = await scaledExamples(job, preparation, files);
+  const own = preparation.kind === 'images' ? { ...preparation, listing: undefined } : preparation;
+  const { set, notices } = await scaledExamples(job, own, files);
   const { training } = splitExamples(set.count, 0);
   checkExamples(training, 'The training part of the data');
   return { set, rows: training, notices };

@@ -216,3 +216,23 @@ it('refuses records past the limits with file and line, in a heap of 128 MiB', (
     ].map((pattern) => expect.stringMatching(pattern)),
   );
 }, 120_000);
+
+it('reads JSON Lines named .txt as plain text in a run that began with version 2', () => {
+  const content = '{"text": "one"}\n';
+  expect(joined(openWhole([write('a.txt', content)], undefined, { version: 2 }))).toBe(content);
+});
+
+it.each([
+  ["pandas' index", '{"0":{"prompt":"a","completion":"b"},"1":{"prompt":"c","completion":"d"}}'],
+  ['lists', '{"prompt": ["a", "c"], "completion": ["b", "d"]}'],
+  ["pandas' default", '{"prompt":{"0":"a","7":"c"},"completion":{"0":"b","7":"d"}}'],
+  [
+    "pandas' split",
+    '{\n "columns": ["prompt", "completion"],\n "index": [0, 1],\n "data": [["a", "b"], ["c", "d"]]\n}',
+  ],
+])('reads column-oriented JSON: %s', (_, content) => {
+  expect(documentsOf(openWhole([write('a.json', content)]))).toEqual([
+    { prompt: 'a', text: 'b' },
+    { prompt: 'c', text: 'd' },
+  ]);
+});

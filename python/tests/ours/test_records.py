@@ -47,8 +47,10 @@ def test_a_run_keeps_the_reader_that_it_began_with(tmp_path: Path) -> None:
     assert tokens("a.txt", b"one\r\ntwo", reader=2) == clean
     assert tokens("a.jsonl", b'{"text": "<s>one\\ntwo</s>"}', reader=2) == clean
     assert tokens("a.txt", b"one\r\ntwo") != clean
-    with pytest.raises(HelioError, match="reader 3"):
-        tokens("a.txt", b"one", reader=3)
+    assert tokens("a.txt", b'{"text": "one\\ntwo"}', reader=3) == clean
+    assert tokens("a.txt", b'{"text": "one\\ntwo"}', reader=2) != clean
+    with pytest.raises(HelioError, match="reader 4"):
+        tokens("a.txt", b"one", reader=4)
 
 
 @pytest.mark.parametrize(

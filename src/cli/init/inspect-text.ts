@@ -2,6 +2,7 @@
 
 import { ReadingReport } from '../../data/reading-report.ts';
 import { isObject, type JsonObject } from '../../data/record-fields.ts';
+import { columnRecords } from '../../data/text/column-json.ts';
 import { MESSAGE_LIST } from '../../data/text/normalize-file.ts';
 import { documentOf, layoutOfColumns } from '../../data/text/records.ts';
 import { parseJsonRecord, splitJsonRecords } from '../../formats/json-records.ts';
@@ -40,7 +41,7 @@ export const inspectText = (head: Uint8Array, isCut: boolean): TextContent =>
 export const inspectRecords = (head: Uint8Array, isCut: boolean): TextContent =>
   explained(() => {
     const text = decoded(head, isCut);
-    for (const { json } of splitJsonRecords([text], SOURCE, !MESSAGE_LIST.test(text))) {
+    for (const { json } of columnRecords(splitJsonRecords([text], SOURCE, !MESSAGE_LIST.test(text)), SOURCE)) {
       const record = parseJsonRecord(json, SOURCE);
       // An array of strings is more often a list of names than a corpus.
       if (typeof record === 'string' && record.length < MIN_TEXT_LENGTH) return NO_TEXT;

@@ -2,15 +2,18 @@ import { HelioError } from '../../util/errors.ts';
 import { heldOutOfFirst, isHeldOut } from '../examples.ts';
 import { ReadingReport } from '../reading-report.ts';
 import { type CorpusKind, filesOf, kindOf } from './corpus-files.ts';
-import { type NormalizedFile, normalizeFile } from './normalize-file.ts';
+import { beginsWithRecords, type NormalizedFile, normalizeFile } from './normalize-file.ts';
 import { COMMENTS_SKIPPED, type Document, documentOf, type RecordOptions } from './records.ts';
 import { documentOfV1 } from './records-v1.ts';
 import { countLines, cutAt, lineStart, readPieces, sizeOf, type TextFile } from './text-file.ts';
 
 export type { Document } from './records.ts';
 
-/** The version of the text reader that new runs use. It changes when the same file would give other tokens. */
-export const TEXT_READER_VERSION = 2;
+/**
+ * The version of the text reader that new runs use. It changes when the same file would give other tokens.
+ * Version 3 recognizes JSON Lines by content in a file that is named like plain text.
+ */
+export const TEXT_READER_VERSION = 3;
 
 export interface ReadOptions extends Omit<RecordOptions, 'report'> {
   /** A run keeps the version that it began with. Default: {@link TEXT_READER_VERSION}. */
@@ -72,7 +75,7 @@ export function openFiles(
   field?: string,
   options: ReadOptions = {},
 ): Corpus {
-  const files = places.map((place) => inspect(place, options));
+  const files = places.map((place) => inspect(place, field, options));
   const texts = files.filter(({ kind }) => kind === 'text').length;
   const wholeTexts = heldOutOfFirst(texts, share) >= 2;
   const lines = files.reduce((sum, file) => sum + file.documents, 0);
@@ -108,7 +111,7 @@ export const openDocuments = (patterns: readonly string[], base: string): Passag
 
 /** All documents of files, as they are: nothing in their names is a pattern, and none is held out. */
 export function openWhole(places: readonly (string | TextFile)[], field?: string, options: ReadOptions = {}): Passages {
-  const parts = places.map((place) => wholePart(inspect(place, options), field, options));
+  const parts = places.map((place) => wholePart(inspect(place, field, options), field, options));
   requireText(parts);
   return passagesOf(parts, false, 0, Number.MAX_SAFE_INTEGER);
 }
@@ -134,7 +137,8 @@ export function readingNotices(
   options: ReadOptions = {},
 ): readonly string[] {
   const report = new ReadingReport();
-  for (const { name, isWindows1252, changedLineEnds = 0, comments = 0 } of files) {
+  for (const { name, kind, isWindows1252, changedLineEnds = 0, comments = 0 } of files) {
+    if (kind !== kindOf(name)) report.add('Read as JSON Lines, by content rather than by name', name, 'file');
     if (isWindows1252 === true) report.add('Text that is not UTF-8 is read as Windows-1252', name, 'file');
     if (changedLineEnds > 0) report.add('CRLF and CR line ends are read as LF', name, 'line', changedLineEnds);
     if (comments > 0) report.add(COMMENTS_SKIPPED, name, 'line', comments);
@@ -148,7 +152,8 @@ export function readingNotices(
 
 const TABLE = /\.(csv|tsv)(\.(gz|zst))?$/i;
 
-function inspect(place: string | TextFile, { version, folder }: ReadOptions): CorpusFile {
+function inspect(place: string | TextFile, field: string | undefined, options: ReadOptions): CorpusFile {
+  const { version = TEXT_READER_VERSION, folder } = options;
   const given = typeof place === 'string' ? { file: place, name: place } : place;
   if (TABLE.test(given.name))
     throw new HelioError(
@@ -156,8 +161,9 @@ function inspect(place: string | TextFile, { version, folder }: ReadOptions): Co
       `The corpus file ${given.name} is a table, and no text.`,
       'To predict a column: data: { table: FILE, target: COLUMN } and model: { architecture: mlp }. If it is text, give it the ending .txt, or make a line of JSON of each row.',
     );
-  const text = version === 1 ? given : normalizeFile(given, folder);
-  const [bytes, kind] = [sizeOf(text), kindOf(text.file)];
+  const kind = kindOf(given.file) === 'lines' || (version >= 3 && beginsWithRecords(given, field)) ? 'lines' : 'text';
+  const text = version === 1 ? given : normalizeFile(given, folder, kind === 'lines');
+  const bytes = sizeOf(text);
   return { ...text, bytes, kind, documents: kind === 'lines' ? countLines(text, bytes).filled : 0 };
 }
 

@@ -15,7 +15,7 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { COMMENT, splitJsonRecords, WRAPPER } from '../../formats/json-records.ts';
+import { COMMENT, parseJsonRecord, splitJsonRecords, WRAPPER } from '../../formats/json-records.ts';
 import type { Source } from '../../formats/problems.ts';
 import {
   binaryFormatOf,
@@ -26,7 +26,10 @@ import {
 } from '../../formats/text-encoding.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { writeWhole } from '../../util/files.ts';
+import { foldField, isObject } from '../record-fields.ts';
+import { columnRecords, mayHoldColumns } from './column-json.ts';
 import { kindOf } from './corpus-files.ts';
+import { layoutOfColumns } from './records.ts';
 import { readBytes, type TextFile } from './text-file.ts';
 import { keepCached, prepareCache } from './unpack.ts';
 
@@ -60,11 +63,14 @@ const RESCANNED_BYTES = 2 ** 26;
  * @param folder where copies are cached; by default a temporary folder of this process
  * @throws HelioError HELIO-1003 when the file cannot be decoded or split into records; HELIO-3002 when the disk is full
  */
-export function normalizeFile(text: TextFile, folder?: string): NormalizedFile {
+export function normalizeFile(
+  text: TextFile,
+  folder?: string,
+  isLines = kindOf(text.file) === 'lines',
+): NormalizedFile {
   const { size, mtimeMs } = statSync(text.file);
-  const key = JSON.stringify(['normalized', realpathSync(text.file), size, mtimeMs]);
+  const key = JSON.stringify(['normalized', realpathSync(text.file), size, mtimeMs, isLines]);
   const name = createHash('sha256').update(key).digest('hex').slice(0, 32);
-  const isLines = kindOf(text.file) === 'lines';
   const filesIn = (cache: string) =>
     [isLines ? '.jsonl' : '.txt', '.meta'].map((ending) => path.join(cache, name + ending)) as [string, string];
   const known = folder === undefined ? undefined : cached(text, ...filesIn(folder));
@@ -125,9 +131,33 @@ const hasByteOrderMark = (head: Uint8Array): boolean => head[0] === 0xef && head
 /** A file of conversations that are bare lists of messages, rather than one array of records. */
 export const MESSAGE_LIST = /^\s*\[\s*\{[^{}[]*?"(role|from)"\s*:\s*"(system|user|human)"/i;
 
+/** Lines that {@link beginsWithRecords} checks. The Python island has the same rule. */
+const SAMPLE_LINES = 3;
+
+/** Whether the first lines of a file are JSON objects with a known layout, or with the field that the run names. */
+export function beginsWithRecords(text: TextFile, field: string | undefined): boolean {
+  if (!readBytes(text, 0, 64).includes(0x7b)) return false;
+  const source: Source = { name: text.name, code: 'HELIO-1003' };
+  const head = readBytes(text, 0, CHUNK_BYTES);
+  if (binaryFormatOf(head) !== undefined) return false;
+  const isCut = head.length === CHUNK_BYTES;
+  const lines = chunkDecoder(detectEncoding(head, source, isCut), source)(head).split(/[\r\n]/);
+  const sample = lines
+    .slice(0, isCut ? -1 : undefined)
+    .filter((line) => line.trim() !== '')
+    .slice(0, SAMPLE_LINES);
+  const isRecord = (line: string): boolean => {
+    const record = line.trimStart()[0] === '{' ? parseJsonRecord(line, source) : undefined;
+    if (!isObject(record)) return false;
+    const names = Object.keys(record);
+    return field === undefined ? layoutOfColumns(names) !== undefined : names.map(foldField).includes(foldField(field));
+  };
+  return sample.length > 0 && sample.every(isRecord);
+}
+
 /** Whether the first line is one whole object. An array or an indented object has to be split into records. */
 function isOnePerLine(start: string): boolean {
-  if (WRAPPER.test(start)) return false;
+  if (WRAPPER.test(start) || mayHoldColumns(start)) return false;
   const text = start.trimStart();
   if (text[0] !== '{') return text[0] !== '[' && !COMMENT.test(text);
   const end = text.indexOf('\n');
@@ -201,7 +231,8 @@ function* placedRecords(
   counts: { comments: number },
 ): Generator<string> {
   let [number, lastLine] = [0, 0];
-  for (const { line, json } of splitJsonRecords(chunks, source, unwrapsArrays, () => counts.comments++)) {
+  const records = splitJsonRecords(chunks, source, unwrapsArrays, () => counts.comments++);
+  for (const { line, json } of columnRecords(records, source)) {
     number++;
     yield `${line}${line === lastLine ? ` (record ${number})` : ''}\t${json}\n`;
     lastLine = line;

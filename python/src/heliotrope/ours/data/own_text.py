@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from heliotrope.errors import HelioError
 from heliotrope.ours.data.batches import MASKED
 from heliotrope.ours.data.records import Document as _Document
-from heliotrope.ours.data.records import RecordOptions, document_of
+from heliotrope.ours.data.records import RecordOptions, begins_with_records, document_of
 from heliotrope.ours.data.text_files import decode_text, json_records
 from heliotrope.ours.data.tokenizer import tokenizer_json
 
@@ -33,7 +33,7 @@ _LINES = re.compile(r"\.(jsonl|ndjson|json)(\.gz)?$", re.IGNORECASE)
 _ELSEWHERE = re.compile(r"\.(zst|parquet)$", re.IGNORECASE)
 
 # The newest version of the text reader. A run keeps the one that it began with.
-_READER_VERSION = 2
+_READER_VERSION = 3
 
 # Characters of a piece: a long text is encoded piece by piece, so that no single call sees megabytes.
 _PIECE = 16_384
@@ -76,7 +76,7 @@ def read_own_text(data: Path, field: str | None, preparation: Mapping[str, Any])
     documents = (
         document
         for file in _files(data)
-        for document in (_documents_v1(file, field) if reader == 1 else read_documents(file, options))
+        for document in (_documents_v1(file, field) if reader == 1 else read_documents(file, options, reader))
     )
     while some := list(islice(documents, _AT_ONCE)):
         parts = [encoder.parts(document) for document in some]
@@ -92,13 +92,16 @@ def read_own_text(data: Path, field: str | None, preparation: Mapping[str, Any])
     return OwnText(np.concatenate(blocks), np.array(starts, np.int64), tuple(options.report.notices()))
 
 
-def read_documents(file: Path, options: RecordOptions) -> Iterator[_Document]:
+def read_documents(file: Path, options: RecordOptions, reader: int = _READER_VERSION) -> Iterator[_Document]:
     """One document of a text file, or one for each record of JSON."""
     text, encoding = decode_text(_unpacked(file), str(file))
     if encoding == "windows-1252":
         options.report.add("Text that is not UTF-8 is read as Windows-1252", str(file), "file")
     text, changed = re.subn(r"\r\n?", "\n", text)
-    if _LINES.search(file.name):
+    named = _LINES.search(file.name)
+    if named or (reader >= 3 and begins_with_records(text, options.text_field)):
+        if not named:
+            options.report.add("Read as JSON Lines, by content rather than by name", str(file), "file")
         skipped = partial(options.report.add, "Comments and code fences are skipped", str(file), "line")
         records = json_records(text, str(file), skipped)
         documents = (document_of(record, source, options) for source, record in records)

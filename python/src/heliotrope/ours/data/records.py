@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Any
 
 from heliotrope.errors import HelioError
@@ -115,6 +117,26 @@ class _Record:
             "is a conversation, and PyTorch islands have no templates for these",
             "Join with the Node island: heliotrope join LINK --data.",
         )
+
+
+def begins_with_records(text: str, text_field: str | None) -> bool:
+    """Whether the first three lines are JSON objects with a known layout, or with the run's text field."""
+
+    def is_record(line: str) -> bool:
+        try:
+            value = json.loads(line)
+        except (ValueError, RecursionError):
+            return False
+        if not isinstance(value, dict):
+            return False
+        record = _Record(value, "")
+        if text_field is not None:
+            return record.has([text_field])
+        is_pair = record.has(("prompt", *_INSTRUCTIONS)) and record.has(_COMPLETIONS)
+        return is_pair or record.has(("text", *_MESSAGES))
+
+    lines = [match[0] for match in islice(re.finditer(r"\S.*", text), 3)]
+    return bool(lines) and all(map(is_record, lines))
 
 
 def document_of(value: Any, source: str, options: RecordOptions) -> Document | None:

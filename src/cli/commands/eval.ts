@@ -1,6 +1,5 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
-import path from 'node:path';
 import { keptJobOf, parseRunFile, resolveJob } from '../../config/run-file.ts';
 import type { Batch, BatchList } from '../../data/batches.ts';
 import { textOf } from '../../data/chat/conversation.ts';
@@ -26,7 +25,7 @@ import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import { Trainer } from '../../ml/training/trainer.ts';
 import { holdsOutOwn } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { asUsed, requireOwnModel, requireWeights, whyPartial } from '../../run/checkpoints/trained-model.ts';
+import { asUsed, requireRunnableModel } from '../../run/checkpoints/trained-model.ts';
 import { findModel } from '../../run/folder/find-model.ts';
 import { keptReader } from '../../run/prepare/prepare-run.ts';
 import { WITHHELD } from '../../run/prepare/shared-job.ts';
@@ -36,6 +35,7 @@ import { scratchFolder } from '../../util/scratch-folder.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { collect, whole } from '../common/arguments.ts';
 import { type CommandContext, ENDING, print, printJson, type Registrar, tell } from '../common/context.ts';
+import path from 'node:path';
 
 export interface EvalOptions {
   readonly data?: readonly string[];
@@ -63,15 +63,7 @@ export function registerEval({ command, finish, context }: Registrar): void {
 /** Measures a trained model on its run's held-out data, or on all of other data. */
 export async function evaluate(run: string, options: EvalOptions, context: CommandContext): Promise<number> {
   const folder = await findModel(context.runs, run);
-  requireWeights(folder);
-  requireOwnModel(folder);
-  const partial = whyPartial(folder);
-  if (partial !== undefined)
-    throw new HelioError(
-      'HELIO-1006',
-      partial,
-      'Measure the model of a site, on its machine: `heliotrope join` said at the end where it is.',
-    );
+  requireRunnableModel(folder);
   const { model: saved, parameters, close } = openWeights(folder);
   const model = asUsed(folder, saved);
   const read = jobOf(folder, model, options.data);

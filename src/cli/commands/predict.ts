@@ -1,6 +1,5 @@
 import { existsSync, lstatSync, readFileSync, type Stats, statSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
-import path from 'node:path';
 import { keptJobOf } from '../../config/run-file.ts';
 import { namedData } from '../../island/core/data-access.ts';
 import type { ExamplePreparation } from '../../island/node/data/run-data.ts';
@@ -10,7 +9,6 @@ import { isLanguage } from '../../ml/models/model.ts';
 import { Predictor } from '../../ml/models/predictor.ts';
 import { isQuestion } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { requireOwnModel, requireWeights, whyPartial } from '../../run/checkpoints/trained-model.ts';
 import { findRun } from '../../run/folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writePieces } from '../../util/files.ts';
@@ -20,6 +18,8 @@ import { type CommandContext, printJson, type Registrar, tell } from '../common/
 import { imageFiles, predictImages } from '../predict/image-rows.ts';
 import { csvLines, jsonRows, jsonSummary, type Predictions } from '../predict/predictions.ts';
 import { predictRows, tableFiles } from '../predict/table-rows.ts';
+import { requireRunnableModel } from '../../run/checkpoints/trained-model.ts';
+import path from 'node:path';
 
 export interface PredictOptions {
   readonly data: readonly string[];
@@ -83,15 +83,7 @@ async function openPredictor(folder: string, job: Job | undefined): Promise<Pred
   const name = path.basename(folder);
   if (job !== undefined && isQuestion(job))
     throw new HelioError('HELIO-1006', `${name} asked a question, and trained no model.`, 'Name a training run.');
-  requireWeights(folder);
-  requireOwnModel(folder);
-  const partial = whyPartial(folder);
-  if (partial !== undefined)
-    throw new HelioError(
-      'HELIO-1006',
-      partial,
-      'Predict with the model of a site, on its machine: `heliotrope join` printed its folder at the end.',
-    );
+  requireRunnableModel(folder);
   const { model, parameters, close } = openWeights(folder);
   try {
     if (!isLanguage(model)) return await Predictor.create(model, parameters, nodeRuntime(), availableParallelism());

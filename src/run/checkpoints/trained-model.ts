@@ -163,3 +163,16 @@ export function requireWeights(folder: string): void {
     `Resume it: \`${resumeCommand(folder)}\`.`,
   );
 }
+
+/** @throws HelioError HELIO-1006 unless the folder holds a complete model that the built-in engine can run */
+export function requireRunnableModel(folder: string): void {
+  requireWeights(folder);
+  requireOwnModel(folder);
+  const partial = whyPartial(folder);
+  if (partial === undefined) return;
+  throw new HelioError(
+    'HELIO-1006',
+    partial,
+    'Use the model of a site, on its machine: `heliotrope join` printed its folder at the end.',
+  );
+}

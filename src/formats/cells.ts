@@ -25,7 +25,14 @@ export const findColumn = (header: readonly string[], name: string): number => c
 
 /** {@link findColumn} for many names, each in constant time. */
 export function columnFinder(header: readonly string[]): (name: string) => number {
-  const keys = [(name: string) => name, foldName, (name: string) => foldName(name).replace(/[ _.-]+/g, '_')];
+  const keys = [
+    (name: string) => name,
+    foldName,
+    (name: string) =>
+      foldName(name)
+        .replace(/[ _.-]+/g, '_')
+        .replace(/_$/, ''),
+  ];
   const indexes: Map<string, number>[] = [];
   const indexBy = (key: (name: string) => string): Map<string, number> => {
     const index = new Map<string, number>();

@@ -15,6 +15,21 @@ export interface DateTime {
 }
 
 const MONTHS = 'january february march april may june july august september october november december'.split(' ');
+/** German, French, Spanish, Italian, Portuguese and Dutch. */
+const OTHER_MONTHS = [
+  'januar jänner janvier enero gennaio janeiro januari',
+  'februar février febrero febbraio fevereiro februari',
+  'märz maerz mrz mars marzo março maart mrt',
+  'avril abril aprile',
+  'mai mayo maggio maio mei',
+  'juni juin junio giugno junho',
+  'juli juillet julio luglio julho',
+  'août agosto augustus',
+  'septembre septiembre settembre setembro',
+  'oktober octobre octubre ottobre outubro',
+  'novembre noviembre novembro',
+  'dezember décembre diciembre dicembre dezembro',
+].map((names) => names.split(' '));
 /** Abbreviations with one common meaning. CST, IST and BST have several. */
 const ZONE_HOURS: Readonly<Record<string, number>> = {
   ...{ z: 0, utc: 0, gmt: 0, wet: 0, west: 1, cet: 1, cest: 2, mez: 1, mesz: 2, eet: 2, eest: 3 },
@@ -25,19 +40,56 @@ const WEEKDAY = /^(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*\.?,? /;
 const YEAR_FIRST = /^(\d{4})([-/.])(\d\d?)\2(\d\d?)(?!\d)/;
 const YEAR_MONTH = /^(\d{4})-(\d\d)$/;
 const YEAR_LAST = /^(\d\d?)([-/.]) ?(\d\d?)\2 ?(\d{4}|\d\d)(?!\d)/;
-const DAY_MONTH_NAME = /^(\d\d?)(?:st|nd|rd|th|\.)?[ -]?([a-z]{3,9})\.?,?[ -]?(\d{4}|\d\d)(?!\d)/;
+const DAY_MONTH_NAME = /^(\d\d?)(?:st|nd|rd|th|\.)?[ -]?(?:de )?([a-zäéûç]{3,10})\.?,?[ -]?(?:de )?(\d{4}|\d\d)(?!\d)/;
 const MONTH_NAME_DAY = /^([a-z]{3,9})\.?[ -](\d\d?)(?:st|nd|rd|th)?,?[ -](\d{4})(?!\d)/;
-const SHORT_YEAR = /^\d\d?[-/. ]\w+[-/. ]\d\d(?![\d:])/;
+const SHORT_YEAR = /^\d\d?[-/. ]{1,2}[\p{L}\d]+[-/. ]{1,2}\d\d(?![\d:])/u;
+const COMPACT = /^((?:19|20)\d\d)(\d\d)(\d\d)(?:[T_ ]?(\d\d)(\d\d)(\d\d)?)?$/;
+const MONTH_YEAR = /^(?:(\p{L}{3,10})\.?[ -](\d{4}|\d\d)|(\d\d?)\/((?:19|20)\d\d))$/u;
+/** As in POSIX strptime. */
+const MAX_SHORT_YEAR = 2068;
 const TIME =
   /^(?:t|,? )(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)?(?: ?([ap])\.?m\.?)? ?(?:\(?([a-z]{1,4})\)?)? ?(?:([+-])(\d\d?)(?::?(\d\d))?)?$/;
 
-/** Two-digit years as POSIX strptime reads them: 69 to 99 are in the 1900s. */
-const yearOf = (digits: string): number => Number(digits) + (digits.length > 2 ? 0 : Number(digits) < 69 ? 2000 : 1900);
-const monthOf = (name: string): number => MONTHS.findIndex((month) => month.startsWith(name)) + 1;
+const yearOf = (digits: string, maxYear: number): number =>
+  digits.length > 2 ? Number(digits) : maxYear - ((maxYear - Number(digits)) % 100);
+
+/** From 1; 0 if the name or abbreviation fits no month, or several. */
+function monthOf(name: string): number {
+  const english = MONTHS.findIndex((month) => month.startsWith(name)) + 1;
+  if (english > 0) return english;
+  const others = OTHER_MONTHS.flatMap((names, i) => (names.some((each) => each.startsWith(name)) ? [i + 1] : []));
+  return others.length === 1 ? others[0]! : 0;
+}
+
+/**
+ * Rewrites 20260304, Jan-26, March 2026 and 03/2026 so that {@link parseDateTime} reads them. Alone, such a cell may be
+ * a number or a column name, so use this only where a whole column decides.
+ */
+export function expandDate(cell: unknown): unknown {
+  if (cell instanceof Date) return cell;
+  // pandas writes 20260304.0 in a column with gaps.
+  const [, year, month, day, hour, minute, second = '00'] = COMPACT.exec(String(cell).replace(/\.0$/, '')) ?? [];
+  if (year !== undefined) return `${year}-${month}-${day}${hour === undefined ? '' : `T${hour}:${minute}:${second}`}`;
+  const match = MONTH_YEAR.exec(String(cell));
+  if (match === null) return cell;
+  return match[1] === undefined ? `${match[4]}-${match[3]}-01` : `1 ${match[1]} ${match[2]}`;
+}
+
+/** Days from the epoch of spreadsheets, 30 December 1899, to 1970. */
+export const SPREADSHEET_DAYS = 25_569;
+
+/**
+ * Whether a column could hold dates from 1927 to 2099 that have lost their format in a spreadsheet. One must be after
+ * 1990, because smaller numbers could also be days since 1970.
+ */
+export const areDayNumbers = (cells: readonly unknown[]): boolean =>
+  cells.every((cell) => (Number(cell) >= 10_000 && Number(cell) < 73_051) || isMissingNumber(cell)) &&
+  cells.some((cell) => Number(cell) >= 32_874 && Number(cell) < 73_051);
 
 function datePart(
   text: string,
   order: DateOrder,
+  maxYear: number,
 ): readonly [length: number, year: number, month: number, day: number] | undefined {
   let m = YEAR_FIRST.exec(text);
   if (m) return [m[0].length, Number(m[1]), Number(m[3]), Number(m[4])];
@@ -46,10 +98,10 @@ function datePart(
     // 1.2.10 is a version number.
     if (m[2] === '.' && m[4]!.length === 2 && m[0].length < 8) return undefined;
     const [day, month] = order === 'day-first' ? [m[1], m[3]] : [m[3], m[1]];
-    return [m[0].length, yearOf(m[4]!), Number(month), Number(day)];
+    return [m[0].length, yearOf(m[4]!, maxYear), Number(month), Number(day)];
   }
   m = DAY_MONTH_NAME.exec(text);
-  if (m) return [m[0].length, yearOf(m[3]!), monthOf(m[2]!), Number(m[1])];
+  if (m) return [m[0].length, yearOf(m[3]!, maxYear), monthOf(m[2]!), Number(m[1])];
   m = MONTH_NAME_DAY.exec(text);
   if (m) return [m[0].length, Number(m[3]), monthOf(m[1]!), Number(m[2])];
   m = YEAR_MONTH.exec(text);
@@ -58,14 +110,15 @@ function datePart(
 
 /**
  * @param order how to read 03/04/2026; see {@link dateOrderOf}
+ * @param maxYear the latest year that a two-digit year can mean
  * @returns undefined if the cell is not a date, or names one that does not exist (30 February)
  */
-export function parseDateTime(cell: unknown, order: DateOrder): DateTime | undefined {
+export function parseDateTime(cell: unknown, order: DateOrder, maxYear = MAX_SHORT_YEAR): DateTime | undefined {
   if (cell instanceof Date)
     return Number.isNaN(cell.getTime()) ? undefined : { wallMs: cell.getTime(), offsetMinutes: 0, hasTime: true };
   if (typeof cell !== 'string' || cell.length > 80) return undefined;
   const text = normalizeText(cell).toLowerCase().replace(WEEKDAY, '');
-  const part = datePart(text, order);
+  const part = datePart(text, order, maxYear);
   if (part === undefined) return undefined;
   const [length, year, month, day] = part;
   const date = new Date(0);
@@ -102,6 +155,7 @@ export interface DateOptions {
   readonly column: string;
   /** The user's choice. */
   readonly order?: DateOrder | undefined;
+  readonly maxYear?: number | undefined;
   /** The order that other columns of the file show. */
   readonly table?: { readonly dateOrder?: DateOrder | undefined } | undefined;
   /** How the user chooses, for the error message: "data.dates". */
@@ -161,21 +215,22 @@ export function dateOrderOf(
  */
 export function parseDates(cells: readonly unknown[], options: DateOptions): ParsedColumn {
   const order = dateOrderOf(cells, options);
+  const { maxYear = MAX_SHORT_YEAR } = options;
   const values = new Float64Array(cells.length).fill(Number.NaN);
   const invalid: number[] = [];
   let missing = 0;
   for (const [i, cell] of cells.entries()) {
-    const time = parseDateTime(cell, order);
+    const time = parseDateTime(expandDate(cell), order, maxYear);
     if (time !== undefined) values[i] = time.wallMs - (time.offsetMinutes ?? 0) * 60_000;
     else if (isMissingNumber(cell)) missing++;
     else invalid.push(i);
   }
-  const row = cells.findIndex(
-    (cell, i) => !Number.isNaN(values[i]) && typeof cell === 'string' && SHORT_YEAR.test(cell),
-  );
+  const row = cells.findIndex((cell, i) => !Number.isNaN(values[i]) && SHORT_YEAR.test(String(expandDate(cell))));
   const notices =
     row === -1
       ? []
-      : [`Column ${options.column}: two-digit years, as in ${quoted(cells[row])}, are read as 1969 to 2068.`];
+      : [
+          `Column ${options.column}: two-digit years, as in ${quoted(cells[row])}, are read as ${maxYear - 99} to ${maxYear}.`,
+        ];
   return { values, missing, invalid, notices };
 }

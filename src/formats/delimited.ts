@@ -1,4 +1,5 @@
 import { CsvError, parse } from 'csv-parse/sync';
+import { HelioError } from '../util/errors.ts';
 import { isMissingNumber } from './cells.ts';
 import { numberReadings } from './numbers.ts';
 import { type Source, TABLE_LIMITS, unreadable } from './problems.ts';
@@ -31,10 +32,30 @@ export function parseDelimited(input: string, options: TableOptions): RawTable {
   if (declared?.index === 0) text = text.slice(declared[0].length);
   text = text.replace(/^#TYPE .*/, '');
   checkLineLengths(text, options.source);
-  const separator = declared?.index === 0 ? declared[1]! : detectSeparator(text, options);
-  checkSize(text, separator, options);
-  return toRawTable(recordsOf(text, separator, options.source), options, separator);
+  const read = (standard: string): RawTable => {
+    const separator = declared?.index === 0 ? declared[1]! : detectSeparator(standard, options);
+    checkSize(standard, separator, options);
+    return toRawTable(recordsOf(standard, separator, options.source), options, separator);
+  };
+  const sample = text.slice(0, SAMPLE_CHARACTERS).trim();
+  const quotedCells = /(?:^|[,;\t|]) ?"/m.test(sample) ? 0 : (sample.match(SINGLE_QUOTED)?.length ?? 0);
+  if (quotedCells === 0) return read(text);
+  if (quotedCells >= sample.split('\n').length - 1 || /^'[^'\n]+'[,;\t|].*'$/.test(sample.split('\n', 1)[0]!))
+    return read(withDoubleQuotes(text));
+  try {
+    return read(text);
+  } catch (error) {
+    // Some programs quote only the cells that contain the separator.
+    if (!(error instanceof HelioError)) throw error;
+    return read(withDoubleQuotes(text));
+  }
 }
+
+/** A cell in single quotes, as SQL shells and Weka write it. A quote inside is doubled or escaped. */
+const SINGLE_QUOTED = /(?<=^|[,;\t|] ?)'((?:\\.|''|[^'\\\n]){0,4096}?)'(?= ?(?:[,;\t|]|$))/gm;
+
+const withDoubleQuotes = (text: string): string =>
+  text.replace(SINGLE_QUOTED, (_, cell: string) => `"${cell.replace(/[\\']'/g, "'").replaceAll('"', '""')}"`);
 
 /** @throws HelioError if a line is longer than the limit */
 function checkLineLengths(text: string, source: Source): void {
@@ -109,7 +130,7 @@ function recordsOf(text: string, separator: string, source: Source, isSample = f
   const add = (cells: string[], { lines }: { readonly lines: number }): null => {
     cellCount += cells.length;
     checkTableSize(isSample ? 0 : cells.length, cellCount, source);
-    if (cells.length > 1 || cells[0] !== '') records.push({ line, cells: cells.map((cell) => cell.trim()) });
+    records.push({ line, cells: cells.map((cell) => cell.trim()) });
     line = lines + 1;
     return null;
   };

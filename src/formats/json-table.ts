@@ -1,9 +1,11 @@
 import { type Cell, foldName } from './cells.ts';
+import { isDate } from './dates.ts';
+import { numberReadings } from './numbers.ts';
 import { counted, type Source, unreadable } from './problems.ts';
-import type { RawTable } from './raw-table.ts';
+import { isBlankRecord, type RawTable } from './raw-table.ts';
 
 /**
- * A table in JSON: an array of objects, JSON Lines, parallel arrays, or any `orient` of pandas that has column names.
+ * A table in JSON: an array of objects or of arrays, JSON Lines, parallel arrays, or any `orient` of pandas that has column names.
  * Each may stand under a key of an outer object, as in API responses. Nested objects give dotted column names.
  */
 
@@ -46,7 +48,8 @@ export function parseJsonTable(text: string, source: Source): RawTable {
   return {
     header: [...columns.values()].map(({ name }) => name),
     unnamed: [],
-    rows: rows.filter(({ cells }) => cells.some((cell) => cell !== '')),
+    rows: rows.filter((row) => !isBlankRecord(row)),
+    blankRows: rows.filter(isBlankRecord).map(({ line }, i) => line - 1 - i),
     preamble: details.map(([key, value]) => ({ line: 0, cells: [key, String(value)] })),
     isJson: true,
     notices: [],
@@ -108,8 +111,23 @@ function parseJsonOrLines(standard: string, source: Source): unknown {
 
 const startsWithDigit = (key: string): boolean => /^\d/.test(key);
 
+const isMatrix = (value: unknown): value is readonly (readonly unknown[])[] =>
+  Array.isArray(value) &&
+  value.length > 0 &&
+  value.every((row) => Array.isArray(row) && row.length === value[0].length && row.every(isPrimitive));
+
+/** The first row may hold the names. Otherwise pairs such as [time, value] are `index` and `value`. */
+function matrixObjects(rows: readonly (readonly unknown[])[]): readonly JsonObject[] {
+  const first = rows[0]!;
+  const isName = (cell: unknown): boolean => typeof cell === 'string' && !isDate(cell) && !numberReadings(cell);
+  const hasHeader = first.every(isName) && new Set(first).size === first.length;
+  const names = hasHeader ? first : first.length === 2 ? ['index', 'value'] : first.map((_, i) => `column${i + 1}`);
+  return rows.slice(hasHeader ? 1 : 0).map((row) => Object.fromEntries(row.map((cell, i) => [names[i], cell])));
+}
+
 /** One object for each row, or undefined. The index of a pandas object becomes the column `index`. */
 function objectsOf(value: unknown): readonly JsonObject[] | undefined {
+  if (isMatrix(value)) return matrixObjects(value);
   if (Array.isArray(value))
     return value.every((row) => isObject(row) || row === null) ? value.map((row) => row ?? {}) : undefined;
   if (!isObject(value)) return undefined;
@@ -139,9 +157,13 @@ function objectsOf(value: unknown): readonly JsonObject[] | undefined {
       }
     return [...rows.values()].map((row) => Object.fromEntries(row));
   }
-  const inner = entries.map(([, each]) => objectsOf(each) ?? []).filter((rows) => rows.length > 0);
+  const tables = entries
+    .map(([, each]) => ({ each, rows: objectsOf(each) ?? [] }))
+    .filter(({ rows }) => rows.length > 0);
+  // Beside an array of objects, an array of arrays is a detail such as coordinates.
+  const inner = tables.length > 1 ? tables.filter(({ each }) => !isMatrix(each)) : tables;
   // Beside `data`, an API may list links or errors.
-  return inner.length === 1 ? inner[0] : Array.isArray(data) && data.length > 0 ? objectsOf(data) : undefined;
+  return inner.length === 1 ? inner[0]!.rows : Array.isArray(data) && data.length > 0 ? objectsOf(data) : undefined;
 }
 
 const flatten = (object: JsonObject, prefix: string): readonly (readonly [string, Cell])[] =>

@@ -1,8 +1,9 @@
 import { type Cell, columnFinder, foldName, isMissingNumber } from './cells.ts';
 import { type DateOrder, evidentDateOrder, isDate } from './dates.ts';
+import { multiIndexHeader } from './header-rows.ts';
 import { type DecimalMark, decimalMarkOf, numberReadings } from './numbers.ts';
 import { counted, quoted, type Source, TABLE_LIMITS, unreadable } from './problems.ts';
-import { totalRows } from './totals.ts';
+import { isLabeledTotal, totalRows } from './totals.ts';
 
 /** Finds the table among the records of a file or sheet: its header, its rows, and what only surrounds it. */
 
@@ -25,6 +26,10 @@ export interface RawTable {
   readonly separator?: string | undefined;
   /** Set for JSON, where `line` counts rows. */
   readonly isJson?: true;
+  /** Set for a workbook, which stores the cell 12% as 0.12. */
+  readonly isWorkbook?: true;
+  /** For each skipped blank row within the table, the index of the row that follows it. */
+  readonly blankRows?: readonly number[];
   /** What the unambiguous numbers and dates in the first rows agree on. */
   readonly decimalMark?: DecimalMark | undefined;
   readonly dateOrder?: DateOrder | undefined;
@@ -164,14 +169,15 @@ export function toRawTable(all: readonly TableRecord[], options: TableOptions, s
   const { source, expected = [] } = options;
   const records = all.filter((record) => !isBlankRecord(record));
   if (records.length === 0) throw unreadable(source, 'it is empty', 'Export it again.');
+  const body = bodyOf(records.slice(0, SAMPLE_RECORDS));
+  const notices: string[] = [];
+  if (options.hasHeader !== false) joinHeaderRows(records, body, expected, notices);
   const sample = records.slice(0, SAMPLE_RECORDS);
-  const body = bodyOf(sample);
   const start = findStart(sample, body, expected);
   const first = records[start]!;
   const isByPosition = expected.some((name) => /^column\d+$/.test(name)) && !isHeading(first, body);
   const hasHeader =
     options.hasHeader ?? (hasNames(first, expected) || !(isByPosition || looksLikeData(sample.slice(start), body)));
-  const notices: string[] = [];
   if (start > 0) notices.push(`Skipped ${counted(start, 'line')} above the table, which begins in line ${first.line}.`);
   let names = first.cells.map((cell) => (hasHeader ? String(cell) : ''));
   if (!hasHeader) notices.push(`Found no header: the columns are named column1 to column${names.length}.`);
@@ -191,6 +197,11 @@ export function toRawTable(all: readonly TableRecord[], options: TableOptions, s
     notices.push(`Skipped ${counted(totals.size, 'row')} of totals or subtotals (first: line ${line}).`);
     rows = rows.filter((row) => !totals.has(row));
   }
+  const doubtful = rows.filter(isLabeledTotal);
+  if (doubtful.length > 0)
+    notices.push(
+      `Kept ${counted(doubtful.length, 'row')} labeled like totals whose numbers are not all sums (first: line ${doubtful[0]!.line}). Remove them if they are not data.`,
+    );
   const above = records[start - 1];
   if (hasHeader && above?.line === first.line - 1) names = withGroupNames(names, above, notices);
   if (hasHeader && hasRowNames(rows, names.length, separator)) names = ['', ...names];
@@ -221,12 +232,37 @@ export function toRawTable(all: readonly TableRecord[], options: TableOptions, s
     header,
     unnamed: hasHeader ? header.filter((_, i) => names[kept[i]!] === '') : [],
     rows,
+    blankRows: blankRowsOf(all, rows, first.line),
     preamble: records.slice(0, start),
     separator,
     decimalMark: decimalMarkOf(cells),
     dateOrder: evidentDateOrder(cells),
     notices,
   };
+}
+
+/** Replaces a header of several rows at the start of `records` by one row. */
+function joinHeaderRows(records: TableRecord[], body: Body, expected: readonly string[], notices: string[]): void {
+  if (records.length < 4) return;
+  const find = columnFinder(expected);
+  const cells = records.slice(0, 3).map((record) => record.cells);
+  const header = multiIndexHeader(cells, isHeading(records[1]!, body), (name) => find(name) !== -1);
+  if (header === undefined) return;
+  const { line } = records[header.rowCount - 1]!;
+  notices.push(`Joined the header in lines ${records[0]!.line} to ${line} into one name for each column.`);
+  records.splice(0, header.rowCount, { line, cells: header.names });
+}
+
+function blankRowsOf(all: readonly TableRecord[], rows: readonly TableRecord[], headerLine: number): readonly number[] {
+  const blanks: number[] = [];
+  let next = 0;
+  for (const record of all) {
+    if (record.line <= headerLine || !isBlankRecord(record)) continue;
+    while (next < rows.length && rows[next]!.line < record.line) next++;
+    if (next < rows.length) blanks.push(next);
+  }
+  // Python's csv module on Windows can write an empty line after every row.
+  return rows.length > 2 && blanks.length === rows.length && blanks.every((row, i) => row === i) ? [] : blanks;
 }
 
 /** Some exports omit empty cells at the end of their rows. One short row among many is damage, and stays short. */

@@ -13,7 +13,7 @@ import { binaryFormatOf, decodeText } from './text-encoding.ts';
 const HEAP_SHARE = 0.6;
 /** Parsed JSON takes many times the memory of its text. */
 const MAX_JSON_BYTES = 2 ** 25;
-const JSON_START = /^\s*(?:\[\s*)?\{\s*"/;
+const JSON_START = /^\s*(?:(?:\[\s*)?\{\s*"|\[\s*\[\s*["\d-])/;
 
 export interface TableFileOptions extends TableOptions {
   /** Largest size after decompression, if the caller allows less than {@link TABLE_LIMITS}. */

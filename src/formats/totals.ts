@@ -16,6 +16,18 @@ const MARKS = ['.', ','] as const;
 const labelOf = ({ cells }: Row): Cell | undefined =>
   cells.find((cell, i) => i < LABEL_COLUMNS && typeof cell === 'string' && TOTAL_LABEL.test(cell));
 
+/** Whether a row has numbers and a short label that ends like that of a total. "Total knee replacement" does not. */
+export function isLabeledTotal(row: Row): boolean {
+  const label = labelOf(row);
+  return (
+    label !== undefined &&
+    /^(?:\S+ ){0,2}(?:(?:sub-?|sous-)?totals?|(?:zwischen|gesamt)?summe|(?:gesamt)?ergebnis):?$|^sub-?total\W/i.test(
+      String(label),
+    ) &&
+    row.cells.some((cell) => numberReadings(cell) !== undefined)
+  );
+}
+
 /** In how many columns `row` is the sum of two or more nonzero numbers of `parts`; 0 if any of its numbers is not the sum. */
 function summedColumns(row: Row, parts: readonly Row[], mark: DecimalMark): number {
   let count = 0;

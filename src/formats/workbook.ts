@@ -1,4 +1,4 @@
-import { unzipSync } from 'fflate';
+import { strFromU8, strToU8, unzipSync, zipSync } from 'fflate';
 import readWorkbook from 'read-excel-file/universal';
 import { HelioError } from '../util/errors.ts';
 import type { Cell } from './cells.ts';
@@ -13,7 +13,7 @@ import {
   toRawTable,
 } from './raw-table.ts';
 
-/** Excel workbooks (.xlsx). Cells have their stored values: the result of a formula, and 0.12 for 12%. */
+/** Excel workbooks (.xlsx). A formula gives its stored result. A percentage gives text such as 12%, as in a CSV export. */
 
 /**
  * Reads the first sheet that has the expected columns, or else the first that is not empty.
@@ -22,10 +22,10 @@ import {
  */
 export async function parseWorkbook(bytes: Uint8Array, options: TableOptions, maxBytes: number): Promise<RawTable> {
   const { source, expected = [] } = options;
-  let sheets: Awaited<ReturnType<typeof readWorkbook>>;
+  let sheets: readonly { readonly sheet: string; readonly data: readonly (readonly unknown[])[] }[];
   try {
     checkArchive(bytes, source, maxBytes);
-    sheets = await readWorkbook(new Uint8Array(bytes).buffer);
+    sheets = await readWorkbook(new Uint8Array(withPercentSigns(bytes)).buffer, { parseNumber });
   } catch (error) {
     if (error instanceof HelioError) throw error;
     throw unreadable(source, `the workbook is damaged (${(error as Error).message})`, 'Save it again, or as CSV.');
@@ -36,12 +36,45 @@ export async function parseWorkbook(bytes: Uint8Array, options: TableOptions, ma
   const chosen =
     filled.find(({ records }) => records.slice(0, SAMPLE_RECORDS).some((record) => hasNames(record, expected))) ??
     filled[0];
-  const table = toRawTable(chosen?.records ?? [], options);
+  const table = { ...toRawTable(chosen?.records ?? [], options), isWorkbook: true } as const;
   if (filled.length === 1) return table;
   return {
     ...table,
     notices: [`Of ${filled.length} sheets, only ${quoted(chosen!.sheet)} is read.`, ...table.notices],
   };
+}
+
+function parseNumber(text: string): Cell {
+  if (text.endsWith('%')) return `${Number((100 * Number(text.slice(0, -1))).toPrecision(15))}%`;
+  if (Number.isNaN(Number(text))) throw new Error(`${quoted(text)} is stored as a number`);
+  return Number(text);
+}
+
+const attribute = (tag: string, name: string): string | undefined =>
+  new RegExp(`\\s${name}=(?:"([^"]*)"|'([^']*)')`).exec(tag)?.slice(1).join('');
+
+/** The library does not expose number formats, so this appends % to the values of cells that are formatted so. */
+function withPercentSigns(bytes: Uint8Array): Uint8Array {
+  const [stylesFile] = Object.values(unzipSync(bytes, { filter: ({ name }) => name === 'xl/styles.xml' }));
+  const styles = strFromU8(stylesFile ?? new Uint8Array());
+  const tags = (xml: string, name: string): readonly string[] =>
+    xml.match(new RegExp(`<(?:\\w+:)?${name}\\b[^<>]*>`, 'g')) ?? [];
+  // 9 and 10 are built in (ECMA-376, part 1, 18.8.30). A quoted or escaped % does not scale the value.
+  const formats = new Set<string | undefined>(['9', '10']);
+  for (const tag of tags(styles, 'numFmt'))
+    if (/%/.test(attribute(tag, 'formatCode')?.replace(/&quot;.*?&quot;|"[^"]*"|[\\_*]./g, '') ?? ''))
+      formats.add(attribute(tag, 'numFmtId'));
+  const isPercent = tags(styles.split('cellXfs')[1] ?? '', 'xf').map((tag) => formats.has(attribute(tag, 'numFmtId')));
+  if (!isPercent.includes(true)) return bytes;
+  const files = unzipSync(bytes, { filter: ({ name }) => /\.(xml|rels)$/.test(name) });
+  const cell = /(<(?:\w+:)?c\s[^<>]*(?<!\/)>)\s*(?:<(?:\w+:)?f\b[^<>]*(?:\/>|>[^<]*<\/[^<>]*>)\s*)?<(?:\w+:)?v>[^<]+/g;
+  for (const name of Object.keys(files).filter((name) => name.includes('/worksheets/')))
+    files[name] = strToU8(
+      strFromU8(files[name]!).replace(cell, (all, tag: string) =>
+        isPercent[Number(attribute(tag, 's') ?? 0)] && (attribute(tag, 't') ?? 'n') === 'n' ? `${all}%` : all,
+      ),
+    );
+  return zipSync(files, { level: 0 });
 }
 
 function cellOf(value: unknown): Cell {

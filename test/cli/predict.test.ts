@@ -73,6 +73,17 @@ describe('predict on a table', () => {
     expect(mean(rows.map((row) => Number(row.predicted_outcome === row.outcome)))).toBe(accuracy);
   });
 
+  it('keeps the place of empty rows', async () => {
+    const { rows, stderr } = await predicted(people.folder, fileWith('age,city\n,\n30,Oslo\n\n40,Lima\n,\n\n'));
+    expect(rows.map(({ age, warning }) => age || warning)).toEqual([
+      'the row is empty',
+      '30',
+      'the row is empty',
+      '40',
+    ]);
+    expect(stderr).toContain('No prediction for 2 empty rows');
+  });
+
   it('has the probabilities of the exported ONNX model', async () => {
     await captured((context) => exportModel(people.folder, { format: 'onnx', type: 'f32' }, context));
     const { InferenceSession, Tensor } = onnxRuntime();

@@ -7,6 +7,7 @@ import { reportTable } from '../../src/data/tables/column-report.ts';
 import { encodeNewRows, readTableExamples } from '../../src/data/tables/index.ts';
 import type { TableRequest } from '../../src/data/tables/infer-layout.ts';
 import type { TableLayout } from '../../src/data/tables/layout.ts';
+import { rowOf, workbookOf } from '../formats/workbook-writer.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-tables-'));
 let files = 0;
@@ -222,4 +223,89 @@ it('a run that began with the first reader keeps reading its table as it did', a
     features: [52, 940, 1.8],
     targets: [2, 0, 1],
   });
+});
+
+const withTarget = (name: string, cells: readonly string[]): string =>
+  `${name},y|${rowsOf(cells.length, (i) => `${cells[i]},${'pq'[i % 2]}`)}`;
+const days = (...dates: string[]): number[] => dates.map((date) => Date.parse(date) / 86_400_000);
+
+describe('a column of', () => {
+  it.each<[string, string, string[], number[]]>([
+    ['compact dates', 'seen', ['20260304', '20251231', '20260101'], days('2026-03-04', '2025-12-31', '2026-01-01')],
+    ['amounts of eight digits', 'sum', ['20260304', '20251331', '20260101'], [20260304, 20251331, 20260101]],
+    ['spreadsheet day numbers', 'Order date', ['46085', '46023'], days('2026-03-04', '2026-01-01')],
+    ['amounts of five digits', 'sales to date', ['46085', '46023'], [46085, 46023]],
+    ['days since 1970', 'date', ['20151', '20162'], [20151, 20162]],
+    ['months', 'seen', ['Jan-26', 'Dec-25', 'March 2026'], days('2026-01-01', '2025-12-01', '2026-03-01')],
+    ['German dates', 'seen', ['4. März 2026', '1. Okt. 2025'], days('2026-03-04', '2025-10-01')],
+    ['French and Spanish dates', 'seen', ['4 août 2026', '1 de enero de 2025'], days('2026-08-04', '2025-01-01')],
+    ['birth dates with short years', 'DOB', ['14.03.65', '01.02.05'], days('1965-03-14', '2005-02-01')],
+    ['durations', 'stay', ['1:30:00', '2 days 00:00:01', '1h 5min', 'PT45S'], [5400, 172_801, 3900, 45]],
+    ['race times', 'result', ['59:30', '1:02:10'], [3570, 3730]],
+    ['times of day', 'arrival', ['08:30', '9:15 PM', '10:00:30'], [30_600, 76_500, 36_030]],
+    ['nitric oxide', 'NO', ['17', '4', '52', '9'], [17, 4, 52, 9]],
+  ])('%s is read', async (_, name, cells, expected) => {
+    expect((await read(withTarget(name, cells))).features).toEqual(expected);
+  });
+
+  const people = ['Ada Lovelace', 'Alan Turing', 'Grace Hopper'];
+  const beside = (name: string, cell: (i: number) => unknown): string =>
+    `${name},a,y|${rowsOf(30, (i) => `${cell(i)},${i % 7},${'pq'[i % 2]}`)}`;
+
+  it.each<[string, (i: number) => unknown]>([
+    ['Vorgang', (i) => 480_011 + 37 * i],
+    ['policy_ref', (i) => 1000 + ((i * 7919) % 9000)],
+    ['No', (i) => 3 * i + 1],
+    ['patient', (i) => people[i % 3]],
+  ])('identifiers named %s is left out', async (name, cell) => {
+    const table = await read(beside(name, cell));
+    expect([table.names, table.notices]).toEqual([['a'], expect.stringContaining(`Not used as features: ${name}`)]);
+  });
+
+  it('integers that may be IDs or amounts is used, with a notice', async () => {
+    const text = beside('kdn', (i) => 10_000 + ((i * 7919) % 90_000));
+    const table = await read(text);
+    expect([table.names, table.notices]).toEqual([['kdn', 'a'], expect.stringMatching(/all 30 rows .* IDs do: kdn/)]);
+    expect((await read(text, { columns: { kdn: 'number' } })).notices).toBe('');
+  });
+
+  it('percentages is the same in a workbook and in CSV', async () => {
+    const book = workbookOf({
+      a: rowOf(1, ['r', 'y']) + rowOf(2, [{ share: 0.07 }, 'p']) + rowOf(3, [{ share: 0.12345 }, 'q']),
+    });
+    const [fromBook, fromText, plain] = [
+      await read(book),
+      await read('r,y|7%,p|12.345%,q'),
+      await read('r,y|0.1,p|0.2,q'),
+    ];
+    expect(fromBook).toEqual(fromText);
+    expect((await read(book, {}, fromText.layout)).features).toEqual([7, 12.345]);
+    expect((await read(book, {}, plain.layout)).features).toEqual([0.07, 0.12345]);
+  });
+});
+
+it('takes the order of day and month from another file of the table', async () => {
+  const both = [file('d,y|03/14/2026,p|03/15/2026,q'), file('d,y|03/04/2026,p')];
+  const { set } = await readTableExamples(both, { target: ['y'], heldOut: 0 });
+  expect([...set.features]).toEqual(days('2026-03-14', '2026-03-15', '2026-03-04'));
+});
+
+it('counts the rows that are labeled as subtotals and do not add up', async () => {
+  const { notices } = await read('c,a,y|n,1,p|n,4,q|North Total,2.5,p|s,3,q|s,8,p|South Total,5.5,q|e,2,p');
+  expect(notices).toContain('Kept 2 rows labeled like totals whose numbers are not all sums (first: line 4)');
+});
+
+it.each([
+  // The layout of df.groupby('id').agg(...).to_csv() in pandas.
+  ['aggregates', ',age,age,y|,min,max,first|id,,,|7,30,41,p|9,52,58,q', ['age min', 'age max']],
+  ['merged cells', ',age,,y|,min,max,first|id,,,|7,30,41,p|9,52,58,q', ['age min', 'age max']],
+  ['groups', 'blood,blood,y|sys,dia,|30,41,p|52,58,q', ['sys', 'dia']],
+  ['single quotes', "'a, b','it''s','y'|'30','41','p'|'52','58','q'", ['a, b', "it's"]],
+])('reads a header with %s', async (_, text, names) => {
+  expect(await read(text)).toMatchObject({ names, features: [30, 41, 52, 58], targets: [0, 1] });
+});
+
+it('reads single quotes around only the cells that contain the separator', async () => {
+  const { layout } = await read("a,y|5,'p, r'|7,q|2,q|4,q");
+  expect(layout.targets).toMatchObject([{ values: ['p, r', 'q'] }]);
 });

@@ -48,7 +48,7 @@ describe('the header and rows', () => {
   it.each<[string, string, RegExp | undefined]>([
     ['export details', 'Meter,A-17\nOwner,Ward 3\n\nage,dose\n61,7.25\n34,1.9\n', /2 lines above/],
     ['comments', '# made by, a script\nage,dose\n61,7.25\n34,1.9\n', /1 line above/],
-    ['group names', 'Patient,Patient\nage,dose\n61,7.25\n34,1.9\n', /1 line above/],
+    ['group names', 'Patient,Patient\nage,dose\n61,7.25\n34,1.9\n', /Joined the header in lines 1 to 2/],
     ['units', 'age,dose\nyears,mg\n61,7.25\n34,1.9\n', /line 2, which has units/],
     [
       'totals and a note',

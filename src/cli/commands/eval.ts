@@ -1,5 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
+import path from 'node:path';
 import { keptJobOf, parseRunFile, resolveJob } from '../../config/run-file.ts';
 import type { Batch, BatchList } from '../../data/batches.ts';
 import { textOf } from '../../data/chat/conversation.ts';
@@ -35,7 +36,6 @@ import { scratchFolder } from '../../util/scratch-folder.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { collect, whole } from '../common/arguments.ts';
 import { type CommandContext, ENDING, print, printJson, type Registrar, tell } from '../common/context.ts';
-import path from 'node:path';
 
 export interface EvalOptions {
   readonly data?: readonly string[];

@@ -1,5 +1,6 @@
 import { existsSync, lstatSync, readFileSync, type Stats, statSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
+import path from 'node:path';
 import { keptJobOf } from '../../config/run-file.ts';
 import { namedData } from '../../island/core/data-access.ts';
 import type { ExamplePreparation } from '../../island/node/data/run-data.ts';
@@ -9,6 +10,7 @@ import { isLanguage } from '../../ml/models/model.ts';
 import { Predictor } from '../../ml/models/predictor.ts';
 import { isQuestion } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { requireRunnableModel } from '../../run/checkpoints/trained-model.ts';
 import { findRun } from '../../run/folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writePieces } from '../../util/files.ts';
@@ -18,8 +20,6 @@ import { type CommandContext, printJson, type Registrar, tell } from '../common/
 import { imageFiles, predictImages } from '../predict/image-rows.ts';
 import { csvLines, jsonRows, jsonSummary, type Predictions } from '../predict/predictions.ts';
 import { predictRows, tableFiles } from '../predict/table-rows.ts';
-import { requireRunnableModel } from '../../run/checkpoints/trained-model.ts';
-import path from 'node:path';
 
 export interface PredictOptions {
   readonly data: readonly string[];

@@ -13,7 +13,7 @@ import { counted, quoted } from '../../formats/problems.ts';
 import type { Preparation } from '../../island/node/data/preparation.ts';
 import type { Predictor } from '../../ml/models/predictor.ts';
 import { HelioError } from '../../util/errors.ts';
-import { distinctName, type InputCell, type Predictions, type Task } from './predictions.ts';
+import { distinctName, type InputCell, type PredictedRow, type Predictions, type Task } from './predictions.ts';
 
 /** Not hidden files, nor the lock files of Excel. */
 const TABLE_FILE = /^(?!\.|~\$).*\.(?:[ct]sv(?:\.gz|\.zst)?|xlsx|parquet)$/is;
@@ -52,11 +52,22 @@ export async function predictRows(
   });
   const { warnings, notices } = rowWarnings(encoded, preparation.layout);
   const outputs = await predictor.run(encoded.features);
+  // Blank rows keep their place, so that the output lines up with the input.
+  const rows: PredictedRow[] = [];
+  let row = 0;
+  for (const { file, rowCount, blankRows = [] } of parts) {
+    const input = [...(hasFileColumn ? [file] : []), ...names.map(() => null)];
+    for (let i = 0, blank = 0; i <= rowCount; i++) {
+      for (; blankRows[blank] === i; blank++) rows.push({ input, outputs: undefined, warning: 'the row is empty' });
+      if (i < rowCount) rows.push({ input: inputs[row]!, outputs: outputs[row], warning: warnings.get(row++) });
+    }
+  }
+  const blanks = rows.length === row ? [] : [`No prediction for ${counted(rows.length - row, 'empty row')}.`];
   return {
     task: taskOf(preparation.layout),
     columns: hasFileColumn ? [distinctName('file', new Set(names)), ...names] : names,
-    rows: inputs.map((input, row) => ({ input, outputs: outputs[row], warning: warnings.get(row) })),
-    notices: [...encoded.notices, ...notices],
+    rows,
+    notices: [...encoded.notices, ...notices, ...blanks],
   };
 }
 

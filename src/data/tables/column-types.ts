@@ -1,7 +1,9 @@
 import { isMissing, isMissingNumber } from '../../formats/cells.ts';
-import { isDate } from '../../formats/dates.ts';
+import { areDayNumbers, expandDate, isDate } from '../../formats/dates.ts';
+import { clockOf, parseDuration } from '../../formats/durations.ts';
 import { numberReadings, type ParsedColumn, symbolOf } from '../../formats/numbers.ts';
 import { quoted } from '../../formats/problems.ts';
+import { isBirthDate, isNamedDate, isNamedDay, isNamedId } from './identifiers.ts';
 import { labelText } from './labels.ts';
 import type { TableFormat } from './layout.ts';
 import { type NumberColumn, readNumberColumn, WITH_UNIT } from './number-column.ts';
@@ -42,16 +44,26 @@ export function typeColumn(
   if (declared === 'category' || declared === 'exact') return { kind: 'text' };
   const sample = sampleOf(cells);
   const mostly = (test: (cell: unknown) => boolean): boolean => sample.filter(test).length > sample.length / 2;
-  const isNumbers = mostly((cell) => numberReadings(cell) !== undefined);
-  const date = declared === 'date' || (!isNumbers && mostly(isDate));
-  const unit = isNumbers || date ? undefined : commonUnit(sample.filter((cell) => numberReadings(cell) === undefined));
-  if (!isNumbers && !date && unit === undefined && declared === undefined) return { kind: 'text' };
+  const isShortDate = declared === undefined && hasShortDates(name, cells, sample);
+  const isNumbers = !isShortDate && mostly((cell) => numberReadings(cell) !== undefined);
+  const words = isNumbers || isShortDate ? [] : sample.filter((cell) => numberReadings(cell) === undefined);
+  const unit = commonUnit(words);
+  const isClock =
+    declared !== 'date' &&
+    words.length > 0 &&
+    unit === undefined &&
+    sample.every((cell) => parseDuration(cell, 'h:mm') !== undefined);
+  const date = declared === 'date' || isShortDate || (!isNumbers && !isClock && mostly(isDate));
+  if (!isNumbers && !date && !isClock && unit === undefined && declared === undefined) return { kind: 'text' };
   const symbol = isNumbers ? sample.map(symbolOf).find(Boolean) : undefined;
   const column: NumberColumn = {
     name,
     kind: 'number',
     ...(date ? { date } : {}),
-    ...(unit === undefined ? {} : { unit }),
+    ...(date && isBirthDate(name) ? { maxYear: new Date().getUTCFullYear() } : {}),
+    ...(unit === undefined || date ? {} : { unit }),
+    // The unit also keeps older islands from reading such a column.
+    ...(isClock ? { clock: clockOf(sample), unit: 's' } : {}),
     ...(symbol === undefined ? {} : { symbol }),
     ...(typeof sample[0] === 'boolean' ? { boolean: true } : {}),
   };
@@ -66,6 +78,18 @@ export function typeColumn(
     return { kind: 'number', column: { ...column, lenient: true }, parsed };
   }
   return isText(cells, parsed) ? { kind: 'text' } : { kind: 'number', column, parsed };
+}
+
+/** Whether a column holds dates such as 20260304, 46085 or Jan-26, which could also be numbers or labels. */
+function hasShortDates(name: string, cells: readonly unknown[], sample: readonly unknown[]): boolean {
+  if (areDayNumbers(cells)) return isNamedDay(name);
+  const dates = sample.filter((cell) => !isDate(cell) && isDate(expandDate(cell)));
+  if (isNamedId(name) || dates.length === 0) return false;
+  // Jan-01 to Jan-31 are days, not years.
+  const suffixes = new Set(dates.map((cell) => Number(/^\D+(\d\d)$/.exec(String(cell))?.[1])));
+  if (suffixes.size > 2 * new Set(dates.map((cell) => String(cell).slice(0, 3))).size + 3) return false;
+  if (isNamedDate(name)) return dates.length > sample.length / 2;
+  return dates.length === sample.length && new Set(dates).size > 2;
 }
 
 /** Cells with a value, evenly spread. */

@@ -9,10 +9,20 @@ import type { Label } from './labels.ts';
 /** What pandas, R and Spark call the index that they write. */
 const INDEX_NAME = /^(?:unnamed: \d+(?:\.\d+)?|__index_level_\d+__|\.\.\.1|row\.?names|_c0)$/;
 const ROW_NAME = /^(?:index|idx|row|row (?:number|no|num)|no|nr|#|s no|sl no|serial(?: no| number)?)$/;
+/** Also nitric oxide, and a price or body-mass index. */
+const ROW_OR_VALUE_NAME = /^(?:no|index)$/;
+/** Names of IDs that other columns have too, so the values must all differ. */
+const KEY_NAME =
+  /(?:^| )(?:key|pk|ref|reference|code|barcode|ticket|acct|number|num|no|nr|#)$|nummer$|^(?:[a-z]{1,2}|obj|object|cust|emp|subj|pat)id$/;
 const ID_NAME =
   /(?:^| )(?:id|uuid|guid|identifier|mrn|ssn)$|^id |^(?:patient|customer|user|record|case|subject|sample|order|account|invoice|employee|student|member|passenger) ?(?:id|no|nr|number)$|^(?:kunden|patienten|fall|personal|auftrags|rechnungs) ?(?:id|nr|nummer)$/;
 const PERSONAL_NAME =
-  /^(?:(?:first|last|full|given|family|middle|sur|user|patient|customer) ?name|e ?mail(?: address)?|(?:tele)?phone(?: number)?)$/;
+  /^(?:(?:first|last|full|given|family|middle|sur|user|patient|customer|client|employee|student|contact) ?name|vorname|nachname|familienname|e ?mail(?: address)?|(?:tele)?phone(?: number)?)$/;
+const PERSON_NAME =
+  /^(?:name|(?:patient|customer|client|employee|student|person|member|doctor|physician|nurse|teacher|manager|agent|owner|author|contact|kunde|arzt|mitarbeiter)(?: name)?)$/;
+/** "Ada Lovelace", "Lovelace, Ada" and "Dr. A. de Morgan". */
+const FULL_NAME = /^\p{Lu}[\p{L}'’.-]*,?(?: \p{L}[\p{L}'’.-]*){0,2} \p{Lu}[\p{L}'’.-]*$/u;
+const EMAIL_ADDRESS = /^[^\s@]+@[^\s@.]+\.[^\s@]+$/;
 const TEXT_NAME = /(?:^| )(?:name|address|comments?|notes?|remarks?|description)$/;
 const TIME_NAME = /(?:^| )(?:year|month|week|day|hour|time|age|t|x)$/;
 /** Quantities that an experiment raises in steps of one: a known word, or a unit as in "load (kg)" and "dose_mg". */
@@ -47,6 +57,41 @@ const isPersonal = (words: string, distinct: number, count: number): boolean =>
 /** Whether a column's name says that its values are codes, such as store_id. */
 export const isNamedId = (name: string): boolean => ID_NAME.test(wordsOf(name));
 
+/** Whether a name is that of a date or an event, and not of a quantity such as "births" or "sales per day". */
+export const isNamedDay = (name: string): boolean =>
+  /(?<!to)(?:^| )date$|^(?:date|fecha) |datum$|^(?:day|dob|born|birth(?:day|date)|visit|admitted|discharged|created|updated)(?: at| on)?$/.test(
+    wordsOf(name),
+  );
+
+export const isNamedDate = (name: string): boolean =>
+  isNamedDay(name) || isBirthDate(name) || /date|(?:^| )(?:dt|month|monat|period|timestamp)(?: |$)/.test(wordsOf(name));
+
+export const isBirthDate = (name: string): boolean =>
+  /birth|geburt|naissance|nacimiento|nascita|(?:^| )(?:dob|born|geboren)(?: |$)/.test(wordsOf(name));
+
+const isOrdered = (values: Float64Array): boolean =>
+  [1, -1].some((sign) => values.every((n, i) => i === 0 || sign * (n - values[i - 1]!) > 0));
+
+/** Whether all values are different integers with the same number of digits, as issued numbers are. */
+function isFixedWidth(values: Float64Array, minDigits: number): boolean {
+  const digits = String(values[0]).length;
+  const fits = (n: number): boolean => Number.isInteger(n) && n > 0 && String(n).length === digits;
+  return (
+    values.length >= MIN_ROWS && digits >= minDigits && values.every(fits) && new Set(values).size === values.length
+  );
+}
+
+const isMeasure = (words: string): boolean => TIME_NAME.test(words) || QUANTITY_NAME.test(words);
+
+/** Whether a column that is used as a feature could hold IDs. Prices and populations can look the same. */
+export function mayBeIdentifier(name: string, values: Float64Array): boolean {
+  if (isMeasure(wordsOf(name)) || !values.every(Number.isInteger) || new Set(values).size < values.length) return false;
+  if (ROW_OR_VALUE_NAME.test(wordsOf(name))) return true;
+  // Amounts are often round, and IDs rarely.
+  if (values.length < MIN_ROWS || values.filter((n) => n % 10 === 0).length > values.length / 2) return false;
+  return isFixedWidth(values, 4) || isOrdered(values) || values.every((n) => n >= 100_000);
+}
+
 /** Whether a column's name says that it holds postal codes. */
 export const isPostalCode = (name: string): boolean =>
   /(?:^| )(?:zip|(?:zip|post|postal) ?code|plz|postleitzahl)$/.test(wordsOf(name));
@@ -61,11 +106,18 @@ export function numericIdentifier(place: ColumnPlace, values: Float64Array): str
   if (isPersonal(words, distinct, given.length)) return 'personal details';
   if (ID_NAME.test(words) && distinct > given.length / 2) return 'IDs';
   if (distinct < values.length) return undefined;
-  if (ROW_NAME.test(words)) return 'row numbers';
-  if (place.isOnly) return undefined;
   const sorted = given.toSorted();
+  if (ROW_NAME.test(words)) {
+    const isDense = sorted.at(-1)! - sorted[0]! < 1.25 * sorted.length;
+    const isPlaced = isOrdered(given) || isDense || (place.isFirst && given.length >= MIN_ROWS);
+    return isPlaced || !ROW_OR_VALUE_NAME.test(words) ? 'row numbers' : undefined;
+  }
+  if (place.isOnly) return undefined;
+  if (KEY_NAME.test(words) && !isPostalCode(place.name) && isFixedWidth(given, 3)) return 'IDs';
   const isYears = sorted[0]! >= 1800 && sorted.at(-1)! <= 2100;
-  const isMeasured = isYears || TIME_NAME.test(words) || QUANTITY_NAME.test(words);
+  const isMeasured = isYears || isMeasure(words);
+  if (place.isFirst && !isMeasured && isFixedWidth(given, 5) && isOrdered(given) && mayBeIdentifier(place.name, given))
+    return 'IDs';
   const isConsecutive = sorted.at(-1)! - sorted[0]! === sorted.length - 1 && !isMeasured;
   const isCounter =
     place.isFirst && given.length > 3 && (given[0] === 0 || given[0] === 1) && given.every((n, i) => n === sorted[i]);
@@ -80,6 +132,11 @@ export function textIdentifier(place: ColumnPlace, labels: readonly Label[]): st
   const words = wordsOf(place.name);
   const count = labels.reduce((sum, label) => sum + label.count, 0);
   if (isPersonal(words, labels.length, count)) return 'personal details';
+  const mostly = (pattern: RegExp): boolean =>
+    labels.length > 2 && labels.filter(({ name }) => pattern.test(name)).length > 0.8 * labels.length;
+  // People with several rows each, such as visits or orders.
+  if (labels.length <= count / 2 && (mostly(EMAIL_ADDRESS) || (PERSON_NAME.test(words) && mostly(FULL_NAME))))
+    return 'personal details';
   // Most values of such a column occur once or twice.
   if (labels.length <= count / (labels.length > MANY_LABELS ? 4 : 2) || labels.length < 3) return undefined;
   if (isIndex(place)) return 'row names';

@@ -3,7 +3,7 @@ import { counted, quoted } from '../../formats/problems.ts';
 import { HelioError } from '../../util/errors.ts';
 import { isHeldOut } from '../examples.ts';
 import { type ColumnType, typeColumn } from './column-types.ts';
-import { isNamedId, isPostalCode, numericIdentifier, textIdentifier } from './identifiers.ts';
+import { isNamedId, isPostalCode, mayBeIdentifier, numericIdentifier, textIdentifier } from './identifiers.ts';
 import { isMissingLabel, type Label, labelsOf } from './labels.ts';
 import type { Column, TableFormat, TableLayout } from './layout.ts';
 import { checkNumbers } from './number-column.ts';
@@ -55,6 +55,8 @@ interface Decision {
   /** The column and its missing-value indicator; none if it is ignored. */
   readonly columns: readonly Column[];
   readonly labels?: readonly Label[];
+  /** A feature whose values look like IDs. */
+  readonly isIdLike?: boolean;
 }
 
 /** @throws HelioError HELIO-1003 if a named column does not exist, a value is invalid, or there is nothing to learn */
@@ -101,6 +103,7 @@ export function inferLayout(parts: readonly TablePart[], request: TableRequest):
       `it has no column besides ${listed([...targetNames, ...ignored])}`,
       'Add columns to learn from, or name them in data.columns.',
     );
+  const idLike = decisions.flatMap(({ reading, isIdLike }) => (isIdLike ? [reading.name] : []));
   // New rows are often too few to show the order of day and month.
   const order =
     dateOrder ?? (features.some((column) => column.kind === 'number' && column.date) ? evidentOrder : undefined);
@@ -129,6 +132,11 @@ export function inferLayout(parts: readonly TablePart[], request: TableRequest):
             column.kind === 'number' && column.indicates === undefined && !column.lenient && isPostalCode(column.name),
         )
         .map(({ name }) => `${name} is read as a number. For postal codes, give it the type category in data.columns.`),
+      ...(idLike.length === 0
+        ? []
+        : [
+            `Used as features, but all ${kept.toLocaleString('en-US')} rows have different integers, as IDs do: ${listed(idLike)}. In data.columns, give IDs the type ignore, and quantities the type number.`,
+          ]),
       ...extraColumnNotices(parts),
       ...spellingNotices(decisions),
       ...targets.flatMap(({ notices }) => notices),
@@ -272,7 +280,11 @@ function decideFeature(
     if (!isCode || values.some((value) => value % 1 > 0)) {
       checkNumbers(parts, typed.column, typed.parsed);
       const column = { ...typed.column, fill: meanOf(values, use) };
-      return feature(column, describeNumbers(column, values), (row) => Number.isNaN(values[row]));
+      const isPlain = !isNamed && !place.isOnly && (column.date ?? column.unit ?? column.symbol) === undefined;
+      return {
+        ...feature(column, describeNumbers(column, values), (row) => Number.isNaN(values[row])),
+        isIdLike: isPlain && mayBeIdentifier(name, values),
+      };
     }
   }
   const exact = declared === 'exact';

@@ -7,7 +7,9 @@ const NUMERIC_LABEL = /^[+-]?(?:0|[1-9]\d{0,14})(?:\.\d+|,\d\d?)?$/;
 
 /** Equal for all spellings of one label. */
 export function labelKey(label: string): string {
-  const key = foldName(label).replace(/(?<=[\p{L}\d])\.$/u, '');
+  const key = foldName(label)
+    .replace(/^'(.+)'$/, '$1')
+    .replace(/(?<=[\p{L}\d])\.$/u, '');
   return NUMERIC_LABEL.test(key) ? String(Number(key.replace(',', '.'))) : key;
 }
 

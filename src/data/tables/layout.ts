@@ -1,8 +1,3 @@
-/**
- * The layout of a table, and the reader of the first release. That reader serves layouts without a `version`, so that a run
- * that began with it resumes bit for bit: do not change what it accepts. New runs use `tables/index.ts`.
- */
-
 /** A column is numeric, or categorical and one-hot encoded. */
 export type Column =
   | {
@@ -12,6 +7,10 @@ export type Column =
       readonly fill?: number;
       /** The cells are dates, and the number is days since 1970. */
       readonly date?: true;
+      /** Of a date column: the latest year that a two-digit year can mean. Default: 2068. */
+      readonly maxYear?: number;
+      /** The cells are durations or times of day, read as seconds. The value says what 12:30 means. */
+      readonly clock?: 'h:mm' | 'm:ss';
       /** Text after the number, such as kg. */
       readonly unit?: string;
       /** The host's cells are booleans, read as 0 and 1. */

@@ -1,4 +1,6 @@
-import { evidentDateOrder, parseDates } from '../../formats/dates.ts';
+import { isMissingNumber } from '../../formats/cells.ts';
+import { areDayNumbers, type DateOrder, evidentDateOrder, parseDates, SPREADSHEET_DAYS } from '../../formats/dates.ts';
+import { type Clock, parseDuration } from '../../formats/durations.ts';
 import { decimalMarkOf, numberReadings, type ParsedColumn, parseNumbers, symbolOf } from '../../formats/numbers.ts';
 import { counted, quoted } from '../../formats/problems.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -25,7 +27,12 @@ export function readNumberColumn(
   column: NumberColumn,
   format: TableFormat = {},
 ): ParsedColumn {
-  const parsed = parts.map((part) => (column.date ? readDates : readNumbers)(part, column, format));
+  const orders = new Set(parts.flatMap(({ dateOrder }) => dateOrder ?? []));
+  const parsed = parts.map((part) => {
+    if (column.clock !== undefined) return readDurations(part, column.name, column.clock);
+    if (!column.date) return readNumbers(part, column, format);
+    return readDates(part, column, format, orders.size === 1 ? [...orders][0] : undefined);
+  });
   if (parsed.length === 1) return parsed[0]!;
   const values = new Float64Array(parts.reduce((sum, part) => sum + part.rowCount, 0));
   const invalid: number[] = [];
@@ -39,9 +46,28 @@ export function readNumberColumn(
   return { values, invalid, missing, notices: parsed.flatMap((each) => each.notices) };
 }
 
+function readDurations(part: TablePart, name: string, clock: Clock): ParsedColumn {
+  const cells = requireColumn(part, name);
+  const values = Float64Array.from(cells, (cell) => parseDuration(cell, clock) ?? Number.NaN);
+  const invalid = cells.flatMap((cell, row) => (Number.isNaN(values[row]) && !isMissingNumber(cell) ? [row] : []));
+  const row = cells.findIndex(
+    (cell, i) => values[i] !== (parseDuration(cell, clock === 'h:mm' ? 'm:ss' : 'h:mm') ?? 0) && values[i]! > 0,
+  );
+  return {
+    values,
+    invalid,
+    missing: values.filter(Number.isNaN).length - invalid.length,
+    notices: row === -1 ? [] : [`Column ${name}: ${quoted(cells[row])} is read as ${clock}, ${values[row]} seconds.`],
+  };
+}
+
 function readNumbers(part: TablePart, column: NumberColumn, format: TableFormat): ParsedColumn {
   const { name, unit } = column;
-  const cells = requireColumn(part, name).map((cell) => {
+  const written = requireColumn(part, name);
+  const cells = written.map((cell) => {
+    // A workbook stores 12% as 0.12, which is the value for a run whose table has no percent signs.
+    if (part.isWorkbook && typeof cell === 'string' && /^-?[\d.]+%$/.test(cell))
+      return Number(`${cell.slice(0, -1)}e${column.symbol === '%' ? 0 : -2}`);
     // Runs of the first release read Parquet timestamps as milliseconds.
     if (cell instanceof Date) return cell.getTime();
     // Parquet's booleans are the numbers 0 and 1, and a text file beside it spells them out.
@@ -71,7 +97,7 @@ function readNumbers(part: TablePart, column: NumberColumn, format: TableFormat)
     notices.push(
       `Column ${name}: ${quoted(cells[row])} is read as ${parsed.values[row]}, with the decimal mark of the run's table.`,
     );
-  return { ...parsed, notices: [...notices, ...symbolNotices(column, cells, parsed)] };
+  return { ...parsed, notices: [...notices, ...symbolNotices(column, part.isWorkbook ? written : cells, parsed)] };
 }
 
 function isAmbiguous(cell: unknown): boolean {
@@ -79,7 +105,7 @@ function isAmbiguous(cell: unknown): boolean {
   return readings !== undefined && Math.abs(readings['.'] - readings[',']) > 0;
 }
 
-/** 12% is 12 in a text file and 0.12 in a workbook, and no currency is converted. An amount without a sign is usual. */
+/** Warns where a file's percent or currency sign differs from the run's. An amount without a currency sign is usual. */
 function symbolNotices(
   { name, symbol = '' }: NumberColumn,
   cells: readonly unknown[],
@@ -98,9 +124,23 @@ function symbolNotices(
   ];
 }
 
-function readDates(part: TablePart, { name }: NumberColumn, { dateOrder }: TableFormat): ParsedColumn {
+/** @param sharedOrder the order of day and month that the other files of the table show */
+function readDates(
+  part: TablePart,
+  { name, maxYear }: NumberColumn,
+  { dateOrder }: TableFormat,
+  sharedOrder: DateOrder | undefined,
+): ParsedColumn {
   const cells = requireColumn(part, name);
-  const options = { source: part.source, column: name, table: part, setting: 'data.dateOrder' };
+  if (areDayNumbers(cells)) {
+    const values = Float64Array.from(cells, (cell) =>
+      isMissingNumber(cell) ? Number.NaN : Number(cell) - SPREADSHEET_DAYS,
+    );
+    const notice = `Column ${name}: numbers such as ${cells.find((cell) => !isMissingNumber(cell))} are read as the day numbers of a spreadsheet.`;
+    return { values, invalid: [], missing: values.filter(Number.isNaN).length, notices: [notice] };
+  }
+  const table = { dateOrder: part.dateOrder ?? sharedOrder };
+  const options = { source: part.source, column: name, table, maxYear, setting: 'data.dateOrder' };
   const inDays = (parsed: ParsedColumn): ParsedColumn => ({
     ...parsed,
     values: parsed.values.map((ms) => ms / DAY_MS),
@@ -134,16 +174,17 @@ export function checkNumbers(
   column: NumberColumn,
   { values, invalid }: ParsedColumn,
 ): void {
-  const refuse = (row: number, needed: string, remedy: string): HelioError => {
+  const refuse = (row: number, problem: string, remedy: string): HelioError => {
     const [part, index] = locate(parts, row);
     const cell = quoted(requireColumn(part, column.name)[index]);
-    return new HelioError('HELIO-1003', `${part.where(index)}: ${column.name} is ${cell}, and ${needed}.`, remedy);
+    return new HelioError('HELIO-1003', `${part.where(index)}: ${column.name} is ${cell}, and ${problem}.`, remedy);
   };
   const type = column.date ? 'date' : 'number';
+  const needed = column.clock === undefined ? type : 'duration';
   if (invalid.length > 0 && column.lenient !== true)
     throw refuse(
       invalid[0]!,
-      `a ${type} is needed${invalid.length > 1 ? ` (${counted(invalid.length, 'such cell')})` : ''}`,
+      `a ${needed} is needed${invalid.length > 1 ? ` (${counted(invalid.length, 'such cell')})` : ''}`,
       `Correct or empty the cell. Or set data.columns: { ${quoted(column.name)}: ${type} } to count such cells as missing; category and ignore are other choices.`,
     );
   const large = values.findIndex((value) => Math.abs(value) > MAX_VALUE);

@@ -7,6 +7,11 @@ import type { ExampleSet } from '../examples.ts';
 import { parquetRows } from '../parquet.ts';
 import type { Column, TableLayout } from './layout.ts';
 
+/**
+ * The table reader of the first release. It serves layouts without a `version`, so that runs that began with it resume
+ * bit for bit: do not change what it accepts. New runs use `index.ts`.
+ */
+
 export type Row = Readonly<Record<string, unknown>>;
 
 /** Most values that a column of names may have. */

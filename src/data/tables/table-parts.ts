@@ -9,7 +9,10 @@ import { parquetRows, parquetShape } from '../parquet.ts';
 
 /** One file of a table, in any format, as columns of cells that are not yet interpreted. */
 export interface TablePart
-  extends Pick<RawTable, 'header' | 'unnamed' | 'separator' | 'decimalMark' | 'dateOrder' | 'notices'> {
+  extends Pick<
+    RawTable,
+    'header' | 'unnamed' | 'separator' | 'decimalMark' | 'dateOrder' | 'notices' | 'isWorkbook' | 'blankRows'
+  > {
   readonly file: string;
   readonly source: Source;
   readonly rowCount: number;

@@ -88,7 +88,7 @@ export function rowTimes(column: TimeColumn, options: RowTimeOptions, notices: s
     } else {
       // A time that the file has only once belongs to the second pass if the row above is already past the first.
       const isPast = previous !== undefined && previous.startMs > first && lastRowAt.get(start.wallMs) === row;
-      const isSecond = second !== undefined && (repeats.has(first) || isPast);
+      const isSecond = second !== undefined && (repeats.has(first) || isPast || column.times[row]!.isSecondPass);
       if (second !== undefined) {
         repeats.add(first);
         repeated++;

@@ -89,7 +89,7 @@ export function readTable(
         'Leave a cell empty if its value is unknown.',
       );
     notices.push(...parsed.notices);
-    return parsed.values;
+    return withoutSentinels(parsed.values, column, notices);
   });
 
   const stepMs = stepMinutes * MINUTE_MS;
@@ -103,6 +103,17 @@ export function readTable(
   notices.push(...gapNotices(series, stepMs));
   if (notices.length > 0) context.say?.(`${path}: ${notices.join(' ')}`);
   return series;
+}
+
+/** Loggers and weather services write -999 or 9999 for "no value". Among values of that size, such a number is real. */
+function withoutSentinels(values: Float64Array, column: string, notices: string[]): Float64Array {
+  const isCode = (value: number): boolean => /^(?:-9{3,}|9{4,})(?:\.9+)?$/.test(String(value));
+  const others = values.filter((value) => !isCode(value));
+  const codes = [...new Set(values.filter(isCode))].filter((code) => !others.some((value) => value / code > 0.6));
+  if (codes.length === 0) return values;
+  const count = values.filter((value) => codes.includes(value)).length;
+  notices.push(`Read ${codes.join(' and ')} in ${column} as a missing value (${counted(count, 'cell')}).`);
+  return values.map((value) => (codes.includes(value) ? Number.NaN : value));
 }
 
 function openTable(path: string, columns: readonly string[]): RawTable {

@@ -1,5 +1,6 @@
 import { type Cell, findColumn, foldName, isMissingNumber, normalizeText } from '../../formats/cells.ts';
-import { isDate, parseDateTime } from '../../formats/dates.ts';
+import { isDate, parseDateTime, SPREADSHEET_DAYS } from '../../formats/dates.ts';
+import { counted } from '../../formats/problems.ts';
 import { columnCells, type RawTable } from '../../formats/raw-table.ts';
 import { fixedZone, isTimeZone, zoneNamedIn } from '../../formats/time-zones.ts';
 
@@ -11,6 +12,8 @@ export interface TimeText {
   readonly end?: string | undefined;
   /** A zone that this row names apart from its time. */
   readonly zone?: string | undefined;
+  /** Marked as the second pass of the hour that daylight saving repeats: 2B:00 in German exports. */
+  readonly isSecondPass?: boolean;
 }
 
 export interface TimeColumn {
@@ -32,8 +35,6 @@ const TIGHT_INTERVAL = /^(\d\d?:\d\d)-(\d\d?:\d\d)$/;
 const ZONE_SUFFIX = /[ [(]([A-Za-z]+(?:\/[\w+-]+)+)[\])]?$/;
 /** ISO 8601 basic format, and its variants of PVGIS (20260304:1010) and weather services (2026030410). */
 const COMPACT = /^((?:19|20)\d\d)(0[1-9]|1[0-2])([0-3]\d)(?:[T: ]?([0-2]\d)([0-5]\d)?([0-5]\d)?(Z|[+-]\d{4})?)?$/;
-/** Days from the epoch of spreadsheets, 30 December 1899, to 1970. */
-const SPREADSHEET_DAYS = 25_569;
 
 /**
  * @param name the column that the site file names; with the default, `time`, a column of another name is found too
@@ -71,7 +72,7 @@ export function findTimeColumn(table: RawTable, name: string, valueNames: readon
   const times = (
     rest.length > 0
       ? table.rows.map(({ cells }) => fromParts(used.map((i) => cells[i]!)))
-      : fromText(withoutNumericTimes(first!, notices), second)
+      : fromText(filledDown(withoutNumericTimes(first!, notices), second, notices), second)
   ).map((time, i) => ({ ...time, zone: time.zone ?? zones?.[i] }));
   if (used.length === 1 && END_NAME.test(wordsOf(names[0]!)) && times.every(({ end }) => end === undefined))
     notices.push(
@@ -127,12 +128,31 @@ function withoutNumericTimes(cells: readonly Cell[], notices: string[]): readonl
 /** The date of a date and time. */
 const dayOf = (text: string): string => text.replace(/(?:T|,? )\d\d?:\d\d.*$/, '');
 
+/** Exports with merged cells give the date only in the first row of each day. */
+function filledDown(
+  texts: readonly string[],
+  clocks: readonly Cell[] | undefined,
+  notices: string[],
+): readonly string[] {
+  let [day, count] = ['', 0];
+  const filled = texts.map((text, i) => {
+    const lacksDate = clocks === undefined ? TIME_OF_DAY.test(text) : text === '' && clocks[i] !== '';
+    if (!lacksDate) day = dayOf(text);
+    if (!lacksDate || day === '') return text;
+    count++;
+    return `${day} ${text}`.trim();
+  });
+  if (count > 0) notices.push(`Took the date of ${counted(count, 'row')} from the row above.`);
+  return filled;
+}
+
 /** @param clocks times of day or whole hours, if they have a column of their own */
 function fromText(texts: readonly string[], clocks?: readonly Cell[]): readonly TimeText[] {
   const isKnownZone = new Map<string, boolean>();
   return texts.map((date, i) => {
-    const clock = clocks === undefined ? undefined : String(clocks[i]).replace(/^\d\d?$/, '$&:00');
-    const whole = normalizeText((clock ?? date).slice(0, 200)).replace(/ ?(?:Uhr|h)$/, '');
+    const clock = clocks === undefined ? undefined : String(clocks[i]).replace(/^\d\d?[AB]?$/, '$&:00');
+    const marked = normalizeText((clock ?? date).slice(0, 200)).replace(/ ?(?:Uhr|h)$/, '');
+    const whole = marked.replace(/(?<=\d)[AB](?=:\d\d)/g, '');
     const [suffix = '', zone] = ZONE_SUFFIX.exec(whole) ?? [];
     if (zone !== undefined && !isKnownZone.has(zone)) isKnownZone.set(zone, isTimeZone(zone));
     const hasZone = zone !== undefined && isKnownZone.get(zone);
@@ -140,7 +160,7 @@ function fromText(texts: readonly string[], clocks?: readonly Cell[]): readonly 
     const [, from = text, to] = INTERVAL.exec(text) ?? TIGHT_INTERVAL.exec(text) ?? [];
     const start = clock === undefined ? from : `${dayOf(date)} ${from}`.trim();
     const end = to !== undefined && TIME_OF_DAY.test(to) ? `${dayOf(start)} ${to}` : to;
-    return { start, end, zone: hasZone ? zone : undefined };
+    return { start, end, zone: hasZone ? zone : undefined, isSecondPass: /^[^:]*\dB:/.test(marked) };
   });
 }
 

@@ -235,3 +235,27 @@ it('reads back random series across changes of the clocks, in random zones and d
     expect(rows, `seed ${seed}`).toEqual(expected);
   }
 });
+
+it.each([
+  ['a date only in the first row of a day', 'Date,Time,value\n04.03.2026,23:00,1\n05.03.2026,00:00,2\n,01:00,3\n'],
+  ['later rows with only a time', 'time,value\n04.03.2026 23:00,1\n05.03.2026 00:00,2\n01:00,3\n'],
+  ['pairs in JSON', JSON.stringify({ unit: 'g', values: series('2026-03-04T22:00Z', [1, 2, 3]) })],
+])('reads %s', (_, content) => {
+  expect(read(content).rows).toEqual(series('2026-03-04T22:00Z', [1, 2, 3]));
+});
+
+it('reads the hours 2A and 2B of German exports', () => {
+  const rows = (...hours: string[]) =>
+    read(`Datum;Zeit;value\n${hours.map((hour, i) => `25.10.2026;${hour};${i}`).join('\n')}`).rows;
+  expect(rows('01:00', '2A:00', '2B:00', '03:00')).toEqual(series('2026-10-24T23:00Z', [0, 1, 2, 3]));
+  expect(rows('2B:00', '03:00')).toEqual(series('2026-10-25T01:00Z', [0, 1]));
+});
+
+it('reads -999 as a gap, unless other values are of that size', () => {
+  const of = (other: number) => read(`time,value\n2026-03-04T09:00Z,${other}\n2026-03-04T10:00Z,-999\n`);
+  expect(of(50)).toEqual({
+    rows: series('2026-03-04T09:00Z', [50, Number.NaN]),
+    said: [expect.stringContaining('Read -999 in value as a missing value (1 cell)')],
+  });
+  expect(of(-950).rows).toEqual(series('2026-03-04T09:00Z', [-950, -999]));
+});

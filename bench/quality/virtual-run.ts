@@ -13,7 +13,8 @@ import {
   type Merged,
   newIsland,
 } from '../../src/island/core/state.ts';
-import { activity, reactIsland } from '../../src/island/core/state-machine.ts';
+import { activity } from '../../src/island/core/state-machine.ts';
+import { reactIsland } from '../../src/island/features/table.ts';
 import type { Trainer } from '../../src/ml/training/trainer.ts';
 import { type Fragment, manifestOf, pack, unpack } from '../../src/outer/fragments.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';

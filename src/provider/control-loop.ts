@@ -1,3 +1,9 @@
+/**
+ * A provider's control loop. Every second, `tick` has the governor evaluate the site's policy on the current `inputs/`.
+ * The decision to train or pause is made by `decide` in `energy/policy/decide.ts`. The loop then writes the status file
+ * and the energy log, and the island applies the decision before its next step.
+ */
+
 import { constants, setPriority } from 'node:os';
 import path from 'node:path';
 import type { MachineMade } from '../energy/accounting/index.ts';

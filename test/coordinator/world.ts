@@ -19,8 +19,9 @@ import {
   newIsland,
   type Welcome,
 } from '../../src/island/core/state.ts';
-import { activity, isWanted, reactIsland } from '../../src/island/core/state-machine.ts';
+import { activity, isWanted } from '../../src/island/core/state-machine.ts';
 import { maySleep } from '../../src/island/features/energy/pause.ts';
+import { reactIsland } from '../../src/island/features/table.ts';
 import { STRATEGIES } from '../../src/outer/settings.ts';
 import type { CodecName } from '../../src/protocol/codec-names.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';

@@ -7,7 +7,8 @@ import {
   type Told,
   type Welcome,
 } from '../../src/island/core/state.ts';
-import { activity, reactIsland } from '../../src/island/core/state-machine.ts';
+import { activity } from '../../src/island/core/state-machine.ts';
+import { reactIsland } from '../../src/island/features/table.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 import { coordinatorMessageSchema } from '../../src/protocol/messages.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';

@@ -1,28 +1,22 @@
 import { innerStepsAt } from '../../outer/settings.ts';
-import { bitRate } from '../../protocol/link-quality.ts';
-import { type ThinLink, thinWords } from '../../protocol/thin-link.ts';
 import { handedIn, isDue, isWritten, received, unmerged } from './fragment-clock.ts';
-import type { IslandState, Keep, Merged, Word } from './state.ts';
-import { malformedMessage, noSuchFragment, type Turn } from './transition.ts';
+import type { IslandState, Keep, Merged } from './state.ts';
+import { noSuchFragment, type Pull, type Turn } from './transition.ts';
 
 /**
  * The round of a fragment: it becomes due (`reportDue`), the coordinator pulls the update (`contribute`), and the
  * merged fragment arrives (`opened`) and is applied (`write`).
  */
 
-type Pull = Word & { readonly kind: 'pull' };
-
 export const NOTHING: Keep = { kind: 'share', share: 0 };
 export const EVERYTHING: Keep = { kind: 'share', share: 1 };
 
-export function contribute(turn: Turn, { fragment, version: asked, sum, thin }: Pull): void {
+/** Responds to the coordinator's pull by uploading the fragment's update. */
+export function contribute(turn: Turn, pull: Pull): void {
+  const { fragment } = pull;
   const { outer } = turn.state.work!;
-  if ((sum === undefined) !== (outer.secureAggregation === undefined))
-    throw malformedMessage(
-      `requested ${sum === undefined ? 'an unmasked' : 'a masked'} update, contrary to the run's settings`,
-    );
   if (turn.state.clocks[fragment] === undefined) throw noSuchFragment(fragment);
-  followLink(turn, thin);
+  const extras = turn.features.map((feature) => feature.onPull?.(turn, pull));
   if (outer.exactOverlap) {
     // The next pull arrived before the previous merge was applied.
     if (isUnwritten(turn.state, fragment)) write(turn, fragment);
@@ -32,32 +26,10 @@ export function contribute(turn: Turn, { fragment, version: asked, sum, thin }: 
   const { version, round } = clock;
   const { steps, tokens } = (outer.exactOverlap ? clock.handedIn : null) ?? clock;
   const content = { kind: 'contribution', fragment, version, round, steps, tokens } as const;
-  turn.effect({
-    kind: 'contribute',
-    content,
-    stepsSinceRead: outer.exactOverlap ? clock.steps - steps : null,
-    ...(thin?.codec === undefined ? {} : { thrifty: thin.codec }),
-    ...(sum === undefined ? {} : { masked: { version: asked, sum } }),
-  });
+  const stepsSinceRead = outer.exactOverlap ? clock.steps - steps : null;
+  turn.effect(Object.assign({ kind: 'contribute', content, stepsSinceRead } as const, ...extras));
   if (outer.oneStepDelay) nextRound(turn, fragment);
   else if (!outer.exactOverlap) turn.clock(fragment, handedIn(clock));
-}
-
-/**
- * Logs changes in how updates are sent over a slow link. @throws HelioError HELIO-4004 for a codec not in the manifest
- */
-function followLink(turn: Turn, thin: ThinLink | undefined): void {
-  const { thin: before, work } = turn.state;
-  const { codec, merges = 1 } = thin ?? {};
-  if (codec !== undefined && work!.thriftyCodecs?.includes(codec) !== true)
-    throw malformedMessage(`requested an update in codec ${codec}, which the run's manifest does not list`);
-  if (codec === before?.codec && merges === (before?.merges ?? 1)) return;
-  turn.update({ thin });
-  const sentence =
-    thin === undefined
-      ? 'upload bandwidth has recovered: updates are sent as usual'
-      : `upload bandwidth is ${bitRate(thin.upBitsPerS)}: ${thinWords(thin)}`;
-  turn.effect({ kind: 'say', sentence });
 }
 
 /** Snapshots a fragment, once per round. */
@@ -87,6 +59,7 @@ export function begin(turn: Turn): void {
   reportDue(turn);
 }
 
+/** Handles a decoded merged fragment. In plain DiLoCo it is applied at once. */
 export function opened(turn: Turn, content: Merged): void {
   const { fragment, runStep } = content;
   const { outer } = turn.state.work!;
@@ -158,6 +131,7 @@ function nextPlace({ work, place, newest, clocks }: IslandState, runStep: number
   return Math.max(...places);
 }
 
+/** Tells the coordinator which fragments have completed their inner steps. */
 export function reportDue(turn: Turn): void {
   const { link, work, clocks, stepMs, rest } = turn.state;
   if (rest !== null) return;

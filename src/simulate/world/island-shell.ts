@@ -1,7 +1,8 @@
 import { backIn } from '../../coordinator/absence.ts';
 import { isNews } from '../../island/core/rounds.ts';
 import { type IslandEffect, type IslandEvent, type IslandState, newIsland } from '../../island/core/state.ts';
-import { activity, isWanted, reactIsland } from '../../island/core/state-machine.ts';
+import { activity, isWanted } from '../../island/core/state-machine.ts';
+import { reactIsland } from '../../island/features/table.ts';
 import { chunkCount } from '../../outer/chunks.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import type { Fragment } from '../../outer/fragments.ts';

@@ -80,7 +80,7 @@ export class Outbox {
     run: string,
     content: Omit<Contribution, 'form' | 'codec' | 'signature' | 'work'>,
     encoded: Promise<EncodedFragment | MaskedFragment>,
-    { session, work = null }: { readonly session?: string; readonly work?: Work | null } = {},
+    { session, work = null }: { readonly session?: string | undefined; readonly work?: Work | null } = {},
   ): Promise<Outgoing> {
     const signed = this.#signing.then(async () => {
       const { form, codec, payload } = await encoded;

@@ -1,97 +1,43 @@
-import type { Content, EncodedFragment, Packed } from '../../../protocol/frame.ts';
-import { contentHash } from '../../../protocol/hash.ts';
-import type { FragmentClock } from '../../core/fragment-clock.ts';
-import type { IslandEffect } from '../../core/state.ts';
-import type { IslandExchange, IslandTrainer } from '../../core/trainer-interface.ts';
-import type { Turn } from '../../core/transition.ts';
+import type { IslandFeature } from '../../core/session/feature.ts';
+import { meetRegion, met, RegionAverages } from './regional-averaging.ts';
 
-type Regional = Content & { readonly kind: 'regional' };
+const ignore = (): void => {};
 
-interface Average {
-  readonly fragment: number;
-  readonly version: number;
-  readonly parameters: Float32Array;
-}
+/** An island behind a relay. The relay is transparent to it, except for regional averaging. */
+export const relayFeature: IslandFeature = {
+  messages: {
+    region: (turn, { merges }) => turn.update({ regionMerges: merges }),
+    // The coordinator sends these only to relays.
+    relaying: ignore,
+    payload: ignore,
+    sum: ignore,
+  },
+  events: { met: (turn, { fragment, version }) => met(turn, fragment, version) },
+  onConnected: (turn) => turn.update({ regionMerges: 1 }),
+  onStep: meetRegion,
 
-/** Encodes and decodes regional averages in the background, and applies them between steps. */
-export class RegionAverages {
-  readonly #exchange: IslandExchange;
-  readonly #wake: () => void;
-  /** Per fragment, the parameters last sent to the relay and the latest average received. */
-  readonly #sent: Float32Array[] = [];
-  readonly #newest: Average[] = [];
-  readonly #decoded: Average[] = [];
-
-  /** @param wake called when an average has been decoded */
-  constructor(exchange: IslandExchange, wake: () => void) {
-    this.#exchange = exchange;
-    this.#wake = wake;
-  }
-
-  /** Encodes the local parameters for the relay. @param own ownership is transferred */
-  async pack(content: Omit<Regional, 'codec'>, own: Float32Array): Promise<Packed> {
-    this.#sent[content.fragment] = own.slice();
-    const { codec, payload } = await this.#exchange.meet(content.fragment, own);
-    return { content: { ...content, codec }, payload, hash: await contentHash(payload) };
-  }
-
-  /** Decodes an average and queues it for {@link next}. */
-  async open({ fragment, version, codec }: Regional, payload: EncodedFragment['payload']): Promise<void> {
-    const parameters = await this.#exchange.met(fragment, { form: 'update', codec, payload });
-    this.#decoded.push({ fragment, version, parameters });
-    this.#wake();
-  }
-
-  /** Dequeues a decoded average, if there is one. */
-  next(): Average | undefined {
-    const next = this.#decoded.shift();
-    if (next !== undefined) this.#newest[next.fragment] = next;
-    return next;
-  }
-
-  /** Applies the average, keeping the steps taken since. @param global the parameters that evaluation keeps using */
-  async take(
-    trainer: IslandTrainer,
-    { fragment, place }: IslandEffect & { readonly kind: 'average' },
-    global: Float32Array,
-  ): Promise<void> {
-    const from = this.#sent[fragment]!;
-    await trainer.take(fragment, this.#newest[fragment]!.parameters, { kind: 'moved', from }, place);
-    await trainer.take(fragment, global, { kind: 'share', share: 1 }, place);
-  }
-}
-
-/**
- * Islands behind a relay can average their parameters several times per round over their fast local links (hierarchical
- * local SGD, Lin et al., arXiv 1808.07217, section 5). The round's step count, base and final upload are unaffected, so
- * the coordinator is not involved.
- */
-
-/**
- * The index of the regional merge due at this step, if any. The `merges` are evenly spaced, and the last is the
- * coordinator's.
- */
-export function partAt({ steps, stepsUntilDue }: FragmentClock, merges: number): number | undefined {
-  for (let part = 1; part < merges; part++)
-    if (steps === Math.round((part * stepsUntilDue) / merges)) return steps === 0 ? undefined : part;
-  return undefined;
-}
-
-/** After a step, sends the parameters to the relay if a regional merge is due. Training continues. */
-export function meetRegion(turn: Turn): void {
-  const { link, regionMerges, clocks } = turn.state;
-  if (link !== 'joined' || regionMerges < 2) return;
-  for (const [fragment, clock] of clocks.entries()) {
-    const part = partAt(clock, regionMerges);
-    if (part === undefined || clock.handedIn !== null) continue;
-    const { version, tokens } = clock;
-    turn.effect({ kind: 'meet', content: { kind: 'regional', fragment, version, part, tokens } });
-  }
-}
-
-/** Applies a regional average if its round is still in progress. Steps taken meanwhile are kept on top of it. */
-export function met(turn: Turn, fragment: number, version: number): void {
-  const clock = turn.state.clocks[fragment];
-  if (clock?.version === version && clock.handedIn === null)
-    turn.effect({ kind: 'average', fragment, place: turn.state.place });
-}
+  session(context) {
+    const { connection, trainer, exchange, newest } = context;
+    const averages = new RegionAverages(exchange, () => connection.wake());
+    return {
+      effects: {
+        async meet({ content }) {
+          const own = await context.snapshot(content.fragment);
+          context.inBackground(async () => {
+            const packed = await averages.pack(content, own);
+            // After a failover from the relay, the coordinator would count this transfer as a violation.
+            if (context.state.regionMerges > 1) await connection.transfer(packed, 0);
+          });
+        },
+        average: (effect) => averages.take(trainer, effect, newest[effect.fragment]!),
+      },
+      onTransfer(content, payload) {
+        if (content.kind === 'regional') context.inBackground(() => averages.open(content, payload));
+      },
+      async afterMerges() {
+        for (let next = averages.next(); next !== undefined; next = averages.next())
+          await context.dispatch({ kind: 'met', fragment: next.fragment, version: next.version });
+      },
+    };
+  },
+};

@@ -3,6 +3,34 @@ import type { CoordinatorMessage } from '../../../protocol/messages.ts';
 import { receiptText } from '../../../protocol/receipts.ts';
 import type { IslandHost } from '../../core/platform.ts';
 
+import type { IslandFeature } from '../../core/session/feature.ts';
+
+/**
+ * Verification of work. The island commits to each round, reveals its optimizer state when the host recomputes one
+ * (the trainer retains it in `work-record.ts`), and stores the host's receipts.
+ */
+export const verificationFeature: IslandFeature = {
+  messages: {
+    'show-moments': (turn, message) => turn.effect(message),
+    receipt: (turn, message) => turn.effect({ kind: 'receipt', message }),
+  },
+  session: (context) => ({
+    // A commitment includes a sketch of the update, so it must never accompany a masked one.
+    planUpload: async ({ masked }) =>
+      masked === undefined ? { work: (await context.trainer.account?.()) ?? null } : undefined,
+    effects: {
+      'show-moments': ({ hash }) =>
+        context.inBackground(async () => {
+          const payload = await context.trainer.moments?.(hash);
+          // If that state is no longer retained, send nothing: the host asks for another round.
+          if (payload == null || context.state.link !== 'joined') return;
+          await context.connection.transfer({ content: { kind: 'moments' }, payload, hash }, 0);
+        }),
+      receipt: ({ message }) => keepReceipt(context.platform, context.hostKey, message),
+    },
+  }),
+};
+
 /** Stores a receipt if it names this island and has a valid host signature. */
 export async function keepReceipt(
   platform: Pick<IslandHost, 'name' | 'identity' | 'keepReceipt' | 'say'>,

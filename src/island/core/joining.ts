@@ -1,0 +1,100 @@
+/** State transitions for joining a run: challenge, admission, welcome, model download, preparation, ready. */
+
+import { countFragments } from '../../outer/shared-momentum.ts';
+import type { CoordinatorMessage } from '../../protocol/messages.ts';
+import { onlyPyTorch } from '../../protocol/run-file/external.ts';
+import { agreedVersion, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
+import { HelioError } from '../../util/errors.ts';
+import { received } from './fragment-clock.ts';
+import { NOTHING } from './rounds.ts';
+import type { Global, IslandEvent, IslandState, Welcome } from './state.ts';
+import { malformedMessage, type Turn } from './transition.ts';
+
+const OWN_VERSIONS = { protocol: PROTOCOL_VERSION, oldest: OLDEST_PROTOCOL };
+
+/** An island signs only for the run that it joined. */
+function requireSameRun({ work }: IslandState, run: string): void {
+  if (work === null || work.run === run) return;
+  throw new HelioError(
+    'HELIO-4003',
+    `This address now hosts run ${run}, but this island belongs to run ${work.run}.`,
+    'Join again to take part in the new run.',
+  );
+}
+
+export function onChallenge(turn: Turn, message: CoordinatorMessage & { readonly kind: 'challenge' }): void {
+  const { protocol, oldest = protocol, nonce, run, model, secure } = message;
+  agreedVersion(OWN_VERSIONS, { protocol, oldest }, 'coordinator');
+  if (model === 'external') throw onlyPyTorch();
+  if (run === undefined) throw malformedMessage('did not say which run it hosts');
+  requireSameRun(turn.state, run);
+  turn.effect({ kind: 'hello', nonce, run, ...(secure === true ? { secure } : {}) });
+}
+
+export function onAdmitted(turn: Turn, { run }: CoordinatorMessage & { readonly kind: 'admitted' }): void {
+  const { prepared, clocks, newest } = turn.state;
+  requireSameRun(turn.state, run);
+  const holds = prepared ? clocks.map(({ version, round }, i) => ({ version, round, newest: newest[i]!.version })) : [];
+  turn.effect({ kind: 'resume', run: prepared ? run : null, holds });
+}
+
+export function onWelcome(turn: Turn, welcome: Welcome): void {
+  const { link, prepared } = turn.state;
+  if (link !== 'joining' || turn.state.awaited !== null) throw malformedMessage('sent a second welcome message');
+  const { outer, model } = welcome.job;
+  const withBase = model.lora !== undefined;
+  for (const feature of turn.features) feature.onWelcome?.(turn, welcome);
+  if (welcome.fragments.some((fragment) => fragment >= countFragments(outer)))
+    throw malformedMessage(`announced fragment ${Math.max(...welcome.fragments)} of ${countFragments(outer)}`);
+  const { thriftyCodecs } = welcome.manifest;
+  turn.update({
+    work: { run: welcome.run, outer, ...(thriftyCodecs === undefined ? {} : { thriftyCodecs }) },
+    awaited: { welcome, preparation: !prepared, base: !prepared && withBase, fragments: welcome.fragments },
+  });
+  finishJoining(turn);
+}
+
+/** Accepts a full fragment while joining. Before preparation it is only recorded, and loaded later with the others. */
+export function takeFull(turn: Turn, content: Global): void {
+  const { fragment, version, round, stepsUntilDue, runStep } = content;
+  const clocks = [...turn.state.clocks];
+  clocks[fragment] = received(version, round + 1, stepsUntilDue);
+  const newest = [...turn.state.newest];
+  newest[fragment] = content;
+  const came = [...turn.state.came];
+  came[fragment] = version;
+  turn.update({ clocks, newest, came, place: Math.max(turn.state.place, runStep) });
+  if (!turn.state.prepared) return;
+  turn.effect({ kind: 'reset', content });
+  turn.effect({ kind: 'take', fragment, keep: NOTHING, place: turn.state.place });
+}
+
+/** Once all downloads are complete, a reconnecting island is ready and a new island starts preparing. */
+export function finishJoining(turn: Turn): void {
+  const { awaited, prepared } = turn.state;
+  if (awaited === null || isIncomplete(awaited)) return;
+  if (prepared) becomeReady(turn, null);
+  else turn.effect({ kind: 'prepare', welcome: awaited.welcome });
+}
+
+const isIncomplete = ({ preparation, base, fragments }: NonNullable<IslandState['awaited']>): boolean =>
+  preparation || base || fragments.length > 0;
+
+export function prepared(turn: Turn, { restored, clocks, place }: IslandEvent & { readonly kind: 'prepared' }): void {
+  const before = turn.state.clocks;
+  turn.update({
+    prepared: true,
+    place,
+    // Restore the round's counters, but keep the due step that the coordinator set.
+    clocks: clocks === null ? before : clocks.map((c, i) => ({ ...before[i]!, steps: c.steps, tokens: c.tokens })),
+  });
+  const { awaited } = turn.state;
+  // If the island reconnected meanwhile, the new welcome's downloads may still be incomplete.
+  if (awaited !== null && !isIncomplete(awaited)) becomeReady(turn, restored);
+}
+
+function becomeReady(turn: Turn, restored: string | null): void {
+  turn.update({ link: 'joined', awaited: null });
+  turn.effect({ kind: 'send', message: { kind: 'ready', restored } });
+  for (const feature of turn.features) feature.onReady?.(turn);
+}

@@ -1,0 +1,47 @@
+import type { Content, EncodedFragment, MaskedFragment, Transfer } from '../../../protocol/frame.ts';
+import type { IslandMessage } from '../../../protocol/messages.ts';
+import type { Work } from '../../../protocol/work.ts';
+import type { IslandEffect, Welcome } from '../state.ts';
+import type { FeatureTransitions, Handlers } from '../transition.ts';
+import type { SessionContext } from './context.ts';
+
+/** An optional feature of the island: its pure transitions, and the I/O that it adds to a session. */
+export interface IslandFeature extends FeatureTransitions {
+  session?(context: SessionContext): SessionHooks;
+}
+
+export interface SessionHooks {
+  /** The effects that only this feature performs. */
+  readonly effects?: Handlers<IslandEffect, [], void | Promise<void>>;
+  /** Extra fields for the `hello` message. */
+  helloFields?(hello: IslandEffect & { readonly kind: 'hello' }): Promise<Partial<IslandMessage & { kind: 'hello' }>>;
+  onWelcome?(welcome: Welcome): void;
+  /** Called once, before the data and model are loaded. */
+  onPrepare?(welcome: Welcome): void;
+  /** Called between steps, before and after the decoded merges are applied. */
+  beforeMerges?(): Promise<void>;
+  afterMerges?(): Promise<void>;
+  /** How long to delay the next step. */
+  stepDelayMs?(): number;
+  onStep?(tokens: number, computeMs: number): void;
+  /** Called around each message that the state machine sends. */
+  beforeSend?(message: IslandMessage): void;
+  afterSend?(message: IslandMessage): void;
+  /** Called after the state machine has handled a download. */
+  onTransfer?(content: Content, payload: Transfer['payload']): void | Promise<void>;
+  /** Customizes the upload of `own`. The first feature that returns a plan is used. */
+  planUpload?(
+    effect: IslandEffect & { readonly kind: 'contribute' },
+    own: Float32Array,
+  ): Promise<UploadPlan | undefined>;
+  /** Called when the island leaves or the run ends. */
+  onLeave?(): void;
+}
+
+export interface UploadPlan {
+  /** Replaces the normal encoding of the update. */
+  readonly encoded?: Promise<EncodedFragment | MaskedFragment>;
+  /** A commitment to sign and send with the update. */
+  readonly work?: Work | null;
+  beforeUpload?(hash: string): void;
+}

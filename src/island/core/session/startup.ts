@@ -1,0 +1,108 @@
+import { fragmentsIn } from '../../../outer/fragments.ts';
+import { countFragments } from '../../../outer/shared-momentum.ts';
+import type { Transfer } from '../../../protocol/frame.ts';
+import { contentHash } from '../../../protocol/hash.ts';
+import type { CoordinatorMessage } from '../../../protocol/messages.ts';
+import { unitOf } from '../../../protocol/run-file/job.ts';
+import { requireSameTerms, type Terms } from '../contract.ts';
+import { dataArePrivate } from '../data-access.ts';
+import { helloOf, readWelcome } from '../handshake.ts';
+import { islandMemoryNeed } from '../memory-need.ts';
+import type { IslandEffect, Welcome } from '../state.ts';
+import type { Assignment } from '../trainer-interface.ts';
+import type { SessionContext } from './context.ts';
+import type { SessionHooks } from './feature.ts';
+
+/** The I/O of joining a run: the handshake, checks of the run's settings, and loading the data, model and checkpoint. */
+export class SessionStartup {
+  readonly #context: SessionContext;
+  readonly #features: readonly SessionHooks[];
+  #preparation = '';
+  #base: Assignment['base'] = null;
+
+  constructor(context: SessionContext, features: readonly SessionHooks[]) {
+    this.#context = context;
+    this.#features = features;
+  }
+
+  async hello(effect: IslandEffect & { readonly kind: 'hello' }): Promise<void> {
+    let hello = await helloOf(this.#context.platform, effect.nonce, effect.run);
+    for (const feature of this.#features) hello = { ...hello, ...(await feature.helloFields?.(effect)) };
+    this.#context.connection.send(hello);
+  }
+
+  async resume({ run, holds }: IslandEffect & { readonly kind: 'resume' }): Promise<void> {
+    const { connection } = this.#context;
+    const hashes = await Promise.all(holds.map((_, fragment) => contentHash(this.#context.globalBytes(fragment))));
+    const hashed = holds.map((held, fragment) => ({ ...held, hash: hashes[fragment]! }));
+    connection.send({ kind: 'resume', run, holds: hashed, beginnings: connection.beginnings });
+  }
+
+  /** Parses the welcome message, and refuses a run that this island cannot join before the model is downloaded. */
+  welcome(message: CoordinatorMessage & { readonly kind: 'welcome' }): Welcome {
+    const { platform, trainer, state, given } = this.#context;
+    const { welcome, unknown } = readWelcome(message);
+    const { run, hostKey, job } = welcome;
+    if (platform.contract !== undefined)
+      requireSameTerms(platform.contract, { run, hostKey, job: job as unknown as Terms['job'] });
+    if (welcome.data.kind === 'private' && platform.data.kind === 'delivered') throw dataArePrivate();
+    const need = state.prepared ? undefined : islandMemoryNeed(job, fragmentsIn(welcome.manifest));
+    if (need !== undefined) platform.requireMemory?.(need);
+    if (unknown.length > 0)
+      platform.say(`ignoring run settings that this version of Heliotrope does not know: ${unknown.join(', ')}`);
+    if (state.prepared) this.#context.inBackground(async () => trainer.renewData?.(welcome.data));
+    for (const feature of this.#features) feature.onWelcome?.(welcome);
+    this.#context.hostKey = hostKey;
+    given.job = JSON.stringify(message.job);
+    return welcome;
+  }
+
+  /** Stores the preprocessing or the base model until {@link prepare} needs it. */
+  store(kind: 'preparation' | 'base', { payload, hash, sink }: Transfer): void {
+    if (kind === 'preparation') this.#preparation = new TextDecoder().decode(payload);
+    else this.#base = sink?.file === undefined ? payload : { file: sink.file };
+    this.#context.given[kind] = hash;
+  }
+
+  /** @returns the global parameters that training starts from */
+  async prepare(welcome: Welcome): Promise<readonly Float32Array[]> {
+    const { run, job, manifest, data: offer, shard, checked } = welcome;
+    const { platform, trainer, exchange, counters, given, newest } = this.#context;
+    if (platform.contract !== undefined) requireSameTerms(platform.contract, { preparation: given.preparation });
+    counters.unit = unitOf(job);
+    for (const feature of this.#features) feature.onPrepare?.(welcome);
+    const parameters = Array.from({ length: countFragments(job.outer) }, (_, i) => newest[i]!);
+    const fragments = fragmentsIn(manifest);
+    const preparing = trainer.prepare(
+      {
+        run,
+        job,
+        fragments,
+        island: platform.name,
+        data: { access: platform.data, offer, shard, evaluates: platform.evaluates },
+        preparation: this.#preparation,
+        base: this.#base,
+        threads: platform.threads,
+        device: platform.engine.device,
+        stateFolder: platform.stateFolder(run),
+        checked: checked === true,
+      },
+      parameters,
+    );
+    await this.#context.longTask(preparing);
+    this.#base = null;
+    await exchange.prepare(fragments, job.outer, parameters);
+    return parameters;
+  }
+
+  /** Restores the named or latest local checkpoint, if there is one, and reports `prepared`. */
+  async restore(checkpoint: string | null): Promise<void> {
+    const { trainer, exchange, state, dispatch } = this.#context;
+    const versions = state.clocks.map((clock) => clock.version);
+    const saved = await trainer.restore(checkpoint, versions);
+    if (saved !== null) await exchange.load(saved.exchange);
+    const place = await trainer.skipTo(this.#context.state.place);
+    const clocks = saved?.clocks ?? null;
+    await dispatch({ kind: 'prepared', restored: clocks === null ? null : (checkpoint ?? 'latest'), clocks, place });
+  }
+}

@@ -1,3 +1,4 @@
+import { backoffMs } from '../util/backoff.ts';
 import type { HelioError } from '../util/errors.ts';
 import { combined, type Held, overlapNotes } from './combine.ts';
 import type { Meter, Outcome, Quantity, Reading } from './reading.ts';
@@ -134,7 +135,7 @@ export class MeterSet {
     }
     this.#watchForStuck(polled, outcomes);
     polled.failures = outcomes.some(({ ok }) => ok) ? 0 : polled.failures + 1;
-    polled.dueMs = nowMs + Math.min(this.#intervalMs * 2 ** Math.min(polled.failures, 20), MOST_BACK_OFF_MS);
+    polled.dueMs = nowMs + backoffMs(Math.min(polled.failures, 20), this.#intervalMs, MOST_BACK_OFF_MS);
     this.#log(polled);
     this.#onPoll?.(meter.name, outcomes);
   }

@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { backoffMs, withJitter } from '../../util/backoff.ts';
 
 /** Shows one sentence to the run's operator. */
 export type Say = (sentence: string) => void;
@@ -72,15 +73,13 @@ export async function withRetries<T>(
           timer = setTimeout(warn, sayAfterMs - waitedMs());
         }
       }
-      await sleep(Math.min(backoffMs(tried), Math.max(0, forMs - waitedMs())));
+      const delayMs = withJitter(backoffMs(tried, 100, 5_000), Math.random());
+      await sleep(Math.min(delayMs, Math.max(0, forMs - waitedMs())));
     }
   } finally {
     clearTimeout(timer);
   }
 }
-
-/** Exponential backoff from 0.1 s to 5 s, with jitter. */
-const backoffMs = (tried: number): number => Math.min(5_000, 100 * 2 ** Math.min(tried, 6)) * (0.5 + Math.random() / 2);
 
 const HOUR_MS = 3_600_000;
 

@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type BlobStore, hashOf, PIECE_BYTES, type Pieces } from './blobs.ts';
 import { joined, recut, verified } from './pieces.ts';
@@ -191,7 +192,7 @@ export class S3Blobs implements BlobStore {
         const { status, headers } = await this.#client.request({ method: 'HEAD', at: this.#at(hash), accepts: [404] });
         if (status !== 404 && Number(headers.get('content-length')) === size) return;
         if (tried === COMPLETE_TRIES) throw error;
-        await sleep(200 * 2 ** tried);
+        await sleep(backoffMs(tried, 200));
       }
     }
   }

@@ -1,6 +1,7 @@
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
+import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeWhole } from '../../util/files.ts';
 import { MOST_BYTES, NoAnswer } from './answer.ts';
@@ -108,7 +109,7 @@ export class Feed<T> {
       return { value, fetchedMs: nowMs };
     } catch (error) {
       if (!(error instanceof HelioError)) throw error;
-      const wait = Math.min(LONGEST_WAIT_MS, FIRST_WAIT_MS * 2 ** Math.min(this.#failures, 10));
+      const wait = backoffMs(this.#failures, FIRST_WAIT_MS, LONGEST_WAIT_MS);
       const asked = error instanceof NoAnswer ? (error.retryAfterMs ?? 0) : 0;
       this.#retryAtMs = nowMs + Math.max(asked, wait * (0.5 + this.#deps.random()));
       if (this.#failures++ === 0) this.#deps.say(error.message);

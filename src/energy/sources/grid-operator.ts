@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
+import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeWhole } from '../../util/files.ts';
 import type { Signal, SiteNow } from '../policy/index.ts';
@@ -154,7 +155,7 @@ export class GridOperator {
           `the grid operator is not heard: ${error.what} Events that are known are obeyed; of new ones nobody hears. ${error.remedy}`,
         );
       this.#problem = error;
-      const waitMs = Math.min(LONGEST_WAIT_MS, 1_000 * this.#config.pollS * 2 ** Math.min(this.#failures - 1, 10));
+      const waitMs = backoffMs(this.#failures - 1, 1_000 * this.#config.pollS, LONGEST_WAIT_MS);
       const peaceMs = error instanceof NoAnswer ? Math.min(LONGEST_PEACE_MS, error.retryAfterMs ?? 0) : 0;
       this.#dueMs = nowMs() + Math.max(waitMs, peaceMs);
     }

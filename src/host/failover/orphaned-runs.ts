@@ -3,6 +3,7 @@ import { readHosting } from '../../run/folder/hosting-file.ts';
 import { listRuns } from '../../run/folder/run-folder.ts';
 import { lockFolder } from '../../run/folder/run-lock.ts';
 import { removeRunFolder } from '../../run/folder/run-secrets.ts';
+import { backoffMs } from '../../util/backoff.ts';
 import type { Cluster } from './cluster.ts';
 import type { Look } from './presence.ts';
 import { removedOf } from './tables.ts';
@@ -56,7 +57,7 @@ export class LeftRuns {
         else this.#missing.set(name, { fromMs: performance.now() + LOOK_MS, waitMs: LOOK_MS });
       } catch (error) {
         options.say(`What became of ${name} is not here yet: ${String(error)}`);
-        this.#missing.set(name, { fromMs: performance.now() + waitMs, waitMs: Math.min(MOST_WAIT_MS, 2 * waitMs) });
+        this.#missing.set(name, { fromMs: performance.now() + waitMs, waitMs: backoffMs(1, waitMs, MOST_WAIT_MS) });
       }
     }
     // A database that is away is asked again.

@@ -8,6 +8,7 @@ import {
   shardIndexSchema,
   streamIndexSchema,
 } from '../../protocol/delivery.ts';
+import { backoffMs, withJitter } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /** Platform services needed to download training data: a `fetch`-like function and a piece cache. */
@@ -99,14 +100,13 @@ export class DataPort {
    */
   async ask(what: string, maxBytes: number): Promise<Uint8Array> {
     const body = new PartialBody(maxBytes);
-    let [waitMs, sinceMs] = [FIRST_WAIT_MS, performance.now()];
+    let [attempt, sinceMs] = [0, performance.now()];
     let deniedMs: number | undefined;
     for (;;) {
       const before = body.length;
       const outcome = await this.#once(what, body);
       if (outcome === 'whole') return body.bytes;
-      if (body.length > before || outcome.isAnswer) sinceMs = performance.now();
-      if (body.length > before || outcome.isAnswer) waitMs = FIRST_WAIT_MS;
+      if (body.length > before || outcome.isAnswer) [attempt, sinceMs] = [0, performance.now()];
       if (outcome.isAnswer && outcome.why !== this.#lastReason) this.#platform.say(`waiting for data: ${outcome.why}`);
       this.#lastReason = outcome.why;
       deniedMs = outcome.isDenied ? (deniedMs ?? performance.now()) : undefined;
@@ -118,8 +118,8 @@ export class DataPort {
           'Check that the run is still hosted there, then join again. Downloaded data stays cached.',
         );
       const askedMs = 1000 * Math.min(MAX_RETRY_AFTER_S, outcome.afterS);
-      await new Promise((resolve) => setTimeout(resolve, Math.max(askedMs, waitMs * (0.5 + 0.5 * Math.random()))));
-      waitMs = Math.min(MAX_WAIT_MS, 2 * waitMs);
+      const waitMs = withJitter(backoffMs(attempt++, FIRST_WAIT_MS, MAX_WAIT_MS), Math.random());
+      await new Promise((resolve) => setTimeout(resolve, Math.max(askedMs, waitMs)));
     }
   }
 

@@ -1,3 +1,4 @@
+import { backoffMs, withJitter } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /** One network path to the coordinator. */
@@ -64,7 +65,7 @@ export class RouteSearch {
   #index = 0;
   /** Consecutive failed attempts, over all routes. */
   #failures = 0;
-  #delayMs = FIRST_DELAY_MS;
+  #backoffs = 0;
   /** The shortest Retry-After in this round; null if any route gave none. */
   #roundAfterS: number | null = Number.POSITIVE_INFINITY;
   #heardMs: number;
@@ -109,7 +110,7 @@ export class RouteSearch {
     if (ended.toFirst === true) this.#index = 0;
     if (ended.joinedMs !== null && (ended.toFirst === true || nowMs - ended.joinedMs >= STEADY_MS)) {
       this.#failures = 0;
-      this.#delayMs = FIRST_DELAY_MS;
+      this.#backoffs = 0;
       this.#roundAfterS = Number.POSITIVE_INFINITY;
       if (ended.silent) this.#advance();
       return ended.silent && this.hasOthers ? 0 : FIRST_DELAY_MS * this.#random();
@@ -147,9 +148,7 @@ export class RouteSearch {
 
   #backOff(nowMs: number): number {
     const longestMs = Math.min(MAX_DELAY_MS.most, Math.max(MAX_DELAY_MS.least, (nowMs - this.#heardMs) / 10));
-    const waitMs = Math.min(longestMs, this.#delayMs) * (0.5 + 0.5 * this.#random());
-    this.#delayMs = Math.min(MAX_DELAY_MS.most, 2 * this.#delayMs);
-    return waitMs;
+    return withJitter(backoffMs(this.#backoffs++, FIRST_DELAY_MS, longestMs), this.#random());
   }
 
   /** The coordinator itself asked for a later retry, so it is up and this route works. */

@@ -9,6 +9,7 @@ import { HttpsProxyAgent } from 'https-proxy-agent';
 import { getProxyForUrl } from 'proxy-from-env';
 import type { LinkTurns } from '../../../net/bandwidth-limiter.ts';
 import type { WebFile } from '../../../protocol/delivery.ts';
+import { backoffMs } from '../../../util/backoff.ts';
 import { explainSystemError, HelioError } from '../../../util/errors.ts';
 import { bytesOf, makeFolder } from '../../../util/files.ts';
 import { stateFolder } from '../storage/state-folder.ts';
@@ -138,7 +139,7 @@ export async function fetchBytes(url: string, options: Options): Promise<Fetched
     } catch (error) {
       if (error instanceof HelioError) throw error;
       if (tries === (options.tries ?? TRIES)) throw failed(url, (error as Error).message, options.remedy);
-      await new Promise((resolve) => setTimeout(resolve, 500 * 2 ** tries));
+      await new Promise((resolve) => setTimeout(resolve, backoffMs(tries, 500)));
     }
   }
 }
@@ -180,7 +181,7 @@ async function receiveAll(url: string, part: string, options: Options): Promise<
       if (error instanceof HelioError || isDisk(error)) throw error;
       if (bytesOf(part) - before >= PROGRESS_BYTES) tries = 1;
       else if (tries === (options.tries ?? TRIES)) throw failed(url, (error as Error).message, options.remedy);
-      await new Promise((resolve) => setTimeout(resolve, 500 * 2 ** tries));
+      await new Promise((resolve) => setTimeout(resolve, backoffMs(tries, 500)));
     }
   }
 }

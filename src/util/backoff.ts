@@ -1,0 +1,10 @@
+/** Exponential backoff: `firstMs` for attempt 0, doubled for each further attempt, and at most `maxMs`. */
+export const backoffMs = (attempt: number, firstMs: number, maxMs: number = Number.POSITIVE_INFINITY): number =>
+  Math.min(maxMs, firstMs * 2 ** attempt);
+
+/**
+ * Scales a delay to between half and all of its length, so that many clients do not retry at the same time.
+ *
+ * @param random a value in [0, 1)
+ */
+export const withJitter = (delayMs: number, random: number): number => delayMs * (0.5 + 0.5 * random);

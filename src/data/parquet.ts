@@ -12,18 +12,18 @@ import {
 import { compressors } from 'hyparquet-compressors';
 import { HelioError } from '../util/errors.ts';
 
-/** Parquet, read one row group and only the needed columns at a time, so that a file may be larger than memory. */
+/** Reads Parquet one row group at a time, and only the needed columns, so that a file may be larger than memory. */
 
-/** Most bytes that one page, and the wanted columns of one row group, may unpack to. */
+/** Maximum decompressed size of one page, and of the selected columns of one row group. */
 const MAX_PAGE_BYTES = 2 ** 29;
 const MAX_GROUP_BYTES = 2 ** 31;
-/** Most rows of a group, and values in one of its columns: a header's claims decide what is allocated. */
+/** Maximum rows per group and values per column. Allocations follow the untrusted header. */
 const MAX_GROUP_ROWS = 2 ** 24;
 
 /**
- * Decompressors that unpack no more than `budgetBytes` together, whatever a page's header claims.
+ * Decompressors whose total output is limited to `budgetBytes`, whatever the page headers claim.
  *
- * @throws Error when a page claims, or is, more
+ * @throws Error when a page exceeds the limit
  */
 export function boundedCompressors(budgetBytes = MAX_GROUP_BYTES): Compressors {
   let left = budgetBytes;
@@ -41,7 +41,7 @@ export function boundedCompressors(budgetBytes = MAX_GROUP_BYTES): Compressors {
   return bounded;
 }
 
-/** Node's own: they stop where the output is longer than the header says. */
+/** Node's zlib stops when the output exceeds the size in the header. */
 const NATIVE: Compressors = {
   GZIP: (input, bytes) => gunzipSync(input, { maxOutputLength: Math.max(1, bytes) }),
   BROTLI: (input, bytes) => brotliDecompressSync(input, { maxOutputLength: Math.max(1, bytes) }),
@@ -49,11 +49,11 @@ const NATIVE: Compressors = {
 };
 
 /**
- * Rows as lines of JSON, with those of the wanted columns that there are.
+ * Yields the rows as JSON lines, with those of the wanted columns that exist.
  *
- * @param select picks the columns from all that the file has; by default those named in `wanted`
- * @throws HelioError HELIO-1003 when it has none of the columns
- * @throws Error when it is no Parquet, or has a group that is too large
+ * @param select picks from the file's columns; by default those named in `wanted`
+ * @throws HelioError HELIO-1003 when the file has none of the columns
+ * @throws Error when it is not Parquet, or a row group is too large
  */
 export async function* parquetLines(
   file: string,
@@ -68,7 +68,7 @@ export async function* parquetLines(
     throw new HelioError(
       'HELIO-1003',
       `The corpus file ${file} has no column ${wanted.join(', ')}; it has ${all.slice(0, 20).join(', ')}.`,
-      'Say which column is the text: data.field.',
+      'Set data.field to the text column.',
     );
   let row = 0;
   for (const [number, group] of metadata.row_groups.entries()) {
@@ -104,41 +104,37 @@ export async function rowGroupLines(
   return (await parquetReadObjects(options)).map((record) => `${JSON.stringify(record, plain)}\n`);
 }
 
-/** The names of a table's columns and its number of rows, from the footer alone. @throws Error when it is no Parquet */
+/** Reads column names and row count from the footer. @throws Error when the file is not Parquet */
 export async function parquetShape(file: string): Promise<{ readonly columns: string[]; readonly rowCount: number }> {
   const metadata = await parquetMetadataAsync(await asyncBufferFromFile(file));
   const columns = parquetSchema(metadata).children.map(({ element }) => element.name);
   return { columns, rowCount: Number(metadata.num_rows) };
 }
 
-/**
- * Whole rows of a table, all of which are held in memory.
- *
- * @throws Error when it is no Parquet, or larger than `mostBytes` or 2^24 rows
- */
-export async function parquetRows(file: string, mostBytes: number): Promise<readonly Record<string, unknown>[]> {
+/** Reads a whole table into memory. @throws Error when it is not Parquet, or exceeds the byte limit or 2^24 rows */
+export async function parquetRows(file: string, maxBytes: number): Promise<readonly Record<string, unknown>[]> {
   const buffer = await asyncBufferFromFile(file);
   const metadata = await parquetMetadataAsync(buffer);
-  const groups = metadata.row_groups.map((group, number) => boundedRows(group, number, mostBytes));
+  const groups = metadata.row_groups.map((group, number) => boundedRows(group, number, maxBytes));
   const rows = groups.reduce((sum, count) => sum + count, 0);
   if (rows > MAX_GROUP_ROWS)
-    throw new Error(`it has ${rows} rows, and a table has ${MAX_GROUP_ROWS} at most: leave some out`);
-  return parquetReadObjects({ file: buffer, metadata, compressors: boundedCompressors(mostBytes) });
+    throw new Error(`it has ${rows} rows, and the limit for a table is ${MAX_GROUP_ROWS}: use fewer rows`);
+  return parquetReadObjects({ file: buffer, metadata, compressors: boundedCompressors(maxBytes) });
 }
 
-/** @param columns those that are wanted; left out, all @returns rows of the group @throws Error when it claims more than its bounds */
-function boundedRows(group: RowGroup, number: number, mostBytes: number, columns?: readonly string[]): number {
+/** @param columns default: all @returns the group's row count @throws Error when its metadata exceeds the limits */
+function boundedRows(group: RowGroup, number: number, maxBytes: number, columns?: readonly string[]): number {
   const wanted = group.columns.flatMap(({ meta_data: meta }) =>
     meta !== undefined && columns?.includes(meta.path_in_schema[0]!) !== false ? [meta] : [],
   );
   const rows = Number(group.num_rows);
   const values = Math.max(0, ...wanted.map((meta) => Number(meta.num_values)));
   const bytes = wanted.reduce((sum, meta) => sum + Number(meta.total_uncompressed_size), 0);
-  if (rows >= 0 && rows <= MAX_GROUP_ROWS && values <= MAX_GROUP_ROWS && bytes <= mostBytes) return rows;
+  if (rows >= 0 && rows <= MAX_GROUP_ROWS && values <= MAX_GROUP_ROWS && bytes <= maxBytes) return rows;
   throw new Error(
-    `its row group ${number} has ${rows} rows, ${values} values in a column and ${bytes} bytes, and ${MAX_GROUP_ROWS} rows, as many values and ${mostBytes} bytes are the most: write it with smaller row groups`,
+    `its row group ${number} has ${rows} rows, ${values} values in a column and ${bytes} bytes; the limits are ${MAX_GROUP_ROWS} rows or values and ${maxBytes} bytes: write it with smaller row groups`,
   );
 }
 
-/** JSON has no integers of 64 bits. */
+/** JSON has no 64-bit integers. */
 const plain = (_: string, value: unknown): unknown => (typeof value === 'bigint' ? Number(value) : value);

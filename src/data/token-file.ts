@@ -3,10 +3,10 @@ import { HelioError } from '../util/errors.ts';
 import { decodeTokens, type TokenStream } from './token-stream.ts';
 
 /**
- * Tokens in a file of little-endian uint16 (highest bit: masked) or uint32. Node maps no files into memory; what is read
- * by place comes from the system's page cache all the same, and none of it is held here (docs/decisions/0007-token-files.md).
+ * Tokens in a file of little-endian uint16 (highest bit: masked) or uint32. Node has no mmap, but positioned reads use
+ * the page cache just as well, and nothing is held in the process.
  *
- * @throws HelioError HELIO-3001 when the file's size is not what was promised
+ * @throws HelioError HELIO-3001 when the file has an unexpected size
  */
 export class TokenFile implements TokenStream {
   readonly length: number;
@@ -22,7 +22,7 @@ export class TokenFile implements TokenStream {
     this.close();
     throw new HelioError(
       'HELIO-3001',
-      `${file} has ${size} bytes where ${length * bytesPerToken} belong.`,
+      `${file} has ${size} bytes instead of ${length * bytesPerToken}.`,
       'Delete its folder: the text is then tokenized again.',
     );
   }

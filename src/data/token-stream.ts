@@ -1,19 +1,19 @@
-/** Token ids end to end. One that carries {@link MASKED} is read by the model, and is no target of the loss. */
+/** A sequence of token ids. A token with the {@link MASKED} bit is an input, but not a loss target. */
 export interface TokenStream {
   readonly length: number;
-  /** A copy of `count` numbers from place `from` on; both within the length. */
+  /** Copies `count` tokens from index `from`. The range must be within the stream. */
   read(from: number, count: number): Uint32Array;
-  /** Lets its file go, where it has one. */
+  /** Closes the underlying file, if any. */
   close?(): void;
 }
 
-/** Marks a token that is no target of the loss, as those of a prompt (−100 in the labels of `transformers`). */
+/** Marks a token that is not a loss target, such as a prompt token (label −100 in `transformers`). */
 export const MASKED = 0x8000_0000;
 export const idOf = (token: number): number => (token & 0x7fff_ffff) >>> 0;
 export const isMasked = (token: number): boolean => token >= MASKED;
 
 const READ_TOKENS = 2 ** 20;
-/** How many tokens the loss counts; those of prompts are none. */
+/** Counts the unmasked tokens. */
 export function targetsIn(tokens: TokenStream): number {
   let count = 0;
   for (let at = 0; at < tokens.length; at += READ_TOKENS)
@@ -26,7 +26,7 @@ export const streamOf = (tokens: Uint32Array): TokenStream => ({
   read: (from, count) => tokens.slice(from, from + count),
 });
 
-/** Tokens as they are stored: little-endian uint32, or uint16 whose highest bit is that of a silent one. */
+/** The storage format: little-endian uint32, or uint16 with the mask in its highest bit. */
 export function encodeTokens(tokens: Uint32Array, bytesPerToken: 2 | 4): Uint8Array {
   if (bytesPerToken === 4) return new Uint8Array(tokens.buffer, tokens.byteOffset, tokens.byteLength);
   const narrow = new Uint16Array(tokens.length);
@@ -41,5 +41,4 @@ export function decodeTokens(stored: Uint16Array | Uint32Array): Uint32Array {
   return tokens;
 }
 
-/** Bytes of a token where ids are below `vocabularySize`. */
 export const bytesPerTokenOf = (vocabularySize: number): 2 | 4 => (vocabularySize <= 0x8000 ? 2 : 4);

@@ -1,49 +1,50 @@
 import { z } from 'zod';
 
 /**
- * The run's data, as a coordinator delivers them over HTTP: each island's shard, and what is held out, as numbers that need no tokenizer and no table to be read.
- * Numbers travel in pieces, packed by gzip, and are called by the SHA-256 of what is in them: so whoever has a piece never asks for it again, whichever host has packed it.
+ * HTTP delivery of a run's data: each island's shard and the validation set, already tokenized or encoded as numbers.
+ * Arrays are sent in gzipped pieces, addressed by the SHA-256 of their uncompressed content, so cached pieces stay
+ * valid when another host takes over.
  */
 
-/** Where islands ask, below the address at which they joined. */
+/** Base path of data requests, relative to the address that the island joined. */
 export const DATA_PATH = '/v1/data';
-/** The two indexes, and where pieces are: `PATH/pieces/HASH`. */
+/** The two indexes, at `PATH/PART`. Pieces are at `PATH/pieces/HASH`. */
 export const PARTS = ['training', 'held-out'] as const;
 export type Part = (typeof PARTS)[number];
 
-/** Bytes of a piece before it is packed; no piece has more. */
+/** Maximum uncompressed size of a piece. */
 export const DATA_PIECE_BYTES = 128 * 1024;
-/** What gzip may add to numbers that it cannot make smaller. */
+/** Allows for gzip's overhead on incompressible data. */
 export const MAX_PACKED_BYTES = DATA_PIECE_BYTES + 1024;
-/** An index of the largest shard that is delivered: about 130 GB. */
+/** Fits the index of the largest supported shard, about 130 GB. */
 export const MAX_INDEX_BYTES = 72 * 2 ** 20;
 const MAX_PIECES = 2 ** 20;
 
-/** A file that anybody can fetch, and what is in it. */
+/** A public file and its hash. */
 const webFileSchema = z.object({
   url: z.string().max(2_048).startsWith('https://'),
   sha256: z.string().regex(/^[0-9a-f]{64}$/),
 });
 export type WebFile = z.output<typeof webFileSchema>;
 
-/** Where an island's data are: what its welcome says. */
+/** The part of the welcome message that tells an island where its data are. */
 export const dataOfferSchema = z.discriminatedUnion('kind', [
-  /** `token` is this island's alone, and good for as long as it may take part. */
+  /** `token` is specific to this island, and valid as long as it may take part in the run. */
   z.object({
     kind: z.literal('delivered'),
     path: z.string().regex(/^(\/[A-Za-z0-9._-]{1,100}){1,8}$/),
     token: z.string().regex(/^[A-Za-z0-9._~+/-]{16,256}$/),
-    /** The same data as files of the web, for islands that would rather read those: all that `job.data` names, in that order. */
+    /** Public URLs of all files in `job.data`, in order. An island may download these instead. */
     files: z.array(webFileSchema).min(1).max(1_000).optional(),
   }),
-  /** They stay with their owners: each island trains on files of its own. */
+  /** Data stay with their owners: each island trains on its own files. */
   z.object({ kind: z.literal('private') }),
 ]);
 export type DataOffer = z.output<typeof dataOfferSchema>;
 
 export const BYTES_OF = { u8: 1, u16: 2, u32: 4, f32: 4, f64: 8 } as const;
 
-/** Numbers end to end, little-endian, cut into pieces of `pieceLength` numbers; the last one may have fewer. */
+/** A little-endian array, split into pieces of `pieceLength` elements. The last piece may be shorter. */
 const arraySchema = z
   .object({
     type: z.enum(['u8', 'u16', 'u32', 'f32', 'f64']),
@@ -54,7 +55,7 @@ const arraySchema = z
   .refine(
     ({ type, length, pieceLength, pieces }) =>
       pieces.length === Math.ceil(length / pieceLength) && pieceLength * BYTES_OF[type] <= DATA_PIECE_BYTES,
-    'its pieces do not make up its length',
+    'the piece count or size does not match the array length',
   );
 export type PieceArray = z.output<typeof arraySchema>;
 
@@ -83,20 +84,20 @@ export const shardIndexSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('text'),
     vocabularySize: size,
-    /** Token ids; the highest bit marks one that the model is not trained to say. */
+    /** Token ids. The highest bit masks a token in the loss. */
     tokens: arraySchema,
-    /** Where each document begins; null where the run joins them end to end (`data.packing`). */
+    /** Start offset of each document; null if documents are packed (`data.packing`). */
     documents: arraySchema.nullable(),
   }),
   z
     .object({
       kind: z.literal('examples'),
-      /** Of one example, and how many classes or numbers there are to predict. */
+      /** Shape of one example. `outputs` is the number of classes or regression targets. */
       shape: z.array(size).min(1).max(4),
       outputs: size,
-      /** Whether numbers are to be predicted: `outputs` of them end a row. Otherwise its last number is the class. */
+      /** True for regression: each row ends with `outputs` targets. Otherwise it ends with the class. */
       numeric: z.boolean(),
-      /** Row after row. Bytes are pixels: divided by 255, then scaled. Others are scaled already. */
+      /** Row-major. Type u8 holds pixels, to be divided by 255 and then scaled. Other types are already scaled. */
       rows: arraySchema,
       scaling: z
         .object({ mean: z.array(z.number()).max(2 ** 20), deviation: z.array(z.number()).max(2 ** 20) })
@@ -105,7 +106,7 @@ export const shardIndexSchema = z.discriminatedUnion('kind', [
     .refine(
       ({ shape, outputs, numeric, rows }) =>
         rows.length % (shape.reduce((product, d) => product * d, 1) + (numeric ? outputs : 1)) === 0,
-      'its rows do not make up its length',
+      'the array length is not a multiple of the row length',
     ),
 ]);
 export type ShardIndex = z.output<typeof shardIndexSchema>;

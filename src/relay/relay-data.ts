@@ -5,27 +5,29 @@ import type { Route } from '../island/transport/route-search.ts';
 import { DATA_PATH, MAX_INDEX_BYTES, MAX_PACKED_BYTES } from '../protocol/delivery.ts';
 
 const PIECE = /^pieces\/([0-9a-f]{64})$/;
-/** Headers of an answer that are passed on. */
-const PASSED = ['content-type', 'cache-control', 'etag', 'retry-after'];
+/** Response headers that are forwarded. */
+const FORWARDED_HEADERS = ['content-type', 'cache-control', 'etag', 'retry-after'];
 
 export interface RelayDataOptions {
   readonly folder: string;
-  /** How much of it is kept on the disk. */
+  /** Size limit of the disk cache. */
   readonly mostBytes: number;
-  /** By which path the coordinator knows the run. */
+  /** The run's name in the coordinator's URL paths. */
   readonly run: string;
   readonly routes: readonly Route[];
   readonly say: (sentence: string) => void;
 }
 
-/** The run's data for the islands of a region: each piece comes from the coordinator once, and is kept on the disk. */
+/**
+ * A caching proxy for the run's data: each piece is downloaded from the coordinator once for all islands of the relay.
+ */
 export class RelayData {
   readonly #options: RelayDataOptions;
   readonly #pieces: PieceFiles;
   readonly #requests: DataRequests;
-  /** Tokens of islands that are here: whoever shows another gets nothing. */
+  /** Data tokens of the connected islands. Any other token is refused. */
   readonly #tokens = new Set<string>();
-  readonly #underWay = new Map<string, Promise<Answer>>();
+  readonly #inFlight = new Map<string, Promise<BufferedResponse>>();
 
   constructor(options: RelayDataOptions) {
     this.#options = options;
@@ -33,7 +35,7 @@ export class RelayData {
     this.#requests = new DataRequests(options.routes);
   }
 
-  /** An island is here that the coordinator has given this token. @returns forgets it */
+  /** Registers the token that the coordinator gave a connected island. @returns a function that removes it */
   offered(token: string): () => void {
     this.#tokens.add(token);
     return () => void this.#tokens.delete(token);
@@ -45,39 +47,39 @@ export class RelayData {
   }
 
   async answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    const asked = request.url?.startsWith(`${DATA_PATH}/`) ? request.url.slice(DATA_PATH.length + 1) : undefined;
-    if (asked === undefined || request.method !== 'GET' || !this.knows(request))
-      return give(response, { status: asked === undefined ? 404 : 401, headers: {}, body: NOTHING });
-    const hash = PIECE.exec(asked)?.[1];
-    const kept = hash === undefined ? undefined : await this.#pieces.get(hash);
-    if (kept !== undefined)
-      return give(response, { status: 200, headers: { 'content-type': 'application/octet-stream' }, body: kept });
+    const route = request.url?.startsWith(`${DATA_PATH}/`) ? request.url.slice(DATA_PATH.length + 1) : undefined;
+    if (route === undefined || request.method !== 'GET' || !this.knows(request))
+      return respond(response, { status: route === undefined ? 404 : 401, headers: {}, body: EMPTY_BODY });
+    const hash = PIECE.exec(route)?.[1];
+    const cached = hash === undefined ? undefined : await this.#pieces.get(hash);
+    if (cached !== undefined)
+      return respond(response, { status: 200, headers: { 'content-type': 'application/octet-stream' }, body: cached });
     const authorization = request.headers.authorization!;
-    await this.#fetch(asked, hash, authorization).then(
-      (answer) => give(response, answer),
-      () => give(response, { status: 503, headers: { 'retry-after': '1' }, body: NOTHING }),
+    await this.#fetch(route, hash, authorization).then(
+      (answer) => respond(response, answer),
+      () => respond(response, { status: 503, headers: { 'retry-after': '1' }, body: EMPTY_BODY }),
     );
   }
 
-  /** Islands that want the same piece at once wait for one answer. */
-  #fetch(asked: string, hash: string | undefined, authorization: string): Promise<Answer> {
-    if (hash === undefined) return this.#ask(asked, authorization, MAX_INDEX_BYTES);
-    const before = this.#underWay.get(hash);
+  /** Concurrent requests for the same piece share one download. */
+  #fetch(route: string, hash: string | undefined, authorization: string): Promise<BufferedResponse> {
+    if (hash === undefined) return this.#forward(route, authorization, MAX_INDEX_BYTES);
+    const before = this.#inFlight.get(hash);
     if (before !== undefined) return before;
-    const fetching = this.#ask(asked, authorization, MAX_PACKED_BYTES)
+    const fetching = this.#forward(route, authorization, MAX_PACKED_BYTES)
       .then(async (answer) => {
         if (answer.status === 200) await this.#pieces.put(hash, answer.body);
         return answer;
       })
-      .finally(() => this.#underWay.delete(hash));
-    this.#underWay.set(hash, fetching);
+      .finally(() => this.#inFlight.delete(hash));
+    this.#inFlight.set(hash, fetching);
     return fetching;
   }
 
-  async #ask(asked: string, authorization: string, mostBytes: number): Promise<Answer> {
-    const path = `${DATA_PATH.replace('/v1/', `/v1/runs/${this.#options.run}/coordinator/`)}/${asked}`;
+  async #forward(route: string, authorization: string, mostBytes: number): Promise<BufferedResponse> {
+    const path = `${DATA_PATH.replace('/v1/', `/v1/runs/${this.#options.run}/coordinator/`)}/${route}`;
     const answer = await this.#requests.get(path, { authorization });
-    const headers = PASSED.flatMap((name) => {
+    const headers = FORWARDED_HEADERS.flatMap((name) => {
       const value = answer.headers.get(name);
       return value === null ? [] : [[name, value] as const];
     });
@@ -89,26 +91,26 @@ export class RelayData {
   }
 }
 
-interface Answer {
+interface BufferedResponse {
   readonly status: number;
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Uint8Array;
 }
 
-const NOTHING = new Uint8Array(0);
+const EMPTY_BODY = new Uint8Array(0);
 
-function give(response: ServerResponse, { status, headers, body }: Answer): void {
+function respond(response: ServerResponse, { status, headers, body }: BufferedResponse): void {
   response.writeHead(status, { ...headers, 'content-length': body.length });
   response.end(body);
 }
 
-/** @throws Error when there is more of it than there can be */
+/** @throws Error when the body exceeds `maxBytes` */
 async function bodyOf({ body }: Response, mostBytes: number): Promise<Uint8Array> {
   const parts: Uint8Array[] = [];
   let bytes = 0;
   for await (const part of (body ?? []) as AsyncIterable<Uint8Array>) {
     bytes += part.length;
-    if (bytes > mostBytes) throw new Error(`an answer has more than ${mostBytes} bytes`);
+    if (bytes > mostBytes) throw new Error(`a response has more than ${mostBytes} bytes`);
     parts.push(part);
   }
   return Buffer.concat(parts);

@@ -166,7 +166,7 @@ describe('tokens in files', () => {
     expect(opened.read(0, 6)).toEqual(tokens);
     expect(opened.read(2, 3)).toEqual(tokens.slice(2, 5));
     opened.close();
-    expect(() => new TokenFile(file, 7, bytesPerToken)).toThrow(/bytes where .* belong/);
+    expect(() => new TokenFile(file, 7, bytesPerToken)).toThrow(/bytes instead of \d+/);
   });
 
   it('are made once for a text that is larger than memory, with progress, and used again', () => {

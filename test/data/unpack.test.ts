@@ -106,7 +106,7 @@ describe('packed corpora', () => {
     expect(chat!.conversation).toEqual({ messages });
     const none = file('none.parquet', parquet({ body: ['one'] }));
     await expect(unpack([none])).rejects.toThrow(
-      /no column text, prompt, completion, messages, tools; it has body\. Say which column is the text: data\.field/,
+      /no column text, prompt, completion, messages, tools; it has body\. Set data\.field to the text column/,
     );
   });
 

@@ -82,9 +82,14 @@ describe('a run on a streamed data set', { timeout: 400_000 }, () => {
 
     hub.intercept = undefined;
     rmSync(path.join(broken, 'home/datasets'), { recursive: true });
+    const cursorKey = (): unknown =>
+      JSON.parse(readFileSync(path.join(broken, 'runs/novel/stream-cursors.json'), 'utf8')).key;
+    const keyBefore = cursorKey();
     const resumed = await heliotrope(broken, 'train', '--resume', 'novel').done;
     expect(resumed.status, resumed.stderr).toBe(0);
     expect(weightsOf(broken)).toBe(weightsOf(straight));
+    // With another key, the resumed run would have read the data set from its start.
+    expect(cursorKey()).toBe(keyBefore);
   });
 
   it('trains remote islands, directly and through a relay', async () => {

@@ -200,7 +200,7 @@ describe('what an island is sent', { timeout: 300_000 }, () => {
     const liar = { get: async () => new Response(index), store: memory(), say: () => {}, patienceMs: 1_000 };
     const offer = { kind: 'delivered', path: '/v1/data', token: 'x'.repeat(16) } as const;
     const steps = openDelivered(offer, jobOf(NOVEL), 7, false, liar).then(({ data }) => data.batches(0));
-    await expect(steps).rejects.toThrow(/make no sense/);
+    await expect(steps).rejects.toThrow(/are invalid/);
   });
 
   it('is little before its first step, and comes once', async () => {
@@ -415,7 +415,7 @@ describe('a host', () => {
       expect(response.status).toBe(503);
       answer = await response.text();
       await new Promise((resolve) => setTimeout(resolve, 50));
-    } while (answer.includes('turns its data into numbers'));
+    } while (answer.includes('still preparing the data'));
     expect(answer).toMatch(/the host cannot deliver its data: .*blocked/);
   });
 
@@ -464,7 +464,7 @@ describe('what an island keeps on its disk', () => {
     const store = new PieceFiles(path.join(home, 'a-file/pieces'), 1e6, (sentence) => said.push(sentence));
     await store.put(...piece(1));
     await store.put(...piece(2));
-    expect([await store.get(piece(1)[0]), said]).toEqual([undefined, [expect.stringContaining('cannot be kept')]]);
+    expect([await store.get(piece(1)[0]), said]).toEqual([undefined, [expect.stringContaining('cannot cache data')]]);
   });
 
   it('is what a killed island goes on with', async () => {

@@ -159,10 +159,10 @@ describe('a refusal by the Hub', () => {
   it.each<[string, string, Refusal, string | undefined, RegExp]>([
     ['a gated model', '/resolve/', [401, gated], undefined, /is gated, and you are not logged in.*Accept its terms at/],
     ['missing approval', '/resolve/', [403, gated], 'mine', /your token has no access.*Request access at .*sun\/small/],
-    ['a private model', '/api/', [401], undefined, /no such model.*If the model is private, log in/],
+    ['a private model', '/api/', [401], undefined, /not found on the Hub.*If the model is private, log in/],
     ['a wrong revision', '/api/', [404, { 'x-error-code': 'RevisionNotFound' }], undefined, /has no revision main/],
     ['a long rate limit', '/api/', [429, { ratelimit: '"api";r=0;t=900' }], undefined, /rate limit.*again in 900 s/],
-    ['an outage', '/api/', [503], undefined, /the Hub does not answer.*HTTP 503/],
+    ['an outage', '/api/', [503], undefined, /the Hub does not respond.*HTTP 503/],
   ])('explains %s', async (_, route, refusal, HF_TOKEN, message) => {
     refuse = (url) => (url.includes(route) ? refusal : undefined);
     await expect(fetched('sun/small', { HF_TOKEN })).rejects.toThrow(message);
@@ -251,7 +251,7 @@ describe('the Hugging Face cache', () => {
   it.each(['tokenizer.json', 'model.safetensors'])('does not serve alone when it lacks %s', async (missing) => {
     cache(Object.fromEntries(Object.entries(MODEL).filter(([name]) => name !== missing)));
     refuse = () => [503];
-    await expect(fetched()).rejects.toThrow('the Hub does not answer');
+    await expect(fetched()).rejects.toThrow('the Hub does not respond');
     expect(existsSync(placeOfModel('hf://sun/small', ''))).toBe(false);
   });
 });

@@ -156,7 +156,7 @@ describe('row groups', () => {
     const freeBytes = (folder: string) =>
       readdirSync(folder).reduce((free, file) => free - readFileSync(path.join(folder, file)).length, 5_000);
     const { texts, notices } = await read('sun/text', { freeBytes });
-    expect([texts.length, notices]).toEqual([20, [expect.stringContaining('all that the disk has room for')]]);
+    expect([texts.length, notices]).toEqual([20, [expect.stringContaining('all that fits on the disk')]]);
     for (const amount of ['rowGroups=12', 'maxGB=1'])
       await expect(read(`sun/text?${amount}`, { freeBytes })).rejects.toMatchObject({ code: 'HELIO-3002' });
     await expect(read('sun/text?rowGroups=13')).rejects.toThrow('has 12 row groups, not 13');

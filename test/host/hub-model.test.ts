@@ -152,14 +152,14 @@ describe('a model of the Hub', () => {
   });
 
   it.each<[string, RegExp]>([
-    ['sun/nothing', /sun\/nothing is no folder here, and the Hub gives no such model: .*HTTP 404\./],
+    ['sun/nothing', /sun\/nothing is not a local folder, and is not found on the Hub \(HTTP 404\)\./],
     ['sun/gated', /HTTP 401/],
     ['sun/pickled', /has no model\.safetensors/],
     ['sun/damaged', /does not match its hash/],
-    ['sun/endless', /GB, and the disk has too little left/],
+    ['sun/endless', /GB, more than is free on the disk/],
     ['sun/bert', /model_type is "bert"/],
     ['sun/bare', /has no config\.json/],
-    ['sun/odd', /gives no list of files/],
+    ['sun/odd', /did not return a file list/],
   ])('that cannot be used is refused, and nothing stands for it: %s', async (name, message) => {
     await expect(fetched(name)).rejects.toThrow(message);
     expect(existsSync(placeOfModel(`hf://${name}`, ''))).toBe(false);
@@ -167,9 +167,7 @@ describe('a model of the Hub', () => {
 
   it.each(['http://localhost:1', 'nonsense'])('is not asked for at %s', async (HF_ENDPOINT) => {
     const asked = fetchHubModel('hf://sun/small', { environment: { HF_ENDPOINT } });
-    await expect(asked).rejects.toThrow(
-      /cannot be fetched from HF_ENDPOINT .*Give it an address that begins with https/,
-    );
+    await expect(asked).rejects.toThrow(/cannot be fetched from HF_ENDPOINT .*Set it to a URL that starts with https/);
   });
 
   it('puts no file outside of its folder', async () => {

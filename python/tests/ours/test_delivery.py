@@ -94,7 +94,7 @@ def test_a_damaged_piece_is_asked_for_again_and_then_named() -> None:
         assert (opened(host)[0].targets > 0).all()
         assert host.asked.count(piece) == 3
         host.answers[piece] = gzip.compress(b"\0" * 10**6)
-        with pytest.raises(HelioError, match="another content than its hash says"):
+        with pytest.raises(HelioError, match="failed its hash check"):
             opened(host)[0]
 
 

@@ -172,7 +172,7 @@ class TestData:
             {"tokens": {**tokens, "length": 2 * tokens["pieceLength"]}},
             {"tokens": {**tokens, "type": "f64"}},
         ):
-            with pytest.raises(HelioError, match="makes no sense"):
+            with pytest.raises(HelioError, match="data index is invalid"):
                 read_index(dumped({**good, **change}))
 
     def test_a_piece_becomes_no_larger_than_was_promised(self) -> None:

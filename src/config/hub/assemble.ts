@@ -10,18 +10,18 @@ import { bytesOf, makeFolder } from '../../util/files.ts';
 import { unusable } from './client.ts';
 import type { RepoFile } from './local-cache.ts';
 
-/** Chooses the files that a model needs, and gathers them in a folder, each checked against its hash. */
+/** Selects the files that a model needs and collects them in a folder, verifying each hash. */
 
-/** What a folder in Hugging Face layout has beside its weights. */
-const BESIDE = /^\w[\w.-]*\.(?:json|txt|jinja|model)$/;
+/** Config and tokenizer files of a Hugging Face model. */
+const METADATA_FILE = /^\w[\w.-]*\.(?:json|txt|jinja|model)$/;
 const WEIGHTS = /^\w[\w.-]*\.safetensors$/;
 const SINGLE = 'model.safetensors';
 const INDEX = 'model.safetensors.index.json';
-/** Left on the disk for everything else. */
-const SPARE_BYTES = 2 ** 30;
+/** Disk space that a download leaves free. */
+const RESERVED_BYTES = 2 ** 30;
 
 export interface ModelSource {
-  /** Of the model, for messages. */
+  /** The model's name, for messages. */
   readonly name: string;
   readonly files: readonly RepoFile[];
   /** Files on this machine that may have the same content. */
@@ -30,9 +30,9 @@ export interface ModelSource {
 }
 
 /**
- * Files that are in the folder already, and right, are kept.
+ * Keeps files that are already in the folder and match their hash.
  *
- * @param isExternal any model, as PyTorch may know it; otherwise only one that the built-in engine can train
+ * @param isExternal accept any PyTorch model, not only those that the built-in engine can train
  * @returns how many files were taken from local copies
  * @throws HelioError HELIO-3001 when the model cannot be used
  */
@@ -41,9 +41,9 @@ export async function assemble(source: ModelSource, folder: string, isExternal: 
   if (!files.some((file) => file.path === SINGLE || file.path === INDEX))
     throw unusable(name, 'has no model.safetensors', 'Name a model that has one: most that were made since 2023 do.');
   makeFolder(folder);
-  const beside = files.filter((file) => BESIDE.test(file.path));
+  const beside = files.filter((file) => METADATA_FILE.test(file.path));
   const reused = await gather(source, beside, folder);
-  // The config tells whether the model can be used, before gigabytes are fetched.
+  // Validate the config before downloading gigabytes of weights.
   if (!isExternal) {
     const config = path.join(folder, 'config.json');
     if (!existsSync(config)) throw unusable(name, 'has no config.json', 'Name a language model.');
@@ -75,7 +75,7 @@ async function gather(source: ModelSource, files: readonly RepoFile[], folder: s
   let reused = 0;
   for (const file of files) {
     const to = path.join(folder, file.path);
-    // The model may have changed since an earlier attempt, and its files kept their sizes.
+    // The model may have changed since an earlier attempt without changing file sizes, so the hash is checked too.
     if (existsSync(to) && bytesOf(to) === file.size && (await hasContent(to, file))) continue;
     if (await reuse(source.localCopies(file), file, to)) reused++;
     else missing.push(file);
@@ -83,11 +83,11 @@ async function gather(source: ModelSource, files: readonly RepoFile[], folder: s
   const rest = (file: RepoFile): number => Math.max(0, file.size - bytesOf(path.join(folder, `${file.path}.part`)));
   const bytes = missing.reduce((sum, file) => sum + rest(file), 0);
   const { bavail, bsize } = statfsSync(folder);
-  if (bytes > 0 && bytes > bavail * bsize - SPARE_BYTES)
+  if (bytes > 0 && bytes > bavail * bsize - RESERVED_BYTES)
     throw unusable(
       source.name,
-      `needs ${(bytes / 1e9).toFixed(1)} GB, and the disk has too little left`,
-      `Make room, or name another disk in HELIOTROPE_HOME (the model goes to ${path.dirname(folder)}).`,
+      `needs ${(bytes / 1e9).toFixed(1)} GB, more than is free on the disk`,
+      `Free some space, or set HELIOTROPE_HOME to another disk (the model is stored in ${path.dirname(folder)}).`,
     );
   for (const file of missing) await source.download(file, path.join(folder, file.path), (got) => hasContent(got, file));
   return reused;
@@ -110,7 +110,7 @@ async function reuse(copies: readonly string[], file: RepoFile, to: string): Pro
   return false;
 }
 
-/** Large files are known by SHA-256, small ones by the hash that git gives them. */
+/** The Hub lists LFS files by SHA-256, and others by their git blob hash. */
 async function hasContent(file: string, { size, hash: expected }: RepoFile): Promise<boolean> {
   if (expected === undefined) return true;
   const isLarge = expected.length === 64;

@@ -15,8 +15,9 @@ import { type HubToken, type RepoFile, tokenOf } from './local-cache.ts';
 import { HUB, type HubModel } from './names.ts';
 
 /**
- * Lists and downloads the files of one model, and makes the requests of `DatasetClient`. Status codes and headers mean what they mean to `huggingface_hub`
- * (utils/_http.py). `@huggingface/hub` is not used: its downloads neither resume nor check hashes.
+ * Lists and downloads a model's files, and sends the requests of `DatasetClient`. Status codes and headers are
+ * interpreted as in `huggingface_hub` (utils/_http.py). `@huggingface/hub` is not used: it does not resume downloads,
+ * check hashes or retry after a rate limit.
  */
 
 const listSchema = z
@@ -32,7 +33,7 @@ const listSchema = z
   .max(10_000);
 
 const MAX_LIST_BYTES = 10e6;
-const WORTH_TELLING_BYTES = 10e6;
+const MIN_PROGRESS_BYTES = 10e6;
 /** The Hub counts requests in windows of five minutes. */
 const MAX_WAIT_S = 300;
 const DEFAULT_WAIT_S = 10;
@@ -44,9 +45,9 @@ export type RepoKind = 'model' | 'data set';
 export const unusable = (name: string, why: string, remedy: string): HelioError =>
   new HelioError('HELIO-3001', `The model ${name} ${why}.`, remedy);
 
-/** The Hub refused, or did not answer. A cached copy may still serve. */
+/** The Hub refused a request or did not respond. A cached copy may still be usable. */
 export class HubUnavailable extends HelioError {
-  /** Of a rate limit. */
+  /** Set when rate-limited. */
   retryAfterS: number | undefined;
   isTokenInvalid = false;
   isRevisionMissing = false;
@@ -63,7 +64,7 @@ export class HubClient {
   readonly #options: Pick<DownloadOptions, 'say' | 'ca'>;
   #token: HubToken | undefined;
 
-  /** @throws HelioError HELIO-3001 when HF_ENDPOINT is no https:// address */
+  /** @throws HelioError HELIO-3001 when HF_ENDPOINT is not an https:// URL */
   constructor(
     model: HubModel,
     environment: NodeJS.ProcessEnv,
@@ -80,7 +81,7 @@ export class HubClient {
       throw new HelioError(
         'HELIO-3001',
         `The ${kind} ${model.name} ${why}.`,
-        'Give it an address that begins with https://.',
+        'Set it to a URL that starts with https://.',
       );
     }
   }
@@ -94,7 +95,7 @@ export class HubClient {
     await this.#fetch(url, file, async () => true, { mostBytes: MAX_LIST_BYTES, tries: 1, say: () => {} }).catch(
       (error: unknown) => {
         if (!(error instanceof HelioError) || error.code !== 'HELIO-4009') throw error;
-        const why = `is no folder here, and the Hub does not answer: ${error.what.replace(/\.$/, '')}`;
+        const why = `is not a local folder, and the Hub does not respond: ${error.what.replace(/\.$/, '')}`;
         throw new HubUnavailable(name, why, 'Check the connection, HTTPS_PROXY and HF_ENDPOINT, or try again later.');
       },
     );
@@ -104,7 +105,7 @@ export class HubClient {
       const files = listSchema.parse(JSON.parse(text)).filter(({ type }) => type === 'file');
       return files.map(({ path: at, size, oid, lfs }) => ({ path: at, size, hash: lfs?.oid ?? oid }));
     } catch {
-      const why = `cannot be fetched: ${url} gives no list of files`;
+      const why = `cannot be fetched: ${url} did not return a file list`;
       throw new HubUnavailable(name, why, 'Check HF_ENDPOINT, or try again later.');
     }
   }
@@ -113,7 +114,7 @@ export class HubClient {
   download(file: RepoFile, to: string, isRight: (part: string) => Promise<boolean>): Promise<void> {
     const { repo, revision } = this.#model;
     const url = `${this.#endpoint}/${repo}/resolve/${encodeURIComponent(revision)}/${file.path}`;
-    const say = file.size < WORTH_TELLING_BYTES ? () => {} : this.#options.say;
+    const say = file.size < MIN_PROGRESS_BYTES ? () => {} : this.#options.say;
     return this.#fetch(url, to, isRight, { mostBytes: file.size, say });
   }
 
@@ -131,7 +132,9 @@ export class HubClient {
     return this.#request((access) => fetchFile(url, to, isRight, { ...access, ...limits }));
   }
 
-  /** Sends a request with the token, and again after a rate limit or without an expired login. */
+  /**
+   * Sends a request with the token. Retries after a rate limit, and without the token if a stored login has expired.
+   */
   async #request<T>(send: (access: Omit<DownloadOptions, 'folder' | 'mostBytes'>) => Promise<T>): Promise<T> {
     for (let waits = 0; ; ) {
       try {
@@ -140,14 +143,14 @@ export class HubClient {
           headers: this.#token === undefined ? {} : { authorization: `Bearer ${this.#token.value}` },
           // HF_ENDPOINT may name a mirror in the user's own network.
           mayReach: () => true,
-          remedy: 'Try again: what has come is kept.',
+          remedy: 'Try again: the download resumes where it stopped.',
           explain: (status, headers) => this.#explain(status, headers),
         });
       } catch (error) {
         if (!(error instanceof HubUnavailable)) throw error;
         const { isTokenInvalid, retryAfterS = Number.POSITIVE_INFINITY } = error;
         if (isTokenInvalid && this.#token?.isStored === true) {
-          // A login that has expired must not keep anyone from public models.
+          // An expired login must not block access to public models.
           this.#options.say('the Hub rejects the token of `hf auth login`; continuing without it');
           this.#token = undefined;
         } else if (retryAfterS <= MAX_WAIT_S && waits++ < MAX_WAITS) {
@@ -198,7 +201,7 @@ export class HubClient {
     if (status === 401 || (status === 404 && code !== 'EntryNotFound'))
       return refusal(
         kind === 'model'
-          ? `is no folder here, and the Hub gives no such model: it answers HTTP ${status}`
+          ? `is not a local folder, and is not found on the Hub (HTTP ${status})`
           : `is not found on the Hub (HTTP ${status})`,
         `Check the name. If the ${kind} is private, ${hasToken ? 'use a token that may read it' : LOG_IN}.`,
       );

@@ -42,11 +42,11 @@ export function parseDatasetName(named: string): DatasetName {
     new HelioError(
       'HELIO-1001',
       `data ${named.slice(0, 300).replace(/\p{C}/gu, '?')} ${why}.`,
-      `Write ${DATASET_SCHEME}OWNER/NAME@REVISION?config=CONFIG&split=SPLIT. All after NAME is optional.`,
+      `Write ${DATASET_SCHEME}OWNER/NAME@REVISION?config=CONFIG&split=SPLIT. Everything after NAME is optional.`,
     );
   const [, repo, revision, glob, query] = NAME.exec(named.slice(DATASET_SCHEME.length)) ?? [];
   if (repo === undefined || glob?.split('/').includes('..')) throw invalid('is not the name of a data set');
-  // A plus sign is no space here: `datasets` joins splits with it, and the error should show it.
+  // Do not decode a plus sign as a space: `datasets` joins splits with it, and the error should show it.
   const options = new URLSearchParams(query?.replaceAll('+', '%2B'));
   for (const [key, value] of options) {
     if (!OPTIONS.some((known) => known === key)) throw invalid(`has an option that is not ${OPTIONS.join(', ')}`);

@@ -104,7 +104,7 @@ function splitsOf({ data_dir: folder, data_files: files }: CardConfig, paths: re
 }
 
 const SHARDED = /^data\/([^/]+)-\d{5}-of-\d{5}[^/]*\.[^/]*$/;
-const PLACES = ['(^|/)', '[-._ 0-9]'].flatMap((before) =>
+const BOUNDARIES = ['(^|/)', '[-._ 0-9]'].flatMap((before) =>
   ['($|/)', '[-._ 0-9]'].map((after) => [before, after] as const),
 );
 const KEYWORDS = {
@@ -119,10 +119,10 @@ function inferSplits(paths: readonly string[], base: string): Splits {
   if (sharded.length > 0) return Map.groupBy(sharded, (at) => SHARDED.exec(relative(at))![1]!);
   for (const partOf of [path.posix.dirname, path.posix.basename]) {
     const splits = Object.entries(KEYWORDS).flatMap(([split, words]) => {
-      // In the library's order: by keyword, and by where it stands in a name.
+      // Same order as in `datasets`: by keyword, then by the keyword's position in the name.
       const patterns = words
         .split('|')
-        .flatMap((word) => PLACES.map(([before, after]) => new RegExp(before + word + after)));
+        .flatMap((word) => BOUNDARIES.map(([before, after]) => new RegExp(before + word + after)));
       const files = [
         ...new Set(patterns.flatMap((pattern) => paths.filter((at) => pattern.test(partOf(relative(at)))))),
       ];

@@ -52,7 +52,7 @@ const BYTES_PER_TOKEN = 8;
 const MIN_BYTES = 2 ** 26;
 /** For a run that states neither its steps nor its tokens. */
 const ENDLESS_BYTES = 2e9;
-/** The rest is for the tokens, the pieces that are delivered to islands, and checkpoints. */
+/** Share of the free disk space for text. The rest is for tokens, delivered pieces and checkpoints. */
 const DISK_SHARE = 0.25;
 const DEFAULT_SHUFFLE_TOKENS = 2 ** 22;
 /** Shares of `cacheGB` for the initial sample: its target size, and its limit, as the last row group overshoots. */
@@ -102,7 +102,7 @@ function whyNotStreamed(job: Job): string | undefined {
   return job.market === undefined ? undefined : 'verifying the work of rented islands needs the text on disk';
 }
 
-/** How much text lets a run end without repeating any. Without packing, each sequence uses up a row. */
+/** The amount of text with which a run repeats none. Without packing, each sequence takes one row. */
 interface Need {
   readonly bytes: number;
   readonly rows: number;
@@ -171,7 +171,7 @@ async function fetchDataset(
     all: `all ${amount} are read.`,
     enough: `${part}${because}. To read more, set maxGB.`,
     streamed: `streaming ${whole} through at most ${sizeText(cacheBytes)} of disk. The first ${amount} supply the validation data. If more islands join than the run's \`islands\`, they repeat each other's batches.`,
-    disk: `${part}, which is all that the disk has room for. The run may repeat this text; to read more, set HELIOTROPE_HOME to a larger disk.`,
+    disk: `${part}, which is all that fits on the disk. The run may repeat this text; to read more, set HELIOTROPE_HOME to a larger disk.`,
   }[isStreamed ? 'streamed' : end];
   const conversion = `${repo} is not stored as Parquet, so the Hub's conversion (${CONVERTED}) is read.`;
   return { pinned, notices: [...(isConverted ? [conversion] : []), `${pinned}: ${extent}`] };
@@ -251,7 +251,7 @@ async function cacheRowGroups(
       else {
         const lines = await group.lines();
         const size = lines.reduce((sum, line) => sum + Buffer.byteLength(line), 0);
-        // A stored count must be met exactly, so it may use more of the disk than a new run plans with.
+        // A pinned row group count must be met exactly, so it may use more of the disk than a new run would.
         const share = name.rowGroups === undefined ? DISK_SHARE : 1 - DISK_SHARE;
         const roomBytes = share * (freeBytes(folder) + bytes);
         if (bytes + size > roomBytes) {
@@ -259,7 +259,7 @@ async function cacheRowGroups(
           throw new HelioError(
             'HELIO-3002',
             `The disk has no room for more than ${sizeText(roomBytes)} of the data set ${name.repo}.`,
-            'Make room, or set HELIOTROPE_HOME to a folder on another disk. A new run can ask for less: maxGB.',
+            'Free some space, or set HELIOTROPE_HOME to a folder on another disk. A new run can request less with maxGB.',
           );
         }
         writePieces(target, inPieces(lines), 0o600);
@@ -273,7 +273,7 @@ async function cacheRowGroups(
       say(`fetched ${sizeText(bytes)} of text from ${name.repo}`);
     }
   } catch (error) {
-    throw explainSystemError(error, `keep the data set ${name.repo} in ${folder}`);
+    throw explainSystemError(error, `cache the data set ${name.repo} in ${folder}`);
   }
   if (name.rowGroups === undefined) return result('all');
   throw refusal(name, `has ${counted(taken.length, 'row group')}, not ${name.rowGroups}`, 'Leave rowGroups out.');

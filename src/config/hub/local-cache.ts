@@ -4,8 +4,8 @@ import path from 'node:path';
 import { aliasesOf, type HubModel } from './names.ts';
 
 /**
- * Reads what Hugging Face's own tools keep on this machine: the login token and the download cache. Variables and
- * layout are those of `huggingface_hub` (constants.py). Nothing here writes to them.
+ * Reads the login token and the download cache of Hugging Face's own tools, and never writes to them. Variables and
+ * layout follow `huggingface_hub` (constants.py).
  */
 
 /** A file at the top of a repository. */
@@ -27,7 +27,7 @@ const homeOf = ({ HF_HOME, XDG_CACHE_HOME }: NodeJS.ProcessEnv): string =>
 export const isOffline = (environment: NodeJS.ProcessEnv): boolean =>
   isTrue(environment.HF_HUB_OFFLINE || environment.TRANSFORMERS_OFFLINE);
 
-/** The files belong to another program: whatever cannot be read counts as absent. */
+/** These files belong to another program, so an unreadable one counts as absent. */
 function ifReadable<T>(read: () => T): T | undefined {
   try {
     return read();

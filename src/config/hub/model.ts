@@ -10,21 +10,18 @@ import { HubClient, HubUnavailable, unusable } from './client.ts';
 import { HubCache, isOffline } from './local-cache.ts';
 import { type HubModel, hubModelOf, hubNameOf, parseHubName } from './names.ts';
 
-/**
- * Models of the Hugging Face Hub are fetched once, and kept in the state folder. `hub/` has the parts: the ways to
- * name a model, the HTTP client, the token and cache of Hugging Face's own tools, and the choice and check of files.
- */
+/** Downloads a Hugging Face Hub model once and caches it in the state folder. */
 
 export { hubModelOf, hubNameOf };
 
-/** A base as people know it: a model of the Hub by its name, a folder as it is. */
+/** The display name of a base model: its Hub name, or its folder. */
 export const nameOfModel = (named: string): string => hubNameOf(named) ?? named;
 
-/** What a run file names, so that it is the same wherever it is read from: a folder of that name comes first. */
+/** Resolves a model name in a run file: a local folder if one exists, otherwise the `hf://` name. */
 export const asNamed = (named: string, folder: string): string =>
   existsSync(path.resolve(folder, named)) ? named : (hubModelOf(named) ?? named);
 
-/** Where a model lies, or will lie once it was fetched. @param folder where relative paths start */
+/** The folder in which a model is, or will be after its download. @param folder base of relative paths */
 export function placeOfModel(named: string, folder: string): string {
   const name = hubNameOf(named);
   if (name === undefined) return path.resolve(folder, named);
@@ -36,23 +33,23 @@ export function placeOfModel(named: string, folder: string): string {
 
 export interface HubOptions extends Partial<Pick<DownloadOptions, 'say' | 'ca'>> {
   readonly environment?: NodeJS.ProcessEnv;
-  /** Any model, as PyTorch may know it; otherwise only one that islands of this package can train. */
+  /** Accept any PyTorch model, not only those that the built-in engine can train. */
   readonly isExternal?: boolean;
 }
 
 /**
- * Fetches a model of the Hub that is not here yet; does nothing for a folder. An interrupted download resumes.
+ * Downloads a Hub model unless it is cached; does nothing for a folder. An interrupted download resumes.
  *
- * @throws HelioError HELIO-3001 when there is no such model, or none that can be used; HELIO-4009 when a file cannot be had
+ * @throws HelioError HELIO-3001 when the model does not exist or cannot be used; HELIO-4009 when a download fails
  */
 export async function fetchHubModel(model: string, options: HubOptions = {}): Promise<void> {
   const named = hubNameOf(model);
   const place = placeOfModel(model, '');
   if (named === undefined || existsSync(place)) return;
   const say = options.say ?? ((sentence) => process.stderr.write(`${sentence}\n`));
-  // Two that write into one file would both have to begin again.
+  // Lock, because two processes that write the same file would corrupt each other's download.
   makeFolder(path.dirname(place));
-  const unlock = await soleFetcher(place, () => say(`another process is fetching ${named}; waiting for it`));
+  const unlock = await acquireDownloadLock(place, () => say(`another process is fetching ${named}; waiting for it`));
   try {
     if (!existsSync(place)) await fetchInto(place, parseHubName(named), { ...options, say });
   } finally {
@@ -60,18 +57,18 @@ export async function fetchHubModel(model: string, options: HubOptions = {}): Pr
   }
 }
 
-async function soleFetcher(place: string, waits: () => void): Promise<() => void> {
-  for (let told = false; ; told = true) {
+async function acquireDownloadLock(place: string, onWait: () => void): Promise<() => void> {
+  for (let hasWaited = false; ; hasWaited = true) {
     try {
       return lockFile(`${place}.lock`);
     } catch (error) {
-      if (!isLocked(error)) throw explainSystemError(error, `keep ${place}`);
-      if (!told) waits();
-      await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
+      if (!isLocked(error)) throw explainSystemError(error, `store ${place}`);
+      if (!hasWaited) onWait();
+      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     }
   }
 }
-const LOOK_MS = 500;
+const POLL_MS = 500;
 
 type FetchOptions = HubOptions & Pick<DownloadOptions, 'say'>;
 
@@ -83,8 +80,8 @@ async function fetchInto(place: string, model: HubModel, options: FetchOptions):
     if (isOffline(environment))
       throw new HubUnavailable(
         model.name,
-        `is not whole in ${cache.folder}, and offline mode forbids fetching it`,
-        `Unset HF_HUB_OFFLINE and TRANSFORMERS_OFFLINE, or run \`hf download ${model.repo}\` where there is a connection.`,
+        `is missing or incomplete in ${cache.folder}, and offline mode is on`,
+        `Unset HF_HUB_OFFLINE and TRANSFORMERS_OFFLINE, or run \`hf download ${model.repo}\` while online.`,
       );
     const client = new HubClient(model, environment, options);
     const source: ModelSource = {
@@ -107,7 +104,7 @@ async function fetchInto(place: string, model: HubModel, options: FetchOptions):
 async function copyFromCache(place: string, model: HubModel, cache: HubCache, options: FetchOptions): Promise<boolean> {
   const { isExternal = false } = options;
   const files = cache.snapshot();
-  // `AutoModel` downloads no tokenizer. What is kept here is never completed later.
+  // `AutoModel` downloads no tokenizer, and an incomplete copy in our cache would never be completed.
   if (files.length === 0 || !(isExternal || files.some((file) => file.path === 'tokenizer.json'))) return false;
   const source: ModelSource = {
     name: model.name,

@@ -1,10 +1,10 @@
 import { HelioError } from '../../util/errors.ts';
 
-/** The ways in which people name a model of the Hugging Face Hub. */
+/** Parses the names and URLs of Hugging Face Hub models. */
 
 export const HUB = 'https://huggingface.co';
 const SCHEME = 'hf://';
-/** No segment begins with a dot, so none can leave a folder. */
+/** No segment starts with a dot, which rules out path traversal. */
 const SEGMENT = String.raw`\w[\w.-]*`;
 const REVISION = `(?:@${SEGMENT}(?:/${SEGMENT})*)?`;
 const WITH_OWNER = new RegExp(`^${SEGMENT}/${SEGMENT}${REVISION}$`);
@@ -13,8 +13,8 @@ const PAGE = /^(?:https?:\/\/)?(?:www\.)?(?:huggingface|hf)\.co\/([^?#]*)/;
 const PAGE_PATH = /^([^/]+(?:\/[^/]+)??)(?:\/(tree|commit|blob|resolve)\/(refs\/[^/]+\/[^/]+|[^/]+)(?:\/(.+))?)?$/;
 
 /**
- * Models that are older than owners on the Hub, and still known by their short names. Any other short name needs
- * `hf://`: it is more likely a mistyped run or folder, which the Hub should not be asked for.
+ * Models that predate Hub namespaces and are still known by their short names. Any other short name needs `hf://`: it
+ * is more likely a mistyped run or folder, and should not be sent to the Hub.
  */
 const OWNERS: ReadonlyMap<string, string> = new Map([
   ...['gpt2', 'gpt2-medium', 'gpt2-large', 'gpt2-xl'].map((name) => [name, 'openai-community'] as const),
@@ -57,7 +57,7 @@ function nameOfPage(url: string, page: string): string {
 }
 
 export interface HubModel {
-  /** As it is shown: `OWNER/NAME[@REVISION]`. */
+  /** For messages: `OWNER/NAME[@REVISION]`. */
   readonly name: string;
   readonly repo: string;
   readonly revision: string;

@@ -25,15 +25,15 @@ export interface RemoteRowGroup {
   lines(): Promise<readonly string[]>;
 }
 
-/** Files that take turns. Their footers are held in memory. */
+/** Files that are read round-robin. Their footers are held in memory. */
 const INTERLEAVED_FILES = 32;
 const FOOTER_GUESS_BYTES = 2 ** 16;
 const MAX_FOOTER_BYTES = 2 ** 27;
 const MAX_GROUP_BYTES = 2 ** 31;
 
 /**
- * All row groups that have rows: files are shuffled, and 32 at a time take turns with their shuffled row groups.
- * The order depends on the paths and footers alone. **It must never change**: runs store only how many they read.
+ * All non-empty row groups: files are shuffled, and 32 at a time are read round-robin, each in shuffled order. The
+ * order depends only on paths and footers. **It must never change**: runs store only positions in it.
  *
  * @throws HelioError HELIO-1003 when a file is not Parquet or has no text column
  */
@@ -82,7 +82,7 @@ async function rowGroupsOf(file: DatasetFile, field: string | undefined, read: R
     throw new HelioError(
       'HELIO-1003',
       `The data set's file ${shownPath(file)} has no ${field === undefined ? 'text column' : `column ${shownName(field)}`}; it has ${all.slice(0, 20).map(shownName).join(', ')}.`,
-      'Say which column is the text: data.field.',
+      'Set data.field to the text column.',
     );
   const groups = metadata.row_groups.map((group, index) => ({
     file,

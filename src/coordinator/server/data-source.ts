@@ -1,8 +1,9 @@
 /**
- * The run's data as they are delivered (`protocol/delivery.ts`): the host's process makes them, the coordinator only says who may have what.
+ * Provides a run's data for delivery (`protocol/delivery.ts`). The host prepares the data; the coordinator only
+ * controls access.
  */
 export interface DataSource {
-  /** @param part a shard's number, or what is held out @throws HelioError why it cannot be made, such as a full disk */
+  /** @param part a shard index, or the validation set @throws HelioError if it cannot be prepared, as on a full disk */
   index(part: DataPart): Promise<DataIndex | Making>;
   /** Present if the training text is streamed. */
   readonly stream?: BlockSource | undefined;
@@ -15,18 +16,18 @@ export interface BlockSource {
 
 export type DataPart = number | 'held-out';
 
-/** What is delivered of one part. */
+/** A part that is ready for delivery. */
 export interface DataIndex {
   /** A `ShardIndex` as JSON. */
   readonly json: Uint8Array;
-  /** How many pieces it names. */
+  /** Number of pieces in the index. */
   readonly pieces: number;
-  /** A piece as it travels; undefined where it is none of this part. */
+  /** A gzipped piece; undefined if this part has none with that hash. */
   read(hash: string): Promise<Uint8Array | undefined>;
 }
 
-/** It is not there yet. */
+/** A part that is still being prepared. */
 export interface Making {
-  /** From 0 to 1. */
+  /** Progress, from 0 to 1. */
   readonly done: number;
 }

@@ -16,38 +16,38 @@ import type { DataIndex, DataPart, DataSource } from './data-source.ts';
 
 export interface DataDeskOptions {
   readonly run: string;
-  /** Known to the host alone, and the same after a restart: tokens stay good. */
+  /** Secret for signing tokens. It survives restarts, so tokens stay valid. */
   readonly secret: string;
-  /** Undefined where data stay with their owners. */
+  /** Undefined if the run's data are private. */
   readonly source: DataSource | undefined;
-  /** The same as files that anybody can fetch. */
+  /** Public URLs of the same data. */
   readonly files?: readonly WebFile[] | undefined;
   readonly shards: number;
   readonly state: () => RunState;
-  /** Whether tensors wait to leave: they come first. */
+  /** Whether model tensors are queued for sending. They have priority over data. */
   readonly isSending: () => boolean;
-  /** What may be sent, where that has a cap. */
+  /** Upload bandwidth limit, if any. */
   readonly up?: LinkTurns | undefined;
   readonly nowMs: () => number;
 }
 
-/** Answers to one island, and to all, that are under way at once. Others are asked to come again. */
-const MOST_OPEN = { island: 16, all: 256 };
-/** A piece waits for tensors no longer than this: without data an island has no tensors to send. */
+/** Maximum concurrent responses, per island and in total. Further requests get HTTP 429. */
+const MAX_OPEN = { island: 16, all: 256 };
+/** Maximum time that a piece yields to tensors: an island without data cannot train. */
 const YIELD_MS = 1_000;
-const LOOK_MS = 20;
-/** An island may have its pieces this many times at once, after a disk that was lost, say; then so many a second. */
-const TIMES = 4;
-const SPARE = 1_000;
+const POLL_MS = 20;
+/** Rate limit: a burst of this many times the island's shard, for example after a lost disk, then `PIECES_PER_S`. */
+const BURST_SHARDS = 4;
+const BURST_PIECES = 1_000;
 const PIECES_PER_S = 20;
-const MAKING_S = 1;
-/** Whoever takes nothing of an answer for so long is gone. */
-const STUCK_MS = 120_000;
+const RETRY_AFTER_S = 1;
+/** Timeout for a client that stops reading a response. */
+const IDLE_TIMEOUT_MS = 120_000;
 
-/** Gives each island its shard of the run's data, and what is held out; nobody else gets anything, and nobody more than his own. */
+/** Serves each authenticated island its own shard and the validation data, and nothing else. */
 export class DataDesk {
   readonly #options: DataDeskOptions;
-  readonly #guests = new Map<string, Guest>();
+  readonly #clients = new Map<string, Client>();
   #open = 0;
   #sending = { atMs: Number.NEGATIVE_INFINITY, is: false };
 
@@ -55,17 +55,17 @@ export class DataDesk {
     this.#options = options;
   }
 
-  /** What an island that is let in is told. */
+  /** The data offer for an admitted island's welcome message. */
   offerTo(island: string, key: string): DataOffer {
     if (this.#options.source === undefined) return { kind: 'private' };
-    // A port may have many runs: this way leads to this one.
+    // Several runs can share a port, so the path names the run.
     const path = DATA_PATH.replace('/v1/', `/v1/runs/${this.#options.run}/coordinator/`);
     const { files } = this.#options;
     const token = this.#tokenOf(island, key);
     return { kind: 'delivered', path, token, ...(files === undefined ? {} : { files: [...files] }) };
   }
 
-  /** The island that asks, if it may take part in the run now. */
+  /** Authenticates a request. @returns the island's name, if it may currently take part in the run */
   islandOf({ url, headers }: IncomingMessage): string | undefined {
     const token = /^Bearer ([a-z0-9-]{1,63}\.[A-Za-z0-9_-]{43})$/.exec(headers.authorization ?? '')?.[1];
     if (token === undefined || url?.startsWith(`${DATA_PATH}/`) !== true) return undefined;
@@ -78,10 +78,10 @@ export class DataDesk {
   }
 
   /**
-   * Answers islands' questions for their data, which have limits of their own.
+   * Handles data requests, which have their own rate limits.
    *
-   * @param others what answers all else
-   * @param known hears of connections of islands
+   * @param others handles all other requests
+   * @param known called with the socket of each authenticated island
    */
   orElse(others: Answer, known: (socket: Socket) => void): Answer {
     return async (request, response) => {
@@ -95,53 +95,53 @@ export class DataDesk {
   async answer(island: string | undefined, request: IncomingMessage, response: ServerResponse): Promise<void> {
     if (island === undefined)
       return problem(response, 401, 'Only islands that take part in this run get its data, each with its own token.');
-    if (request.method !== 'GET') return problem(response, 405, 'Only GET is answered here.');
-    // Whoever waits for data hears from the coordinator that it need not.
+    if (request.method !== 'GET') return problem(response, 405, 'Only GET is allowed.');
+    // Not a final error: the island learns over its WebSocket that the run has ended.
     if (isOver(this.#options.state().phase)) return problem(response, 503, 'the run is over', 10);
-    const guest = this.#guestOf(island);
-    if (guest.open >= MOST_OPEN.island || this.#open >= MOST_OPEN.all)
-      return problem(response, 429, 'Too much is asked for at once.', 1);
-    guest.open++;
+    const client = this.#clientOf(island);
+    if (client.open >= MAX_OPEN.island || this.#open >= MAX_OPEN.all)
+      return problem(response, 429, 'Too many concurrent requests.', 1);
+    client.open++;
     this.#open++;
     response.once('close', () => {
-      guest.open--;
+      client.open--;
       this.#open--;
     });
-    response.setTimeout(STUCK_MS, () => response.destroy());
+    response.setTimeout(IDLE_TIMEOUT_MS, () => response.destroy());
     try {
-      await this.#answer(guest, island, request, response);
+      await this.#answer(client, island, request, response);
     } catch (error) {
       if (!(error instanceof HelioError)) throw error;
       problem(response, 503, `the host cannot deliver its data: ${error.what}`, 10);
     }
   }
 
-  async #answer(guest: Guest, island: string, request: IncomingMessage, response: ServerResponse): Promise<void> {
-    const asked = request.url!.slice(DATA_PATH.length + 1);
+  async #answer(client: Client, island: string, request: IncomingMessage, response: ServerResponse): Promise<void> {
+    const route = request.url!.slice(DATA_PATH.length + 1);
     const shard = islandOf(this.#options.state().islands, island)!.shard % this.#options.shards;
-    if (asked === 'training' || asked === 'held-out') {
-      const index = await this.#index(asked === 'training' ? shard : 'held-out', response);
+    if (route === 'training' || route === 'held-out') {
+      const index = await this.#index(route === 'training' ? shard : 'held-out', response);
       if (index !== undefined) send(request, response, index.json, 'application/json', undefined);
       return;
     }
     const { stream } = this.#options.source!;
-    const number = /^blocks\/(\d{1,12})$/.exec(asked)?.[1];
+    const number = /^blocks\/(\d{1,12})$/.exec(route)?.[1];
     if (stream !== undefined && number !== undefined) {
-      if (!this.#mayHave(guest, shard, { pieces: 0 }))
+      if (!this.#withinRateLimit(client, shard, { pieces: 0 }))
         return problem(response, 429, 'This island requests data too often.', 1);
       const block = await stream.block(shard, Number(number), runStepOf(this.#options.state()));
-      if (typeof block === 'string') return problem(response, 503, block, MAKING_S);
+      if (typeof block === 'string') return problem(response, 503, block, RETRY_AFTER_S);
       await this.#yieldToTensors();
       await this.#options.up?.turn(block.length);
       return send(request, response, block, 'application/octet-stream', undefined);
     }
-    const hash = /^pieces\/([0-9a-f]{64})$/.exec(asked)?.[1];
-    if (hash === undefined) return problem(response, 404, 'There is nothing here: training, held-out or pieces/HASH.');
+    const hash = /^pieces\/([0-9a-f]{64})$/.exec(route)?.[1];
+    if (hash === undefined) return problem(response, 404, 'Unknown path. Use training, held-out or pieces/HASH.');
     for (const part of [shard, 'held-out'] as const) {
       const index = await this.#index(part, response);
       if (index === undefined) return;
-      if (!this.#mayHave(guest, part, index))
-        return problem(response, 429, 'This island has had its data several times.', 1);
+      if (!this.#withinRateLimit(client, part, index))
+        return problem(response, 429, 'Rate limit reached: this island has downloaded its data several times.', 1);
       const piece = await index.read(hash);
       if (piece === undefined) continue;
       await this.#yieldToTensors();
@@ -151,43 +151,43 @@ export class DataDesk {
     problem(response, 404, 'No piece of this island’s data has that hash.');
   }
 
-  /** @returns undefined where it was said that it is not there yet */
+  /** @returns undefined after responding that the part is not ready */
   async #index(part: DataPart, response: ServerResponse): Promise<DataIndex | undefined> {
     const index = await this.#options.source!.index(part);
     if (!('done' in index)) return index;
-    problem(response, 503, 'the host still turns its data into numbers', MAKING_S);
+    problem(response, 503, 'the host is still preparing the data', RETRY_AFTER_S);
     return undefined;
   }
 
-  /** Counted once for each request, by what there is for this island. */
-  #mayHave(guest: Guest, part: DataPart, { pieces }: Pick<DataIndex, 'pieces'>): boolean {
+  /** Applies the rate limit, once per request. The burst size depends on the island's shard. */
+  #withinRateLimit(client: Client, part: DataPart, { pieces }: Pick<DataIndex, 'pieces'>): boolean {
     if (part === 'held-out') return true;
     const nowMs = this.#options.nowMs();
-    guest.bucket ??= new TokenBucket(TIMES * pieces + SPARE, PIECES_PER_S, nowMs);
-    return guest.bucket.take(nowMs);
+    client.bucket ??= new TokenBucket(BURST_SHARDS * pieces + BURST_PIECES, PIECES_PER_S, nowMs);
+    return client.bucket.take(nowMs);
   }
 
-  /** What islands send and are sent of the model comes before data, but for a moment. */
+  /** Gives model traffic priority over data, for at most `YIELD_MS`. */
   async #yieldToTensors(): Promise<void> {
     const untilMs = this.#options.nowMs() + YIELD_MS;
-    while (this.#isSending() && this.#options.nowMs() < untilMs) await sleep(LOOK_MS);
+    while (this.#isSending() && this.#options.nowMs() < untilMs) await sleep(POLL_MS);
   }
 
   #isSending(): boolean {
     const nowMs = this.#options.nowMs();
-    if (nowMs - this.#sending.atMs >= LOOK_MS) this.#sending = { atMs: nowMs, is: this.#options.isSending() };
+    if (nowMs - this.#sending.atMs >= POLL_MS) this.#sending = { atMs: nowMs, is: this.#options.isSending() };
     return this.#sending.is;
   }
 
-  #guestOf(island: string): Guest {
-    const before = this.#guests.get(island);
+  #clientOf(island: string): Client {
+    const before = this.#clients.get(island);
     if (before !== undefined) return before;
-    const guest = { open: 0, bucket: undefined };
-    this.#guests.set(island, guest);
-    return guest;
+    const client = { open: 0, bucket: undefined };
+    this.#clients.set(island, client);
+    return client;
   }
 
-  /** Bound to run, name and key: whoever has it learns no other. */
+  /** An HMAC of run, island name and key, so one token reveals no other. */
   #tokenOf(island: string, key: string): string {
     const { secret, run } = this.#options;
     const mac = createHmac('sha256', secret)
@@ -197,7 +197,7 @@ export class DataDesk {
   }
 }
 
-interface Guest {
+interface Client {
   open: number;
   bucket: TokenBucket | undefined;
 }
@@ -211,7 +211,7 @@ function problem(response: ServerResponse, status: number, error: string, retryA
   response.end(`${JSON.stringify({ error })}\n`);
 }
 
-/** @param hash of what is in it: it never changes */
+/** @param hash of immutable content; enables caching and range requests */
 function send(
   request: IncomingMessage,
   response: ServerResponse,

@@ -9,25 +9,25 @@ import { bytesPerTokenOf, encodeTokens, MASKED, streamOf, type TokenStream } fro
 import type { Tokenizer } from '../tokenizer.ts';
 import type { Document, Passages } from './corpus.ts';
 
-/** Documents as token ids end to end, an end of text after each, and where each begins. */
+/** Concatenated token ids, with an end-of-text token after each document, and each document's start offset. */
 export interface TokenizedText {
   readonly tokens: TokenStream;
   readonly documents: Float64Array;
 }
 
 export interface TokenizeOptions {
-  /** Where tokens of a large text are kept, in files that are used again. */
+  /** Cache folder for the tokens of a large text. */
   readonly folder: string;
-  /** Identifies the text and how it was tokenized: with another key the files are made anew. */
+  /** Identifies the text and the tokenizer. The cache is rebuilt when the key changes. */
   readonly key: string;
   /** Bytes of text up to which tokens are kept in memory. */
   readonly memoryBytes?: number;
   readonly onProgress?: (share: number) => void;
 }
 
-/** Text that is no larger than this is tokenized into memory each time. */
+/** Text up to this size is tokenized in memory, without a cache. */
 const MEMORY_BYTES = 64 * 2 ** 20;
-/** Tokens that are gathered before they are written. */
+/** Size of the write buffer. */
 const BLOCK_TOKENS = 2 ** 18;
 
 /** Tokenizes a small text into memory. */
@@ -43,7 +43,7 @@ export function tokenize(tokenizer: Tokenizer, documents: Iterable<Document>): T
   return { tokens: streamOf(all), documents: starts };
 }
 
-/** Tokenizes a text, one larger than memory once into files. @throws HelioError HELIO-3002 when the disk is full */
+/** Tokenizes a text; a large one only once, into cached files. @throws HelioError HELIO-3002 when the disk is full */
 export function tokenizePassages(tokenizer: Tokenizer, passages: Passages, options: TokenizeOptions): TokenizedText {
   if (passages.bytes <= (options.memoryBytes ?? MEMORY_BYTES)) return tokenize(tokenizer, passages.documents());
   const [tokenFile, documentFile, metaFile] = ['tokens.bin', 'documents.bin', 'meta.json'].map((name) =>
@@ -51,7 +51,7 @@ export function tokenizePassages(tokenizer: Tokenizer, passages: Passages, optio
   ) as [string, string, string];
   const bytesPerToken = bytesPerTokenOf(tokenizer.vocabularySize);
   if (!isCurrent(metaFile, options.key)) {
-    // The old description must not survive a crash while the files are rewritten.
+    // Stale metadata must not survive a crash while the files are rewritten.
     rmSync(metaFile, { force: true });
     const length = writeTokens(tokenizer, passages, tokenFile, documentFile, bytesPerToken, options.onProgress);
     writeWhole(metaFile, JSON.stringify({ key: options.key, length }));
@@ -73,7 +73,7 @@ function isCurrent(metaFile: string, key: string): boolean {
   }
 }
 
-/** Writes tokens under another name and gives them theirs when all are there. @returns how many */
+/** Writes the token file atomically. @returns the token count */
 function writeTokens(
   tokenizer: Tokenizer,
   passages: Passages,
@@ -109,12 +109,12 @@ function writeTokens(
     renameSync(temporary, tokenFile);
   } catch (error) {
     rmSync(temporary, { force: true });
-    throw explainSystemError(error, `keep the tokens of the text in ${tokenFile}`);
+    throw explainSystemError(error, `write the text's tokens to ${tokenFile}`);
   }
   return length;
 }
 
-/** Passes tokens on block by block. @returns where each document begins */
+/** Calls `take` with each block of tokens. @returns the start offset of each document */
 function eachBlock(
   tokenizer: Tokenizer,
   documents: Iterable<Document>,

@@ -20,30 +20,26 @@ import { PieceLoader } from './piece-loader.ts';
 import { streamedBatches } from './streamed-batches.ts';
 
 /**
- * The run's data as the coordinator delivers them, for an island that has none of its own and perhaps no file system: this file and what it imports work in a
- * browser.
+ * Builds batches from data that the coordinator delivers. This file and its imports also run in a browser.
  *
- * How an island gets its shard:
- * 1. Its welcome says `data: { kind: 'delivered', path, token }` (`protocol/delivery.ts`).
- * 2. `openDelivered(offer, job, seed, evaluates, around)` asks for the index of its own shard (the token says whose that is). `around` is the standard
- *    `fetch` to the coordinator and a `PieceStore`: `node/` keeps pieces as files, a browser in its Cache or OPFS.
- * 3. `sizes` are what `modelOf(job, sizes)` needs; `data.batches(step)` is what `Trainer.step` takes, `data.heldOut.at(i)` what `Trainer.evaluate` does.
+ * The welcome message carries a path and a token (`protocol/delivery.ts`). `openDelivered` requests the index of the
+ * island's shard, then downloads pieces on demand and caches them in a `PieceStore`.
  *
- * The order of batches is a function of the shard's length, the seed and the step alone, the same as from files, bit for bit. A batch waits for the pieces that it
- * reads, and for no other; what the next steps read is loaded meanwhile. So training begins with the first few pieces, and goes on from any step.
+ * Batch order depends only on shard length, seed and step, and is bit-identical to reading the files. A batch waits
+ * only for its own pieces while those of later steps are prefetched, so training starts early and resumes at any step.
  */
 
-/** What an island trains on and validates with, at once or as soon as it has come. */
+/** An island's training and validation batches. A batch is a promise while its data are downloading. */
 export interface LoadedData {
   readonly batches: (step: number) => Batch | Promise<Batch>;
-  /** The same examples by their number; of text that is laid end to end there are none. */
+  /** Random access to the same examples. Undefined for packed or streamed text. */
   readonly examples?: LoadedExamples | undefined;
-  /** Of the run's held-out data; none where the island does not validate. */
+  /** Validation batches; empty if the island does not validate. */
   readonly heldOut: {
     readonly length: number;
     at(index: number): Batch | Promise<Batch> | undefined;
   };
-  /** The coordinator said anew where the run's data are. */
+  /** Applies a new data offer after a reconnect. */
   renew?(offer: DataOffer): void;
 }
 
@@ -51,25 +47,25 @@ export interface LoadedExamples extends Pick<ExampleReader, 'count'> {
   read(...wanted: Parameters<ExampleReader['read']>): Batch | Promise<Batch>;
 }
 
-/** Unpacked pieces in memory: a chapter of a long text (`ml/data/permutation.ts`) and what comes next. */
+/** Cache of decompressed pieces: fits one shuffle chapter (`data/permutation.ts`) and the prefetched pieces. */
 const MEMORY_BYTES = 80 * 2 ** 20;
-/** Steps whose pieces are loaded before they are needed. */
+/** Prefetch depth. */
 const STEPS_AHEAD = 32;
 
 /**
- * @param seed of the island's own order
- * @param evaluates whether it measures the model on held-out data
- * @throws HelioError HELIO-4009 when the host gives no data, or wrong ones; HELIO-4002 when it stays away
+ * @param seed of the island's batch order
+ * @param evaluates whether the island validates the model
+ * @throws HelioError HELIO-4009 when the host refuses or sends invalid data; HELIO-4002 when it stays unreachable
  */
 export async function openDelivered(
   offer: DataOffer & { readonly kind: 'delivered' },
   job: Job,
   seed: number,
   evaluates: boolean,
-  around: DataSurroundings,
+  environment: DataSurroundings,
   memoryBytes = MEMORY_BYTES,
 ): Promise<{ readonly sizes: DataSizes; readonly data: LoadedData }> {
-  const port = new DataPort(offer, around);
+  const port = new DataPort(offer, environment);
   const loader = new PieceLoader(port, memoryBytes);
   const index = await port.trainingIndex();
   return {
@@ -79,20 +75,20 @@ export async function openDelivered(
         ? { batches: streamedBatches(port, index, rowsIn(job), job.context) }
         : await openTraining(index, job, seed, loader)),
       heldOut: evaluates ? await openHeldOut(port, job, loader) : [],
-      renew: (anew) => port.renew(anew),
+      renew: (renewed) => port.renew(renewed),
     },
   };
 }
 
-/** Held-out data alone, for an island that trains on its own. */
+/** Opens only the validation data, for an island that trains on its own files. */
 export async function openDeliveredHeldOut(
   offer: DataOffer & { readonly kind: 'delivered' },
   job: Job,
-  around: DataSurroundings,
+  environment: DataSurroundings,
 ): Promise<Pick<LoadedData, 'heldOut' | 'renew'>> {
-  const port = new DataPort(offer, around);
+  const port = new DataPort(offer, environment);
   const heldOut = await openHeldOut(port, job, new PieceLoader(port, MEMORY_BYTES));
-  return { heldOut, renew: (anew) => port.renew(anew) };
+  return { heldOut, renew: (renewed) => port.renew(renewed) };
 }
 
 const sizesOf = (index: ShardIndex | StreamIndex): DataSizes =>
@@ -102,17 +98,17 @@ const sizesOf = (index: ShardIndex | StreamIndex): DataSizes =>
 
 const rowsIn = ({ batch, inner }: Job): number => batch / inner.microBatches;
 
-const senseless = (what: string): HelioError =>
+const invalidData = (what: string): HelioError =>
   new HelioError(
     'HELIO-4009',
-    `The data that the host gives this island make no sense: ${what}.`,
+    `The data from the host are invalid: ${what}.`,
     'Ask the host, or join with files of your own: --data ./my-texts.',
   );
 
 async function openTraining(index: ShardIndex, job: Job, seed: number, loader: PieceLoader) {
   const { batches, examples } = await trainingBatches(index, job, seed, loader);
   return {
-    batches: inAdvance(loader, batches),
+    batches: withPrefetch(loader, batches),
     examples: examples && {
       count: examples.count,
       read: (numbers, rows) => loader.made(() => examples.read(numbers, rows)),
@@ -127,7 +123,7 @@ async function trainingBatches(
   loader: PieceLoader,
 ): Promise<{ readonly batches: BatchSource; readonly examples?: ExampleReader }> {
   const { length } = index.kind === 'examples' ? index.rows : (index.documents ?? index.tokens);
-  if (length === 0) throw senseless('there is nothing to train on');
+  if (length === 0) throw invalidData('there is nothing to train on');
   if (index.kind === 'examples') {
     const { count, rows } = examplesOf(index, loader);
     const all = Uint32Array.from({ length: count }, (_, i) => i);
@@ -152,29 +148,29 @@ async function openHeldOut(port: DataPort, job: Job, loader: PieceLoader): Promi
 }
 
 async function heldOutBatches(index: ShardIndex, job: Job, loader: PieceLoader) {
-  const most = job.evaluation.tokens;
+  const maxTokens = job.evaluation.tokens;
   if (index.kind === 'examples') {
     const { count, rows } = examplesOf(index, loader);
     return exampleEvaluationBatches(
       rows,
       Uint32Array.from({ length: count }, (_, i) => i),
       rowsIn(job),
-      most,
+      maxTokens,
     );
   }
   const tokens = streamOf(index.tokens, loader);
   return index.documents === null
-    ? evaluationBatches(tokens, rowsIn(job), job.context, most)
-    : documentEvaluationBatches(tokens, await wholeOf(index.documents, loader), rowsIn(job), job.context, most);
+    ? evaluationBatches(tokens, rowsIn(job), job.context, maxTokens)
+    : documentEvaluationBatches(tokens, await wholeOf(index.documents, loader), rowsIn(job), job.context, maxTokens);
 }
 
-/** Waits for what a step reads, and loads what the next ones will. */
-function inAdvance(loader: PieceLoader, make: (step: number) => Batch): (step: number) => Promise<Batch> {
-  let looked = 0;
+/** Waits for the pieces of a step, and prefetches those of the next steps. */
+function withPrefetch(loader: PieceLoader, make: (step: number) => Batch): (step: number) => Promise<Batch> {
+  let prefetched = 0;
   return async (step) => {
     const batch = await loader.made(() => make(step));
-    if (looked <= step || looked > step + STEPS_AHEAD + 1) looked = step + 1;
-    while (looked <= step + STEPS_AHEAD && loader.ahead(() => make(looked))) looked++;
+    if (prefetched <= step || prefetched > step + STEPS_AHEAD + 1) prefetched = step + 1;
+    while (prefetched <= step + STEPS_AHEAD && loader.ahead(() => make(prefetched))) prefetched++;
     return batch;
   };
 }
@@ -184,7 +180,7 @@ const streamOf = (index: PieceArray, loader: PieceLoader): TokenStream => ({
   read: (from, count) => decodeTokens(read(index, loader, from, count) as Uint16Array | Uint32Array),
 });
 
-/** Where documents begin is needed whole: 8 bytes for each. */
+/** Document offsets are loaded completely: 8 bytes per document. */
 async function wholeOf(index: PieceArray, loader: PieceLoader): Promise<Float64Array> {
   return loader.made(() => read(index, loader, 0, index.length) as Float64Array);
 }
@@ -209,7 +205,7 @@ function examplesOf(
   };
 }
 
-/** Pixels as `applyScaling` leaves them: each step rounded to single precision. */
+/** Matches `applyScaling` bit for bit: each operation is rounded to float32. */
 function scalerOf({ mean, deviation }: { mean: readonly number[]; deviation: readonly number[] }, size: number) {
   const each = size / mean.length;
   return (pixels: Numbers): Float32Array =>
@@ -222,7 +218,7 @@ function scalerOf({ mean, deviation }: { mean: readonly number[]; deviation: rea
 type Numbers = Uint8Array | Uint16Array | Uint32Array | Float32Array | Float64Array;
 const ARRAYS = { u8: Uint8Array, u16: Uint16Array, u32: Uint32Array, f32: Float32Array, f64: Float64Array } as const;
 
-/** A copy of `count` numbers from place `from` on. Those that have not come are zeros, and noted by the loader. */
+/** Copies `count` elements from index `from`. Missing pieces read as zeros, and the loader records them. */
 function read(
   { type, length, pieceLength, pieces }: PieceArray,
   loader: PieceLoader,
@@ -230,7 +226,7 @@ function read(
   count: number,
 ): Numbers {
   if (!(from >= 0 && count >= 0 && from + count <= length))
-    throw senseless(`numbers ${from} to ${from + count} are needed of an array that has ${length}`);
+    throw invalidData(`elements ${from} to ${from + count} are outside an array of length ${length}`);
   const width = BYTES_OF[type];
   const copy = new Uint8Array(count * width);
   for (let at = from; at < from + count; ) {

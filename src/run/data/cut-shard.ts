@@ -6,21 +6,22 @@ import { bytesPerTokenOf, encodeTokens } from '../../data/token-stream.ts';
 import { BYTES_OF, DATA_PIECE_BYTES, type PieceArray, type ShardIndex } from '../../protocol/delivery.ts';
 
 /**
- * Cuts numbers into the pieces that are delivered. What was measured, of English novels (4.7 MB): tokens take 3.5 MB at a vocabulary of 1,024 and 2.4 MB at
- * 8,192; packed 1.8 and 1.5 MB, where the packed text itself has 1.8 MB. So tokens cost no more than text, and islands need no time for them.
+ * Splits a shard into the pieces that are delivered to islands. Sending tokens costs no more than sending text, and
+ * saves islands the tokenization: 4.7 MB of English novels gzip to 1.8 MB, and their tokens to 1.8 MB with a vocabulary
+ * of 1,024, or 1.5 MB with 8,192.
  */
 
-/** Where packed pieces go, one after the other. */
+/** Receives the gzipped pieces in order. */
 export interface PieceSink {
   put(hash: string, packed: Uint8Array): void;
 }
 
-/** An array as it is cut, piece by piece. */
+/** An array that is read one piece at a time. */
 interface Source {
   readonly type: PieceArray['type'];
   readonly length: number;
   readonly pieceLength: number;
-  /** Bytes of `count` numbers from place `from` on. */
+  /** The bytes of `count` elements, starting at index `from`. */
   read(from: number, count: number): Uint8Array;
 }
 
@@ -57,18 +58,18 @@ export function cutText(
   };
 }
 
-/** @param pixels how they are scaled, where the set is of images, which are not scaled yet; null for a table, which is */
+/** @param pixels the scaling that islands apply to raw images; null for a table, which is already scaled */
 export function cutExamples(set: ExampleSet, rows: Uint32Array, pixels: Scaling | null, sink: PieceSink): ShardIndex {
   const { shape, outputs, features, targets } = set;
   const numeric = targets instanceof Float64Array;
   const size = shape.reduce((product, d) => product * d, 1);
   const length = size + (numeric ? outputs : 1);
   const type = pixels === null ? 'f32' : 'u8';
-  const most = DATA_PIECE_BYTES / BYTES_OF[type];
+  const maxLength = DATA_PIECE_BYTES / BYTES_OF[type];
   const factor = pixels === null ? 1 : 255;
   const numberAt = (place: number): number => {
     const [row, column] = [rows[Math.floor(place / length)]!, place % length];
-    // What was a byte comes out as that byte.
+    // Restores the original pixel bytes exactly.
     if (column < size)
       return pixels === null ? features[row * size + column]! : Math.round(features[row * size + column]! * factor);
     return Number(numeric ? targets[row * outputs + column - size] : targets[row]);
@@ -83,8 +84,8 @@ export function cutExamples(set: ExampleSet, rows: Uint32Array, pixels: Scaling 
       {
         type,
         length: rows.length * length,
-        // Whole rows, where they are no longer than a piece.
-        pieceLength: length > most ? most : most - (most % length),
+        // A piece holds whole rows, unless one row is larger than a piece.
+        pieceLength: length > maxLength ? maxLength : maxLength - (maxLength % length),
         read(from, count) {
           const numbers = pixels === null ? new Float32Array(count) : new Uint8Array(count);
           for (let i = 0; i < count; i++) numbers[i] = numberAt(from + i);

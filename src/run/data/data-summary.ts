@@ -2,27 +2,27 @@ import type { ColumnReading } from '../../data/tables/infer-layout.ts';
 import type { DataSizes } from '../../island/core/layout.ts';
 import type { Preparation } from '../../island/node/data/preparation.ts';
 
-/** Targets of the loss in all training data, and on average in one step of one island. */
+/** Number of loss targets in one epoch, and on average in one step of one island. */
 export interface Targets {
   readonly perEpoch: number;
   readonly perStep: number;
 }
 
-/** What the coordinator knows of its data before the first island comes. */
+/** What the host knows about a run's data before any island joins. */
 export interface DataSummary {
   readonly preparation: Preparation;
   readonly sizes: DataSizes;
-  /** Tokens or examples to train on, of text estimated from a part of it, and how many are held out at least. */
+  /** Training and validation size, in tokens or examples. For a long text, both are estimated from a sample. */
   readonly training: number;
   readonly heldOut: number;
-  /** What the loss counts of them: prompts and padding are no targets. */
+  /** Excludes prompts and padding. */
   readonly targets: Targets;
-  /** Of text: the first words of what is held out. */
+  /** The first words of the validation text: the default prompt for samples. */
   readonly opening?: string;
-  /** Whether that is a question in a conversation. */
+  /** Whether `opening` is a user message of a conversation. */
   readonly isChat?: boolean;
-  /** What the user may not expect of these data. */
+  /** Warnings about the data, for the user. */
   readonly notices: readonly string[];
-  /** Of a new run's table: how each column was read. */
+  /** How each table column was read. Only set for a new run. */
   readonly readings?: readonly ColumnReading[] | undefined;
 }

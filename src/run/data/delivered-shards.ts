@@ -8,8 +8,8 @@ import { ThreadClient } from '../../util/threads.ts';
 import { DatasetStream } from './dataset-stream.ts';
 import type { PartFile, ThreadOptions } from './shards-thread.ts';
 
-/** After an error, such as a full disk, nothing is tried again for so long. */
-const AGAIN_MS = 10_000;
+/** Backoff after an error such as a full disk. */
+const RETRY_MS = 10_000;
 
 interface Failure {
   readonly error: HelioError;
@@ -17,99 +17,99 @@ interface Failure {
 }
 
 /**
- * A run's data for islands that have none: a thread turns shard after shard into pieces, in files of the run's folder, those first that somebody asks for.
- * Memory holds where each piece is, and no piece.
+ * Prepares a run's data for delivery to islands. A worker thread writes each shard as a file of pieces in the run
+ * folder, requested shards first. Only the piece offsets stay in memory.
  */
 export class DeliveredShards implements DataSource {
   readonly stream: DatasetStream | undefined;
   readonly #options: ThreadOptions;
   readonly #say: (sentence: string) => void;
-  readonly #made = new Map<DataPart, OpenPart>();
+  readonly #ready = new Map<DataPart, OpenPart>();
   readonly #failed = new Map<DataPart, Failure>();
-  readonly #wanted: DataPart[] = [];
+  readonly #queue: DataPart[] = [];
   #thread: ThreadClient | undefined;
-  #making: { readonly part: DataPart; done: number } | undefined;
+  #current: { readonly part: DataPart; done: number } | undefined;
   #isClosed = false;
 
-  /** @param options `folder`: of this run's pieces alone */
+  /** @param options `folder` must be used for nothing else: it is deleted when the run is over */
   constructor(options: ThreadOptions, say: (sentence: string) => void) {
     this.#options = options;
     this.#say = say;
     if (streamedDatasetOf(options.job) !== undefined) this.stream = new DatasetStream(options, say);
   }
 
-  /** Begins with all parts, before anybody asks. */
+  /** Queues all parts without waiting for requests. */
   prepareAll(): void {
     const length = this.stream === undefined ? this.#options.job.islands : 0;
-    this.#wanted.push('held-out', ...Array.from({ length }, (_, shard) => shard));
+    this.#queue.push('held-out', ...Array.from({ length }, (_, shard) => shard));
     void this.#work();
   }
 
   async index(part: DataPart): Promise<DataIndex | Making> {
-    const made = this.stream !== undefined && part !== 'held-out' ? this.stream.index : this.#made.get(part);
+    const made = this.stream !== undefined && part !== 'held-out' ? this.stream.index : this.#ready.get(part);
     if (made !== undefined) return made;
     const failure = this.#failed.get(part);
-    if (failure !== undefined && performance.now() - failure.atMs < AGAIN_MS) throw failure.error;
-    if (this.#making?.part === part) return { done: this.#making.done };
-    const place = this.#wanted.indexOf(part);
-    if (place >= 0) this.#wanted.splice(place, 1);
-    this.#wanted.unshift(part);
+    if (failure !== undefined && performance.now() - failure.atMs < RETRY_MS) throw failure.error;
+    if (this.#current?.part === part) return { done: this.#current.done };
+    const place = this.#queue.indexOf(part);
+    if (place >= 0) this.#queue.splice(place, 1);
+    this.#queue.unshift(part);
     void this.#work();
     return { done: 0 };
   }
 
-  /** @param isOver the run needs its pieces no more */
+  /** @param isOver also delete the files, because the run has ended */
   async close(isOver: boolean): Promise<void> {
     this.#isClosed = true;
     await this.#thread?.end();
     await this.stream?.close();
-    await Promise.all(Array.from(this.#made.values(), (part) => part.close()));
+    await Promise.all(Array.from(this.#ready.values(), (part) => part.close()));
     if (isOver) rmSync(this.#options.folder, { recursive: true, force: true });
   }
 
   async #work(): Promise<void> {
-    if (this.#making !== undefined || this.#isClosed) return;
-    const part = this.#wanted.shift();
+    if (this.#current !== undefined || this.#isClosed) return;
+    const part = this.#queue.shift();
     if (part === undefined) return;
     const making = { part, done: 0 };
-    this.#making = making;
+    this.#current = making;
     try {
-      this.#thread ??= await this.#begin();
+      this.#thread ??= await this.#startThread();
       await this.#thread.call('make', [part]);
-      this.#made.set(part, await OpenPart.open(path.join(this.#options.folder, String(part))));
+      this.#ready.set(part, await OpenPart.open(path.join(this.#options.folder, String(part))));
       this.#failed.delete(part);
     } catch (cause) {
       if (this.#isClosed) return;
-      const error = explainSystemError(cause, "turn the run's data into pieces for islands");
+      const error = explainSystemError(cause, "prepare the run's data for delivery");
       if (this.#failed.size === 0) this.#say(`the run's data cannot be delivered to islands: ${error.message}`);
       this.#failed.set(part, { error, atMs: performance.now() });
     } finally {
-      this.#making = undefined;
+      this.#current = undefined;
     }
     void this.#work();
   }
 
-  async #begin(): Promise<ThreadClient> {
+  async #startThread(): Promise<ThreadClient> {
     const thread = new ThreadClient(new URL('./shards-thread', import.meta.url), 'data', (share) => {
-      if (this.#making !== undefined) this.#making.done = share as number;
+      if (this.#current !== undefined) this.#current.done = share as number;
     });
     await thread.call('begin', [this.#options]);
     return thread;
   }
 }
 
-/** One part's file of pieces. */
+/** The open piece file of one part. */
 class OpenPart implements DataIndex {
   readonly json: Uint8Array;
   readonly pieces: number;
   readonly #file: FileHandle;
-  readonly #places: ReadonlyMap<string, { readonly at: number; readonly bytes: number }>;
+  readonly #offsets: ReadonlyMap<string, { readonly at: number; readonly bytes: number }>;
 
   private constructor(file: FileHandle, { index, hashes, ends }: PartFile) {
     this.#file = file;
     this.json = new TextEncoder().encode(JSON.stringify(index));
     this.pieces = hashes.length;
-    this.#places = new Map(
+    this.#offsets = new Map(
       hashes.map((hash, i) => [hash, { at: ends[i - 1] ?? 0, bytes: ends[i]! - (ends[i - 1] ?? 0) }]),
     );
   }
@@ -120,12 +120,12 @@ class OpenPart implements DataIndex {
   }
 
   async read(hash: string): Promise<Uint8Array | undefined> {
-    const place = this.#places.get(hash);
+    const place = this.#offsets.get(hash);
     if (place === undefined) return undefined;
     const bytes = new Uint8Array(place.bytes);
     for (let at = 0; at < bytes.length; ) {
       const { bytesRead } = await this.#file.read(bytes, at, bytes.length - at, place.at + at);
-      if (bytesRead === 0) throw new Error(`a file of the run's pieces is shorter than it was`);
+      if (bytesRead === 0) throw new Error('a piece file of the run was truncated');
       at += bytesRead;
     }
     return bytes;

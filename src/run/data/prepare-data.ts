@@ -7,11 +7,11 @@ import { prepareExamples } from './prepare-examples.ts';
 import { prepareText } from './prepare-text.ts';
 
 /**
- * Opens the data of a job, and makes the tokenizer or measures the table.
+ * Opens a job's data, and trains or loads the tokenizer, or computes the feature scaling.
  *
- * @param given the preparation of a run that is resumed, or the tokenizer of a base model
- * @param isNew whether the run begins now; otherwise it keeps reading text as `given` says
- * @throws HelioError HELIO-1001 when architecture and data do not belong together, HELIO-1003, HELIO-1004
+ * @param given the preparation of a resumed run, or the tokenizer of a base model
+ * @param isNew whether the run starts now; otherwise it keeps the text reader version in `given`
+ * @throws HelioError HELIO-1001 when the architecture does not match the data; HELIO-1003; HELIO-1004
  */
 export async function prepareData(
   job: Job,

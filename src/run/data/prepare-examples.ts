@@ -29,7 +29,7 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
   // With private data each site holds out its own examples, and the host's file may only describe the columns.
   if (!holdsOutOwn(job)) checkExamples(validation, 'The held-out part');
   const known = given !== undefined && given.kind !== 'text' ? given : undefined;
-  // A pixel alone may be black but for a few images, which would dazzle a perceptron: pixels are scaled together.
+  // Pixels are scaled per channel. Scaled on its own, a pixel that is almost always black would get huge values.
   const groups = channels ?? set.shape.reduce((product, d) => product * d, 1);
   const scaling = known?.scaling ?? measureScaling(set, training, groups);
   const outputs = known?.outputs ?? set.outputs;
@@ -48,29 +48,29 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
     notices: [
       ...notices,
       ...(job.model.task === undefined ? numbersAsClasses(layout) : []),
-      ...(job.data.private ? toldToSites(layout, set.count) : []),
+      ...(job.data.private ? disclosureNotices(layout, set.count) : []),
     ],
   };
 }
 
-/** How a private table is read is told to all: the names in its columns, and how its numbers spread. Of whom it holds, nobody should learn that. */
-function toldToSites(layout: TableLayout | undefined, rows: number): readonly string[] {
+/** Warns that a private table's category names, means and standard deviations are sent to every site. */
+function disclosureNotices(layout: TableLayout | undefined, rows: number): readonly string[] {
   if (layout === undefined) return [];
   const named = [...layout.features, ...layout.targets].flatMap((column) =>
     column.kind === 'category' ? [column] : [],
   );
   const single = named.find(({ values }) => values.length > FEW_CLASSES && 2 * values.length > rows);
   return [
-    `every site is told the names in ${named.map(({ name }) => name).join(', ')}, and mean and deviation of each number in this table: let its rows be invented ones`,
+    `every site receives the category names in ${named.map(({ name }) => name).join(', ')}, and the mean and standard deviation of each numeric column of this table: use synthetic rows in it`,
     ...(single === undefined
       ? []
       : [
-          `${single.name} has ${single.values.length} different names in ${rows} rows, AND EVERY SITE IS TOLD THEM: take the column out if they name people`,
+          `${single.name} has ${single.values.length} different names in ${rows} rows, AND EVERY SITE RECEIVES THEM: remove the column if they identify people`,
         ]),
   ];
 }
 
-/** More than the ten digits: a number of things, or of years, is rarely meant as a class. */
+/** A numeric column with more distinct values than the ten digits is rarely meant as classes. */
 const FEW_CLASSES = 10;
 
 function numbersAsClasses(layout: TableLayout | undefined): readonly string[] {
@@ -82,7 +82,7 @@ function numbersAsClasses(layout: TableLayout | undefined): readonly string[] {
   ];
 }
 
-/** Of a regression. A run that was begun without it goes on without it. */
+/** Target scaling for a regression. A run that started without it resumes without it. */
 function targetScalingOf(
   set: ExampleSet,
   training: Uint32Array,

@@ -21,11 +21,11 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary } from './data-summary.ts';
 
-/** Tokens of a tokenizer that is trained here, where the run file does not say and the text is long enough. */
+/** Vocabulary size of a newly trained tokenizer, if the run file sets none and the text is long enough. */
 export const DEFAULT_VOCABULARY = 1024;
-/** Text from which a tokenizer is trained, at most: evenly spread over the whole. */
+/** Maximum text for tokenizer training, sampled evenly from the corpus. */
 const TOKENIZER_BYTES = 64 * 2 ** 20;
-/** Text that is tokenized to estimate how much there is. */
+/** Text that is tokenized to estimate the corpus's token count. */
 const SAMPLE_BYTES = 2 ** 20;
 
 export async function prepareText(
@@ -65,7 +65,7 @@ export async function prepareText(
 
 type TargetSummary = Pick<DataSummary, 'targets' | 'notices'>;
 
-/** @param sample of the text @param training tokens of the whole text */
+/** @param training token count of the whole training text */
 function packedTargets({ tokens }: TokenizedText, training: number, job: Job): TargetSummary {
   const share = targetsIn(tokens) / tokens.length;
   return { targets: { perEpoch: Math.round(training * share), perStep: job.batch * job.context * share }, notices: [] };
@@ -81,17 +81,18 @@ function targetsByDocument({ tokens, documents }: TokenizedText, training: numbe
       perEpoch: Math.round((training * sum) / tokens.length),
       perStep: (job.batch * sum) / counts.length,
     },
-    notices: lossesOf(counts, sumOf(whole), job),
+    notices: truncationNotices(counts, sumOf(whole), job),
   };
 }
 
 /**
- * What is lost where documents are cut to the context.
+ * Warns about targets that are lost when documents are truncated to the context.
  *
- * @param counts targets that are left of each document @param all targets that there were
- * @throws HelioError HELIO-1003 when nothing is left to learn
+ * @param counts remaining targets of each document
+ * @param all targets before truncation
+ * @throws HelioError HELIO-1003 when no target remains
  */
-function lossesOf(counts: readonly number[], all: number, { context }: Job): readonly string[] {
+function truncationNotices(counts: readonly number[], all: number, { context }: Job): readonly string[] {
   const empty = counts.filter((count) => count === 0).length;
   const what = `prompts that fill the context of ${context} tokens, so that nothing is learned from them`;
   if (empty === counts.length)
@@ -101,26 +102,26 @@ function lossesOf(counts: readonly number[], all: number, { context }: Job): rea
     ...(empty === 0
       ? []
       : [`${percentOf(empty / counts.length)} of the documents have ${what}. A larger context would help.`]),
-    ...(lost < WORTH_TELLING
+    ...(lost < MIN_REPORTED_LOSS
       ? []
       : [
-          `${percentOf(lost)} of the text is never read: data.packing false cuts each document to the context of ${context} tokens. With data.packing true all of it is, or with a larger context.`,
+          `${percentOf(lost)} of the text is never read: data.packing false truncates each document to the context of ${context} tokens. Set data.packing to true, or raise context.`,
         ]),
   ];
 }
-const WORTH_TELLING = 0.1;
+const MIN_REPORTED_LOSS = 0.1;
 
 const sumOf = (counts: readonly number[]): number => counts.reduce((sum, count) => sum + count, 0);
 const percentOf = (share: number): string => `${Math.max(1, Math.floor(100 * share))} %`;
 
-/** A model that has never seen how they go on may try. */
+/** The default prompt for samples, taken from validation text so that the model has not seen its continuation. */
 function openingOf(heldOut: Passages): Pick<DataSummary, 'opening' | 'isChat'> {
   for (const { text, prompt, conversation } of heldOut.documents()) {
     const question = conversation?.messages.find(({ role }) => role === 'user')?.content;
     if (typeof question === 'string' && question !== '')
       return { opening: question.slice(0, QUESTION_CHARACTERS), isChat: true };
     const words = (prompt ?? text).trim().split(/\s+/u).slice(0, OPENING_WORDS).join(' ');
-    // As a text whose language has no spaces would be long, and half of a character none.
+    // Limits text in languages without spaces, and cuts by code point.
     const opening = [...words].slice(0, OPENING_CHARACTERS).join('');
     if (opening !== '') return { opening };
   }
@@ -130,7 +131,7 @@ const OPENING_WORDS = 4;
 const OPENING_CHARACTERS = 60;
 const QUESTION_CHARACTERS = 1_000;
 
-/** Exact for a short text; of a long one the beginning counts for the whole. */
+/** Exact for a short text. For a long one, extrapolates from its beginning. */
 function estimateTokens(
   tokenizer: Tokenizer,
   passages: Passages,
@@ -150,7 +151,7 @@ function estimateTokens(
 function trainTokenizer({ tokenizer }: Job, training: Passages): TextPreparation {
   const vocabularySize = 'path' in tokenizer ? undefined : tokenizer.vocabularySize;
   const trained = trainBpe(
-    spread(training),
+    sampleEvenly(training),
     vocabularySize ?? DEFAULT_VOCABULARY,
     vocabularySize === undefined ? 'fewer' : 'refuse',
   );
@@ -177,8 +178,8 @@ function namedTokenizer(job: Job, folder: string): TextPreparation | undefined {
   return { kind: 'text', tokenizerJson: withEndOfText(text, job.tokenizer.path, beside), beside };
 }
 
-/** Texts of about {@link TOKENIZER_BYTES}, evenly spread. */
-function* spread(passages: Passages): Generator<string> {
+/** An even sample of about {@link TOKENIZER_BYTES}. */
+function* sampleEvenly(passages: Passages): Generator<string> {
   const share = Math.min(1, TOKENIZER_BYTES / passages.bytes);
   let due = 0;
   for (const { text, prompt = '' } of passages.documents()) {

@@ -23,12 +23,12 @@ import { answerCalls, notify } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 import { cutExamples, cutText, type PieceSink } from './cut-shard.ts';
 
-/** The thread of `DeliveredShards`: turns parts of the run's data into files of pieces. */
+/** The worker thread of `DeliveredShards`: writes each part of the run's data as a file of pieces. */
 
-/** Another one where the same data give other pieces than they did before. */
+/** Increment when the same data would produce different pieces. */
 const VERSION = 1;
 
-/** Beside a file of packed pieces, end to end: what they are, and where each ends. */
+/** Metadata beside a file of concatenated gzipped pieces: their hashes and end offsets. */
 export interface PartFile {
   readonly key: string;
   readonly index: ShardIndex;
@@ -54,7 +54,7 @@ const calls = {
   },
   async make(part: DataPart): Promise<void> {
     opened ??= open(options);
-    // What was missing may be there the next time.
+    // Do not cache a failure: a missing file may appear later.
     opened.catch(() => {
       opened = undefined;
     });
@@ -100,7 +100,7 @@ async function open({ job, preparation, dataFolder, folder }: ThreadOptions) {
   return { key, cut };
 }
 
-/** Written piece by piece under another name, and renamed when all are there. */
+/** Writes atomically, through a temporary file. */
 function writePart(file: string, cut: (sink: PieceSink) => ShardIndex): Omit<PartFile, 'key'> {
   const temporary = `${file}.tmp`;
   const [hashes, ends]: [string[], number[]] = [[], []];
@@ -125,7 +125,7 @@ function writePart(file: string, cut: (sink: PieceSink) => ShardIndex): Omit<Par
     }
   } catch (error) {
     rmSync(temporary, { force: true });
-    throw explainSystemError(error, `keep the data for islands in ${file}`);
+    throw explainSystemError(error, `write the data for islands to ${file}`);
   }
 }
 

@@ -1,4 +1,4 @@
-"""The run's data as a coordinator delivers them: numbers in pieces, packed by gzip, named by SHA-256."""
+"""Wire format of data delivery: arrays in gzipped pieces, addressed by SHA-256."""
 
 import hashlib
 import json
@@ -14,9 +14,9 @@ from heliotrope.protocol.hashes import HASH_PATTERN
 from heliotrope.protocol.schema import MOST_INTEGER, Limits, Malformed, checker
 
 PIECE_BYTES: Final = 128 * 1024
-"""Most bytes of a piece before it is packed."""
+"""Maximum uncompressed size of a piece."""
 MOST_PACKED_BYTES: Final = PIECE_BYTES + 1024
-"""What gzip may add to numbers that it cannot make smaller."""
+"""Allows for gzip's overhead on incompressible data."""
 MOST_INDEX_BYTES: Final = 72 * 2**20
 
 _DTYPES: Final = {"u8": "<u1", "u16": "<u2", "u32": "<u4", "f32": "<f4", "f64": "<f8"}
@@ -26,14 +26,14 @@ _Size = Annotated[int, Limits(1, 2**31)]
 
 
 class WebFile(TypedDict):
-    """A file that anybody can fetch, and what is in it."""
+    """A public file and its hash."""
 
     url: Annotated[str, Limits(most=2_048, pattern="https://.*")]
     sha256: _Name
 
 
 class Delivered(TypedDict):
-    """An island asks for data below `path`, with a token of its own. `files` are the same in public."""
+    """The island requests data under `path` with its own token. `files` are public URLs of the same data."""
 
     kind: Literal["delivered"]
     path: Annotated[str, Limits(pattern="(/[A-Za-z0-9._-]{1,100}){1,8}")]
@@ -51,7 +51,7 @@ DataOffer = Delivered | Private
 
 
 class PieceArray(TypedDict):
-    """Numbers end to end, cut into pieces of `pieceLength` numbers; the last one may have fewer."""
+    """An array that is split into pieces of `pieceLength` elements. The last piece may be shorter."""
 
     type: Literal["u8", "u16", "u32", "f32", "f64"]
     length: Annotated[int, Limits(0, MOST_INTEGER)]
@@ -60,9 +60,9 @@ class PieceArray(TypedDict):
 
 
 class TextIndex(TypedDict):
-    """`tokens` are ids; the highest bit marks one that the model is not trained to say.
+    """`tokens` are ids; the highest bit masks a token in the loss.
 
-    `documents` says where each document begins; None where they are joined end to end.
+    `documents` holds each document's start offset; None if documents are packed.
     """
 
     kind: Literal["text"]
@@ -91,37 +91,37 @@ ShardIndex = TextIndex | ExamplesIndex
 
 
 def read_index(text: str | bytes) -> ShardIndex:
-    """The answer to GET `training` or `held-out`. Raises HELIO-4009 where it makes no sense."""
+    """Parses the response to GET `training` or `held-out`. Raises HELIO-4009 if it is invalid."""
     try:
         index = cast(ShardIndex, checker(ShardIndex)(json.loads(text)))
-        _require_whole(index)
+        _check_lengths(index)
     except (Malformed, ValueError, RecursionError) as error:
         raise HelioError(
             "HELIO-4009",
-            f"What the host says of its data makes no sense: {error}.",
+            f"The host's data index is invalid: {error}.",
             "Install the version of Heliotrope that the host has.",
         ) from error
     return index
 
 
-def _require_whole(index: ShardIndex) -> None:
+def _check_lengths(index: ShardIndex) -> None:
     if index["kind"] == "text":
         arrays = [index["tokens"], *([index["documents"]] if index["documents"] is not None else [])]
     else:
         arrays = [index["rows"]]
         numbers = math.prod(index["shape"]) + (index["outputs"] if index["numeric"] else 1)
         if index["rows"]["length"] % numbers != 0:
-            raise Malformed("its rows do not make up its length", ("rows",))
+            raise Malformed("the array length is not a multiple of the row length", ("rows",))
     for array in arrays:
         piece_bytes = array["pieceLength"] * np.dtype(_DTYPES[array["type"]]).itemsize
         if len(array["pieces"]) != -(-array["length"] // array["pieceLength"]) or piece_bytes > PIECE_BYTES:
-            raise Malformed("its pieces do not make up its length")
+            raise Malformed("the piece count or size does not match the array length")
 
 
 def open_piece(array: PieceArray, number: int, packed: bytes) -> NDArray[Any] | None:
-    """The numbers of a piece; None where that is not what its name says.
+    """Decompresses a piece; None if its size or hash does not match.
 
-    No more than was promised is unpacked, however much a few bytes could become.
+    Stops at the expected size, which defuses decompression bombs.
     """
     dtype = np.dtype(_DTYPES[array["type"]])
     length = min(array["pieceLength"], array["length"] - number * array["pieceLength"])

@@ -5,7 +5,10 @@ import { type DataAccess, namedData, withOwnData } from '../../core/data-access.
 import { datasetFiles, isHubDataset } from './hub-dataset-files.ts';
 import { fetchWebFiles, isWebFile, ownDownloads, placeOf, webFileOf } from './web-files.ts';
 
-/** Files of a job that somebody on this machine has written: globs and folders of text are expanded; of images the images, then their labels. */
+/**
+ * Resolves the data files of a job from a trusted, local source. Expands globs and folders of text. Images come before
+ * their labels.
+ */
 export const trustedFiles = (job: Pick<Job, 'data'>, folder: string): readonly string[] =>
   namedData(job).flatMap((named) => {
     if (isHubDataset(named)) return datasetFiles(named, 'paths' in job.data ? job.data.field : undefined);
@@ -16,18 +19,14 @@ export const trustedFiles = (job: Pick<Job, 'data'>, folder: string): readonly s
 /** Whether an entry of a job's data is a URL or a Hub data set, and so the same from every folder. */
 export const isRemoteData = (named: string): boolean => isWebFile(named) || isHubDataset(named);
 
-/** What a job names by URL; it is fetched once. @throws HelioError HELIO-4009 when it cannot be */
+/** Downloads the files that a job names by URL, unless they are cached. @throws HelioError HELIO-4009 on failure */
 export async function fetchNamed(job: Pick<Job, 'data'>, say: (sentence: string) => void): Promise<void> {
   const files = namedData(job).filter(isWebFile).map(webFileOf);
-  if (files.length > 0) await fetchWebFiles(files, { folder: ownDownloads(), mostBytes: MOST_BYTES, say });
+  if (files.length > 0) await fetchWebFiles(files, { folder: ownDownloads(), mostBytes: MAX_BYTES, say });
 }
-/** A disk is full before that, and says so. */
-const MOST_BYTES = 1e15;
+/** Effectively unlimited: a full disk reports its own error. */
+const MAX_BYTES = 1e15;
 
-/**
- * Files of the island's owner.
- *
- * @throws HelioError HELIO-1003 when they are not there
- */
+/** The files that the island's owner named with --data. @throws HelioError HELIO-1003 when they do not exist */
 export const ownFiles = (job: Job, { paths }: DataAccess & { readonly kind: 'own' }): readonly string[] =>
   trustedFiles(withOwnData(job, paths), process.cwd());

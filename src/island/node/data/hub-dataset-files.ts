@@ -8,8 +8,8 @@ import { bytesOf } from '../../../util/files.ts';
 import { stateFolder } from '../storage/state-folder.ts';
 
 /**
- * Finds the cached row groups of a Hugging Face data set. The host fetches them (host/hub/dataset.ts); the host, and
- * islands that share its disk, then read them as JSON Lines files. Other islands get their shard delivered.
+ * Finds the cached row groups of a Hugging Face data set, which config/hub/dataset.ts downloads. The host and the
+ * islands that share its disk read them as JSON Lines files. Other islands get their shard delivered.
  */
 
 export const DATASET_SCHEME = 'hf://datasets/';
@@ -28,7 +28,10 @@ export const cacheKeyOf = (...parts: readonly unknown[]): string =>
 
 const manifestSchema = z.array(z.object({ name: z.string(), bytes: z.int(), share: z.number().optional() }));
 
-/** The files of one pinned data set in the cache folder, in reading order. `share` is of a streamed split. */
+/**
+ * The cached files of a pinned data set, in reading order. If it is streamed, `share` is a file's fraction of the
+ * split.
+ */
 export type DatasetManifest = z.infer<typeof manifestSchema>;
 
 /** @param pinned a data set's name with its commit and number of row groups */

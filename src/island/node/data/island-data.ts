@@ -35,37 +35,37 @@ import { fetchWebFiles } from './web-files.ts';
 
 interface TrainingData {
   readonly batches: BatchSource;
-  /** The same examples by their number; of text that is laid end to end there are none. */
+  /** Random access to the same examples. Undefined for packed text. */
   readonly examples?: ExampleReader;
 }
 
-/** Batches that are there at once. */
+/** Batches from local files, available synchronously. */
 export interface IslandData extends TrainingData {
-  /** Of the run's held-out data; none where the island does not validate. */
+  /** Validation batches; empty if the island does not validate. */
   readonly heldOut: BatchList;
 }
 
 export interface DataRequest {
   readonly access: DataAccess;
-  /** What the coordinator says of the run's data. */
+  /** From the coordinator's welcome message. */
   readonly offer: DataOffer;
   readonly shard: Shard;
-  /** Of its order, as `seedOf` has it. */
+  /** Seed of the batch order, from `seedOf`. */
   readonly seed: number;
   readonly evaluates: boolean;
 }
 
 /**
- * Opens what an island trains on and validates with, wherever it is.
+ * Opens an island's training and validation data: the host's files, the owner's files, or delivered data.
  *
- * @throws HelioError HELIO-1007 where the run's data stay with their owners, and this island has none
+ * @throws HelioError HELIO-1007 if the run's data are private and this island has none
  */
 export async function openIslandData(
   job: Job,
   preparation: Preparation,
   { access, offer, shard, seed, evaluates }: DataRequest,
   options: TextOptions,
-  around: DataSurroundings,
+  environment: DataSurroundings,
 ): Promise<LoadedData> {
   switch (access.kind) {
     case 'shared': {
@@ -77,29 +77,31 @@ export async function openIslandData(
           preparation,
           { access: { kind: 'delivered' }, offer, shard, seed, evaluates },
           options,
-          around,
+          environment,
         );
       return openRunData(own, preparation, trustedFiles(own, access.folder), shard, seed, options);
     }
     case 'own': {
       const files = ownFiles(job, access);
       if (evaluates && offer.kind === 'private' && holdsOutOwn(job))
-        return openRunData(job, preparation, files, { index: 0, count: 1 }, seed, options, around.say);
-      const training = await openOwn(job, preparation, files, seed, options, around.say);
+        return openRunData(job, preparation, files, { index: 0, count: 1 }, seed, options, environment.say);
+      const training = await openOwn(job, preparation, files, seed, options, environment.say);
       const validates = evaluates && offer.kind === 'delivered';
-      return { ...training, ...(validates ? await openDeliveredHeldOut(offer, job, around) : { heldOut: [] }) };
+      return { ...training, ...(validates ? await openDeliveredHeldOut(offer, job, environment) : { heldOut: [] }) };
     }
     case 'delivered': {
       if (offer.kind === 'private') throw dataArePrivate();
-      const own = offer.files && (await fetchOwn(offer.files, options, around));
+      const own = offer.files && (await downloadPublicFiles(offer.files, options, environment));
       if (own !== undefined) return openRunData(job, preparation, own, shard, seed, options);
-      return (await openDelivered(offer, job, seed, evaluates, around)).data;
+      return (await openDelivered(offer, job, seed, evaluates, environment)).data;
     }
   }
 }
 
-/** Files of the web, where this island may keep so much and can reach them; otherwise the coordinator sends it its shard. */
-async function fetchOwn(
+/**
+ * Downloads the run's public files. Returns undefined if they are too large or unreachable, to fall back to delivery.
+ */
+async function downloadPublicFiles(
   files: readonly WebFile[],
   { downloads }: TextOptions,
   { say }: DataSurroundings,
@@ -115,9 +117,9 @@ async function fetchOwn(
 }
 
 /**
- * An island's shard of the run's data, and what is held out, from the run's own files.
+ * Opens an island's shard and the validation data from the run's files.
  *
- * @param say reports what was skipped or filled in, where the host has not reported it already
+ * @param say reports what was skipped or imputed, if the host has not already
  */
 export async function openRunData(
   job: Job,
@@ -172,11 +174,11 @@ export const exampleBatches = (job: Job, { set, rows }: SomeExamples, seed: numb
   examples: rowsByNumber(rowsOfSet(set), rows),
 });
 
-/** Held-out batches of a job's text, packed or by document as it is trained. */
-export function heldOutBatches(job: Job, { tokens, documents }: TokenizedText, most: number): BatchList {
+/** Validation batches of a job's text, packed the same way as in training. */
+export function heldOutBatches(job: Job, { tokens, documents }: TokenizedText, maxTokens: number): BatchList {
   return isPacked(job)
-    ? evaluationBatches(tokens, rowsOf(job), job.context, most)
-    : documentEvaluationBatches(tokens, documents, rowsOf(job), job.context, most);
+    ? evaluationBatches(tokens, rowsOf(job), job.context, maxTokens)
+    : documentEvaluationBatches(tokens, documents, rowsOf(job), job.context, maxTokens);
 }
 
 const rowsOf = ({ batch, inner }: Job): number => batch / inner.microBatches;

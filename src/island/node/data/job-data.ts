@@ -1,3 +1,5 @@
+/** Opens the files of a job as text or examples, with the job's field, validation share and reader options. */
+
 import path from 'node:path';
 import type { ExampleSet } from '../../../data/examples.ts';
 import type { ImageFormat } from '../../../data/images/image-folder.ts';
@@ -31,7 +33,7 @@ export const textNotices = (
   options: ReadOptions,
 ): readonly string[] => (options.version === 1 ? [] : readingNotices(files, fieldOf(data), options));
 
-/** Held-out text of a job, or all of other files. */
+/** The job's validation text, or all text of the `other` files. */
 export const heldOutOf = async (
   job: Job,
   folder: string,
@@ -49,7 +51,7 @@ export const heldOutOf = async (
 export const corpusOf = async (job: Job, files: readonly string[], options: ReadOptions = {}): Promise<Corpus> =>
   openFiles(await unpacked(job.data, files, options), heldOutShare(job), fieldOf(job.data), cached(options));
 
-/** All of an owner's text, which has the fields that the run's has. */
+/** Opens an island owner's files without a validation split. They must have the same fields as the run's data. */
 export const wholeOf = async ({ data }: Job, files: readonly string[], options: ReadOptions = {}): Promise<Passages> =>
   openWhole(await unpacked(data, files, options), fieldOf(data), cached(options));
 
@@ -60,7 +62,7 @@ const unpacked = (data: Job['data'], files: readonly string[], options: ReadOpti
 
 const fieldOf = (data: Job['data']): string | undefined => ('paths' in data ? data.field : undefined);
 
-/** @param files of images: folders, or the IDX files of the images and of their labels */
+/** @param files for images: folders, or the IDX files of the images and of their labels */
 export async function readExamples(
   job: Job,
   files: readonly string[],
@@ -77,17 +79,17 @@ export async function readExamples(
   const { data, model } = job;
   if ('images' in data)
     return { ...(await readImages(job, files, given?.kind === 'images' ? given : undefined)), layout: undefined };
-  if (!('table' in data)) throw new TypeError('text is no set of examples');
+  if (!('table' in data)) throw new TypeError('text cannot be read as examples');
   return readTableExamples(files, { ...data, task: model.task }, given?.kind === 'table' ? given.layout : undefined);
 }
 
-/** Whether a job's documents are laid end to end. */
+/** Whether documents are concatenated instead of taking one row each. */
 export const isPacked = ({ data }: Job): boolean => 'packing' in data && data.packing;
 
-/** Tokens that a batch can be drawn from: packed, a window of the context and the token after it; otherwise a document of one and its end. */
+/** Minimum tokens for one row: `context + 1` if packed, otherwise one token and the end-of-text token. */
 export const tokensNeeded = (job: Job): number => (isPacked(job) ? job.context + 1 : 2);
 
-/** @throws HelioError HELIO-1003 when a text does not fill a row of a batch */
+/** @throws HelioError HELIO-1003 when the text is too short for one row of a batch */
 export function checkText(tokens: number, job: Job, what: string): void {
   if (tokens >= tokensNeeded(job)) return;
   throw new HelioError(

@@ -6,36 +6,36 @@ import type { PieceStore } from '../../data/data-port.ts';
 
 const NAME = /^[0-9a-f]{64}$/;
 
-/** Where an island keeps those of a run, beside its checkpoints. */
+/** An island's piece cache for one run, beside its checkpoints. */
 export const piecesIn = (stateFolder: string): string => path.join(stateFolder, 'pieces');
 
-/** The run is over: nobody needs them any more. */
+/** Deletes the piece cache after the run has ended. */
 export function forgetPieces(stateFolder: string): void {
   try {
     rmSync(piecesIn(stateFolder), { recursive: true, force: true });
   } catch {
-    // What is left of them is only space.
+    // Leftover files only waste space.
   }
 }
 
 /**
- * Pieces of delivered data as files of a folder, up to a number of bytes: least recently read out first. What is in them is checked by whoever reads it, so
- * nothing is synced. A disk that is full, or a folder that is gone, costs only the pieces: they are asked for again.
+ * An LRU cache of delivered pieces on disk, with a size limit. Readers verify the content, so files are not synced. If
+ * the disk is full or the folder is gone, pieces are simply downloaded again.
  */
 export class PieceFiles implements PieceStore {
   readonly #folder: string;
-  readonly #mostBytes: number;
+  readonly #maxBytes: number;
   readonly #say: (sentence: string) => void;
-  /** By when they were read, the last one last. */
+  /** In LRU order, most recent last. */
   readonly #sizes = new Map<string, number>();
   #bytes = 0;
-  #isFull = false;
+  #hasWarned = false;
 
-  constructor(folder: string, mostBytes: number, say: (sentence: string) => void) {
+  constructor(folder: string, maxBytes: number, say: (sentence: string) => void) {
     this.#folder = folder;
-    this.#mostBytes = mostBytes;
+    this.#maxBytes = maxBytes;
     this.#say = say;
-    for (const { name, size } of found(folder)) this.#note(name, size);
+    for (const { name, size } of existingPieces(folder)) this.#touch(name, size);
   }
 
   async get(hash: string): Promise<Uint8Array | undefined> {
@@ -44,7 +44,7 @@ export class PieceFiles implements PieceStore {
     const file = path.join(this.#folder, hash);
     try {
       const bytes = await readFile(file);
-      this.#note(hash, size);
+      this.#touch(hash, size);
       const now = new Date();
       await utimes(file, now, now);
       return bytes;
@@ -55,35 +55,35 @@ export class PieceFiles implements PieceStore {
   }
 
   async put(hash: string, packed: Uint8Array): Promise<void> {
-    if (packed.length > this.#mostBytes) return;
+    if (packed.length > this.#maxBytes) return;
     const file = path.join(this.#folder, hash);
     const temporary = `${file}.${process.pid}.tmp`;
     try {
       makeFolder(this.#folder);
-      await this.#makeRoom(packed.length);
+      await this.#evict(packed.length);
       await writeFile(temporary, packed);
       await rename(temporary, file);
-      this.#note(hash, packed.length);
+      this.#touch(hash, packed.length);
     } catch (error) {
       await rm(temporary, { force: true }).catch(() => {});
-      if (this.#isFull) return;
-      this.#isFull = true;
+      if (this.#hasWarned) return;
+      this.#hasWarned = true;
       const { code } = error as NodeJS.ErrnoException;
       this.#say(
-        `data that came cannot be kept in ${this.#folder} (${code}): training goes on, and they are sent again when they are needed`,
+        `cannot cache data in ${this.#folder} (${code}): training continues, and the data are downloaded again when needed`,
       );
     }
   }
 
-  async #makeRoom(bytes: number): Promise<void> {
+  async #evict(bytes: number): Promise<void> {
     for (const hash of this.#sizes.keys()) {
-      if (this.#bytes + bytes <= this.#mostBytes) return;
+      if (this.#bytes + bytes <= this.#maxBytes) return;
       this.#forget(hash);
       await rm(path.join(this.#folder, hash), { force: true });
     }
   }
 
-  #note(hash: string, size: number): void {
+  #touch(hash: string, size: number): void {
     this.#forget(hash);
     this.#sizes.set(hash, size);
     this.#bytes += size;
@@ -95,8 +95,8 @@ export class PieceFiles implements PieceStore {
   }
 }
 
-/** The pieces of an earlier process, the one that was read last last. */
-function found(folder: string): readonly { readonly name: string; readonly size: number }[] {
+/** Pieces that an earlier process cached, least recently read first. */
+function existingPieces(folder: string): readonly { readonly name: string; readonly size: number }[] {
   try {
     const files = readdirSync(folder).filter((name) => NAME.test(name));
     const known = files.map((name) => ({ name, ...sizeAndTime(path.join(folder, name)) }));

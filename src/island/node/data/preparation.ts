@@ -8,16 +8,16 @@ import { HelioError } from '../../../util/errors.ts';
 import type { ImagePreparation } from './image-data.ts';
 
 /**
- * How a run's data become numbers: decided once by the coordinator, sent to every island, and kept with the model.
+ * The preprocessing of a run's data. The host decides it once, sends it to every island and saves it with the model.
  */
 export type Preparation =
   | {
       readonly kind: 'text';
       readonly tokenizerJson: string;
-      /** Files of the tokenizer beside that one, as they are. */
+      /** The other tokenizer files, such as tokenizer_config.json, verbatim. */
       readonly beside?: FilesBeside;
       readonly endOfText?: string;
-      /** The version of the text reader that the run began with; 1 where it is left out. */
+      /** The text reader version that the run started with. Default: 1. */
       readonly reader?: number;
     }
   | {
@@ -26,7 +26,7 @@ export type Preparation =
       readonly scaling: Scaling;
       readonly shape: readonly number[];
       readonly outputs: number;
-      /** Of a regression: what targets are trained as. Saved models predict in the targets' own units. */
+      /** For regression: how targets are scaled in training. Saved models predict in the original units. */
       readonly targetScaling?: Scaling;
     }
   | ImagePreparation;
@@ -40,11 +40,11 @@ export const tokenizerOf = ({ tokenizerJson, beside, endOfText }: TextPreparatio
   });
 
 /**
- * How a run reads text.
+ * The options with which a run reads text.
  *
- * @param reader of the run's preparation
- * @param tokenizer undefined while it is still to be trained
- * @throws HelioError HELIO-4006 for a reader of a newer Heliotrope
+ * @param reader version, from the run's preparation
+ * @param tokenizer undefined before it is trained
+ * @throws HelioError HELIO-4006 if the reader version is newer than this program's
  */
 export function readOptionsOf(reader: number | undefined, tokenizer: Tokenizer | undefined): ReadOptions {
   const version = reader ?? 1;

@@ -19,8 +19,8 @@ import { type Preparation, readOptionsOf, type TextPreparation, tokenizerOf } fr
 import type { DownloadOptions } from './web-files.ts';
 
 /**
- * The run's data as numbers, cut into shards: what islands that share the coordinator's disk read, and what a coordinator delivers to the others. So both
- * train on the same.
+ * Tokenizes or encodes a run's data and splits it into shards. Local islands and delivery to remote islands both use
+ * this, so they train on identical data.
  */
 
 export interface Shard {
@@ -30,20 +30,19 @@ export interface Shard {
 
 export type ExamplePreparation = Preparation & { readonly kind: 'table' | 'images' };
 
-/** Another one where the same text and tokenizer give other tokens than they did before. */
+/** Increment when the same text and tokenizer would produce different tokens. */
 const TOKENS_VERSION = 2;
 
 export interface TextOptions {
-  /** Where tokens of a text larger than memory are kept. */
+  /** Folder for the tokens of large texts. */
   readonly cache: string;
   readonly onProgress: (share: number) => void;
-  /** Where files of the web go, and how much of them; undefined: none is fetched. */
+  /** Folder and size limit for downloading public files. Undefined disables downloads. */
   readonly downloads?: Pick<DownloadOptions, 'folder' | 'mostBytes'> & Partial<Pick<DownloadOptions, 'down'>>;
 }
 
-/** Tokens of a run's text. */
 export interface RunText {
-  /** A shard in which there is not enough to train on (fewer lines than islands, a line longer than a shard) is the whole of the training text. */
+  /** Falls back to the whole training text if the shard is too small, as with fewer lines than islands. */
   training(shard: Shard): TokenizedText;
   heldOut(): TokenizedText;
 }
@@ -74,7 +73,7 @@ export async function openRunText(
   };
 }
 
-/** All tokens of an owner's text. @param say reports what was dropped or guessed */
+/** Tokenizes all of an island owner's text. @param say reports what was dropped or guessed */
 export async function openOwnText(
   job: Job,
   preparation: TextPreparation,
@@ -104,25 +103,25 @@ function tokenizing(job: Job, preparation: TextPreparation, tokenizer: Tokenizer
   };
 }
 
-/** Some rows of a set whose numbers are scaled. */
+/** A subset of the rows of a scaled example set. */
 export interface SomeExamples {
   readonly set: ExampleSet;
   readonly rows: Uint32Array;
-  /** Of an owner's files: what was skipped, filled in or guessed. */
+  /** What was skipped, imputed or guessed in an owner's files. */
   readonly notices?: readonly string[];
 }
 
 export interface RunExamples {
-  /** A shard without a row is the whole of the training rows. */
+  /** Falls back to all training rows if the shard is empty. */
   training(shard: Shard): SomeExamples;
   heldOut(): SomeExamples;
-  /** What was skipped, filled in or guessed. */
+  /** What was skipped, imputed or guessed. */
   readonly notices?: readonly string[];
 }
 
 /**
- * @param scaled whether numbers are scaled already, as the run has them
- * @throws HelioError HELIO-1003 when there are too few
+ * @param scaled whether to apply the run's feature scaling
+ * @throws HelioError HELIO-1003 when there are too few examples
  */
 export async function openRunExamples(
   job: Job,
@@ -145,7 +144,7 @@ export async function openRunExamples(
   };
 }
 
-/** All examples of an owner. */
+/** All of an island owner's examples, without a validation split. */
 export async function openOwnExamples(
   job: Job,
   preparation: ExamplePreparation,

@@ -8,14 +8,14 @@ import type { LinkTurns } from '../../../net/bandwidth-limiter.ts';
 import type { Route } from '../../transport/route-search.ts';
 import { certificateOf, OTHER_CERTIFICATE } from './route-errors.ts';
 
-/** As many as a browser opens to one host. */
+/** The per-host connection limit of browsers. */
 const CONNECTIONS = 6;
-/** A host that sends nothing for so long is given up, and asked again. */
-const SILENCE_MS = 30_000;
+/** Idle timeout of a request. The caller retries. */
+const IDLE_TIMEOUT_MS = 30_000;
 
 /**
- * GET requests to the coordinator, by the routes on which its WebSocket is reached: the same certificate, proxy and uplink. When one fails, the next one
- * tries another.
+ * Sends GET requests to the coordinator over the same routes as the WebSocket: same certificate, proxy and network
+ * interface. After a failure, the next request uses the next route.
  */
 export class DataRequests {
   readonly #routes: readonly Route[];
@@ -23,7 +23,7 @@ export class DataRequests {
   readonly #agents = new Map<Route, HttpAgent>();
   #index = 0;
 
-  /** @param down what may come, where that has a cap */
+  /** @param down download bandwidth limit, if any */
   constructor(routes: readonly Route[], down?: LinkTurns) {
     this.#routes = routes;
     this.#down = down;
@@ -32,7 +32,7 @@ export class DataRequests {
   async get(path: string, headers: Readonly<Record<string, string>>): Promise<Response> {
     const index = this.#index;
     try {
-      return await this.#ask(this.#routes[index]!, path, headers);
+      return await this.#send(this.#routes[index]!, path, headers);
     } catch (error) {
       if (this.#index === index) this.#index = (index + 1) % this.#routes.length;
       throw error;
@@ -43,19 +43,19 @@ export class DataRequests {
     for (const agent of this.#agents.values()) agent.destroy();
   }
 
-  #ask(route: Route, path: string, headers: Readonly<Record<string, string>>): Promise<Response> {
+  #send(route: Route, path: string, headers: Readonly<Record<string, string>>): Promise<Response> {
     const url = new URL(path, route.url.replace(/^ws/, 'http'));
     const { fingerprint } = route;
     const send = url.protocol === 'https:' ? secureRequest : plainRequest;
-    // Of the request: what a proxy's agent is given holds for the way to the proxy alone.
+    // Set on the request, because a proxy agent's TLS options apply only to the connection to the proxy.
     const trust = fingerprint === undefined ? {} : { rejectUnauthorized: false };
     return new Promise((resolve, reject) => {
-      const request = send(url, { ...trust, headers, agent: this.#agentOf(route, url), timeout: SILENCE_MS });
+      const request = send(url, { ...trust, headers, agent: this.#agentOf(route, url), timeout: IDLE_TIMEOUT_MS });
       request.on('response', (answer) => resolve(responseOf(answer, this.#down)));
-      request.on('timeout', () => request.destroy(new Error(`no answer within ${SILENCE_MS / 1000} s`)));
+      request.on('timeout', () => request.destroy(new Error(`no answer within ${IDLE_TIMEOUT_MS / 1000} s`)));
       request.on('error', reject);
       if (fingerprint === undefined) request.end();
-      else endWhereKnown(request, fingerprint);
+      else sendIfPinned(request, fingerprint);
     });
   }
 
@@ -66,7 +66,7 @@ export class DataRequests {
     const settings = {
       keepAlive: true,
       maxSockets: CONNECTIONS,
-      // With a session of before no certificate is shown.
+      // A resumed TLS session would not present the certificate.
       maxCachedSessions: 0,
       ...(localAddress === undefined ? {} : { localAddress }),
     };
@@ -82,20 +82,20 @@ export class DataRequests {
   }
 }
 
-/** Nothing is said, and no token shown, before the certificate is the one of the invitation. */
-function endWhereKnown(request: ClientRequest, fingerprint: string): void {
+/** Sends the request, with its token, only after the certificate matches the invitation's fingerprint. */
+function sendIfPinned(request: ClientRequest, fingerprint: string): void {
   request.on('socket', (socket: Socket) => {
-    const look = (): void => {
+    const verify = (): void => {
       if (certificateOf(socket) === fingerprint) request.end();
       else request.destroy(new Error(OTHER_CERTIFICATE.why));
     };
-    if (certificateOf(socket) === undefined) socket.once('secureConnect', look);
-    else look();
+    if (certificateOf(socket) === undefined) socket.once('secureConnect', verify);
+    else verify();
   });
 }
 
-/** What is not read is not sent any more. */
-async function* paced(answer: IncomingMessage, down: LinkTurns): AsyncGenerator<Buffer> {
+/** Limits download bandwidth by reading slowly, so that TCP backpressure slows the sender. */
+async function* throttled(answer: IncomingMessage, down: LinkTurns): AsyncGenerator<Buffer> {
   for await (const part of answer as AsyncIterable<Buffer>) {
     await down.turn(part.length);
     yield part;
@@ -104,10 +104,10 @@ async function* paced(answer: IncomingMessage, down: LinkTurns): AsyncGenerator<
 
 const responseOf = (answer: IncomingMessage, down: LinkTurns | undefined): Response => {
   const headers = Object.entries(answer.headers).map(([name, value]) => [name, String(value)] as [string, string]);
-  // Some proxies answer with others, which a Response refuses.
+  // Some proxies return status codes outside 200 to 599, which `Response` rejects.
   const { statusCode = 502 } = answer;
   const status = statusCode >= 200 && statusCode <= 599 ? statusCode : 502;
   const hasBody = ![204, 205, 304].includes(status);
-  const body = down === undefined ? answer : Readable.from(paced(answer, down));
+  const body = down === undefined ? answer : Readable.from(throttled(answer, down));
   return new Response(hasBody ? (Readable.toWeb(body) as ReadableStream) : null, { status, headers });
 };

@@ -1,7 +1,6 @@
-"""The run's data as the coordinator delivers them (docs/protocol.md, Data): an index, and pieces that it
-names.
+"""Builds batches from the data that the coordinator delivers: an index, and the pieces that it lists.
 
-A batch waits for the pieces that it reads and for no other. So training begins with the first few.
+A batch waits only for its own pieces, so training starts before the shard is downloaded.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ from heliotrope.ours.data.permutation import Places
 from heliotrope.ours.data.pieces import BLOCKS, PIECE_BYTES, Pieces, Wanted
 from heliotrope.ours.data.port import DataPort
 
-_MOST_INDEX_BYTES = 72 * 2**20
+_MAX_INDEX_BYTES = 72 * 2**20
 _MAX_BLOCK_TOKENS = 2**16
 _TYPES = {"u8": "u1", "u16": "<u2", "u32": "<u4", "f32": "<f4", "f64": "<f8"}
 _HASH = re.compile(r"[0-9a-f]{64}")
@@ -45,7 +44,7 @@ Index = Mapping[str, Any]
 def training_batches(port: DataPort, pieces: Pieces, job: Mapping[str, Any], seed: int) -> Batches:
     """Batches of a whole step, with all its micro-batches.
 
-    :raises HelioError: HELIO-4009 when the host gives no data, or wrong ones; HELIO-4002 when it stays away
+    :raises HelioError: HELIO-4009 when the host refuses or sends invalid data; HELIO-4002 when it is unreachable
     """
     index = _ask(port, "training")
     rows, context = job["batch"], job["context"]
@@ -71,7 +70,7 @@ def training_batches(port: DataPort, pieces: Pieces, job: Mapping[str, Any], see
 def held_out_batches(port: DataPort, pieces: Pieces, job: Mapping[str, Any]) -> tuple[Batches, int]:
     """Batches of one micro-batch each, and how many there are."""
     index = _ask(port, "held-out")
-    rows, context, most = (
+    rows, context, max_tokens = (
         job["batch"] // job["inner"]["microBatches"],
         job["context"],
         job["evaluation"]["tokens"],
@@ -79,17 +78,17 @@ def held_out_batches(port: DataPort, pieces: Pieces, job: Mapping[str, Any]) -> 
     numbers = _numbers_of(index, pieces)
     if index["kind"] == "examples":
         size = _example_size(index)
-        spans = held_out_examples(numbers.length // size, size, most)
+        spans = held_out_examples(numbers.length // size, size, max_tokens)
     elif index["documents"] is None:
-        spans = held_out_windows(numbers.length, context, most)
+        spans = held_out_windows(numbers.length, context, max_tokens)
     else:
-        spans = held_out_documents(_starts(index, pieces), numbers.length, context, most)
+        spans = held_out_documents(_starts(index, pieces), numbers.length, context, max_tokens)
     batches = Batches(numbers, lambda i: spans[i * rows : (i + 1) * rows], _packer(index, rows, context))
     return batches, math.ceil(len(spans) / rows)
 
 
 class _Delivered:
-    """Numbers end to end, cut into pieces of `pieceLength` numbers; the last one may have fewer."""
+    """An array that is split into pieces of `pieceLength` elements. The last piece may be shorter."""
 
     def __init__(self, index: Index, pieces: Pieces) -> None:
         self.length: int = index["length"]
@@ -116,11 +115,11 @@ class _Delivered:
         return parts[0] if len(parts) == 1 else np.concatenate(parts)
 
     def _touched(self, spans: Sequence[Span]) -> list[int]:
-        """Numbers of the pieces that these spans need, each once."""
+        """Indices of the pieces that these spans need, without duplicates."""
         for begin, count in spans:
             if not (begin >= 0 and count > 0 and begin + count <= self.length):
-                raise _senseless(
-                    f"numbers {begin} to {begin + count} are needed of an array that has {self.length}"
+                raise _invalid(
+                    f"elements {begin} to {begin + count} are outside an array of length {self.length}"
                 )
         return list(dict.fromkeys(number for span in spans for number in self._of(span)))
 
@@ -140,7 +139,7 @@ class _Streamed(_Delivered):
         rows, kind = index.get("rowsPerBlock"), index.get("type")
         max_rows = max(1, _MAX_BLOCK_TOKENS // row_tokens)
         if not (isinstance(rows, int) and 0 < rows <= max_rows and kind in ("u16", "u32")):
-            raise _senseless("the blocks of the streamed text have an invalid size or type")
+            raise _invalid("the blocks of the streamed text have an invalid size or type")
         array = {"length": 2**62, "type": kind, "pieceLength": rows * row_tokens, "pieces": []}
         super().__init__(array, pieces)
 
@@ -157,18 +156,18 @@ class _Streamed(_Delivered):
 def _numbers_of(index: Index, pieces: Pieces) -> _Delivered:
     numbers = _Delivered(index["rows" if index["kind"] == "examples" else "tokens"], pieces)
     if numbers.length == 0:
-        raise _senseless("there is nothing in them")
+        raise _invalid("they are empty")
     return numbers
 
 
 def _starts(index: Index, pieces: Pieces) -> Places:
-    """Where documents begin is needed whole: 8 bytes for each."""
+    """Document offsets are loaded completely: 8 bytes per document."""
     documents = _Delivered(index["documents"], pieces)
     return documents.read([(0, documents.length)])[0].astype(np.int64)
 
 
 def _example_size(index: Index) -> int:
-    """Features, then a class or the numbers to predict."""
+    """Elements per row: the features, then the class or the regression targets."""
     return math.prod(index["shape"]) + (index["outputs"] if index["numeric"] else 1)
 
 
@@ -179,14 +178,14 @@ def _packer(index: Index, rows: int, context: int) -> Callable[[Sequence[Numbers
 
 
 def _pack_tokens(rows: Sequence[Numbers], count: int, context: int) -> Batch:
-    """A token of two bytes has its mark in the highest bit of those."""
+    """Moves the mask bit of 16-bit tokens to bit 31."""
     if rows[0].dtype.itemsize == 2:
         rows = [(row & 0x7FFF) + (row >> 15) * np.uint32(MASKED) for row in rows]
     return pack_text(rows, count, context)
 
 
 def _pack_examples(rows: Sequence[Numbers], index: Index, count: int) -> Batch:
-    """Rows that are missing in a last batch are zeros, and masked."""
+    """Pads an incomplete last batch with masked rows of zeros."""
     table = np.stack(rows)
     size, numeric = math.prod(index["shape"]), index["numeric"]
     inputs = np.zeros((count, size), np.float32)
@@ -198,7 +197,7 @@ def _pack_examples(rows: Sequence[Numbers], index: Index, count: int) -> Batch:
 
 
 def _scaled(features: Numbers, scaling: Mapping[str, Sequence[float]] | None) -> Numbers:
-    """Pixels x as (x / 255 − mean) / deviation, with one of each for equal parts of a row."""
+    """Scales pixels as (x / 255 − mean) / deviation, per channel."""
     if scaling is None:
         return features
     each = features.shape[1] // len(scaling["mean"])
@@ -209,21 +208,21 @@ def _scaled(features: Numbers, scaling: Mapping[str, Sequence[float]] | None) ->
 
 def _ask(port: DataPort, part: str) -> Index:
     try:
-        index = json.loads(port.ask(part, _MOST_INDEX_BYTES))
+        index = json.loads(port.ask(part, _MAX_INDEX_BYTES))
         if index["kind"] == "stream" and part == "training":
             return index  # type: ignore[no-any-return]
         arrays = [index["rows"]] if index["kind"] == "examples" else [index["tokens"], index["documents"]]
-        wrong = next((array for array in arrays if array is not None and not _is_whole(array)), None)
+        wrong = next((array for array in arrays if array is not None and not _is_consistent(array)), None)
         if index["kind"] == "examples" and index["rows"]["length"] % _example_size(index):
             wrong = index["rows"]
     except (ValueError, KeyError, TypeError) as error:
-        raise _senseless(f"the index of the {part} data has another form ({error})") from error
+        raise _invalid(f"the index of the {part} data is malformed ({error})") from error
     if wrong is not None:
-        raise _senseless(f"an array of the {part} data is not made up of its pieces")
+        raise _invalid(f"an array of the {part} data does not match its pieces")
     return index  # type: ignore[no-any-return]
 
 
-def _is_whole(array: Mapping[str, Any]) -> bool:
+def _is_consistent(array: Mapping[str, Any]) -> bool:
     length, piece_length = array["length"], array["pieceLength"]
     return (
         0 < piece_length * np.dtype(_TYPES[array["type"]]).itemsize <= PIECE_BYTES
@@ -232,9 +231,9 @@ def _is_whole(array: Mapping[str, Any]) -> bool:
     )
 
 
-def _senseless(what: str) -> HelioError:
+def _invalid(what: str) -> HelioError:
     return HelioError(
         "HELIO-4009",
-        f"The data that the host gives this island make no sense: {what}.",
+        f"The data from the host are invalid: {what}.",
         "Ask the host, or join with files of your own: --data ./my-texts.",
     )

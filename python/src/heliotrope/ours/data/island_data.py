@@ -1,4 +1,4 @@
-"""What an island trains on and measures with: the shard that it is sent, or text of its owner."""
+"""An island's training and validation data: its delivered shard, or its owner's text."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ from heliotrope.ours.data.pieces import Pieces
 from heliotrope.ours.data.port import DataPort
 from heliotrope.ours.data.workers import Workers
 
-# Delivered data that are kept in memory: half a billion tokens of two bytes.
+# Memory cache for delivered data: half a billion 16-bit tokens.
 _MEMORY_BYTES = 2**30
 
 
 class IslandData:
     """
     :param preparation: of the assignment, parsed
-    :raises HelioError: HELIO-1007 where the run's data stay with their owners, and this island has none
+    :raises HelioError: HELIO-1007 if the run's data are private and this island has none
     """
 
     def __init__(
@@ -70,7 +70,7 @@ class IslandData:
         self._next: tuple[int, Future[Batch]] | None = None
 
     def training(self, step: int) -> Batch:
-        """All rows of a step. Those of the next one are made while this one is computed."""
+        """The batch of a step. The next step's batch is prepared in the background."""
         number, made = self._next or (None, None)
         if made is None or number != step:
             made = self._worker.submit(partial(self._training.__getitem__, step))
@@ -83,7 +83,7 @@ class IslandData:
         return self._held_out[number]
 
     def renew(self, base_url: str, offer: Mapping[str, Any]) -> None:
-        """The coordinator said anew where the run's data are, on another connection."""
+        """Applies a new data offer after a reconnect."""
         if self._port and offer["kind"] == "delivered":
             self._port.renew(base_url, offer)
 

@@ -1,6 +1,4 @@
-"""Pieces of delivered data: asked for by several threads, checked by their hash, and kept in memory within a
-bound.
-"""
+"""Downloads pieces of delivered data in parallel, verifies them, and caches them in memory up to a limit."""
 
 from __future__ import annotations
 
@@ -17,24 +15,24 @@ from heliotrope.errors import HelioError
 from heliotrope.ours.data.port import DataPort
 from heliotrope.ours.data.workers import Workers
 
-# Bytes of a piece before it is packed, and what gzip may add.
+# Maximum size of a piece, uncompressed and with gzip's overhead.
 PIECE_BYTES = 128 * 1024
-_MOST_PACKED_BYTES = PIECE_BYTES + 1024
+_MAX_PACKED_BYTES = PIECE_BYTES + 1024
 # Streamed text has no hashes: its blocks are requested by this prefix and a number, and gzip checks them.
 BLOCKS = "blocks/"
-# As many as a browser opens to one host.
+# The per-host connection limit of browsers.
 _CONNECTIONS = 6
-# Pieces that wait to be loaded before they are needed; those that are needed are asked for all at once.
-_MOST_AHEAD = 32
-# Times that a piece may come wrong before somebody is told.
-_MOST_DAMAGED = 3
+# Maximum queued prefetches. Pieces that a batch needs now are all requested at once.
+_MAX_PREFETCHES = 32
+# Downloads of a corrupt piece before giving up.
+_MAX_ATTEMPTS = 3
 
 
 @dataclass(frozen=True)
 class Wanted:
     # SHA-256 of a piece, or the path of a block.
     hash: str
-    # What it has once it is unpacked.
+    # Uncompressed bytes.
     size: int
 
 
@@ -44,12 +42,12 @@ class Pieces:
         self._memory_bytes = memory_bytes
         self._workers = Workers(_CONNECTIONS, "heliotrope-data")
         self._lock = threading.Lock()
-        # The one that was read last is last.
+        # In LRU order, most recent last.
         self._known: OrderedDict[Wanted, Future[bytes]] = OrderedDict()
         self._bytes = 0
 
     def get(self, wanted: Sequence[Wanted]) -> list[bytes]:
-        """What is in them, as soon as all have come."""
+        """Blocks until all pieces have arrived, and returns their content."""
         content = [future.result() for future in [self._load(piece) for piece in wanted]]
         with self._lock:
             while self._bytes > self._memory_bytes:
@@ -59,7 +57,7 @@ class Pieces:
     def load_ahead(self, wanted: Sequence[Wanted]) -> bool:
         for piece in wanted:
             self._load(piece)
-        return self._workers.waiting < _MOST_AHEAD and self._bytes < self._memory_bytes
+        return self._workers.waiting < _MAX_PREFETCHES and self._bytes < self._memory_bytes
 
     def close(self) -> None:
         self._workers.close()
@@ -69,7 +67,7 @@ class Pieces:
             known = self._known.get(piece)
             if known is None:
                 self._bytes += piece.size
-            # What failed before is tried again by whoever needs it.
+            # A failed download is repeated when the piece is requested again.
             if known is None or (known.done() and known.exception() is not None):
                 known = self._workers.submit(partial(self._fetch, piece))
                 self._known[piece] = known
@@ -79,21 +77,20 @@ class Pieces:
     def _fetch(self, piece: Wanted) -> bytes:
         is_block = piece.hash.startswith(BLOCKS)
         path = piece.hash if is_block else f"pieces/{piece.hash}"
-        for _ in range(_MOST_DAMAGED):
-            packed = self._port.ask(path, max(_MOST_PACKED_BYTES, 2 * piece.size))
+        for _ in range(_MAX_ATTEMPTS):
+            packed = self._port.ask(path, max(_MAX_PACKED_BYTES, 2 * piece.size))
             content = _unpacked(packed, piece.size)
             if content is not None and (is_block or hashlib.sha256(content).hexdigest() == piece.hash):
                 return content
         raise HelioError(
             "HELIO-4009",
-            f"Piece {piece.hash[:12]}… of the run's data came {_MOST_DAMAGED} times with another content "
-            "than its hash says.",
-            "Something between this machine and the host changes what it sends: tell the host.",
+            f"Piece {piece.hash[:12]}… of the run's data failed its hash check {_MAX_ATTEMPTS} times.",
+            "A proxy may be changing the host's responses. Tell the host.",
         )
 
 
 def _unpacked(packed: bytes, size: int) -> bytes | None:
-    """No more than was promised is unpacked, however much a few bytes could become."""
+    """None unless the output has exactly `size` bytes. Stops early, which defuses decompression bombs."""
     try:
         content = zlib.decompressobj(wbits=31).decompress(packed, size + 1)
     except zlib.error:

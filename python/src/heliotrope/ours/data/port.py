@@ -1,4 +1,4 @@
-"""One island's questions for its data, over HTTP. A host that is away, busy or not ready is asked again."""
+"""HTTP client for an island's data. Retries with backoff while the host is unreachable or not ready."""
 
 from __future__ import annotations
 
@@ -19,25 +19,25 @@ from heliotrope.errors import HelioError
 
 _log = logging.getLogger("heliotrope")
 
-# A host that sends nothing for so long is given up, and asked again.
-_SILENCE_S = 30
-# How long a host that does not answer at all is asked again.
-_PATIENCE_S = 600
-# A token may be an earlier host's: the island is told another as soon as it has connected.
+# Idle timeout of one request.
+_IDLE_TIMEOUT_S = 30
+# How long an unreachable host is retried.
+_UNREACHABLE_TIMEOUT_S = 600
+# How long HTTP 401 is retried: after a failover, the island gets a new token when it reconnects.
 _DENIED_S = 60
-_FIRST_WAIT_S, _LONGEST_WAIT_S = 0.25, 15.0
-# A host that says when to come again is not asked later than this.
-_MOST_RETRY_AFTER_S = 60
+_FIRST_WAIT_S, _MAX_WAIT_S = 0.25, 15.0
+# Upper limit for the host's Retry-After.
+_MAX_RETRY_AFTER_S = 60
 _TEMPORARY = (401, 408, 429, 500, 502, 503, 504)
 
 
 class DataPort:
-    """Each thread has a connection of its own, which is kept open.
+    """Each thread has its own keep-alive connection.
 
     :param base_url: `https://HOST:PORT`
-    :param offer: `welcome.data`, delivered
-    :param tls: how the host's certificate is checked; None: as any website's, or by the fingerprint
-    :param fingerprint: SHA-256 of the one certificate that counts, in hex, as the invitation names it
+    :param offer: `welcome.data`, of kind `delivered`
+    :param tls: how the host's certificate is checked; None uses the system CAs, or the fingerprint
+    :param fingerprint: hex SHA-256 of the pinned certificate, from the invitation
     """
 
     def __init__(
@@ -51,7 +51,7 @@ class DataPort:
         self._said = ""
 
     def renew(self, base_url: str, offer: Mapping[str, Any]) -> None:
-        """The coordinator said anew where data are: another host may go on with the run."""
+        """Applies a new data offer after a reconnect, possibly to another host."""
         self._place = (base_url, offer["path"], offer["token"])
 
     def close(self) -> None:
@@ -59,8 +59,8 @@ class DataPort:
 
     def ask(self, what: str, most_bytes: int) -> bytes:
         """
-        :param what: below the offer's path
-        :raises HelioError: HELIO-4009 when the host will not or cannot give it, HELIO-4002 when it stays away
+        :param what: path, relative to the offer's
+        :raises HelioError: HELIO-4009 when the host refuses; HELIO-4002 when it stays unreachable
         """
         wait_s = _FIRST_WAIT_S
         heard_s = time.monotonic()
@@ -76,14 +76,14 @@ class DataPort:
             denied_s = (denied_s or now_s) if answer.status == 401 else None
             if denied_s is not None and now_s - denied_s > _DENIED_S:
                 raise _refused(answer.why)
-            if now_s - heard_s > _PATIENCE_S:
+            if now_s - heard_s > _UNREACHABLE_TIMEOUT_S:
                 raise HelioError(
                     "HELIO-4002",
-                    f"The host no longer answers when it is asked for data: {answer.why}.",
+                    f"The host no longer responds to data requests: {answer.why}.",
                     "Check that the run is still hosted there, and join again.",
                 )
             self._closed.wait(max(answer.after_s, wait_s * random.uniform(0.5, 1)))
-            wait_s = min(_LONGEST_WAIT_S, 2 * wait_s)
+            wait_s = min(_MAX_WAIT_S, 2 * wait_s)
         raise CancelledError
 
     def _say(self, why: str) -> None:
@@ -91,7 +91,7 @@ class DataPort:
             _log.info("waiting for data: %s", why)
         self._said = why
 
-    def _once(self, what: str, most_bytes: int) -> bytes | _Again:
+    def _once(self, what: str, most_bytes: int) -> bytes | _Retry:
         base_url, path, token = self._place
         try:
             connection, prefix = self._connection(base_url)
@@ -101,54 +101,54 @@ class DataPort:
             if len(body) > most_bytes:
                 raise HelioError(
                     "HELIO-4009",
-                    f"The host sends more than the {most_bytes} bytes that a part of its data may have.",
+                    f"The host's response exceeds the limit of {most_bytes} bytes.",
                     "Install the version of Heliotrope that the host has.",
                 )
             if response.length:
-                raise ConnectionError(f"the answer was cut off after {len(body)} bytes")
+                raise ConnectionError(f"the response was cut off after {len(body)} bytes")
         except (OSError, HTTPException) as error:
             self._threads.connection = None
-            return _Again(None, str(error) or type(error).__name__, 0)
+            return _Retry(None, str(error) or type(error).__name__, 0)
         if response.status == 200:
             return body
         why = _problem_of(body) or f"HTTP {response.status}"
         if response.status not in _TEMPORARY:
             raise _refused(why)
         said = response.headers.get("retry-after", "0")
-        return _Again(response.status, why, min(_MOST_RETRY_AFTER_S, int(said)) if said.isdecimal() else 0)
+        return _Retry(response.status, why, min(_MAX_RETRY_AFTER_S, int(said)) if said.isdecimal() else 0)
 
     def _connection(self, base_url: str) -> tuple[HTTPConnection, str]:
-        """This thread's, and what stands before a path there."""
+        """This thread's connection, and its path prefix."""
         if getattr(self._threads, "connection", None) is not None and self._threads.base_url == base_url:
             return self._threads.connection, self._threads.prefix
-        connection, prefix = http_connection(base_url, self._fingerprint, _SILENCE_S, self._tls)
+        connection, prefix = http_connection(base_url, self._fingerprint, _IDLE_TIMEOUT_S, self._tls)
         self._threads.connection, self._threads.prefix, self._threads.base_url = connection, prefix, base_url
         return connection, prefix
 
 
 @dataclass(frozen=True)
-class _Again:
-    # None where there was no answer.
+class _Retry:
+    # None if there was no response.
     status: int | None
     why: str
     after_s: float
 
     @property
     def is_host(self) -> bool:
-        """The host itself asks for patience: it is there."""
+        """Whether the host itself responded and asked for a retry."""
         return self.status in (429, 503)
 
 
 def _refused(why: str) -> HelioError:
     return HelioError(
         "HELIO-4009",
-        f"The host gives this island no data: {why}",
+        f"The host refused this island's data request: {why}",
         "Ask the host, or join with files of your own: --data ./my-texts.",
     )
 
 
 def _problem_of(body: bytes) -> str | None:
-    """The host's own sentence, short and without what would move a cursor."""
+    """The host's error message, truncated and without control characters."""
     try:
         said = json.loads(body)["error"]
     except (ValueError, TypeError, KeyError):

@@ -1,4 +1,4 @@
-"""Threads for work that others wait for."""
+"""A minimal thread pool."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 class Workers:
-    """Unlike those of `ThreadPoolExecutor`, its threads never keep a process alive that wants to end."""
+    """Unlike `ThreadPoolExecutor`, it uses daemon threads, which never block the process from exiting."""
 
     def __init__(self, count: int, name: str) -> None:
         self._count = count
@@ -22,7 +22,7 @@ class Workers:
 
     @property
     def waiting(self) -> int:
-        """Work that no thread has begun."""
+        """Number of queued tasks."""
         return self._work.qsize()
 
     def submit(self, work: Callable[[], T]) -> Future[T]:
@@ -39,5 +39,5 @@ class Workers:
             future, work = given
             try:
                 future.set_result(work())
-            except BaseException as error:  # Whoever waits for the result is told.
+            except BaseException as error:  # Raised again by `Future.result`.
                 future.set_exception(error)

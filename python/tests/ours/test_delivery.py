@@ -100,9 +100,9 @@ def test_a_damaged_piece_is_asked_for_again_and_then_named() -> None:
 
 @pytest.mark.parametrize(
     ("change", "said"),
-    [({"pieceLength": 10**6}, "not made up of its pieces"), ({"length": None}, "has another form")],
+    [({"pieceLength": 10**6}, "does not match its pieces"), ({"length": None}, "is malformed")],
 )
-def test_an_index_that_makes_no_sense_is_refused(change: dict[str, Any], said: str) -> None:
+def test_an_invalid_index_is_refused(change: dict[str, Any], said: str) -> None:
     host = Host()
     index = {**host.cut(TOKENS, "u16"), **change}
     host.tell("training", {"kind": "text", "vocabularySize": 9, "tokens": index, "documents": None})

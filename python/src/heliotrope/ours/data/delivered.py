@@ -44,7 +44,7 @@ Index = Mapping[str, Any]
 def training_batches(port: DataPort, pieces: Pieces, job: Mapping[str, Any], seed: int) -> Batches:
     """Batches of a whole step, with all its micro-batches.
 
-    :raises HelioError: HELIO-4009 when the host refuses or sends invalid data; HELIO-4002 when it is unreachable
+    :raises HelioError: HELIO-4009 for a refusal or invalid data; HELIO-4002 when the host is unreachable
     """
     index = _ask(port, "training")
     rows, context = job["batch"], job["context"]

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { describe } from '../../src/cli/commands/simulate.ts';
+import { describe } from '../../src/api/simulate.ts';
 import type { WorldOutcome } from '../../src/simulate/world/description.ts';
 import { simulateWorld } from '../../src/simulate/world/world.ts';
 import { parseWorld, type WorldFile, type WorldGroup } from '../../src/simulate/world-file.ts';

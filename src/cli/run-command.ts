@@ -1,30 +1,20 @@
 import { CommanderError, InvalidArgumentError } from 'commander';
 import pc from 'picocolors';
-import { explainAllocationFailure } from '../ml/engine/machine-memory.ts';
+import { foreseen } from '../api/known-error.ts';
 import { asTyped } from '../util/command-prefix.ts';
-import { explainSystemError, HelioError } from '../util/errors.ts';
+import { HelioError } from '../util/errors.ts';
 import { loadPlugins } from '../util/plugins.ts';
 import { json, plain } from '../util/terminal-text.ts';
 import { loadCommands, programWith } from './load-program.ts';
-
-/** What is wrong with a file is the same whichever command meets it. */
-const OF_A_FILE = /^(ENOENT|EISDIR|ENOTDIR|EACCES|EPERM|EROFS|ENOSPC|EDQUOT|ELOOP|ENAMETOOLONG)$/;
-
-function foreseen(error: unknown): HelioError | undefined {
-  if (error instanceof HelioError) return error;
-  if (error instanceof InvalidArgumentError)
-    return new HelioError('HELIO-1006', 'An argument of this command is invalid.', error.message);
-  const { code = '', path } = (error ?? {}) as NodeJS.ErrnoException;
-  return OF_A_FILE.test(code)
-    ? explainSystemError(error, `use ${path ?? 'a file that was named'}`)
-    : explainAllocationFailure(error);
-}
 
 /** Says an error once, in three parts, and returns the exit status that goes with it. */
 function explain(error: unknown, argv: readonly string[]): number {
   // Commander has printed its own errors, but not one that a command's action threw.
   if (error instanceof CommanderError && !(error instanceof InvalidArgumentError)) return error.exitCode === 0 ? 0 : 2;
-  const known = foreseen(error);
+  const known =
+    error instanceof InvalidArgumentError
+      ? new HelioError('HELIO-1006', 'An argument of this command is invalid.', error.message)
+      : foreseen(error);
   if (argv.includes('--jsonl') || argv.includes('--json')) {
     const body = known?.toJSON() ?? {
       code: 'HELIO-0000',

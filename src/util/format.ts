@@ -70,3 +70,11 @@ export const severalOf = (names: readonly string[]): string =>
   names.length <= MAX_LISTED + 1
     ? names.join(', ')
     : `${names.slice(0, MAX_LISTED).join(', ')} and ${names.length - MAX_LISTED} others`;
+
+export const AMOUNT = /^(\d+(?:\.\d+)?)\s*([kMBT]?)$/i;
+
+/** Parses a number such as 350M, 107B or 2T. Returns NaN for other text. */
+export function parseAmount(text: string): number {
+  const [, value, unit = ''] = AMOUNT.exec(text) ?? [];
+  return Number(value) * 1_000 ** ['', 'K', 'M', 'B', 'T'].indexOf(unit.toUpperCase());
+}

@@ -2,7 +2,8 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { type PlanOptions, plan } from '../../src/cli/commands/plan.ts';
+import type { PlanOptions } from '../../src/api/plan.ts';
+import { plan } from '../../src/cli/commands/plan.ts';
 import { lossRangeOf } from '../../src/plan/index.ts';
 
 async function printed(model: string, options: Partial<PlanOptions> = {}, json = false): Promise<string> {

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { describe as describeWorld, shownIn } from '../../src/cli/commands/simulate.ts';
+import { describe as describeWorld, shownIn } from '../../src/api/simulate.ts';
 import { totalOf } from '../../src/energy/accounting/index.ts';
 import { openEndedRun } from '../../src/run/views/ended-run.ts';
 import { placesOf } from '../../src/run/views/islands.ts';

@@ -2,8 +2,8 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { describe as describeWorld, shownIn } from '../../src/api/simulate.ts';
 import { runs } from '../../src/cli/commands/runs.ts';
-import { describe as describeWorld, shownIn } from '../../src/cli/commands/simulate.ts';
 import { runLineSchema } from '../../src/report/api-schema.ts';
 import type { Summary } from '../../src/report/records.ts';
 import { reportLines } from '../../src/report/summary-text.ts';

@@ -1,4 +1,4 @@
-import { describe as worldOf } from '../../src/cli/commands/simulate.ts';
+import { describe as worldOf } from '../../src/api/simulate.ts';
 import { simulateWorld } from '../../src/simulate/world/world.ts';
 import { parseWorld, type WorldFile } from '../../src/simulate/world-file.ts';
 

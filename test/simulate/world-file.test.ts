@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { describe as describeWorld } from '../../src/cli/commands/simulate.ts';
+import { describe as describeWorld } from '../../src/api/simulate.ts';
 import { parseWorld } from '../../src/simulate/world-file.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { run, scratch } from '../e2e/command.ts';

@@ -4,7 +4,7 @@ import { parse } from 'csv-parse/sync';
 import { expect, it, onTestFinished } from 'vitest';
 import { findChromium } from '../../scripts/chromium.mjs';
 import { openDashboard } from '../../scripts/open-dashboard.mjs';
-import { describe as describeWorld, shownIn } from '../../src/cli/commands/simulate.ts';
+import { describe as describeWorld, shownIn } from '../../src/api/simulate.ts';
 import { simulateWorld } from '../../src/simulate/world/world.ts';
 import { parseWorld, type WorldFile } from '../../src/simulate/world-file.ts';
 import { scratch } from '../e2e/command.ts';

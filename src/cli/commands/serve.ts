@@ -1,23 +1,18 @@
-import { existsSync, statSync } from 'node:fs';
+import { statSync } from 'node:fs';
 import path from 'node:path';
-import { isDeepStrictEqual } from 'node:util';
 import { Option } from 'commander';
 import { hostOptions, placeOf, type ServeOptions, tlsChoice } from '../../api/host-options.ts';
-import { readRunFile } from '../../config/run-file.ts';
+import { listenAddressOf, runOriginOf, SERVE_DEFAULTS, serveRun } from '../../api/serve.ts';
 import { RunHost } from '../../host/host.ts';
-import { hostRun } from '../../host/serve-one.ts';
 import { isLoopback } from '../../net/address.ts';
 import { describeCode, describeJoinRequest, describeRecord } from '../../report/describe-record.ts';
 import { jsonLog } from '../../report/json-log.ts';
 import type { ServeLine, Summary } from '../../report/records.ts';
 import { reportLines } from '../../report/summary-text.ts';
 import { resumeCommand } from '../../run/folder/resume-command.ts';
-import { findRun, readJson } from '../../run/folder/run-folder.ts';
-import type { RunOrigin } from '../../run/lifecycle/open-run.ts';
-import { lastServed } from '../../run/network/addresses.ts';
 import { hostFolder, readHostAddress } from '../../run/network/host-address.ts';
 import { HelioError } from '../../util/errors.ts';
-import { count, integer, severalOf } from '../../util/format.ts';
+import { count, integer } from '../../util/format.ts';
 import { json } from '../../util/terminal-text.ts';
 import { collect, duration, ISLANDS_OPTION, linkCap, number, whole, withAddress } from '../common/arguments.ts';
 import { configure } from '../common/config.ts';
@@ -35,8 +30,8 @@ import {
 import { exitStatusOf } from '../common/exit-status.ts';
 import { NOTHING_YET, ProgressDisplay } from '../live/progress-display.ts';
 import { openForBusiness } from '../market/serve.ts';
-import { joinCluster } from './serve-cluster.ts';
-import { standBy } from './stand-by.ts';
+import { joinCluster } from '../serve/cluster.ts';
+import { standBy } from '../serve/standby.ts';
 
 export function registerServe({ command, finish, context }: Registrar): void {
   const serving = command(
@@ -47,9 +42,14 @@ export function registerServe({ command, finish, context }: Registrar): void {
   withAddress(serving, 7_420)
     .option(...ISLANDS_OPTION)
     .option('--resume <run>', 'resume an interrupted run from its last checkpoint')
-    .option('--wait <seconds>', 'how long to wait while no island is connected', number(1, 1e7), 3_600)
+    .option('--wait <seconds>', 'how long to wait while no island is connected', number(1, 1e7), SERVE_DEFAULTS.wait)
     .option('--linger <time>', 'keep serving the result and dashboard after the run ends: 30m, 24h', duration)
-    .option('--lease <seconds>', 'heartbeat timeout after which an island is dropped', number(1, 3_600), 15)
+    .option(
+      '--lease <seconds>',
+      'heartbeat timeout after which an island is dropped',
+      number(1, 3_600),
+      SERVE_DEFAULTS.lease,
+    )
     .option('--no-lan', 'do not announce the run on the local network')
     .option(
       '--store <url>',
@@ -60,7 +60,7 @@ export function registerServe({ command, finish, context }: Registrar): void {
       '--store-patience <seconds>',
       'how long to retry while --store or --blobs is unreachable',
       number(1, 86_400),
-      86_400,
+      SERVE_DEFAULTS.storePatience,
     )
     .option('--max-up <rate>', 'limit on total upload bandwidth to all islands: 100Mbit/s', linkCap)
     .option('--data-root <folder>', 'folder from which submitted runs may read data; may be repeated', collect)
@@ -129,12 +129,12 @@ export async function serve(file: string | undefined, options: ServeOptions, con
   const stoodBy = options.standby === true ? await standBy(file, options, context, anyEnd) : undefined;
   if (stoodBy?.kind === 'stopped') return handOver.aborted ? 0 : 130;
   if (stoodBy?.kind === 'over') return 0;
-  const source = stoodBy?.source ?? sourceOf(file, options, context);
+  const source = stoodBy?.source ?? runOriginOf(file, options, { ...context, notify: tell });
   if (source === 'finished') {
     await stoodBy?.cluster?.end();
     return 0;
   }
-  const at = placeOf(options, source.kind === 'resume' ? lastServed(source.folder) : undefined);
+  const at = listenAddressOf(source, options);
   const tls = { ...options, tls: tlsChoice(at) };
   const emit =
     options.jsonl === true ? writeLine : options.log === 'json' ? jsonLog() : show({ ...tls, host: at.host }, context);
@@ -149,14 +149,10 @@ export async function serve(file: string | undefined, options: ServeOptions, con
       for (const line of reportLines(summary, path.join(context.runs, summary.name), colorful(context.environment)))
         print(line);
   };
-  const summary = await hostRun({
-    ...hostOptions(options, at, context),
+  const summary = await serveRun(source, options, context, {
     cluster: stoodBy?.cluster,
-    source,
-    islands: options.islands,
     emit,
     onSummary,
-    lingerS: options.linger,
     stop: parentGone.signal,
     interrupt,
     // Another one takes its place: it does not wait for a report.
@@ -255,41 +251,6 @@ function describeLine(line: ServeLine): string | undefined {
 /** An island of this package is a command; one of PyTorch is its owner's own program. */
 const toJoin = (isExternal: boolean, invitation: string): string =>
   isExternal ? `HELIOTROPE_INVITATION='${invitation}' python train.py` : `heliotrope join '${invitation}'`;
-
-/** What to begin or go on with. */
-function sourceOf(file: string | undefined, options: ServeOptions, { runs }: CommandContext): RunOrigin | 'finished' {
-  if (file === undefined) return { kind: 'resume', folder: findRun(runs, options.resume!) };
-  const { job } = readRunFile(file);
-  const folder = path.join(runs, job.name);
-  // Whoever takes another's place never begins anew.
-  const goesOn = options.continue === true || options.standby === true;
-  if (!goesOn || !existsSync(path.join(folder, 'run.yaml'))) return { kind: 'file', file, runs };
-  if (readJson<Summary>(path.join(folder, 'summary.json'))?.status !== 'finished') {
-    tellOfChanges(file, folder, options.islands === undefined ? job.islands : undefined);
-    return { kind: 'resume', folder };
-  }
-  tell(`${folder} is finished; nothing to do`);
-  return 'finished';
-}
-
-/**
- * What a run goes on with is in its folder, whatever has become of the file that it began with.
- *
- * @param asked the file's number of islands, unless the command line says another
- */
-function tellOfChanges(file: string, folder: string, asked: number | undefined): void {
-  const kept = path.join(folder, 'run.yaml');
-  const { job: before } = readRunFile(kept);
-  // Defaults follow the number of islands: another number alone is not to look like another `outer`.
-  const job = { ...readRunFile(file, before.islands).job, islands: asked ?? before.islands };
-  const changed = (['islands', 'outer', 'inner', 'batch', 'context', 'stop', 'seed'] as const).filter(
-    (key) => !isDeepStrictEqual(job[key], before[key]),
-  );
-  if (changed.length === 0) return;
-  const what = `${file}, with today's defaults, has other ${severalOf(changed)} than the run that goes on, which keeps its own`;
-  const islands = changed.includes('islands') ? '; --islands N says for how many it waits' : '';
-  tell(`${what}: see ${kept}${islands}`);
-}
 
 function writeLine(line: ServeLine): void {
   // Deprecated: the earlier name of this line, for scripts that still wait for it.

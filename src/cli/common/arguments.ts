@@ -1,7 +1,9 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
+import { HOST_AND_PORT, WEB_ORIGIN } from '../../api/address-patterns.ts';
 import { PROVIDERS } from '../../ml/engine/session.ts';
 import { PREFERENCES } from '../../protocol/run-file/market.ts';
 import { MOST_STREAMS } from '../../protocol/streams.ts';
+import { parseAmount } from '../../util/format.ts';
 
 /** How arguments of commands are read. What cannot be is told with the option that it was given for. */
 
@@ -29,12 +31,9 @@ export const like =
     if (!pattern.test(text)) throw new InvalidArgumentError(rule);
     return text;
   };
-export const AMOUNT = /^(\d+(?:\.\d+)?)\s*([kMBT]?)$/i;
 /** 350M, 107B, 2T. */
 export const amount = (text: string): number => {
-  const [, value, unit] = AMOUNT.exec(text) ?? [];
-  const result =
-    Number(value) * { '': 1, K: 1e3, M: 1e6, B: 1e9, T: 1e12 }[unit?.toUpperCase() as '' | 'K' | 'M' | 'B' | 'T'];
+  const result = parseAmount(text);
   if (!(result > 0)) throw new InvalidArgumentError('It must be like 350M, 107B or 2T.');
   return result;
 };
@@ -84,16 +83,8 @@ const collectLike =
   (pattern: RegExp, rule: string) =>
   (value: string, before: readonly string[] | undefined): readonly string[] =>
     collect(like(pattern, rule)(value), before);
-/** What others find a host by goes into links: an address that is none makes links that lead nowhere. */
-export const collectAddress = collectLike(
-  /^(\[[\da-f:.]+\]|[\w.-]+)(:\d{1,5})?$/i,
-  'It must be like my.name.example:7420, without https://.',
-);
-/** As browsers name the site of a page. */
-export const collectOrigin = collectLike(
-  /^[a-z][a-z\d+.-]*:\/\/[^/\s]+$/i,
-  'It must be like https://example.org, without a path.',
-);
+export const collectAddress = collectLike(HOST_AND_PORT, 'It must be like my.name.example:7420, without https://.');
+export const collectOrigin = collectLike(WEB_ORIGIN, 'It must be like https://example.org, without a path.');
 
 /** `tier=gold`, again and again. */
 export const pairs = (

@@ -4,41 +4,49 @@ import { resolveRunFile } from '../../config/run-file.ts';
 import { readSource } from '../../config/source-file.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { savePreparation, saveTrained } from '../../run/checkpoints/trained-model.ts';
-import { withTrained } from '../../run/prepare/prepare-run.ts';
-import { openLearning } from '../../run/simulated/open-learning.ts';
-import { surroundingsOf } from '../../run/simulated/world-surroundings.ts';
 import { seedIn } from '../../simulate/seeded.ts';
 import type { CurvePoint, WorldOutcome } from '../../simulate/world/description.ts';
 import { trainWorld } from '../../simulate/world/world.ts';
 import { type LearningWorld, membersOf } from '../../simulate/world-file.ts';
 import { makeFolder } from '../../util/files.ts';
-import { type CommandContext, print, stopSignal, tell } from '../common/context.ts';
+import { savePreparation, saveTrained } from '../checkpoints/trained-model.ts';
+import { withTrained } from '../prepare/prepare-run.ts';
+import { openLearning } from './open-learning.ts';
+import { surroundingsOf } from './world-surroundings.ts';
 
 /** As a real run's host waits. */
 const LEASE_MS = 15_000;
 
 /** Trains the model of a run file in a described world. @param out folder for the trained model */
-export async function learnInWorld(
+export async function trainInWorld(
   world: LearningWorld,
   file: string,
   out: string | undefined,
-  context: CommandContext,
+  {
+    notify,
+    onEvaluation,
+    signal,
+  }: {
+    readonly notify: (message: string) => void;
+    readonly onEvaluation: ((point: CurvePoint) => void) | undefined;
+    /** Called once, after the data is prepared. */
+    readonly signal?: () => AbortSignal;
+  },
 ): Promise<WorldOutcome> {
   const { islands, ...around } = surroundingsOf(world);
   const names = world.islands.flatMap((group) => membersOf(group).map(({ name }) => name));
   const { job: written, folder } = jobOf(world.train, file, names.length);
   const job = world.seed === 0 ? written : { ...written, seed: seedIn(world.seed, written.seed) };
   const { learning, run, prepared, close } = await openLearning(job, folder, names, world.dealing, LEASE_MS);
-  for (const notice of prepared.notices) tell(notice);
+  for (const notice of prepared.notices) notify(notice);
   const { dealing } = world;
   if (dealing?.kind === 'by')
-    tell(`rows are dealt out by ${dealing.column}, which the model sees here, too: real sites may not have it`);
+    notify(`rows are dealt out by ${dealing.column}, which the model sees here, too: real sites may not have it`);
   try {
     const description = { ...around, run, islands: islands(run.tokensPerStep) };
     const outcome = await trainWorld(description, learning, {
-      signal: stopSignal(),
-      ...(context.json ? {} : { onMeasured: (point) => print(lineOf(point)) }),
+      ...(signal === undefined ? {} : { signal: signal() }),
+      ...(onEvaluation === undefined ? {} : { onMeasured: onEvaluation }),
     });
     if (out !== undefined) {
       makeFolder(out);
@@ -62,9 +70,4 @@ function jobOf(train: LearningWorld['train'], file: string, islands: number): { 
   if (job.islands === islands) return { job, folder };
   const own = parseDocument(source).toJS({ maxAliasCount: 50 }) as object;
   return { job: resolveRunFile(JSON.stringify({ ...own, islands }), place, folder), folder };
-}
-
-function lineOf({ merges, loss, accuracy }: CurvePoint): string {
-  const right = accuracy === undefined ? '' : `   ${(100 * accuracy).toFixed(2)} % right`;
-  return `merge ${String(merges).padStart(5)}   loss ${loss.toFixed(4)}${right}`;
 }

@@ -8,7 +8,7 @@ import { findRun } from '../../run/folder/run-folder.ts';
 import { isHosted } from '../../run/folder/run-lock.ts';
 import type { RunOrigin } from '../../run/lifecycle/open-run.ts';
 import { type CommandContext, tell } from '../common/context.ts';
-import { joinCluster } from './serve-cluster.ts';
+import { joinCluster } from './cluster.ts';
 
 const LOOK_MS = 500;
 

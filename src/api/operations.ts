@@ -1,0 +1,198 @@
+/**
+ * Adapts the arguments of each public function to the code that it shares with the CLI: validates them, fills in
+ * defaults, and turns a failed run into an error. Each operation loads only the modules that it needs.
+ */
+import path from 'node:path';
+import { z } from 'zod';
+import { islandsSchema } from '../plan/islands-file.ts';
+import type { Summary } from '../report/records.ts';
+import { SIMULATED_WORLD } from '../report/simulation.ts';
+import { HelioError } from '../util/errors.ts';
+import { sanitized } from '../util/terminal-text.ts';
+import { HOST_AND_PORT, WEB_ORIGIN } from './address-patterns.ts';
+import type { OperationContext } from './context.ts';
+import type { OperationName } from './task.ts';
+import type * as api from './types.ts';
+
+interface TaskContext extends OperationContext {
+  readonly signal: AbortSignal;
+  readonly emit: (event: api.ServeEvent | api.SimulateEvent) => void;
+}
+
+const text = z.string().min(1);
+const flag = z.boolean();
+const integer = (min: number, max: number) => z.int().min(min).max(max);
+const number = (min: number, max: number) => z.number().min(min).max(max);
+const bitsPerS = z.number().min(50_000);
+const device = z.enum(['cpu', 'cuda', 'dml', 'coreml', 'webgpu']);
+const islands = integer(1, 1_000);
+const document = z.union([text, z.looseObject({})], 'expected a path or an object');
+
+function parse<T>(schema: z.ZodType<T>, value: unknown, name: string): T {
+  const parsed = schema.safeParse(value);
+  if (parsed.success) return parsed.data;
+  const { path: keys, message } = parsed.error.issues[0]!;
+  const given = keys.reduce((parent, key) => Object(parent)[key], value);
+  // Only scalars are quoted: the options as a whole may hold a database password.
+  const shown = typeof given === 'object' ? '' : ` (got ${JSON.stringify(given)})`;
+  throw new HelioError(
+    'HELIO-1006',
+    `${[name, ...keys].join('.')}: ${message}${shown}.`,
+    'See docs/reference/typescript.md.',
+  );
+}
+
+/** A parser for the options `T`. It needs a schema for each key, so the type and its validation stay in step. */
+const optionsOf =
+  <T>(shape: { readonly [K in Exclude<keyof T, keyof api.TaskOptions>]-?: z.ZodType<T[K]> }) =>
+  (options: unknown) =>
+    parse(z.strictObject(shape as z.ZodRawShape).partial(), options, 'options') as Omit<T, keyof api.TaskOptions>;
+
+const trainOptions = optionsOf<api.TrainOptions>({
+  runs: text,
+  islands,
+  device,
+  torch: islands,
+  homes: text,
+  speed: text,
+});
+
+const serveOptions = optionsOf<api.ServeOptions>({
+  ...{ runs: text, islands, continue: flag, lan: flag, store: text, blobs: text, maxUp: bitsPerS },
+  ...{ host: text, port: integer(0, 65_535), tls: z.enum(['self-signed', 'none']), tlsCert: text, tlsKey: text },
+  ...{ wait: number(1, 1e7), lease: number(1, 3_600), linger: number(0, 3.2e9) },
+  announce: z.array(z.string().regex(HOST_AND_PORT, 'expected HOST:PORT')),
+  allowOrigin: z.array(z.string().regex(WEB_ORIGIN, 'expected an origin such as https://example.org')),
+});
+
+const joinOptions = optionsOf<api.JoinOptions>({
+  ...{ name: text, threads: integer(1, 1_024), device, state: text, site: text, contract: text, at: z.array(text) },
+  ...{ data: z.array(text).min(1), epsilon: number(0, 1e6), dataCache: number(0, 1e6), evaluate: flag, fetch: flag },
+  ...{ patience: number(0, 1e7), maxUp: bitsPerS, maxDown: bitsPerS },
+  listen: z.union([integer(1_024, 65_535), z.literal(false)], 'expected a port from 1024 to 65535, or false'),
+});
+
+const simulateOptions = optionsOf<api.SimulateOptions>({ out: text, seed: integer(0, 2 ** 31 - 1) });
+
+const groups = islandsSchema.shape.islands;
+const group = groups.element.shape;
+const planOptions = optionsOf<api.PlanOptions>({
+  ...{ islands: z.any(), device: group.device, devices: group.devices, tokensPerS: group.tokensPerS },
+  ...{ up: group.uplinkMbitPerS, down: group.downlinkMbitPerS, latency: group.roundTripMs, hours: group.hoursPerDay },
+  ...{ carbon: group.gCO2ePerKWh, powerPrice: group.pricePerKWh, rent: group.rentPerHour },
+  ...{ hostLink: z.number().positive(), hostSpeed: number(0.01, 1e6), tokens: z.number().positive() },
+  ...{ loss: number(0, 100), deadline: number(1, 3.2e9), for: z.enum(['time', 'cost', 'carbon']) },
+});
+
+/** Splits a `RunSource` into the CLI's run file argument and its `resume` option. */
+async function runSourceOf(input: unknown, islands: number | undefined): Promise<{ file?: string; resume?: string }> {
+  const run = parse(document, input, 'run');
+  if (typeof run === 'string') return { file: path.resolve(run) };
+  if ('resume' in run) return parse(z.strictObject({ resume: text }), run, 'run');
+  return { file: await (await import('./run-config.ts')).temporaryRunFile(run, islands) };
+}
+
+function runResultOf(summary: Summary | undefined, folder: string): api.RunResult | undefined {
+  if (summary?.status !== 'failed') return summary && { folder, summary };
+  throw new HelioError(
+    'HELIO-5001',
+    `The run ${summary.name} failed: ${summary.reason}`,
+    `See its events.log in ${folder}.`,
+  );
+}
+
+type Operation = (input: unknown, options: unknown, context: TaskContext) => Promise<unknown>;
+
+export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
+  async train(input, given, context): Promise<api.RunResult | undefined> {
+    const options = trainOptions(given);
+    const runs = path.resolve(options.runs ?? context.runs);
+    const { checkLocalTraining, requireTrainable, trainRun } = await import('./train.ts');
+    const homes =
+      options.homes === undefined ? undefined : (await import('../run/simulated/run-in-homes.ts')).runInHomes(options);
+    const { file, ...resume } = await runSourceOf(input, homes?.islands ?? options.islands);
+    const training = { ...options, ...resume };
+    checkLocalTraining(requireTrainable(file, training, runs), training);
+    const { summary, folder } = await trainRun(file, training, { ...context, runs, homes });
+    return runResultOf(summary, folder);
+  },
+
+  async serve(input, given, task): Promise<api.RunResult | undefined> {
+    const { runs = task.runs, ...chosen } = serveOptions(given);
+    const context = { ...task, runs: path.resolve(runs) };
+    const { runOriginOf, SERVE_DEFAULTS, serveRun, storedResult } = await import('./serve.ts');
+    const { file, ...resume } = await runSourceOf(input, chosen.islands);
+    const options = { ...SERVE_DEFAULTS, ...chosen, ...resume };
+    const source = runOriginOf(file, options, context);
+    if (source === 'finished') return storedResult(file!, context.runs);
+    const summary = await serveRun(source, options, context, {
+      emit: (line) => line.kind !== 'error' && context.emit(line),
+      onSummary: (summary) => context.emit({ kind: 'result', summary }),
+      stop: new AbortController().signal,
+      interrupt: context.signal,
+    });
+    return runResultOf(
+      summary,
+      source.kind === 'resume' ? source.folder : path.join(context.runs, summary?.name ?? ''),
+    );
+  },
+
+  async join(input, given, context): Promise<api.JoinResult | undefined> {
+    const [invitation, options] = [parse(text, input, 'invitation'), joinOptions(given)];
+    const { JOIN_DEFAULTS, joinRun } = await import('./join.ts');
+    const notify = (message: string): void => context.notify(sanitized(message));
+    const joined = await joinRun(invitation, { ...JOIN_DEFAULTS, ...options }, { ...context, notify });
+    if (joined === undefined) return undefined;
+    const { isStopped: _, ...result } = joined;
+    if (result.ending !== 'failed') return result;
+    throw new HelioError(
+      'HELIO-5003',
+      `The run that ${result.island} joined has failed.`,
+      "Ask the run's host for the cause.",
+    );
+  },
+
+  async simulate(input, given, { emit, notify }): Promise<api.SimulateResult> {
+    const [world, options] = [parse(document, input, 'world'), simulateOptions(given)];
+    const { isRunFile, readWorldSource, simulateSource } = await import('./simulate.ts');
+    const inline = JSON.stringify(world, null, 2);
+    const file =
+      typeof world === 'string' ? world : isRunFile(inline) ? (await runSourceOf(world, undefined)).file : undefined;
+    const { outcome } = await simulateSource(
+      file === undefined ? inline : readWorldSource(file),
+      file ?? 'world',
+      options,
+      {
+        notify,
+        onProgress: (progress) => emit({ kind: 'progress', ...progress }),
+        onEvaluation: (point) => emit({ kind: 'evaluation', ...point }),
+      },
+    );
+    return { ...outcome, simulation: SIMULATED_WORLD };
+  },
+
+  async plan(input, given, { notify }): Promise<api.PlanResult> {
+    const model = parse(
+      z.union([text, z.int().positive()], 'expected a number of parameters, a size or a path'),
+      input,
+      'model',
+    );
+    const options = planOptions(given);
+    const islands = Array.isArray(options.islands)
+      ? parse(groups, options.islands, 'options.islands')
+      : String(
+          parse(
+            z.union([text, z.number()], 'expected a number, an array or a path'),
+            options.islands,
+            'options.islands',
+          ),
+        );
+    const { PLAN_DEFAULTS, planResultOf, planTraining } = await import('./plan.ts');
+    return planResultOf(planTraining(String(model), { ...PLAN_DEFAULTS, ...options, islands }, notify));
+  },
+
+  async loadRunFile(input, given): Promise<api.RunConfig> {
+    optionsOf<api.TaskOptions>({})(given);
+    return (await import('./run-config.ts')).loadRunConfig(parse(text, input, 'file'));
+  },
+};

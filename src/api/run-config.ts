@@ -1,0 +1,42 @@
+/** Converts between run files and the plain objects of the public API. */
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { parse, stringify } from 'yaml';
+import { withImageShorthand } from '../config/defaults/image-shorthand.ts';
+import { fetchHubModel } from '../config/hub/model.ts';
+import { resolveRunFile, writeRunFile } from '../config/run-file.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
+import { readRunFileAndBase } from '../run/folder/find-model.ts';
+import { movePaths } from '../run/lifecycle/open-run.ts';
+import { writeWhole } from '../util/files.ts';
+import { scratchFolder } from '../util/scratch-folder.ts';
+import type { RunConfig } from './types.ts';
+
+/** The text of a run file for `job`, with paths that are valid from any folder. */
+function portableRunFile(job: Job, folder: string): string {
+  const absolute = (file: string): string => path.resolve(folder, file);
+  const tokenizer = 'path' in job.tokenizer ? { path: absolute(job.tokenizer.path) } : job.tokenizer;
+  return writeRunFile({ ...movePaths(job, absolute), tokenizer });
+}
+
+export async function loadRunConfig(file: string): Promise<RunConfig> {
+  const { job, folder } = await readRunFileAndBase(file);
+  return parse(portableRunFile(job, folder));
+}
+
+/**
+ * Validates `config` and writes it to a file that is deleted when this process exits.
+ *
+ * @param islands overrides `config.islands`, on which other defaults depend
+ */
+export async function temporaryRunFile(config: object, islands: number | undefined): Promise<string> {
+  const folder = process.cwd();
+  const expand = (document: unknown): unknown => withImageShorthand(document, folder);
+  const resolve = (): Job => resolveRunFile(stringify(config), 'run', folder, { islands, expand });
+  // Some defaults depend on the base model's config.json.
+  const { base } = resolve().model;
+  if (base !== undefined) await fetchHubModel(base);
+  const file = path.join(scratchFolder(tmpdir(), 'heliotrope-run'), 'run.yaml');
+  writeWhole(file, portableRunFile(resolve(), folder));
+  return file;
+}

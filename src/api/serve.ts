@@ -1,0 +1,92 @@
+/** Hosting of one run, for `heliotrope serve` and the public `serve`. */
+
+import { existsSync } from 'node:fs';
+import path from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import { readRunFile } from '../config/run-file.ts';
+import type { HostRunOptions } from '../host/serve-one.ts';
+import { hostRun } from '../host/serve-one.ts';
+import type { Summary } from '../report/records.ts';
+import { findRun, readJson } from '../run/folder/run-folder.ts';
+import type { RunOrigin } from '../run/lifecycle/open-run.ts';
+import { lastServed } from '../run/network/addresses.ts';
+import { severalOf } from '../util/format.ts';
+import type { OperationContext } from './context.ts';
+import type { ServeOptions } from './host-options.ts';
+import { hostOptions, placeOf } from './host-options.ts';
+
+export const SERVE_DEFAULTS = { lan: true, wait: 3_600, lease: 15, storePatience: 86_400 } as const;
+
+type Hooks = Pick<HostRunOptions, 'stop' | 'interrupt' | 'handOver' | 'onSummary' | 'cluster' | 'emit'>;
+
+/**
+ * Hosts one run until it ends. A resumed run listens on its previous address unless `options` name another.
+ *
+ * @returns undefined if the run was handed over, or stopped while paused
+ */
+export const serveRun = (
+  source: RunOrigin,
+  options: ServeOptions,
+  context: Pick<OperationContext, 'runs' | 'environment'>,
+  hooks: Hooks,
+): Promise<Summary | undefined> =>
+  hostRun({
+    ...hostOptions(options, listenAddressOf(source, options), context),
+    ...hooks,
+    source,
+    islands: options.islands,
+    lingerS: options.linger,
+  });
+
+export const listenAddressOf = (source: RunOrigin, options: ServeOptions): ReturnType<typeof placeOf> =>
+  placeOf(options, source.kind === 'resume' ? lastServed(source.folder) : undefined);
+
+/** Decides whether to start a new run or resume one. Returns 'finished' if the run to continue is complete. */
+export function runOriginOf(
+  file: string | undefined,
+  options: ServeOptions,
+  { runs, notify }: OperationContext,
+): RunOrigin | 'finished' {
+  if (file === undefined) return { kind: 'resume', folder: findRun(runs, options.resume!) };
+  const { job } = readRunFile(file);
+  const folder = path.join(runs, job.name);
+  // Whoever takes another's place never begins anew.
+  const goesOn = options.continue === true || options.standby === true;
+  if (!goesOn || !existsSync(path.join(folder, 'run.yaml'))) return { kind: 'file', file, runs };
+  if (readJson<Summary>(path.join(folder, 'summary.json'))?.status !== 'finished') {
+    tellOfChanges(file, folder, options.islands === undefined ? job.islands : undefined, notify);
+    return { kind: 'resume', folder };
+  }
+  notify(`${folder} is finished; nothing to do`);
+  return 'finished';
+}
+
+/**
+ * What a run goes on with is in its folder, whatever has become of the file that it began with.
+ *
+ * @param asked the file's number of islands, unless the command line says another
+ */
+function tellOfChanges(
+  file: string,
+  folder: string,
+  asked: number | undefined,
+  notify: (message: string) => void,
+): void {
+  const kept = path.join(folder, 'run.yaml');
+  const { job: before } = readRunFile(kept);
+  // Defaults follow the number of islands: another number alone is not to look like another `outer`.
+  const job = { ...readRunFile(file, before.islands).job, islands: asked ?? before.islands };
+  const changed = (['islands', 'outer', 'inner', 'batch', 'context', 'stop', 'seed'] as const).filter(
+    (key) => !isDeepStrictEqual(job[key], before[key]),
+  );
+  if (changed.length === 0) return;
+  const what = `${file}, with today's defaults, has other ${severalOf(changed)} than the run that goes on, which keeps its own`;
+  const islands = changed.includes('islands') ? '; --islands N says for how many it waits' : '';
+  notify(`${what}: see ${kept}${islands}`);
+}
+
+/** The result of the finished run that has the name in `file`. */
+export function storedResult(file: string, runs: string): { folder: string; summary: Summary } {
+  const folder = path.join(runs, readRunFile(file).job.name);
+  return { folder, summary: readJson<Summary>(path.join(folder, 'summary.json'))! };
+}

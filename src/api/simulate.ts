@@ -1,0 +1,157 @@
+/** Simulated runs, for `heliotrope simulate` and the public `simulate`. */
+
+import { existsSync } from 'node:fs';
+import path from 'node:path';
+import { parseDocument } from 'yaml';
+import { checkOuter } from '../config/checks/outer-checks.ts';
+import { parseRunFile, resolveJob } from '../config/run-file.ts';
+import { readSource } from '../config/source-file.ts';
+import { wantedOf } from '../outer/sampling.ts';
+import { effectiveTokens } from '../plan/index.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
+import { WorldFolder } from '../run/simulated/world-folder.ts';
+import { surroundingsOf } from '../run/simulated/world-surroundings.ts';
+import { writeReport } from '../run/views/write-report.ts';
+import { parseSpeed } from '../simulate/site-clock.ts';
+import type { CurvePoint, WorldDescription, WorldOutcome } from '../simulate/world/description.ts';
+import type { Witness } from '../simulate/world/observer.ts';
+import type { Way } from '../simulate/world/world.ts';
+import { type Attending, simulateWorld } from '../simulate/world/world.ts';
+import { membersOf, parseWorld, type WorldFile, worldOf } from '../simulate/world-file.ts';
+import { HelioError } from '../util/errors.ts';
+import { integer } from '../util/format.ts';
+import { byProduct } from '../util/optional-output.ts';
+
+export interface SimulateOptions {
+  readonly out?: string;
+  readonly seed?: number;
+  readonly speed?: string;
+}
+
+interface SimulationHooks {
+  readonly notify: (message: string) => void;
+  readonly onProgress: (progress: Way) => void;
+  readonly onEvaluation: ((point: CurvePoint) => void) | undefined;
+  /** Called only if a model is trained. Other simulations never yield to the event loop, so no signal can stop them. */
+  readonly signal?: () => AbortSignal;
+  /** Wraps the observer so that events play at `options.speed`. */
+  readonly pace?: (speed: number, next: Witness | undefined) => Witness;
+}
+
+export const readWorldSource = (file: string): string =>
+  readSource(file, {
+    code: 'HELIO-1011',
+    what: 'world file',
+    where: 'Give one such as examples/worlds/street.yaml, or a run file.',
+  });
+
+/**
+ * Simulates a world file or a run file.
+ *
+ * @param file names `source` in messages; relative paths start in its folder
+ */
+export async function simulateSource(source: string, file: string, options: SimulateOptions, hooks: SimulationHooks) {
+  const written = isRunFile(source) ? worldOf(path.basename(file), islandsIn(source, file)) : parseWorld(source, file);
+  const world = { ...written, seed: options.seed ?? written.seed };
+  const speed = options.speed === undefined ? undefined : parseSpeed(options.speed);
+  if (speed !== undefined && 'train' in world)
+    throw new HelioError(
+      'HELIO-1006',
+      `--speed: ${file} trains a model, as fast as this machine can.`,
+      'Leave --speed out.',
+    );
+  const { out } = options;
+  const startedMs = performance.now();
+  const elapsedS = (): number => (performance.now() - startedMs) / 1_000;
+  if ('train' in world) {
+    // Loads the engine.
+    const { trainInWorld } = await import('../run/simulated/train-in-world.ts');
+    const outcome = await trainInWorld(world, file, out, hooks);
+    return { world, outcome, seconds: elapsedS(), report: undefined };
+  }
+  const shown = out === undefined ? undefined : shownIn(out, world, file);
+  const paced = speed === undefined ? undefined : hooks.pace?.(speed, shown);
+  const outcome = judged(
+    describe(world, file),
+    paced === undefined ? { onWay: hooks.onProgress, witness: shown } : { witness: paced },
+  );
+  const seconds = elapsedS();
+  if (out === undefined) return { world, outcome, seconds, report: undefined };
+  shown?.conclude(outcome);
+  await byProduct('the report', hooks.notify, () => writeReport(out));
+  const report = path.join(out, 'report.html');
+  return { world, outcome, seconds, report: existsSync(report) ? report : undefined };
+}
+
+/** Islands that the dashboard shows one by one. */
+const MOST_SHOWN = 1_000;
+
+/** @throws HelioError HELIO-1006 for a world that cannot be shown, HELIO-1005 for a folder that is not empty */
+export function shownIn(folder: string, world: WorldFile, file: string): WorldFolder {
+  const { run, islands, from } = world;
+  const count = countOf(islands);
+  if (count > MOST_SHOWN)
+    throw new HelioError(
+      'HELIO-1006',
+      `--out ${folder}: ${file} has ${integer(count)} islands; ${integer(MOST_SHOWN)} can be shown.`,
+      'Leave --out out.',
+    );
+  const others = new Map(
+    islands.flatMap((group) =>
+      group.home === undefined ? membersOf(group).map(({ name }) => [name, group] as const) : [],
+    ),
+  );
+  const homes = islands.flatMap((group) => membersOf(group).flatMap(({ home }) => home ?? []));
+  const { parameters, tokensPerStep } = run;
+  return new WorldFolder(folder, {
+    job: jobOf(run, count, file),
+    parameters,
+    tokensPerStep,
+    startMs: Date.parse(from),
+    homes,
+    others,
+  });
+}
+
+/** With what its tokens are worth. */
+function judged(description: WorldDescription, attending: Attending): WorldOutcome {
+  const { run, islands } = description;
+  const outcome = simulateWorld(description, attending);
+  const { sampling } = run.outer;
+  const together = sampling === undefined ? islands.length : wantedOf(sampling, islands.length);
+  const worth = effectiveTokens(run.parameters, outcome.mergedTokens, { ...run, islands: together });
+  return { ...outcome, ...(worth === undefined ? {} : { effectiveTokens: worth }) };
+}
+
+/** A run file has a model or data at its top, and a world has neither. */
+export function isRunFile(source: string): boolean {
+  const top: unknown = parseDocument(source).toJS({ maxAliasCount: 50 });
+  return typeof top === 'object' && top !== null && ('data' in top || 'model' in top);
+}
+
+const islandsIn = (source: string, file: string): number => parseRunFile(source, file).islands;
+
+/** A world file as the simulator takes it. */
+export function describe(world: WorldFile, file: string): WorldDescription {
+  const { steps, days, parameters, tokensPerStep, leaseS } = world.run;
+  // Masks change nothing of a sum.
+  const { secureAggregation: _, ...outer } = jobOf(world.run, countOf(world.islands), file).outer;
+  const more = { seed: world.seed, stop: days === undefined ? {} : { minutes: days * 24 * 60 } };
+  const run = { outer, steps, parameters, tokensPerStep, leaseMs: 1_000 * leaseS, more };
+  const { islands, ...around } = surroundingsOf(world);
+  return { ...around, run, islands: islands(tokensPerStep) };
+}
+
+const countOf = (islands: WorldFile['islands']): number => islands.reduce((sum, { count }) => sum + count, 0);
+
+/** Its settings depend no more on how many islands there are. */
+const MOST_OF_A_RUN_FILE = 10_000;
+
+/** Every choice that is left open is made as for a real run, and what a real host refuses is refused. */
+function jobOf({ outer, steps }: WorldFile['run'], islands: number, file: string): Job {
+  const job = { data: 'none', islands: Math.min(islands, MOST_OF_A_RUN_FILE), stop: { steps }, outer };
+  // Two bits suit some models, and of a world's only the size is known.
+  const resolved = resolveJob(parseRunFile(JSON.stringify(job), `${file}, run`), 'simulated', { twoBits: false });
+  checkOuter(resolved);
+  return resolved;
+}

@@ -1,0 +1,122 @@
+/** Training on this machine, for `heliotrope train` and the public `train`. */
+
+import { existsSync } from 'node:fs';
+import path from 'node:path';
+import { checkLocalRunMemory } from '../config/checks/memory-checks.ts';
+import { readRunFile } from '../config/run-file.ts';
+import { requireProvider } from '../ml/engine/node-runtime.ts';
+import type { Provider } from '../ml/engine/session.ts';
+import { isExternal } from '../protocol/run-file/external.ts';
+import { isQuestion } from '../protocol/run-file/job.ts';
+import { findRun } from '../run/folder/run-folder.ts';
+import { findPython } from '../run/local/find-python.ts';
+import { type LocalRun, runLocally } from '../run/local/local-run.ts';
+import type { RunInHomes } from '../run/simulated/run-in-homes.ts';
+import { HelioError } from '../util/errors.ts';
+import type { OperationContext } from './context.ts';
+import type { TrainEvent } from './types.ts';
+
+export interface LocalTraining {
+  readonly islands?: number;
+  readonly resume?: string;
+  readonly dryRun?: boolean;
+  /** Default: the CPU. */
+  readonly device?: Provider;
+  /** A file of simulated homes, and the speed-up of their clock. */
+  readonly homes?: string;
+  readonly speed?: string;
+  /** Number of islands that train with PyTorch. */
+  readonly torch?: number;
+}
+
+/**
+ * Checks that built-in islands can train the run, and returns the path of its run file.
+ *
+ * @throws HelioError HELIO-1006
+ */
+export function requireTrainable(file: string | undefined, options: LocalTraining, runs: string): string {
+  if ((file === undefined) === (options.resume === undefined)) {
+    throw new HelioError(
+      'HELIO-1006',
+      'train takes either a run file or --resume RUN.',
+      'For example: `heliotrope train examples/minimal.yaml`.',
+    );
+  }
+  const runFile = file ?? path.join(findRun(runs, options.resume!), 'run.yaml');
+  requireOwnIslands(runFile);
+  return runFile;
+}
+
+/** @throws HelioError HELIO-1006 for a model that the islands of this machine do not know */
+function requireOwnIslands(file: string): void {
+  if (!existsSync(file)) return;
+  const { job } = readRunFile(file);
+  if (isQuestion(job))
+    throw new HelioError(
+      'HELIO-1006',
+      `${file} asks a question about tables of several sites, and \`train\` starts islands that have none of their own.`,
+      `Ask it with \`heliotrope serve ${path.basename(file)}\`, and let each site join with --data.`,
+    );
+  if (!isExternal(job)) return;
+  throw new HelioError(
+    'HELIO-1006',
+    `${file} trains a model that only PyTorch knows, and \`train\` starts islands that do not know it.`,
+    `Host the run, and join it from your PyTorch loops: \`heliotrope serve ${path.basename(file)}\`; docs/pytorch.md.`,
+  );
+}
+
+/** @throws HelioError HELIO-1006 for conflicting options, HELIO-2003 if the run cannot fit in this machine's memory */
+export function checkLocalTraining(file: string, options: LocalTraining): void {
+  if (options.speed !== undefined && options.homes === undefined)
+    throw new HelioError('HELIO-1006', '--speed is given without --homes.', 'It is the speed of the clock of homes.');
+  if (options.torch !== undefined && options.homes !== undefined)
+    throw new HelioError('HELIO-1006', '--torch is given with --homes.', 'Simulated homes have islands in Node.');
+  if (!existsSync(file)) return;
+  const { islands, dryRun, homes, torch = 0 } = options;
+  const { job, folder } = readRunFile(file, islands);
+  // A dry run has one island, homes may take turns, and PyTorch may train on a GPU.
+  checkLocalRunMemory(job, folder, dryRun === true || homes !== undefined ? 1 : job.islands - torch);
+}
+
+interface TrainContext extends Pick<OperationContext, 'runs' | 'environment'> {
+  /** Stops the run with a checkpoint. */
+  readonly signal: AbortSignal;
+  readonly emit: (event: TrainEvent) => void;
+  /** The opened `homes` file. */
+  readonly homes?: RunInHomes | undefined;
+}
+
+/** Trains `file`, or resumes `options.resume`, with a coordinator process and one process per island. */
+export async function trainRun(
+  file: string | undefined,
+  options: LocalTraining,
+  { runs, environment, signal, emit, homes }: TrainContext,
+): Promise<LocalRun> {
+  const { device = 'cpu' } = options;
+  requireProvider(device);
+  const source = file === undefined ? ['--resume', findRun(runs, options.resume!)] : [file];
+  if (file !== undefined && !existsSync(file)) {
+    throw new HelioError(
+      'HELIO-1001',
+      `The run file ${file} does not exist.`,
+      'Check its name; examples/ holds some to start from.',
+    );
+  }
+  const islands = homes?.islands ?? options.islands;
+  const notify = (sentence: string): void => emit({ kind: 'notice', sentence });
+  const { summary, folder } = await runLocally({
+    device,
+    ...(homes === undefined ? {} : { homes: homes.homes, threads: homes.threads }),
+    ...(options.torch === undefined ? {} : { torch: { islands: options.torch, python: findPython(environment) } }),
+    serveArguments: [...source, ...(islands === undefined ? [] : ['--islands', String(islands)]), '--runs', runs],
+    signal,
+    onServing: (line) => {
+      homes?.begins(line.folder);
+      emit(homes === undefined ? line : { ...line, notices: [...line.notices, homes.notice] });
+    },
+    onRecord: (record) => emit({ kind: 'record', record }),
+    onNotice: notify,
+  });
+  if (homes === undefined || summary === undefined) return { summary, folder };
+  return { folder, summary: await homes.summarized(summary, folder, notify) };
+}

@@ -1,0 +1,109 @@
+/** The public API, from source. test/install/ runs its examples against the installed package. */
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { copyFileSync, existsSync, mkdtempSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { afterAll, describe, expect, it } from 'vitest';
+import { HelioError, join, loadRunFile, plan, type RunConfig, serve, simulate, train } from '../../src/index.ts';
+
+const ROOT = path.resolve(import.meta.dirname, '../..');
+const cwd = realpathSync(mkdtempSync(path.join(tmpdir(), 'heliotrope-api-')));
+afterAll(() => rmSync(cwd, { recursive: true, force: true }));
+copyFileSync(path.join(ROOT, 'data/iris/iris.csv'), path.join(cwd, 'iris.csv'));
+
+const here = { cwd, env: { HELIOTROPE_HOME: path.join(cwd, 'home'), HELIOTROPE_RUNS: 'runs' } };
+const irises = {
+  model: { architecture: 'mlp', hidden: [4] },
+  data: { table: './iris.csv', target: 'species' },
+  islands: 1,
+  outer: { innerSteps: 5 },
+  stop: { steps: 10 },
+} satisfies RunConfig;
+const ENDLESS = { steps: 1_000_000 };
+
+describe('invalid arguments', () => {
+  it.each<[string, () => Promise<unknown>, string]>([
+    ['options.islands', () => train('run.yaml', { islands: 0 }), 'HELIO-1006'],
+    ['"prot"', () => serve('run.yaml', { prot: 1 } as never).ready, 'HELIO-1006'],
+    ['averaging is not plain data', () => train({ ...irises, outer: { averaging: () => {} } } as never), 'HELIO-1006'],
+    ['option cwd', () => loadRunFile('run.yaml', { cwd: path.join(cwd, 'missing') }), 'HELIO-1006'],
+    ['options.islands.0.count', () => plan('1B', { islands: [{ count: -1 }] }), 'HELIO-1006'],
+    ['batch', () => train({ ...irises, batch: -1 }, here), 'HELIO-1001'],
+    ['invitation', () => Array.fromAsync(join(undefined as never)), 'HELIO-1006'],
+  ])('reject with a HelioError that names %s', async (text, call, code) => {
+    const error = await call().catch((caught: unknown) => caught);
+    expect(error).toBeInstanceOf(HelioError);
+    expect(error).toMatchObject({ code, message: expect.stringContaining(text) });
+  });
+});
+
+it('loads a run file into an object that is valid in any folder', async () => {
+  const config = await loadRunFile(path.join(ROOT, 'examples/table.yaml'));
+  expect(config).toMatchObject({ name: 'irises', data: { table: [path.join(ROOT, 'data/iris/iris.csv')] } });
+  const task = simulate({ ...config, stop: { steps: 20 } }, here);
+  expect((await Array.fromAsync(task)).map(({ kind }) => kind)).toContain('evaluation');
+  expect((await task).status).toBe('finished');
+});
+
+describe('an abort signal', () => {
+  it('rejects with its reason if there is no result yet', async () => {
+    const reason = new Error('enough');
+    await expect(train(irises, { ...here, signal: AbortSignal.abort(reason) })).rejects.toBe(reason);
+    const stop = new AbortController();
+    const run = { parameters: 1e6, steps: 40_000, tokensPerStep: 1_000 };
+    const task = simulate({ run, islands: [{ name: 'a', count: 500, tokensPerS: 1_000 }] }, { signal: stop.signal });
+    for await (const _ of task) break;
+    stop.abort(reason);
+    await expect(task).rejects.toBe(reason);
+  });
+
+  it('stops a host and its island with a result', async () => {
+    const stop = new AbortController();
+    const options = { ...here, signal: stop.signal };
+    const host = serve({ ...irises, name: 'served', stop: ENDLESS }, { ...options, port: 0, lan: false });
+    const island = join((await host.ready).invitation, { ...options, name: 'one', threads: 1, listen: false });
+    for await (const event of host) if (event.kind === 'record' && event.record.kind === 'merge') stop.abort();
+    expect(await host).toMatchObject({ folder: path.join(cwd, 'runs/served'), summary: { status: 'interrupted' } });
+    expect(await island).toEqual({ island: 'one', ending: 'interrupted' });
+  });
+});
+
+it('rejects when a run fails', async () => {
+  const host = serve({ ...irises, name: 'lonely' }, { ...here, port: 0, lan: false, wait: 1 });
+  await expect(host).rejects.toMatchObject({ code: 'HELIO-5001' });
+});
+
+it('saves a checkpoint when the calling program is killed', async () => {
+  const script = `
+    import { train } from ${JSON.stringify(new URL('../../src/index.ts', import.meta.url))};
+    for await (const { record } of train(${JSON.stringify({ ...irises, name: 'orphan', stop: ENDLESS })}, ${JSON.stringify(here)}))
+      if (record?.kind === 'merge') process.kill(process.pid, 'SIGKILL');`;
+  const caller = spawn(process.execPath, ['--input-type=module', '--eval', script], { stdio: 'inherit' });
+  expect(await once(caller, 'exit')).toEqual([null, 'SIGKILL']);
+  const file = path.join(cwd, 'runs/orphan/summary.json');
+  await expect.poll(() => existsSync(file), { timeout: 90_000 }).toBe(true);
+  expect(JSON.parse(readFileSync(file, 'utf8')).status).toBe('interrupted');
+});
+
+it("merges with a plug-in's rule, and needs the plug-in to resume", async () => {
+  writeFileSync(path.join(cwd, 'frozen.mjs'), 'export default { averaging: { frozen() {} } };');
+  const options = { ...here, plugins: ['frozen.mjs'] };
+  const trainOneMerge = async (source: Parameters<typeof train>[0]) => {
+    const stop = new AbortController();
+    const task = train(source, { ...options, signal: stop.signal });
+    for await (const event of task) if (event.kind === 'record' && event.record.kind === 'merge') stop.abort();
+    return task;
+  };
+  const first = await trainOneMerge({
+    ...irises,
+    name: 'frozen',
+    outer: { innerSteps: 5, averaging: 'frozen' },
+    stop: ENDLESS,
+  });
+  // The rule leaves the average at zero, so the model must not change.
+  const { status, validationLoss } = first.summary;
+  expect([status, validationLoss.after]).toEqual(['interrupted', expect.closeTo(validationLoss.before!, 6)]);
+  await expect(train({ resume: 'frozen' }, here)).rejects.toThrow(/frozen.*HELIOTROPE_PLUGINS/s);
+  expect((await trainOneMerge({ resume: first.folder })).summary.merges).toBeGreaterThan(first.summary.merges);
+});

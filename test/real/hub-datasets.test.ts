@@ -8,7 +8,7 @@ import { installDatasetsLibrary } from '../../scripts/datasets-library.mjs';
 import { fetchHubDatasets } from '../../src/config/hub/dataset.ts';
 import { resolveRunFile } from '../../src/config/run-file.ts';
 import { trustedFiles } from '../../src/island/node/data/data-files.ts';
-import { LAYOUTS, pushLayouts, startDatasetHub } from '../host/dataset-hub.ts';
+import { LAYOUTS, pushLayouts, startDatasetHub } from '../config/hub/dataset-hub.ts';
 
 /** The real `huggingface_hub`, `datasets` and `pyarrow` read the mock Hub. Heliotrope must get the same rows from it. */
 

@@ -4,22 +4,22 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import type { ServerOptions } from '../../src/coordinator/server/options.ts';
-import type { DataSurroundings, PieceStore } from '../../src/island/data/data-port.ts';
-import { openDelivered } from '../../src/island/data/delivered-data.ts';
-import { trustedFiles } from '../../src/island/node/data/data-files.ts';
-import { openIslandData, openRunData } from '../../src/island/node/data/island-data.ts';
-import { PieceFiles } from '../../src/island/node/data/piece-files.ts';
-import type { Preparation } from '../../src/island/node/data/preparation.ts';
-import { DataRequests } from '../../src/island/node/transport/data-requests.ts';
-import type { DataOffer } from '../../src/protocol/delivery.ts';
-import type { Job } from '../../src/protocol/run-file/run-file.ts';
-import { DeliveredShards } from '../../src/run/data/delivered-shards.ts';
-import { prepareData } from '../../src/run/data/prepare-data.ts';
-import { sharedJob } from '../../src/run/prepare/shared-job.ts';
-import { type Hosted, hosted, Puppet } from '../coordinator/hosted.ts';
-import { IS_SOAK } from '../soak.ts';
+import { parseRunFile, resolveJob } from '../../../src/config/run-file.ts';
+import type { ServerOptions } from '../../../src/coordinator/server/options.ts';
+import type { DataSurroundings, PieceStore } from '../../../src/island/data/data-port.ts';
+import { openDelivered } from '../../../src/island/data/delivered-data.ts';
+import { trustedFiles } from '../../../src/island/node/data/data-files.ts';
+import { openIslandData, openRunData } from '../../../src/island/node/data/island-data.ts';
+import { PieceFiles } from '../../../src/island/node/data/piece-files.ts';
+import type { Preparation } from '../../../src/island/node/data/preparation.ts';
+import { DataRequests } from '../../../src/island/node/transport/data-requests.ts';
+import type { DataOffer } from '../../../src/protocol/delivery.ts';
+import type { Job } from '../../../src/protocol/run-file/run-file.ts';
+import { DeliveredShards } from '../../../src/run/data/delivered-shards.ts';
+import { prepareData } from '../../../src/run/data/prepare-data.ts';
+import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
+import { type Hosted, hosted, Puppet } from '../../coordinator/hosted.ts';
+import { IS_SOAK } from '../../soak.ts';
 
 /** The way of a run's data from the host's files to the batches of an island that has only a link: a real coordinator, and real requests. */
 

@@ -16,7 +16,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { generate } from 'selfsigned';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
-import { asNamed, fetchHubModel, hubNameOf, placeOfModel } from '../../src/config/hub/model.ts';
+import { asNamed, fetchHubModel, hubNameOf, placeOfModel } from '../../../src/config/hub/model.ts';
 
 /**
  * Names, refusals, tokens and the cache. Status codes, headers and the cache layout follow `huggingface_hub`

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { generate } from 'selfsigned';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
-import { asNamed, fetchHubModel, hubNameOf, placeOfModel } from '../../src/config/hub/model.ts';
+import { asNamed, fetchHubModel, hubNameOf, placeOfModel } from '../../../src/config/hub/model.ts';
 
 /** A hub as Hugging Face's: small files come from it, large ones from another server that it names. */
 

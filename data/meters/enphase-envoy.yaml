@@ -2,10 +2,10 @@
 # reports noise. PV then comes from the microinverters, which report every few minutes.
 name: Enphase Envoy
 about: IQ Gateway (Envoy) with or without meters; firmware 7 and later
-notes: The token is good for a year; Enphase's page "Accessing IQ Gateway local APIs" says how to get one.
+notes: The token is valid for a year. See Enphase's page "Accessing IQ Gateway local APIs" to get one.
 source: http
 settings:
-  host: { about: its address, default: envoy.local }
+  host: { about: host name or IP address, default: envoy.local }
   token: { about: access token of the gateway, secret: true }
 url: "https://{host}"
 selfSigned: true

@@ -6,10 +6,10 @@ source: mqtt
 aggregator: true
 settings:
   host: { about: address of the broker }
-  port: { about: its port, default: 1883 }
-  user: { about: user of the broker, optional: true }
-  password: { about: its password, optional: true, secret: true }
-  topic: { about: topic that evcc was given, default: evcc }
+  port: { about: TCP port, default: 1883 }
+  user: { about: MQTT user name, optional: true }
+  password: { about: password of that user, optional: true, secret: true }
+  topic: { about: root topic configured in evcc, default: evcc }
 url: "mqtt://{host}:{port}"
 user: "{user}"
 password: "{password}"

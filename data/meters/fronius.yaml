@@ -2,11 +2,11 @@
 # consumes. P_PV is null while no inverter runs, P_Grid and P_Load without a Smart Meter, and P_Akku while no battery
 # is active.
 name: Fronius
-about: Fronius inverters by their Solar API, with smart meter and battery
-notes: Switch the Solar API on under Communication (GEN24) in its settings.
+about: Fronius inverters through the Solar API, with smart meter and battery
+notes: Enable the Solar API in the inverter's settings, under Communication (GEN24).
 source: http
 settings:
-  host: { about: its address }
+  host: { about: host name or IP address }
 url: "http://{host}"
 timeoutS: 10
 values:
@@ -21,7 +21,7 @@ values:
     from:
       first:
         - { get: /solar_api/v1/GetPowerFlowRealtimeData.fcgi, path: Body.Data.Site.P_Akku }
-        # A battery in standby has a charge and no power: 0 W.
+        # A battery in standby reports a state of charge but no power, which counts as 0 W.
         - { get: /solar_api/v1/GetPowerFlowRealtimeData.fcgi, path: "Body.Data.Inverters[*].SOC", aggregate: mean, scale: 0 }
   # The battery can be on any inverter of the system.
   - quantity: battery-charge

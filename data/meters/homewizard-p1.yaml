@@ -2,10 +2,10 @@
 # A smart meter has one to four tariffs, and fields that it does not report are left out.
 name: HomeWizard P1
 about: reader of a Dutch or Belgian smart meter's P1 port
-notes: Switch its local interface on in the app, under Settings → Meters.
+notes: Enable the local API in the app, under Settings → Meters.
 source: http
 settings:
-  host: { about: its address }
+  host: { about: host name or IP address }
 url: "http://{host}"
 values:
   - { quantity: grid-power, unit: W, from: { get: /api/v1/data, path: active_power_w } }

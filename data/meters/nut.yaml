@@ -1,13 +1,14 @@
-# Names of variables: networkupstools.org, "NUT command and variable naming scheme". Many a UPS says its load in percent alone.
+# Variable names: networkupstools.org, "NUT command and variable naming scheme".
+# Many UPS models report their load only in percent.
 name: UPS (Network UPS Tools)
-about: power, charge and mains of a UPS behind a server of NUT
+about: power, state of charge and grid status of a UPS, through a NUT server
 source: nut
 settings:
-  host: { about: address of its server, default: 127.0.0.1 }
-  port: { about: its port, default: 3493 }
+  host: { about: address of the NUT server, default: 127.0.0.1 }
+  port: { about: TCP port, default: 3493 }
   ups: { about: name of the UPS in ups.conf, default: ups }
   user: { about: user in upsd.users, optional: true }
-  password: { about: its password, optional: true, secret: true }
+  password: { about: password of that user, optional: true, secret: true }
 host: "{host}"
 port: "{port}"
 ups: "{ups}"

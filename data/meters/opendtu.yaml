@@ -1,9 +1,9 @@
 # Source: OpenDTU's web API and src/Datastore.cpp. The total keeps the last power of an unreachable inverter.
 name: OpenDTU
-about: Hoymiles inverters (balcony panels) by OpenDTU
+about: Hoymiles inverters (balcony panels) through OpenDTU
 source: http
 settings:
-  host: { about: its address }
+  host: { about: host name or IP address }
   password: { about: "admin password, if read-only access is disabled", optional: true, secret: true }
 url: "http://{host}"
 authorization: { kind: basic, user: admin, password: "{password}" }

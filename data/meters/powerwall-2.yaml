@@ -1,12 +1,12 @@
-# The gateway's local interface: site + is import, battery + is discharge. Powerwall 3 does not have it.
+# Uses the gateway's local API, which Powerwall 3 lacks. Import and discharge are positive.
 name: Tesla Powerwall 2
-about: Powerwall 2 and Powerwall+ by their gateway's local interface
+about: Powerwall 2 and Powerwall+ through the gateway's local API
 notes: By default the password is the last five characters of the one on the gateway's label.
 source: http
 settings:
   host: { about: address of the gateway }
   password: { about: password of the user "customer", secret: true }
-  email: { about: address that you signed up with, default: customer@customer.domain }
+  email: { about: email address of your account, default: customer@customer.domain }
 url: "https://{host}"
 selfSigned: true
 timeoutS: 10

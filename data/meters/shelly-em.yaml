@@ -3,10 +3,10 @@ name: Shelly EM
 about: one clamp of a Shelly Pro EM or EM Gen3
 source: http
 settings:
-  host: { about: its address }
+  host: { about: host name or IP address }
   channel: { about: "number of the clamp, from 0", default: 0 }
-  quantity: { about: "what it measures: grid-power, pv-power, load-power, compute-power", default: grid-power }
-  password: { about: "its password, where one is set", optional: true, secret: true }
+  quantity: { about: "measured quantity: grid-power, pv-power, load-power, compute-power", default: grid-power }
+  password: { about: "device password, if one is set", optional: true, secret: true }
 url: "http://{host}"
 authorization: { kind: digest, user: admin, password: "{password}" }
 values:

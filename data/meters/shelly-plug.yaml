@@ -1,13 +1,13 @@
 # shelly-api-docs.shelly.cloud, Switch: apower in W, aenergy.total in Wh. Production is negative on Gen3 and later,
 # and positive on older models; evcc drops the sign too (meter/shelly.go).
 name: Shelly Plus plug
-about: a Shelly Plus, Pro or Gen3 switch or plug that measures, as in front of this machine
+about: a Shelly Plus, Pro or Gen3 switch or plug with power metering, e.g. for this machine
 source: http
 settings:
-  host: { about: its address }
+  host: { about: host name or IP address }
   channel: { about: "number of the switch, from 0", default: 0 }
-  quantity: { about: "what it measures: compute-power, pv-power, load-power", default: compute-power }
-  password: { about: "its password, where one is set", optional: true, secret: true }
+  quantity: { about: "measured quantity: compute-power, pv-power, load-power", default: compute-power }
+  password: { about: "device password, if one is set", optional: true, secret: true }
 url: "http://{host}"
 authorization: { kind: digest, user: admin, password: "{password}" }
 values:

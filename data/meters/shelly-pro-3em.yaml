@@ -3,8 +3,8 @@ name: Shelly Pro 3EM
 about: three-phase meter at the grid connection (Shelly Pro 3EM, 3EM Gen3), profile triphase
 source: http
 settings:
-  host: { about: its address }
-  password: { about: "its password, where one is set", optional: true, secret: true }
+  host: { about: host name or IP address }
+  password: { about: "device password, if one is set", optional: true, secret: true }
 url: "http://{host}"
 authorization: { kind: digest, user: admin, password: "{password}" }
 values:

@@ -2,12 +2,12 @@
 # Metering.GridMs.TotWIn 30865 and TotWOut 30867, BatChrg 31393, BatDsch 31395, Bat.ChaStt 30845.
 name: SMA hybrid inverter
 about: Sunny Boy and Sunny Tripower Smart Energy with or without battery and energy meter, over Modbus TCP
-notes: Switch the Modbus TCP server on under Device parameters → External communication.
+notes: Enable the Modbus TCP server under Device parameters → External communication.
 source: modbus
 settings:
-  host: { about: its address }
-  port: { about: its port, default: 502 }
-  unit: { about: its unit id, default: 3 }
+  host: { about: host name or IP address }
+  port: { about: TCP port, default: 502 }
+  unit: { about: Modbus unit id, default: 3 }
 host: "{host}"
 port: "{port}"
 unit: "{unit}"
@@ -46,7 +46,7 @@ values:
             - { register: 30843, kind: input, type: int32, noneBits: true }
             - { register: 30851, kind: input, type: uint32, noneBits: true }
           scale: 0.00001
-        # A battery in standby has a charge and no power: 0 W.
+        # A battery in standby reports a state of charge but no power, which counts as 0 W.
         - { register: 30845, kind: input, type: uint32, noneBits: true, scale: 0 }
   - quantity: battery-charge
     unit: "%"

@@ -1,12 +1,12 @@
-# SMA Modbus profile: GridMs.TotW 30775, Metering.TotWhOut 30513. At night its registers say "none".
+# SMA Modbus profile: GridMs.TotW 30775, Metering.TotWhOut 30513. At night the registers report "not available".
 name: SMA inverter
 about: Sunny Boy, Sunny Tripower and others over Modbus TCP
-notes: Switch the Modbus TCP server on under Device parameters → External communication.
+notes: Enable the Modbus TCP server under Device parameters → External communication.
 source: modbus
 settings:
-  host: { about: its address }
-  port: { about: its port, default: 502 }
-  unit: { about: its unit id, default: 3 }
+  host: { about: host name or IP address }
+  port: { about: TCP port, default: 502 }
+  unit: { about: Modbus unit id, default: 3 }
 host: "{host}"
 port: "{port}"
 unit: "{unit}"

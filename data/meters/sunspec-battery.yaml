@@ -1,12 +1,12 @@
 # SunSpec models 802 (battery bank), 124 (storage), 713 (storage of the newer set): github.com/sunspec/models.
 name: SunSpec battery
 about: a battery with SunSpec over Modbus TCP
-notes: The charge comes from model 802, 124 or 713, and the power from model 802 or 160.
+notes: The state of charge comes from model 802, 124 or 713, and the power from model 802 or 160.
 source: modbus
 settings:
-  host: { about: its address }
-  port: { about: its port, default: 502 }
-  unit: { about: its unit id, default: 1 }
+  host: { about: host name or IP address }
+  port: { about: TCP port, default: 502 }
+  unit: { about: Modbus unit id, default: 1 }
 host: "{host}"
 port: "{port}"
 unit: "{unit}"

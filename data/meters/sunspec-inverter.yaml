@@ -2,17 +2,17 @@
 # of a hybrid inverter includes its battery, so PV is then the sum of the strings in model 160.
 name: SunSpec inverter
 about: any inverter with SunSpec over Modbus TCP (Fronius, SolarEdge, SMA, Kostal, …)
-notes: Switch Modbus TCP with SunSpec on in the inverter's settings. SolarEdge has port 1502, SMA unit 126.
+notes: Enable Modbus TCP with SunSpec in the inverter's settings. SolarEdge uses port 1502; SMA uses unit 126.
 source: modbus
 settings:
-  host: { about: its address }
-  port: { about: its port, default: 502 }
-  unit: { about: its unit id, default: 1 }
+  host: { about: host name or IP address }
+  port: { about: TCP port, default: 502 }
+  unit: { about: Modbus unit id, default: 1 }
 host: "{host}"
 port: "{port}"
 unit: "{unit}"
 values:
-  # An inverter that sleeps at night says "not implemented".
+  # An inverter that sleeps at night reports "not implemented".
   - quantity: pv-power
     unit: W
     none: 0

@@ -1,12 +1,12 @@
 # Source: github.com/sunspec/models. Meter models 201 to 204 (integer) and 211 to 214 (float).
 name: SunSpec meter
 about: a meter at the grid connection with SunSpec over Modbus TCP
-notes: Fronius Smart Meters have unit 200 or 240. SolarEdge counts export as positive, which sign=-1 turns.
+notes: Fronius Smart Meters have unit 200 or 240. SolarEdge reports feed-in as positive, so set sign=-1.
 source: modbus
 settings:
-  host: { about: its address }
-  port: { about: its port, default: 502 }
-  unit: { about: its unit id, default: 1 }
+  host: { about: host name or IP address }
+  port: { about: TCP port, default: 502 }
+  unit: { about: Modbus unit id, default: 1 }
 host: "{host}"
 port: "{port}"
 unit: "{unit}"

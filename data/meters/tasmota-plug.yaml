@@ -1,13 +1,14 @@
-# tasmota.github.io/docs/JSON-Status-Responses: Status 8 (sensors), StatusSNS.ENERGY.Power in W; a list where there are several channels.
+# tasmota.github.io/docs/JSON-Status-Responses: Status 8 (sensors), StatusSNS.ENERGY.Power in W.
+# The value is a list on devices with several channels.
 name: Tasmota plug
-about: a plug with Tasmota that measures, as in front of this machine
+about: a Tasmota plug with power metering, e.g. for this machine
 source: http
 settings:
-  host: { about: its address }
-  quantity: { about: "what it measures: compute-power, pv-power, load-power", default: compute-power }
-  channel: { about: "of several, from 0", default: 0 }
-  user: { about: user of its web page, default: admin }
-  password: { about: "its password, where one is set", default: "", secret: true }
+  host: { about: host name or IP address }
+  quantity: { about: "measured quantity: compute-power, pv-power, load-power", default: compute-power }
+  channel: { about: "channel number, from 0", default: 0 }
+  user: { about: user name of the web interface, default: admin }
+  password: { about: "device password, if one is set", default: "", secret: true }
 url: "http://{host}"
 values:
   - quantity: "{quantity}"

@@ -1,12 +1,12 @@
-# Readers of smart meters as their scripts are commonly written: group SML with Power_curr (W), Total_in and Total_out (kWh).
+# Follows the common reader scripts: group SML with Power_curr (W), Total_in and Total_out (kWh).
 name: Tasmota smart-meter reader
 about: an infrared reader with Tasmota on a smart meter (SML)
-notes: Its script names the group SML, and the values Power_curr, Total_in and Total_out.
+notes: The reader's script must name the group SML, and the values Power_curr, Total_in and Total_out.
 source: http
 settings:
-  host: { about: its address }
-  user: { about: user of its web page, default: admin }
-  password: { about: "its password, where one is set", default: "", secret: true }
+  host: { about: host name or IP address }
+  user: { about: user name of the web interface, default: admin }
+  password: { about: "device password, if one is set", default: "", secret: true }
 url: "http://{host}"
 values:
   - quantity: grid-power

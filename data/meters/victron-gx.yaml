@@ -1,12 +1,12 @@
-# Victron, CCGX Modbus TCP register list, service com.victronenergy.system. Its battery power is positive when it charges. Where the GX device has
-# lost a part of the system, its registers say 0 (dbus_modbustcp, Mappings::getValue): victron-mqtt can tell that from a real 0.
+# Victron, CCGX Modbus TCP register list, service com.victronenergy.system. Charging is positive.
+# A disconnected component reads as 0 (dbus_modbustcp, Mappings::getValue); only victron-mqtt can detect that.
 name: Victron GX
 about: Cerbo GX, Venus GX and others over Modbus TCP
-notes: Switch it on under Settings → Integrations → Modbus TCP server. It says 0 for what it has lost; victron-mqtt knows better.
+notes: Enable Settings → Integrations → Modbus TCP server. Disconnected components read as 0; victron-mqtt detects them.
 source: modbus
 settings:
   host: { about: address of the GX device, default: venus.local }
-  port: { about: its port, default: 502 }
+  port: { about: TCP port, default: 502 }
 host: "{host}"
 port: "{port}"
 unit: 100
@@ -18,7 +18,7 @@ values:
     unit: W
     from:
       sum:
-        # At the output, at the grid's input, and panels on the DC side.
+        # PV on the AC output, on the AC input, and DC-coupled.
         - { register: 808, type: uint16 }
         - { register: 809, type: uint16 }
         - { register: 810, type: uint16 }

@@ -1,14 +1,15 @@
-# github.com/victronenergy/dbus-flashmq: payload {"value": …}, null for what is not there; it publishes for 60 s after it heard of somebody.
+# github.com/victronenergy/dbus-flashmq: payload {"value": …}, null for a missing component.
+# The device publishes for 60 s after each keep-alive message.
 name: Victron GX (MQTT)
-about: Cerbo GX, Venus GX and others by their own MQTT broker
-notes: Switch it on under Settings → Integrations → MQTT access. The portal id stands under Settings → VRM.
+about: Cerbo GX, Venus GX and others through the built-in MQTT broker
+notes: Enable Settings → Integrations → MQTT access. The portal id is under Settings → VRM.
 source: mqtt
 settings:
   host: { about: address of the GX device, default: venus.local }
-  port: { about: its port, default: 1883 }
+  port: { about: TCP port, default: 1883 }
   portal: { about: VRM portal id }
-  user: { about: "user, where its network security asks for one", optional: true }
-  password: { about: its password, optional: true, secret: true }
+  user: { about: "user name, if the network security profile requires one", optional: true }
+  password: { about: password of that user, optional: true, secret: true }
 url: "mqtt://{host}:{port}"
 user: "{user}"
 password: "{password}"
@@ -27,12 +28,12 @@ values:
     sign: -1
     optional: true
     from: { topic: "N/{portal}/system/0/Dc/Battery/Power", path: value }
-  # Without a battery monitor the charge is null.
+  # Without a battery monitor the state of charge is null.
   - quantity: battery-charge
     unit: "%"
     optional: true
     from: { topic: "N/{portal}/system/0/Dc/Battery/Soc", path: value }
-  # Inverters vanish at night, and are null then.
+  # Inverters go offline at night and then report null.
   - quantity: pv-power
     unit: W
     none: 0

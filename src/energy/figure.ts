@@ -1,37 +1,37 @@
-/** How a figure was got. No figure of energy or carbon is shown without it. */
+/** How a value was obtained. Every energy or carbon figure is shown with its quality level. */
 export const QUALITIES = ['measured', 'modelled', 'assumed'] as const;
 
 /**
- * - `measured`: a meter said so.
- * - `modelled`: computed from something measured, by a formula that is named (sun and weather to a panel's power).
- * - `assumed`: nobody measured anything: a default, or what somebody typed.
+ * - `measured`: read from a meter.
+ * - `modelled`: computed from measurements by a named model, such as PV power from irradiance.
+ * - `assumed`: a default or a user-supplied value.
  */
 export type Quality = (typeof QUALITIES)[number];
 
-/** Where a figure comes from, in words for the person who reads it. */
+/** Human-readable provenance of a value. */
 export interface Origin {
   readonly quality: Quality;
   /** The formula, device or file, in one short phrase: `RAPL package-0`, `PVWatts v5 on a clear sky × 0.7`. */
   readonly method: string;
-  /** Of a published factor or forecast: the year, or the time at which it was issued. */
+  /** Year or issue time of a published emission factor or forecast. */
   readonly vintage?: string;
-  /** What it stands in for, and why that was not there; nothing when it is the first choice. */
+  /** For a fallback: the preferred source and why it was unavailable. */
   readonly insteadOf?: string;
 }
 
-/** Whatever is made of several figures is as good as the worst of them. */
+/** The lowest of the given quality levels. */
 export const worstQuality = (qualities: Iterable<Quality>): Quality => {
   let worst = 0;
   for (const quality of qualities) worst = Math.max(worst, QUALITIES.indexOf(quality));
   return QUALITIES[worst]!;
 };
 
-/** Of a total that is told in one word, so much is known at least that well. */
+/** Share of a total that must reach a quality level for the total to get that label. */
 const NEARLY_ALL = 0.95;
 
 /**
- * How well a sum of many parts is known. The parts of a run's energy have one of each kind, as nobody measures a coordinator or a network: the worst of them would say the
- * same of every run.
+ * The best quality level that at least 95 % of a total reaches. The worst level would be uninformative: coordinator and
+ * network energy are never measured, so every run would get the same label.
  */
 export function qualityOfTotal(parts: Readonly<Record<Quality, number>>): Quality {
   const total = QUALITIES.reduce((sum, quality) => sum + parts[quality], 0);

@@ -1,8 +1,8 @@
 import type { Origin } from './figure.ts';
 
 /**
- * A quantity over time: `values[i]` is its mean over `[startMs + i × stepMs, startMs + (i + 1) × stepMs)`, in the unit that the name of the
- * field says which holds it. NaN where nothing is known: a gap is never 0.
+ * A time series: `values[i]` is the mean over `[startMs + i × stepMs, startMs + (i + 1) × stepMs)`. The unit is in the
+ * name of the field that holds the series. Gaps are NaN, never 0.
  */
 export interface Series {
   /** Unix time, ms. */
@@ -13,7 +13,7 @@ export interface Series {
   readonly origin: Origin;
 }
 
-/** A forecast: most likely value, and the band in which four of five outcomes fall (10th and 90th percentile). */
+/** A forecast: the most likely value and an 80 % prediction interval (10th and 90th percentile). */
 export interface Band {
   readonly low: Series;
   readonly mid: Series;
@@ -35,9 +35,9 @@ export function valueAt({ startMs, stepMs, values }: Series, atMs: number): numb
 }
 
 /**
- * Mean over `[fromMs, toMs)`, weighted by time, over what is known of it.
+ * Time-weighted mean over `[fromMs, toMs)`, ignoring gaps.
  *
- * @returns NaN when nothing of it is known, or it is empty
+ * @returns NaN if the range is empty or has no data
  */
 export function meanOver(series: Series, fromMs: number, toMs: number): number {
   const { startMs, stepMs, values } = series;
@@ -56,7 +56,7 @@ export function meanOver(series: Series, fromMs: number, toMs: number): number {
   return knownMs > 0 ? sum / knownMs : Number.NaN;
 }
 
-/** The same quantity on another grid of time; see {@link meanOver}. */
+/** Resamples to other time steps with {@link meanOver}. */
 export function resampled(series: Series, startMs: number, stepMs: number, length: number): Series {
   const values = new Float64Array(length);
   for (let i = 0; i < length; i++) values[i] = meanOver(series, startMs + i * stepMs, startMs + (i + 1) * stepMs);

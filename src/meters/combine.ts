@@ -3,9 +3,9 @@ import type { HelioError } from '../util/errors.ts';
 import { QUANTITY_UNITS, type Quantity, type Reading } from './reading.ts';
 import type { Doubt } from './watch.ts';
 
-/** How the values of several meters become one value of the home. */
+/** Combines the values of several meters into one value per quantity. */
 
-/** What is known of one quantity of one meter. */
+/** The latest state of one quantity of one meter. */
 export interface Held {
   readonly meter: string;
   /** Position of the meter in the set: two meters may have the same name. */
@@ -14,14 +14,15 @@ export interface Held {
   readonly isSeparate?: boolean | undefined;
   readonly quantity: Quantity;
   /**
-   * `never`: nothing came yet. `stale`: too old. `doubted`: it came, and cannot be. `absent`: the home has no such part.
-   * A part that once had a value is never absent: a battery that drops off its bus may still discharge.
+   * `never`: no reading yet. `stale`: too old. `doubted`: the last reading is implausible. `absent`: the component is
+   * not installed. A component that once had a value is never absent: a battery that drops off its bus may still
+   * discharge.
    */
   readonly state: 'fresh' | 'stale' | 'never' | 'doubted' | 'absent';
-  /** The last one that was believed, whatever its age. */
+  /** The last accepted reading, regardless of age. */
   readonly reading?: Reading;
   readonly ageMs?: number;
-  /** Polls without a value, one after the other. */
+  /** Consecutive polls without a value. */
   readonly failures: number;
   readonly problem?: HelioError;
   readonly doubt?: Doubt;
@@ -37,30 +38,30 @@ const ADDED: ReadonlySet<Quantity> = new Set<Quantity>(['pv-power', 'battery-pow
  * The meters that count for a quantity. An aggregator (evcc, Home Assistant) already includes the devices that it
  * reads, so beside one only meters with `separate: true` are added. Without one, all but `separate: false` are.
  */
-export function countedParts(held: readonly Held[], quantity: Quantity): readonly Held[] {
-  const parts = held.filter((each) => each.quantity === quantity && each.state !== 'absent');
+export function countedParts(states: readonly Held[], quantity: Quantity): readonly Held[] {
+  const parts = states.filter((each) => each.quantity === quantity && each.state !== 'absent');
   if (!ADDED.has(quantity)) return parts;
   const total = parts.find(({ isAggregator, isSeparate }) => isAggregator === true && isSeparate === undefined);
   const counted = parts.filter((part) => part === total || (part.isSeparate ?? total === undefined));
   return counted.length > 0 ? counted : parts.slice(0, 1);
 }
 
-/** The meters whose silence leaves the quantity unknown: any part of a sum, or all of several redundant meters. */
-export function silentParts(held: readonly Held[], quantity: Quantity): readonly Held[] {
-  const parts = countedParts(held, quantity);
+/** The unresponsive meters that leave the quantity unknown: any part of a sum, or all of several redundant meters. */
+export function silentParts(states: readonly Held[], quantity: Quantity): readonly Held[] {
+  const parts = countedParts(states, quantity);
   const silent = parts.filter(({ state }) => state !== 'fresh');
   return ADDED.has(quantity) || silent.length === parts.length ? silent : [];
 }
 
 /**
- * Powers of inverters and batteries are added. Of several batteries the lowest charge counts, so that none is
- * drained below the reserve. For every other quantity the first meter with a fresh value is used.
+ * Powers of inverters and batteries are summed. For several batteries the lowest state of charge is used, so that none
+ * is drained below the reserve. For other quantities the first meter with a fresh value is used.
  *
- * @returns undefined where the value is unknown
+ * @returns undefined if the value is unknown
  */
-export function combined(held: readonly Held[], quantity: Quantity): Reading | undefined {
-  if (silentParts(held, quantity).length > 0) return undefined;
-  const parts = countedParts(held, quantity).flatMap(({ state, reading }) => (state === 'fresh' ? [reading!] : []));
+export function combined(states: readonly Held[], quantity: Quantity): Reading | undefined {
+  if (silentParts(states, quantity).length > 0) return undefined;
+  const parts = countedParts(states, quantity).flatMap(({ state, reading }) => (state === 'fresh' ? [reading!] : []));
   if (quantity === 'battery-charge') return parts.toSorted((a, b) => a.value - b.value)[0];
   if (parts.length <= 1 || !ADDED.has(quantity)) return parts[0];
   return {
@@ -75,14 +76,14 @@ export function combined(held: readonly Held[], quantity: Quantity): Reading | u
   };
 }
 
-/** Two meters of one plant differ by the inverter's losses and by the moment of reading. */
+/** Tolerance for two meters of the same PV system, which differ by inverter losses and sampling time. */
 const SAME_PLANT = { minW: 200, tolerance: 0.05 } as const;
 
 /** Names the meters that are left out of a sum, or may be counted twice, unless the owner has set `separate`. */
-export function overlapNotes(held: readonly Held[]): readonly string[] {
+export function overlapNotes(states: readonly Held[]): readonly string[] {
   return (['pv-power', 'battery-power'] as const).flatMap((quantity) => {
-    const counted = countedParts(held, quantity);
-    const undecided = held.filter(
+    const counted = countedParts(states, quantity);
+    const undecided = states.filter(
       (each) => each.quantity === quantity && each.reading !== undefined && each.isSeparate === undefined,
     );
     const total = counted.find(({ isAggregator }) => isAggregator === true);

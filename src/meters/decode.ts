@@ -1,10 +1,13 @@
-/** How numbers stand in Modbus registers (words of 16 bits), and the bits by which a device says that it has none (SunSpec §4.3, SMA's profile). */
+/**
+ * Modbus register types: size in 16-bit words, and the bit pattern for "not available" (SunSpec §4.3, SMA's Modbus
+ * profile).
+ */
 export const REGISTER_TYPES = {
   int16: { words: 1, none: 0x8000n },
   uint16: { words: 1, none: 0xffffn },
   int32: { words: 2, none: 0x8000_0000n },
   uint32: { words: 2, none: 0xffff_ffffn },
-  /** A counter of SunSpec: 0 says that it does not count. */
+  /** A SunSpec accumulator; 0 means not implemented. */
   acc32: { words: 2, none: 0n },
   int64: { words: 4, none: 0x8000_0000_0000_0000n },
   uint64: { words: 4, none: 0xffff_ffff_ffff_ffffn },
@@ -15,9 +18,9 @@ export type RegisterType = keyof typeof REGISTER_TYPES;
 export const REGISTER_TYPE_NAMES = Object.keys(REGISTER_TYPES) as [RegisterType, ...RegisterType[]];
 
 /**
- * @param words the registers as they were read, as many as the type has
- * @param lowWordFirst of a number of several words; the Modbus specification has the high word first
- * @returns null for the bits that say "none" when `noneBits` is true, and for a float that is not finite
+ * @param words the raw registers of one value
+ * @param lowWordFirst word order of multi-word values; the default is high word first
+ * @returns null for the "not available" pattern if `noneBits` is set, and for a non-finite float
  */
 export function decodeRegisters(
   words: readonly number[],

@@ -4,17 +4,18 @@ import type { Settings } from './settings.ts';
 import { readTemplate } from './templates.ts';
 
 export interface Discovered {
-  /** What there is, each with its value of now; or, where it cannot be asked, why. */
+  /** The current value of each discovered quantity, or the error. */
   readonly outcomes: readonly Outcome[];
-  /** What is missing in its Energy settings, and where to add it. */
+  /** Gaps in Home Assistant's Energy settings, and how to fill them. */
   readonly notes: readonly string[];
 }
 
 /**
- * What Home Assistant knows of a home, by one question (`energy/get_prefs`): the meter is then `{ template: home-assistant, ...settings }`.
+ * Discovers a home's sensors from Home Assistant's Energy settings (`energy/get_prefs`). The matching site file entry
+ * is `{ template: home-assistant, ...settings }`.
  *
- * @param settings host, port, scheme and token of the template `home-assistant`
- * @throws HelioError HELIO-6103 for a setting that is missing; whatever Home Assistant does is an outcome
+ * @param settings host, port, scheme and token for the `home-assistant` template
+ * @throws HelioError HELIO-6103 for a missing setting; connection errors are returned as outcomes
  */
 export async function discoverHomeAssistant(settings: Settings): Promise<Discovered> {
   const meter = await openMeter(readTemplate('home-assistant'), settings);

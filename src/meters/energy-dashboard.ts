@@ -9,7 +9,7 @@ import type { Expression, TermOf, ValueOf } from './template.ts';
  */
 export interface Dashboard {
   readonly values: readonly ValueOf<TermOf<'home-assistant'>>[];
-  /** What is missing there, and how to add it. */
+  /** Missing sensors, and how to add them. */
   readonly notes: readonly string[];
 }
 
@@ -68,7 +68,7 @@ export function readDashboard(answer: unknown): Dashboard | undefined {
     }
     if (each.type === 'battery') {
       if (each.stat_soc == null)
-        notes.add(`Its battery has no sensor of its charge: choose one under ${WHERE} (since 2026.6).`);
+        notes.add(`The battery has no state of charge sensor: choose one under ${WHERE} (since 2026.6).`);
       add('battery-charge', terms(each.stat_soc));
     }
   }
@@ -90,12 +90,12 @@ function missingPowerNotes({ type }: SourceOfEnergy, sources: readonly SourceOfE
     return [];
   const risk = type === 'battery' ? ' Without it, training can drain the battery in mode sun.' : '';
   return [
-    `Its ${type} has no power sensor (W): choose one under ${WHERE} (since 2025.12), or use the meter home-assistant-entities.${risk}`,
+    `The ${type} source has no power sensor (W): choose one under ${WHERE} (since 2025.12), or use the meter home-assistant-entities.${risk}`,
   ];
 }
 
 function powerTerms({ stat_rate, power_config, power: legacy }: SourceOfEnergy): readonly Term[] {
-  // Where there is a power_config, stat_rate is the sensor that Home Assistant made of it, with its own signs.
+  // With a power_config, stat_rate is a derived sensor that already follows Home Assistant's sign convention.
   if (stat_rate != null) return terms(stat_rate);
   if (power_config != null) return configured(power_config);
   return (legacy ?? []).flatMap(({ stat_rate: rate, power_config: config }) =>

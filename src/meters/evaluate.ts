@@ -1,9 +1,14 @@
+/**
+ * Evaluates a template's value expressions. A term is one raw value read from a device: a JSON field, register or
+ * topic.
+ */
+
 import { HelioError } from '../util/errors.ts';
 import { MissingValue, unusable } from './fault.ts';
 import { at, matches, parsePath } from './json-path.ts';
 import type { Expression, Simple } from './template.ts';
 
-/** What every kind of term has. */
+/** Fields common to the terms of all sources. */
 export interface AnyTerm {
   readonly scale?: number | undefined;
   readonly optional?: boolean | undefined;
@@ -19,14 +24,14 @@ interface Condition {
   readonly otherwise?: string | undefined;
 }
 
-/** One term of one poll: a number, or null where the device says that it has none. It throws where it failed. */
+/** Reads one term. Returns null if the device reports "not available"; throws on failure. */
 export type ReadTerm<T> = (term: T, isCondition?: boolean) => Promise<number | null>;
 
-/** What an expression of terms stands for. */
+/** The result of an expression. */
 export interface Evaluated {
-  /** null where the device says that it has none. */
+  /** Null if the device reports "not available". */
   readonly value: number | null;
-  /** It was computed from several that were measured, as a load in percent and a rated power. */
+  /** True for a product of measurements, such as load percentage × rated power. */
   readonly modelled: boolean;
 }
 
@@ -47,7 +52,7 @@ export async function evaluate<T extends AnyTerm>(
       if (evaluated.value !== null) return evaluated;
       none = true;
     } catch (error) {
-      // An unreachable device has no alternative either.
+      // Connection errors are not retried with the next alternative.
       if (!(error instanceof HelioError) || error.code !== 'HELIO-6102') throw error;
       if (error instanceof ConditionError) throw error;
       if (error instanceof MissingValue) missing ??= error;
@@ -72,7 +77,7 @@ async function simple<T extends AnyTerm>(expression: Simple<T>, read: ReadTerm<T
   return { value: product, modelled: true };
 }
 
-/** Where every part is optional and none is there, there is none at all. */
+/** Null if all terms are optional and missing. */
 async function sumOf<T extends AnyTerm>(terms: readonly T[], read: ReadTerm<T>): Promise<number | null> {
   let sum: number | null = null;
   for (const term of terms) {
@@ -123,7 +128,7 @@ const unlessMissing = (value: Promise<number | null>): Promise<number | null> =>
   });
 
 const NUMBER = /^[-+]?(?:\d+\.?\d*|\.\d+)(?:e[-+]?\d{1,3})?$/i;
-/** How devices and Home Assistant write "I have none". */
+/** Strings that devices and Home Assistant use for "not available". */
 const NONE = /^(?:|unavailable|unknown|none|null|nan|n\/?a|-)$/i;
 const MAX_SHOWN = 60;
 
@@ -136,14 +141,14 @@ export interface Words {
 }
 
 /**
- * A value as a device wrote it.
+ * Converts a raw device value to a number.
  *
- * @param words when it is text: what means 1, and what means 0 (all else, where nothing is said to)
- * @param where for the message: `a.b of /status`
- * @throws HelioError HELIO-6102 for what is not there, or is no number
+ * @param words states that map to 1 (`is`) and to 0 (`isNot`; by default all others)
+ * @param where location for error messages, such as `a.b in /status`
+ * @throws HelioError HELIO-6102 if the value is missing or not a number
  */
 export function numberOf(raw: unknown, { is, isNot }: Words, device: string, where: string): number | null {
-  if (raw === undefined) throw new MissingValue(device, `there is no ${where} in its answer`);
+  if (raw === undefined) throw new MissingValue(device, `the response has no ${where}`);
   if (raw === null) return null;
   if (is !== undefined) {
     const text = String(raw);
@@ -155,7 +160,7 @@ export function numberOf(raw: unknown, { is, isNot }: Words, device: string, whe
     if (NONE.test(text.trim())) return null;
     if (isNot === undefined) return 0;
     const known = [is, isNot].flat().join(', ');
-    throw unusable(device, `${where} is ${JSON.stringify(text.slice(0, MAX_SHOWN))}, which is none of ${known}`);
+    throw unusable(device, `${where} is ${JSON.stringify(text.slice(0, MAX_SHOWN))}, which is not one of ${known}`);
   }
   if (typeof raw === 'boolean') return raw ? 1 : 0;
   if (typeof raw === 'number' && Number.isFinite(raw)) return raw;
@@ -165,12 +170,13 @@ export function numberOf(raw: unknown, { is, isNot }: Words, device: string, whe
     if (NONE.test(text)) return null;
   }
   const shown = JSON.stringify(raw)?.slice(0, MAX_SHOWN);
-  throw unusable(device, `${where} is ${shown}, which is no number`);
+  throw unusable(device, `${where} is ${shown}, which is not a number`);
 }
 
 /**
- * @param body text of an answer or message
- * @param path where in its JSON; undefined: the text is the value
+ * Extracts a number from a response body or MQTT message.
+ *
+ * @param path JSON path; if undefined, the whole body is the value
  * @throws HelioError HELIO-6102
  */
 export function inText(
@@ -181,14 +187,14 @@ export function inText(
   where: string,
 ): number | null {
   if (path === undefined) return numberOf(body.slice(0, 1_000), words, device, where);
-  // A device that has gone from a bus says so with an empty message.
+  // An empty message means that the device has left the bus.
   if (body.trim() === '') return null;
   let document: unknown;
   try {
     document = JSON.parse(body);
   } catch {
-    const html = /^\s*</.test(body) ? ' (it looks like a web page: a login, or another device)' : '';
-    throw unusable(device, `${where} is no JSON${html}: ${JSON.stringify(body.slice(0, MAX_SHOWN))}`);
+    const html = /^\s*</.test(body) ? ' (it looks like a web page, such as a login page or another device)' : '';
+    throw unusable(device, `${where} is not JSON${html}: ${JSON.stringify(body.slice(0, MAX_SHOWN))}`);
   }
   const [steps, place] = [parsePath(path)!, `${path} in ${where}`];
   return words.aggregate === undefined

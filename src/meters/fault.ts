@@ -1,6 +1,6 @@
 import { HelioError } from '../util/errors.ts';
 
-/** What can be wrong with a meter, each said once and in the same words for every kind of connection. */
+/** Error constructors and a timeout helper shared by all meter transports. */
 
 const detail = (error: unknown): string => {
   if (!(error instanceof Error)) return String(error).slice(0, 300);
@@ -8,7 +8,7 @@ const detail = (error: unknown): string => {
   return (error.message === '' ? (code ?? error.name) : error.message).slice(0, 300);
 };
 
-/** Node's words for "nobody vouches for this certificate". */
+/** Node.js error codes for an untrusted TLS certificate. */
 const UNTRUSTED = /SELF_SIGNED|UNABLE_TO_VERIFY|UNABLE_TO_GET_ISSUER|CERT_|ALTNAME/;
 
 export function unreachable(device: string, address: string, error: unknown): HelioError {
@@ -17,14 +17,14 @@ export function unreachable(device: string, address: string, error: unknown): He
   if (UNTRUSTED.test(code))
     return new HelioError(
       'HELIO-6101',
-      `${device} at ${address} shows a certificate that nobody vouches for (${code}).`,
-      'Home devices do. If it is yours, allow it: --set selfSigned=true.',
+      `${device} at ${address} has an untrusted TLS certificate (${code}).`,
+      'Home devices often use self-signed certificates. If this is your device, accept it with --set selfSigned=true.',
       { cause: error },
     );
   return new HelioError(
     'HELIO-6101',
     `${device} at ${address} cannot be reached: ${detail(error)}.`,
-    'Check that it is on, its address, and that its local interface is switched on.',
+    'Check that the device is on, that the address is correct, and that its local interface is enabled.',
     { cause: error },
   );
 }
@@ -33,13 +33,13 @@ export const late = (device: string, address: string, what: string, timeoutMs: n
   new HelioError(
     'HELIO-6105',
     `${device} at ${address} did not ${what} within ${timeoutMs / 1_000} s.`,
-    'Check the address; if it is only slow, raise timeoutS in its template.',
+    'Check the address. If the device is slow, raise timeoutS in its template.',
   );
 
 export const refused = (device: string, address: string, what: string, remedy: string): HelioError =>
   new HelioError('HELIO-6104', `${device} at ${address} refused: ${what}.`, remedy);
 
-/** It answered, and this value is not in what it said. */
+/** The device responded, but the value cannot be used. */
 export const unusable = (
   device: string,
   what: string,
@@ -54,9 +54,9 @@ export class MissingValue extends HelioError {
 }
 
 /**
- * A promise with an end: what comes later is dropped.
+ * Awaits `promise` with a timeout.
  *
- * @throws what `otherwise` makes when `timeoutMs` pass first
+ * @throws the result of `otherwise` after `timeoutMs`
  */
 export async function within<T>(promise: Promise<T>, timeoutMs: number, otherwise: () => Error): Promise<T> {
   let timer: NodeJS.Timeout | undefined;

@@ -1,7 +1,7 @@
 /**
- * Where a number is in a JSON document: `a.b[0].c`, `Body.Data.Inverters.1.SOC`, `consumption[measurementType=net-consumption].wNow`,
- * `["em:0"].total_act_power`. A step is a name, an index, or the first element whose field has a value. `[*]` is every
- * element of a list or object.
+ * One step of a JSON path such as `a.b[0].c`, `Body.Data.Inverters.1.SOC`,
+ * `consumption[measurementType=net-consumption].wNow` or `["em:0"].total_act_power`: a name, an index, a filter on a
+ * field's value, or `[*]` for every element of a list or object.
  */
 export type Step =
   | { readonly kind: 'name'; readonly name: string }
@@ -9,18 +9,18 @@ export type Step =
   | { readonly kind: 'every' }
   | { readonly kind: 'where'; readonly field: string; readonly value: string };
 
-const MOST_STEPS = 20;
+const MAX_STEPS = 20;
 const STEP =
   /\.?([\p{L}\p{N}_-]+)|\[(\d{1,6})\]|\["([^"\]]{1,200})"\]|\[([\p{L}\p{N}_-]{1,100})=([\p{L}\p{N} _.:-]{1,200})\]|\[\*\]/uy;
 
-/** @returns undefined when the text is no path */
+/** @returns undefined for an invalid path */
 export function parsePath(text: string): readonly Step[] | undefined {
   const steps: Step[] = [];
   STEP.lastIndex = 0;
   for (let at = 0; at < text.length; at = STEP.lastIndex) {
     STEP.lastIndex = at;
     const match = STEP.exec(text);
-    if (match === null || steps.length === MOST_STEPS) return undefined;
+    if (match === null || steps.length === MAX_STEPS) return undefined;
     const [whole, name, index, quoted, field, value] = match;
     if (name !== undefined && whole.startsWith('.') === (at === 0)) return undefined;
     if (name !== undefined || quoted !== undefined) steps.push({ kind: 'name', name: (name ?? quoted)! });
@@ -31,7 +31,7 @@ export function parsePath(text: string): readonly Step[] | undefined {
   return steps.length === 0 ? undefined : steps;
 }
 
-/** The first match; undefined where nothing is. */
+/** The first match, or undefined. */
 export const at = (document: unknown, steps: readonly Step[]): unknown => matches(document, steps)[0];
 
 /** Every match. A field that does not exist is an undefined entry; an empty or null list has no entries. */

@@ -7,25 +7,25 @@ import { type Doubt, stuck, type Trace, weigh } from './watch.ts';
 export type { Held };
 
 export interface MeterSetOptions {
-  /** Between polls of a meter that answers. */
+  /** Polling interval for a responsive meter. */
   readonly intervalMs?: number;
-  /** A clock that is never set: ages are by it, so that a step of the wall clock makes no dead meter look alive. */
+  /** Monotonic clock for the age of readings, so that a wall clock change cannot make a stale reading look fresh. */
   readonly monotonicMs?: () => number;
   /** Logs lasting failures, unknown states, settings without effect and overlapping meters. */
   readonly say?: (sentence: string) => void;
-  /** After each poll of a meter. */
+  /** Called after each poll of a meter. */
   readonly onPoll?: (meter: string, outcomes: readonly Outcome[]) => void;
 }
 
 /** A failure is logged at this many polls in a row; single failures are common on Wi-Fi. */
 const LOGGED_FAILURES = 3;
 const INTERVAL_MS = 10_000;
-/** A meter that fails is asked ever more rarely, and at least this often. */
-const MOST_BACK_OFF_MS = 5 * 60_000;
+/** Maximum backoff for a failing meter. */
+const MAX_BACKOFF_MS = 5 * 60_000;
 
 interface Entry {
   trace: Trace;
-  /** Monotonic time of the last reading that was believed. */
+  /** Monotonic time of the last accepted reading. */
   believedAtMs?: number;
   doubt?: Doubt | undefined;
   isAbsent?: boolean;
@@ -43,8 +43,8 @@ interface Polled {
 }
 
 /**
- * All meters of a site, asked again and again. It holds the last value of each with its age; a meter that is silent, or says what cannot be, yields no
- * value, and is never counted as 0.
+ * Polls all meters of a site and stores each quantity's latest value and age. An unresponsive meter or an implausible
+ * reading yields no value, never 0.
  */
 export class MeterSet {
   readonly #polled: readonly Polled[];
@@ -70,7 +70,7 @@ export class MeterSet {
     }));
   }
 
-  /** Polls from now on; it keeps no process alive. */
+  /** Starts polling. The timer does not keep the process alive. */
   start(): void {
     const tick = (): void => void this.poll();
     tick();
@@ -78,16 +78,16 @@ export class MeterSet {
     this.#timer.unref();
   }
 
-  /** Ends polling, and every connection. */
+  /** Stops polling and closes all connections. */
   async stop(): Promise<void> {
     clearInterval(this.#timer);
     this.#timer = undefined;
-    // A poll under way could open again what was closed before it.
+    // Wait for polls in progress, which could otherwise reopen a connection.
     await Promise.all(this.#polled.map(({ reading }) => reading));
     await Promise.all(this.#polled.map(({ meter }) => meter.close()));
   }
 
-  /** Asks each meter that is due, all at once; resolves when all have answered or failed. */
+  /** Polls all due meters concurrently, and resolves when each has responded or failed. */
   async poll(): Promise<void> {
     const nowMs = this.#monotonicMs();
     await Promise.all(
@@ -101,16 +101,16 @@ export class MeterSet {
     );
   }
 
-  /** @returns undefined unless it is fresh: of what several meters have a part of, unless each is */
+  /** @returns the combined value; undefined unless every contributing meter is fresh */
   value(quantity: Quantity): Reading | undefined {
     return combined(this.held(), quantity);
   }
 
-  /** Everything, in the order of the meters. */
+  /** The state of every quantity, in meter order. */
   held(): readonly Held[] {
     const nowMs = this.#monotonicMs();
     return this.#polled.flatMap(({ meter, entries }, index) =>
-      meter.quantities.map((quantity) => ({ ...heldOf(meter, quantity, entries.get(quantity), nowMs), index })),
+      meter.quantities.map((quantity) => ({ ...stateOf(meter, quantity, entries.get(quantity), nowMs), index })),
     );
   }
 
@@ -135,17 +135,19 @@ export class MeterSet {
     }
     this.#watchForStuck(polled, outcomes);
     polled.failures = outcomes.some(({ ok }) => ok) ? 0 : polled.failures + 1;
-    polled.dueMs = nowMs + backoffMs(Math.min(polled.failures, 20), this.#intervalMs, MOST_BACK_OFF_MS);
+    polled.dueMs = nowMs + backoffMs(Math.min(polled.failures, 20), this.#intervalMs, MAX_BACKOFF_MS);
     this.#log(polled);
     this.#onPoll?.(meter.name, outcomes);
   }
 
   #log({ meter, entries }: Polled): void {
     if (this.#say === undefined) return;
-    // An absent part is no failure, unless the device has no part at all.
-    const hasParts = [...entries.values()].some(({ believedAtMs }) => believedAtMs !== undefined);
+    // An absent component is a failure only if the device has reported no value at all.
+    const hasParts = [...entries.values()].some(({ believedAtMs: acceptedAtMs }) => acceptedAtMs !== undefined);
     const failures = [...entries.values()]
-      .filter(({ isAbsent, believedAtMs }) => !(hasParts && isAbsent === true && believedAtMs === undefined))
+      .filter(
+        ({ isAbsent, believedAtMs: acceptedAtMs }) => !(hasParts && isAbsent === true && acceptedAtMs === undefined),
+      )
       .flatMap(({ failures, problem }) => (failures === LOGGED_FAILURES ? (problem?.message ?? []) : []));
     const doubts = [...entries.values()].flatMap(({ doubt, wasStuck }) =>
       doubt?.kind === 'sticks' && wasStuck !== true ? [`${meter.name} seems frozen: ${doubt.what}.`] : [],
@@ -155,7 +157,7 @@ export class MeterSet {
       (note) => !this.#loggedNotes.has(note),
     );
     for (const note of notes) this.#loggedNotes.add(note);
-    // Messages quote what devices send.
+    // Strip control characters, because messages quote device output.
     for (const sentence of new Set([...failures, ...doubts, ...notes])) this.#say(sentence.replaceAll(/\p{C}/gu, ' '));
   }
 
@@ -178,15 +180,15 @@ export class MeterSet {
   }
 }
 
-function heldOf(
+function stateOf(
   { name, staleAfterMs, isAggregator, isSeparate }: Meter,
   quantity: Quantity,
   entry: Entry | undefined,
   nowMs: number,
 ): Held {
-  const { trace, believedAtMs, doubt, failures = 0, problem } = entry ?? { trace: {} };
+  const { trace, believedAtMs: acceptedAtMs, doubt, failures = 0, problem } = entry ?? { trace: {} };
   const reading = trace.believed;
-  const ageMs = believedAtMs === undefined ? undefined : nowMs - believedAtMs;
+  const ageMs = acceptedAtMs === undefined ? undefined : nowMs - acceptedAtMs;
   const unseen = entry?.isAbsent === true ? 'absent' : 'never';
   const state =
     doubt !== undefined ? 'doubted' : ageMs === undefined ? unseen : ageMs > staleAfterMs ? 'stale' : 'fresh';

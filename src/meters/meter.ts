@@ -8,16 +8,18 @@ import type { MeterTemplate, TemplateOf, TermOf, ValueOf } from './template.ts';
 import { termsOf } from './terms.ts';
 import type { ReadWanted, Transport } from './transport/transport.ts';
 
-/** A meter made of a template; it is connected when it is first read. */
+/** A meter defined by a template. It connects on the first read. */
 export interface TemplateMeter extends Meter {
-  /** What of the device could not be used, and how to change that: known after the first read. */
+  /** Warnings about unusable parts of the device, with remedies. Complete after the first read. */
   readonly notes: readonly string[];
 }
 
 /**
- * @param settings what its owner says of this one device: host, password …
+ * Opens a meter from a template.
+ *
+ * @param settings values for the template's settings, such as host and password
  * @param clock Unix time, ms
- * @throws HelioError HELIO-6103 for settings that do not fit
+ * @throws HelioError HELIO-6103 for invalid settings
  */
 export async function openMeter(
   template: MeterTemplate,
@@ -26,7 +28,7 @@ export async function openMeter(
 ): Promise<TemplateMeter> {
   const filled = filledIn(template, settings);
   const common = { filled, clock };
-  // What only some homes need is loaded when one does.
+  // Transports are loaded lazily.
   switch (filled.template.source) {
     case 'http':
       return listed(filled.template, (await import('./transport/http.ts')).openHttp(filled.template), common);
@@ -51,7 +53,7 @@ function listed<T extends AnyTerm>(
   transport: Transport<T>,
   common: Common,
 ): TemplateMeter {
-  // The schema has seen to it that a filled template names quantities.
+  // The schema guarantees that a filled-in template has valid quantities.
   const known = values as readonly ValueOf<T>[];
   return meterOf(
     common,
@@ -62,7 +64,7 @@ function listed<T extends AnyTerm>(
   );
 }
 
-/** What a dashboard may name, until it is known. */
+/** Quantities assumed until Home Assistant's Energy settings have been read. */
 const EXPECTED: readonly Quantity[] = ['grid-power', 'pv-power', 'battery-power', 'battery-charge'];
 
 async function homeAssistant(template: TemplateOf<'home-assistant'>, common: Common): Promise<TemplateMeter> {
@@ -115,7 +117,7 @@ function meterOf<T extends AnyTerm>(
         return this.quantities.map((quantity) => ({ ok: false, quantity, problem: explained(name, error) }));
       }
       const outcomes: Outcome[] = [];
-      // One after the other: most devices answer one question at a time.
+      // Read sequentially: most devices handle one request at a time.
       for (const value of values()!) {
         const { quantity } = value;
         try {
@@ -138,7 +140,8 @@ function meterOf<T extends AnyTerm>(
           outcomes.push({ ok: true, quantity, reading, ageMs });
         } catch (error) {
           outcomes.push({ ok: false, quantity, problem: explained(name, error) });
-          if (error instanceof HelioError && GONE.has(error.code)) return [...outcomes, ...rest(values()!, outcomes)];
+          if (error instanceof HelioError && CONNECTION_ERRORS.has(error.code))
+            return [...outcomes, ...rest(values()!, outcomes)];
         }
       }
       return outcomes;
@@ -148,14 +151,10 @@ function meterOf<T extends AnyTerm>(
 }
 
 const notInstalled = (name: string, quantity: Quantity): HelioError =>
-  unusable(
-    name,
-    `it says that it has no ${quantity}`,
-    'If the home has this part, check its connection to the device.',
-  );
+  unusable(name, `the device reports no ${quantity}`, 'If the home has this part, check its connection to the device.');
 
-/** The device is not there: asking on would only wait. */
-const GONE: ReadonlySet<string> = new Set(['HELIO-6101', 'HELIO-6104', 'HELIO-6105']);
+/** Connection errors, after which further reads in this poll would only time out. */
+const CONNECTION_ERRORS: ReadonlySet<string> = new Set(['HELIO-6101', 'HELIO-6104', 'HELIO-6105']);
 
 function rest(values: readonly { readonly quantity: Quantity }[], outcomes: readonly Outcome[]): readonly Outcome[] {
   const last = outcomes.at(-1)!;
@@ -169,56 +168,56 @@ const explained = (name: string, error: unknown): HelioError =>
     ? error
     : unusable(name, `reading it failed: ${String(error).slice(0, 300)}`, 'Report this with the template.');
 
-/** What an inverter or socket itself takes while it stands by: as production, that is 0. */
+/** Negative power up to this is the standby consumption of an inverter or plug, and counts as 0. */
 const STANDBY_W = 50;
-/** No home has more; whoever has, has it in another unit. */
-const MOST_W = 1e6;
+/** Larger values indicate a wrong unit. */
+const MAX_W = 1e6;
 
 function readingOf<T>(
   value: ValueOf<T>,
   { value: raw, modelled }: Evaluated,
-  turned: 1 | -1,
+  ownerSign: 1 | -1,
   name: string,
   atMs: number,
 ): Reading {
   const { quantity, unit, scale = 1, sign, none, absolute, quality } = value;
   if (raw === null && none === undefined)
-    throw unusable(name, `it says that it has no ${quantity}`, 'It may be asleep, or have no such part.');
+    throw unusable(name, `the device reports no ${quantity}`, 'It may be asleep, or lack this component.');
   // Adding 0 turns -0 into 0.
-  const signed = raw === null ? none! : raw * scale * sign * turned + 0;
+  const signed = raw === null ? none! : raw * scale * sign * ownerSign + 0;
   const scaled = absolute === true && quantity === 'pv-power' ? Math.abs(signed) : signed;
   const number = raw === null || unit === undefined ? scaled : converted(scaled, unit);
   const origin: Origin =
     raw === null
-      ? { quality: 'assumed', method: `${name} says "none", which counts as ${none}` }
+      ? { quality: 'assumed', method: `${name} reports no value, which counts as ${none}` }
       : { quality: modelled ? 'modelled' : quality, method: name };
   return { quantity, value: bounded(quantity, number, name), unit: QUANTITY_UNITS[quantity], atMs, origin };
 }
 
-/** @throws HelioError HELIO-6102 for what cannot be */
+/** @throws HelioError HELIO-6102 for an implausible value */
 export function bounded(quantity: Quantity, value: number, name: string): number {
   const impossible = (why: string): HelioError =>
     unusable(name, `${quantity} is ${value}, ${why}`, 'Check path, unit, scale and sign in its template.');
-  if (!Number.isFinite(value)) throw impossible('which is no number');
+  if (!Number.isFinite(value)) throw impossible('which is not a number');
   switch (QUANTITY_UNITS[quantity]) {
     case 'W':
-      if (Math.abs(value) > MOST_W) throw impossible(`and no home has more than ${MOST_W} W`);
+      if (Math.abs(value) > MAX_W) throw impossible(`which exceeds the plausible maximum of ${MAX_W} W`);
       if (quantity === 'grid-power' || quantity === 'battery-power' || value >= 0) return value;
       if (value < -STANDBY_W)
         throw unusable(
           name,
-          `${quantity} is ${value}, and it is never negative`,
+          `${quantity} is ${value}, but it is never negative`,
           `If the meter is installed in reverse, set sign.${quantity}=-1. If that is already set, remove it.`,
         );
       return 0;
     case '%':
-      if (value < 0 || value > 101) throw impossible('and a charge is from 0 to 100 %');
+      if (value < 0 || value > 101) throw impossible('but a state of charge is from 0 to 100 %');
       return Math.min(100, value);
     case 'Wh':
-      if (value < 0) throw impossible('and a counter is never negative');
+      if (value < 0) throw impossible('but a counter is never negative');
       return value;
     case 'C':
-      if (value < -60 || value > 200) throw impossible('which is no temperature of a device');
+      if (value < -60 || value > 200) throw impossible('which is not a plausible temperature');
       return value;
     case 'on/off':
       return value === 0 ? 0 : 1;

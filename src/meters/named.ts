@@ -8,15 +8,15 @@ import type { Settings } from './settings.ts';
 import type { MeterTemplate } from './template.ts';
 import { readTemplate, templateNames } from './templates.ts';
 
-/** Stands for the machine itself, where a template is asked for. */
+/** Template name of the machine's built-in meter. */
 export const MACHINE = 'machine';
 
 /**
- * A meter as a site names it: `{ template: shelly-pro-3em, host: 192.168.1.20 }`. A setting of the form
- * `@/absolute/path` is read from that file.
+ * Opens a meter from a site file entry such as `{ template: shelly-pro-3em, host: 192.168.1.20 }`. A setting of the
+ * form `@/absolute/path` is read from that file.
  *
- * @param template a shipped one, a file of one's own, or {@link MACHINE}
- * @throws HelioError HELIO-6103 for a template or a setting that is wrong; whatever the device does is an outcome of its reads
+ * @param template a built-in template, a template file, or {@link MACHINE}
+ * @throws HelioError HELIO-6103 for an invalid template or setting; device errors are returned by `read`
  */
 export async function openNamedMeter(template: string, settings: Settings): Promise<TemplateMeter> {
   const custom = (await loadPlugins()).meters.get(template) as MeterFactory | undefined;

@@ -2,9 +2,10 @@ import type { Origin } from '../energy/figure.ts';
 import type { HelioError } from '../util/errors.ts';
 
 /**
- * What meters can tell, and the unit that each has here, whatever the device's own unit is.
+ * The quantities that meters measure, and the unit that each is converted to.
  *
- * Signs: grid-power + is import, battery-power + is discharge. pv-power, load-power and compute-power are never negative.
+ * Signs: positive grid-power is import, positive battery-power is discharge. pv-power, load-power and compute-power are
+ * never negative.
  */
 export const QUANTITY_UNITS = {
   'pv-power': 'W',
@@ -12,17 +13,17 @@ export const QUANTITY_UNITS = {
   'battery-power': 'W',
   /** State of charge of the home's battery. */
   'battery-charge': '%',
-  /** What the home consumes, as the device tells it: the island's machine is part of that, and who balances takes it off. */
+  /** Consumption of the whole home, including the island's machine. */
   'load-power': 'W',
-  /** The island's machine. */
+  /** Power draw of the island's machine. */
   'compute-power': 'W',
   'pv-energy': 'Wh',
   'import-energy': 'Wh',
   'export-energy': 'Wh',
   'compute-energy': 'Wh',
-  /** Charge of what the machine itself falls back on: its own battery, or its UPS. */
+  /** State of charge of the machine's own battery or UPS. */
   'backup-charge': '%',
-  /** 1 while the mains are there, 0 in an outage. */
+  /** 1 while grid power is available, 0 in an outage. */
   mains: 'on/off',
   temperature: 'C',
 } as const;
@@ -34,7 +35,7 @@ export const QUANTITIES = Object.keys(QUANTITY_UNITS) as [Quantity, ...Quantity[
 /** Quantities that can be negative. */
 export const SIGNED: ReadonlySet<Quantity> = new Set<Quantity>(['grid-power', 'battery-power']);
 
-/** Counters: they only ever go up. */
+/** Cumulative counters, which never decrease. */
 export const COUNTERS: ReadonlySet<Quantity> = new Set<Quantity>([
   'pv-energy',
   'import-energy',
@@ -52,8 +53,8 @@ export interface Reading {
 }
 
 /**
- * One quantity of one poll: what the device said, or why there is nothing. Nothing is never 0. `ageMs`: how old it was already, where the device
- * publishes when it pleases.
+ * The result of polling one quantity: a reading or an error. `ageMs` is the age of a value that the device pushed
+ * earlier.
  */
 export type Outcome =
   | { readonly ok: true; readonly quantity: Quantity; readonly reading: Reading; readonly ageMs?: number }
@@ -61,28 +62,28 @@ export type Outcome =
       readonly ok: false;
       readonly quantity: Quantity;
       readonly problem: HelioError;
-      /** The device works, and the home has no such part. */
+      /** The device works, but this component is not installed. */
       readonly absent?: boolean;
     };
 
-/** Something that can be asked what it measures. */
+/** A source of readings. */
 export interface Meter {
   readonly name: string;
   readonly quantities: readonly Quantity[];
-  /** What was read longer ago counts as unknown. */
+  /** Older readings count as unknown. */
   readonly staleAfterMs: number;
-  /** It reports the totals of the whole home, as evcc and Home Assistant do. */
+  /** The meter reports totals of the whole home, as evcc and Home Assistant do. */
   readonly isAggregator?: boolean;
-  /** The owner's setting `separate`: whether its panels and battery are in no other meter's values. */
+  /** The `separate` setting: true if no other meter includes this meter's panels and battery. */
   readonly isSeparate?: boolean | undefined;
-  /** What the owner should know about it; complete after the first read. */
+  /** Warnings for the owner; complete after the first read. */
   readonly notes?: readonly string[];
-  /** Never rejects for what the device does: a failure is an outcome of each quantity that it concerns. */
+  /** Device errors do not reject; they are returned as the outcome of each affected quantity. */
   read(): Promise<readonly Outcome[]>;
   close(): Promise<void>;
 }
 
-/** Units that devices use, and how each becomes one of ours. */
+/** Conversions from device units to the units of {@link QUANTITY_UNITS}. */
 const CONVERSIONS = {
   W: { unit: 'W', factor: 1, offset: 0 },
   kW: { unit: 'W', factor: 1_000, offset: 0 },
@@ -100,7 +101,7 @@ const CONVERSIONS = {
 export type DeviceUnit = keyof typeof CONVERSIONS;
 export const DEVICE_UNITS = Object.keys(CONVERSIONS) as [DeviceUnit, ...DeviceUnit[]];
 
-/** @returns undefined for a unit that nobody knows here, such as `VA` */
+/** @returns undefined for an unsupported unit, such as `VA` */
 export const deviceUnit = (text: string): DeviceUnit | undefined => {
   const bare = text.trim().replace(/^°/, '');
   return DEVICE_UNITS.find((unit) => unit === bare);
@@ -109,6 +110,6 @@ export const deviceUnit = (text: string): DeviceUnit | undefined => {
 export const unitFits = (quantity: Quantity, unit: DeviceUnit): boolean =>
   CONVERSIONS[unit].unit === QUANTITY_UNITS[quantity];
 
-/** From the device's unit to ours. */
+/** Converts a value from the device's unit. */
 export const converted = (value: number, unit: DeviceUnit): number =>
   (value + CONVERSIONS[unit].offset) * CONVERSIONS[unit].factor;

@@ -1,45 +1,45 @@
 import type { Quantity } from './reading.ts';
 
 /**
- * Whether what the meters of a home say together can be: asked at set-up, while somebody is there who can change it. Three mistakes are common: a
- * sign that is turned, kW where W was meant, and a meter that measures something else.
+ * Plausibility checks across a home's meters, run during setup. They detect three common mistakes: an inverted sign, kW
+ * instead of W, and a meter that measures something else.
  */
 export interface Finding {
   readonly quantity: Quantity;
-  /** `wrong`: it cannot be. `doubtful`: it can, and hardly ever is. */
+  /** `wrong`: physically impossible. `doubtful`: possible but unlikely. */
   readonly severity: 'wrong' | 'doubtful';
-  /** What is seen, in one sentence with its values. */
+  /** One sentence with the observed values. */
   readonly what: string;
-  /** What to change, or to look at. */
+  /** What to change or check. */
   readonly remedy: string;
 }
 
 export interface SanityInput {
-  /** Of one moment, in the units of QUANTITY_UNITS; what is not known is not in it. */
+  /** Simultaneous readings in the units of QUANTITY_UNITS. Unknown ones are omitted. */
   readonly readings: Partial<Readonly<Record<Quantity, number>>>;
-  /** Of the sun, at that moment, degrees; undefined where nobody knows the place. */
+  /** Solar elevation at that time, degrees; undefined if the location is unknown. */
   readonly sunElevationDeg?: number;
   /** Peak power of all panels, W. */
   readonly peakW?: number;
-  /** Largest power of the battery, W. */
+  /** Maximum battery power, W. */
   readonly batteryW?: number;
-  /** What the household takes on average, W. */
+  /** Average household load, W. */
   readonly averageLoadW?: number;
 }
 
 const HIGH_SUN_DEG = 20;
-/** Below it there is no light that panels could use. */
+/** Below this solar elevation, PV output is zero. */
 const NIGHT_DEG = -3;
-/** What meters differ by without being wrong: they are not read at the same moment. */
+/** Tolerance for meters that are not sampled at the same instant. */
 const SLACK_W = 150;
 const SLACK_SHARE = 0.1;
-/** A household takes more than this rarely, and not while somebody sets up meters. */
-const MUCH_W = 3_000;
+/** Household load above this is unlikely during setup. */
+const HIGH_LOAD_W = 3_000;
 const AVERAGE_W = 400;
 
 export function sanityFindings(input: SanityInput): readonly Finding[] {
   const units = unitFindings(input);
-  // With a wrong unit every balance is wrong: one mistake is named at a time.
+  // A wrong unit breaks every balance check, so report it alone.
   return units.length > 0 ? units : [...plantFindings(input), ...batteryFindings(input), ...balanceFindings(input)];
 }
 
@@ -57,7 +57,7 @@ function unitFindings({ readings, sunElevationDeg, peakW, batteryW }: SanityInpu
   const kilowatts = (quantity: Quantity, value: number, why: string): Finding => ({
     quantity,
     severity: 'doubtful',
-    what: `${quantity} is ${watts(value)}${why}: does the device say kW?`,
+    what: `${quantity} is ${watts(value)}${why}: does the device report kW?`,
     remedy: 'Set unit: kW in its template.',
   });
   if (pv !== undefined && pv > 0 && sunElevationDeg !== undefined && sunElevationDeg > HIGH_SUN_DEG) {
@@ -75,7 +75,7 @@ function unitFindings({ readings, sunElevationDeg, peakW, batteryW }: SanityInpu
     findings.push({
       quantity: 'pv-power',
       severity: 'wrong',
-      what: `pv-power is ${watts(pv)}, and the panels have ${watts(peakW)}: does the device say mW?`,
+      what: `pv-power is ${watts(pv)}, and the panels have ${watts(peakW)}: does the device report mW?`,
       remedy: 'Set unit: mW in its template.',
     });
   const battery = readings['battery-power'];
@@ -83,12 +83,12 @@ function unitFindings({ readings, sunElevationDeg, peakW, batteryW }: SanityInpu
     findings.push({
       quantity: 'battery-power',
       severity: 'wrong',
-      what: `battery-power is ${watts(battery)}, and the battery has ${watts(batteryW)}: does the device say mW?`,
+      what: `battery-power is ${watts(battery)}, and the battery has ${watts(batteryW)}: does the device report mW?`,
       remedy: 'Set unit: mW in its template.',
     });
   const grid = readings['grid-power'];
   const load = readings['load-power'];
-  // A whole home below 20 W, and with decimals, is one in kW.
+  // A fractional value below 20 W for a whole home is probably in kW.
   for (const [quantity, value] of [
     ['grid-power', grid],
     ['load-power', load],
@@ -107,7 +107,7 @@ function unitFindings({ readings, sunElevationDeg, peakW, batteryW }: SanityInpu
     findings.push({
       quantity: 'battery-charge',
       severity: 'doubtful',
-      what: `battery-charge is ${charge} %: does the device say a share of 1?`,
+      what: `battery-charge is ${charge} %: does the device report a fraction from 0 to 1?`,
       remedy: 'Set scale: 100 in its template.',
     });
   return findings;
@@ -121,15 +121,15 @@ function plantFindings({ readings, sunElevationDeg, peakW }: SanityInput): reado
     findings.push({
       quantity: 'pv-power',
       severity: 'wrong',
-      what: `pv-power is ${watts(pv)}; panels give, and do not take.`,
-      remedy: 'Is it the meter of the panels? If it is, set sign.pv-power: -1 with this meter.',
+      what: `pv-power is ${watts(pv)}, but PV power cannot be negative.`,
+      remedy: 'Check that this meter measures the panels. If it does, set sign.pv-power: -1 on it.',
     });
   if (peakW !== undefined && pv > 1.3 * peakW)
     findings.push({
       quantity: 'pv-power',
       severity: 'wrong',
-      what: `pv-power is ${watts(pv)}, more than the ${watts(peakW)} of the panels can give.`,
-      remedy: 'Is the peak power that you typed that of all panels? Is it the meter of the panels alone?',
+      what: `pv-power is ${watts(pv)}, more than the panels' peak power of ${watts(peakW)}.`,
+      remedy: 'Check that the configured peak power includes all panels, and that this meter measures only the panels.',
     });
   if (sunElevationDeg === undefined) return findings;
   if (sunElevationDeg < NIGHT_DEG && pv > SLACK_W / 3)
@@ -137,15 +137,14 @@ function plantFindings({ readings, sunElevationDeg, peakW }: SanityInput): reado
       quantity: 'pv-power',
       severity: 'wrong',
       what: `pv-power is ${watts(pv)} at night (sun at ${sunElevationDeg.toFixed(0)}°).`,
-      remedy:
-        'It measures something else, perhaps an inverter that also discharges a battery; or the place or the clock is wrong.',
+      remedy: 'The meter may include battery discharge from a hybrid inverter, or the location or clock may be wrong.',
     });
   if (sunElevationDeg > HIGH_SUN_DEG && pv === 0)
     findings.push({
       quantity: 'pv-power',
       severity: 'doubtful',
       what: `pv-power is 0 with the sun at ${sunElevationDeg.toFixed(0)}°.`,
-      remedy: 'At noon it should be positive: is the inverter on, and is this its meter?',
+      remedy: 'PV power should be positive in daylight. Check that the inverter is on and that this meter measures it.',
     });
   return findings;
 }
@@ -159,20 +158,20 @@ function batteryFindings({ readings, batteryW }: SanityInput): readonly Finding[
       quantity: 'battery-power',
       severity: 'wrong',
       what: `battery-power is ${watts(power)}, more than the battery's ${watts(batteryW)}.`,
-      remedy: 'Is it the meter of the battery? Check its unit, and the power that you typed.',
+      remedy: 'Check that this meter measures the battery, its unit, and the configured battery power.',
     });
   // Batteries keep charging for a while at 100 % to balance their cells.
   if (power !== undefined && charge !== undefined && !isBalanced(readings)) {
     if (charge >= 99.5 && power < -2 * SLACK_W)
       findings.push(
-        turned(
+        invertedSign(
           'battery-power',
           `the battery is full (${charge} %), and battery-power ${watts(power)} says that it charges`,
         ),
       );
     if (charge <= 1 && power > 2 * SLACK_W)
       findings.push(
-        turned(
+        invertedSign(
           'battery-power',
           `the battery is empty (${charge} %), and battery-power ${watts(power)} says that it discharges`,
         ),
@@ -181,7 +180,7 @@ function batteryFindings({ readings, batteryW }: SanityInput): readonly Finding[
   return findings;
 }
 
-/** What goes into a home comes out of it: load = PV + grid + battery. The household takes, and never gives. */
+/** Checks the power balance: load = PV + grid + battery, where load cannot be negative. */
 function balanceFindings({ readings, sunElevationDeg, averageLoadW = AVERAGE_W }: SanityInput): readonly Finding[] {
   const pv = readings['pv-power'];
   const grid = readings['grid-power'];
@@ -209,11 +208,11 @@ function balanceFindings({ readings, sunElevationDeg, averageLoadW = AVERAGE_W }
     // Some devices count the island's machine as household, and some do not.
     const misses = (total: number): number => Math.min(Math.abs(total - load), Math.abs(total - load - compute));
     if (misses(implied) <= slackW) return [];
-    const mended = signs.find(([, value, total]) => Math.abs(value) > SLACK_W && misses(total) <= slackW);
-    if (mended !== undefined) {
-      const finding = turned(
-        mended[0],
-        `${when}${seen}, which makes ${watts(implied)}, and load-power is ${watts(load)}; with ${mended[0]} turned it fits`,
+    const inverted = signs.find(([, value, total]) => Math.abs(value) > SLACK_W && misses(total) <= slackW);
+    if (inverted !== undefined) {
+      const finding = invertedSign(
+        inverted[0],
+        `${when}${seen}, which makes ${watts(implied)}, and load-power is ${watts(load)}; with ${inverted[0]} inverted it fits`,
       );
       const caveat = ` If load-power leaves out a car or heat pump that now draws ${watts(implied - load)}, the sign is correct.`;
       return [implied > load ? { ...finding, remedy: finding.remedy + caveat } : finding];
@@ -223,35 +222,34 @@ function balanceFindings({ readings, sunElevationDeg, averageLoadW = AVERAGE_W }
         quantity: 'load-power',
         severity: 'doubtful',
         what: `${seen} make ${watts(implied)}, and load-power is ${watts(load)}.`,
-        remedy:
-          'One of the meters measures another thing, or there is one that Heliotrope does not know, as a second inverter or a battery.',
+        remedy: 'A meter measures something else, or a device such as a second inverter or a battery has no meter.',
       },
     ];
   }
 
-  const plausible = (total: number): boolean => total >= compute - slackW / 2 && total <= compute + MUCH_W;
+  const plausible = (total: number): boolean => total >= compute - slackW / 2 && total <= compute + HIGH_LOAD_W;
   if (implied < compute - slackW) {
-    const mended = signs.find(([, value, total]) => Math.abs(value) > SLACK_W && plausible(total));
-    const what = `${when}${seen}: that leaves ${watts(implied)} for a household, which cannot give`;
-    if (mended !== undefined) return [turned(mended[0], what)];
+    const inverted = signs.find(([, value, total]) => Math.abs(value) > SLACK_W && plausible(total));
+    const what = `${when}${seen}: that leaves a household load of ${watts(implied)}, which is impossible`;
+    if (inverted !== undefined) return [invertedSign(inverted[0], what)];
     return [
       {
         quantity: 'grid-power',
         severity: 'wrong',
         what: `${what}.`,
-        remedy:
-          'There is a source that no meter tells of, as a battery or a second inverter; or one of them measures another thing.',
+        remedy: 'A source such as a battery or a second inverter has no meter, or a meter measures something else.',
       },
     ];
   }
-  // Import beside much sun can be: an oven, a car. That it would be just about nothing with the sign turned makes it a likely mistake.
+  // High import during high PV output is possible (an oven, a car), but suspicious if the inverted sign gives a normal
+  // load.
   const other = pv - grid + battery;
-  if (grid > MUCH_W / 2 && pv > MUCH_W / 2 && implied > compute + MUCH_W && plausible(other))
+  if (grid > HIGH_LOAD_W / 2 && pv > HIGH_LOAD_W / 2 && implied > compute + HIGH_LOAD_W && plausible(other))
     return [
       {
-        ...turned(
+        ...invertedSign(
           'grid-power',
-          `${when}${seen}: that is a household of ${watts(implied - compute)}; turned, it is one of ${watts(other - compute)} (usual: ${watts(averageLoadW)})`,
+          `${when}${seen}: that implies a household load of ${watts(implied - compute)}, or ${watts(other - compute)} if inverted (usual: ${watts(averageLoadW)})`,
         ),
         severity: 'doubtful',
       },
@@ -259,10 +257,10 @@ function balanceFindings({ readings, sunElevationDeg, averageLoadW = AVERAGE_W }
   return [];
 }
 
-const turned = (quantity: 'grid-power' | 'battery-power', what: string): Finding => ({
+const invertedSign = (quantity: 'grid-power' | 'battery-power', what: string): Finding => ({
   quantity,
   severity: 'wrong',
-  what: `${what}: is the sign of ${quantity} turned?`,
+  what: `${what}: is the sign of ${quantity} inverted?`,
   remedy:
     quantity === 'grid-power'
       ? 'grid-power is positive when the home imports. Set sign.grid-power: -1 with this meter.'

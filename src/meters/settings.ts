@@ -8,7 +8,7 @@ export type Settings = Readonly<Record<string, Setting>>;
 
 export interface Filled {
   readonly template: MeterTemplate;
-  /** What the owner turns, over what the template says. */
+  /** The owner's sign override, applied on top of the template's sign. */
   signOf(quantity: Quantity): 1 | -1;
   /** The setting `separate`; undefined where it is not given. */
   readonly isSeparate?: boolean | undefined;
@@ -17,11 +17,11 @@ export interface Filled {
 }
 
 /**
- * A template for one device of one home: every `{name}` replaced by its setting. What names a setting that is optional and not given is left
- * out. Every template also takes `sign` and `sign.QUANTITY` (invert powers), `selfSigned` (accept a self-signed certificate) and
- * `separate` (see `countedParts`).
+ * Replaces each `{name}` in a template with the value of that setting. Parts that refer to an omitted optional setting
+ * are removed. Every template also accepts `sign` and `sign.QUANTITY` (invert powers), `selfSigned` (accept a
+ * self-signed certificate) and `separate` (see `countedParts`).
  *
- * @throws HelioError HELIO-6103 for a setting that is missing, unknown or of no use
+ * @throws HelioError HELIO-6103 for a missing, unknown or invalid setting
  */
 export function filledIn(template: MeterTemplate, settings: Settings): Filled {
   const given = new Map(Object.entries(settings));
@@ -130,7 +130,7 @@ function signsFor(
   };
 }
 
-/** A text that names what is not given. */
+/** Marks a string that refers to an omitted optional setting. */
 const ABSENT = Symbol('absent');
 
 function fill(node: unknown, values: ReadonlyMap<string, Setting | undefined>, name: string, depth = 0): unknown {
@@ -144,7 +144,7 @@ function fill(node: unknown, values: ReadonlyMap<string, Setting | undefined>, n
   for (const [key, child] of Object.entries(node)) {
     const value = fill(child, values, name, depth + 1);
     if (value !== ABSENT) filled.push([key, value]);
-    // At the top a part is left out; within one, the part as a whole.
+    // At the top level only this key is removed; deeper down, the enclosing object is.
     else if (depth > 0) return ABSENT;
   }
   return Object.fromEntries(filled);
@@ -158,7 +158,7 @@ function fillText(text: string, values: ReadonlyMap<string, Setting | undefined>
     if (!values.has(key))
       throw new HelioError(
         'HELIO-6103',
-        `${name} names {${key}}, which is none of its settings.`,
+        `${name} refers to {${key}}, which is not one of its settings.`,
         `Declare it under settings, or correct it: ${[...values.keys()].join(', ')}.`,
       );
     return values.get(key);
@@ -171,13 +171,13 @@ function fillText(text: string, values: ReadonlyMap<string, Setting | undefined>
   const filled = text.replace(NAMED, (_, key: string) => {
     const value = of(key);
     if (value === undefined) absent = true;
-    // Within an address a setting is a part of it, and cannot begin another.
+    // Escape settings in URL paths, so that they cannot change the URL's structure.
     return text.startsWith('/') ? encodeURIComponent(String(value)) : String(value);
   });
   return absent ? ABSENT : filled;
 }
 
-/** `sign` and `sign.QUANTITY`, taken out of what was given. */
+/** Removes `sign` and `sign.QUANTITY` from `given` and returns them. */
 function takeSigns(given: Map<string, Setting>, name: string): ReadonlyMap<string, 1 | -1> {
   const signs = new Map<string, 1 | -1>();
   for (const [key, value] of [...given]) {
@@ -190,7 +190,7 @@ function takeSigns(given: Map<string, Setting>, name: string): ReadonlyMap<strin
         `Use one of: ${POWERS.map((power) => `sign.${power}`).join(', ')}.`,
       );
     if (Number(value) !== 1 && Number(value) !== -1)
-      throw new HelioError('HELIO-6103', `${name}: ${key} is ${value}.`, 'It is 1 or -1.');
+      throw new HelioError('HELIO-6103', `${name}: ${key} is ${value}.`, 'Set it to 1 or -1.');
     signs.set(quantity, Number(value) as 1 | -1);
     given.delete(key);
   }

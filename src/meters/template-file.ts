@@ -2,13 +2,13 @@ import { describeFault, firstFault, parseYaml } from '../formats/yaml-document.t
 import { HelioError } from '../util/errors.ts';
 import { type MeterTemplate, templateSchema } from './template.ts';
 
-/** Longest template that is read. */
+/** Maximum size of a template file. */
 export const TEMPLATE_BYTES = 200_000;
 const PUBLISHED = 'schema/meter-template.schema.json';
 
 /**
- * @param source YAML (or JSON) text
- * @param file its name, for messages
+ * @param source YAML or JSON text
+ * @param file file name for error messages
  * @throws HelioError HELIO-6103 with file, line and column
  */
 export function parseTemplate(source: string, file: string): MeterTemplate {
@@ -16,7 +16,7 @@ export function parseTemplate(source: string, file: string): MeterTemplate {
     throw new HelioError(
       'HELIO-6103',
       `${file} has ${source.length} characters; ${TEMPLATE_BYTES} at most.`,
-      `${PUBLISHED} says what a template may hold.`,
+      `See ${PUBLISHED} for the template format.`,
     );
   return parseYaml(source, {
     file,
@@ -26,7 +26,7 @@ export function parseTemplate(source: string, file: string): MeterTemplate {
   });
 }
 
-/** A checked file whose settings are filled in is checked again: a setting may be no port, or no quantity. */
+/** Validates a template again after substitution, because a setting may not be a valid port or quantity. */
 export function checkFilled(filled: unknown, name: string): MeterTemplate {
   const result = templateSchema.safeParse(filled);
   if (result.success) return result.data;

@@ -4,14 +4,15 @@ import { parsePath } from './json-path.ts';
 import { DEVICE_UNITS, type DeviceUnit, QUANTITIES, type Quantity, SIGNED, unitFits } from './reading.ts';
 
 /**
- * A device in words: where its values are, and how each becomes a reading. One declaration is the validator, the type and the published
- * JSON Schema (schema/meter-template.schema.json). `{name}` in any text stands for a setting of the person whose device it is.
+ * Schema of a meter template: where a device's values are and how each becomes a reading. The validator, the type and
+ * schema/meter-template.schema.json derive from it. `{name}` in any string is replaced by the owner's setting of that
+ * name.
  */
 
-const text = (most = 300) => z.string().min(1).max(most);
-/** A whole setting, such as `{port}`. */
+const text = (maxLength = 300) => z.string().min(1).max(maxLength);
+/** A string that is exactly one setting, such as `{port}`. */
 const placeholder = z.string().regex(/^\{[A-Za-z][A-Za-z0-9]{0,39}\}$/);
-/** Settings are filled in as text: a number may come as one. */
+/** Also accepts digits as a string, because settings are substituted as text. */
 const wholeNumber = (low: number, high: number) =>
   z.union([
     z.int().min(low).max(high),
@@ -28,7 +29,7 @@ const optional = z
   .boolean()
   .optional()
   .describe(
-    'The device may lack this field, register or topic. In a sum it then counts as 0; as a condition it holds.',
+    'The device may lack this field, register or topic. It then counts as 0 in a sum, and as true in a condition.',
   );
 const state = z.union([text(100), z.int()]);
 const states = z.union([state, z.array(state).min(1).max(40)]).optional();
@@ -39,15 +40,15 @@ const aggregate = z
   .optional()
   .describe('Combines every match of the path, such as batteries[*].power.');
 const jsonPath = text().refine((path) => parsePath(path.replace(/\{\w+\}/g, '0')) !== undefined, {
-  error: 'no path; one is like a.b[0].c, list[field=value].c or ["odd name"].c',
+  error: 'invalid JSON path; use a form such as a.b[0].c, list[field=value].c or ["odd name"].c',
 });
-/** It stays on the device: what begins with two slashes would name another one, and send it our password. */
+/** A path that starts with two slashes would send the request, and the password, to another host. */
 const pathOnDevice = z
   .string()
   .max(500)
   .regex(/^\/(?![/\\])/, { error: 'must begin with one slash' });
-/** One word of NUT's protocol. */
-const nutName = z.string().regex(/^[\w.:-]{1,100}$|^\{[A-Za-z]\w{0,39}\}$/, { error: 'is no name of NUT' });
+/** An identifier in the NUT protocol. */
+const nutName = z.string().regex(/^[\w.:-]{1,100}$|^\{[A-Za-z]\w{0,39}\}$/, { error: 'is not a valid NUT name' });
 const register = z.enum(REGISTER_TYPE_NAMES);
 const offset = z.int().min(0).max(1_000);
 
@@ -71,18 +72,25 @@ const REGISTER = {
   kind: z.enum(['input', 'holding']).default('holding'),
   type: register,
   lowWordFirst: z.boolean().optional(),
-  noneBits: z.boolean().optional().describe('The device says "none" by the highest or lowest number of the type.'),
-  noneValue: z.int().optional().describe('The number by which this device says "none", such as 0x7fffffff.'),
+  noneBits: z
+    .boolean()
+    .optional()
+    .describe('The device reports "not available" as the highest or lowest value of the type.'),
+  noneValue: z.int().optional().describe('The value that this device uses for "not available", such as 0x7fffffff.'),
   is,
   isNot,
   scale,
   optional,
 };
 const POINT = {
-  sunspec: z.array(z.int().min(1).max(65_534)).min(1).max(20).describe('Models that have the point at this offset.'),
-  offset: offset.describe('Registers from the beginning of the model, its id and length counted.'),
+  sunspec: z
+    .array(z.int().min(1).max(65_534))
+    .min(1)
+    .max(20)
+    .describe('SunSpec models that have the point at this offset.'),
+  offset: offset.describe('Offset from the start of the model, in registers, including the model id and length.'),
   type: register,
-  scaleFactor: offset.optional().describe('Offset of the register with the power of ten.'),
+  scaleFactor: offset.optional().describe('Offset of the register with the scale factor (a power of ten).'),
   modules: z
     .enum(['pv', 'charge', 'discharge'])
     .optional()
@@ -96,8 +104,10 @@ const POINT = {
 
 const TERMS = {
   http: term({
-    get: pathOnDevice.describe('Path and query, after the url.'),
-    path: jsonPath.optional().describe('Where in the JSON of the answer; without it the answer is the value itself.'),
+    get: pathOnDevice.describe('URL path and query, appended to url.'),
+    path: jsonPath
+      .optional()
+      .describe('JSON path of the value in the response. Without it, the whole response is the value.'),
     aggregate,
     is,
     isNot,
@@ -112,7 +122,10 @@ const TERMS = {
 
 export type Source = keyof typeof TERMS;
 
-/** A term; several added, as the phases of a meter; several multiplied, as a load in percent and a rated power; or the first that the device has. */
+/**
+ * A value is one term, a sum (the phases of a meter), a product (load percentage × rated power), or the first available
+ * alternative.
+ */
 const expression = <T extends z.ZodType>(term: T) => {
   const simple = z.union([
     term,
@@ -124,21 +137,26 @@ const expression = <T extends z.ZodType>(term: T) => {
 
 const value = <T extends z.ZodType>(term: T) =>
   z.strictObject({
-    quantity: z.union([z.enum(QUANTITIES), placeholder]).describe('What it is, in Heliotrope’s words.'),
-    unit: z.enum(DEVICE_UNITS).optional().describe('The device’s unit. Home Assistant says it itself.'),
+    quantity: z.union([z.enum(QUANTITIES), placeholder]).describe('The quantity that the value measures.'),
+    unit: z
+      .enum(DEVICE_UNITS)
+      .optional()
+      .describe('The unit that the device uses. Optional for Home Assistant, which reports units.'),
     scale,
     sign: z
       .union([z.literal(1), z.literal(-1)])
       .default(1)
-      .describe('-1 where the device counts export or charging as positive.'),
+      .describe('-1 if the device reports feed-in or charging as positive.'),
     none: z
       .number()
       .optional()
-      .describe('What it means when the device says "none", where its maker documents that: an inverter asleep is 0.'),
+      .describe(
+        'Value to use when the device reports "not available", if its manufacturer documents one: 0 for a sleeping inverter.',
+      ),
     optional: z
       .boolean()
       .optional()
-      .describe('The home may lack this part, such as a battery: no value then means "not installed".'),
+      .describe('The component, such as a battery, may be missing. No value then means "not installed".'),
     absolute: z
       .boolean()
       .optional()
@@ -146,32 +164,42 @@ const value = <T extends z.ZodType>(term: T) =>
     quality: z
       .enum(['measured', 'modelled'])
       .default('measured')
-      .describe('modelled: the device computes it from something else.'),
+      .describe('Use modelled if the device estimates the value instead of measuring it.'),
     from: expression(term),
   });
 
 const common = {
-  name: text(80).describe('What the device is called.'),
+  name: text(80).describe('Display name of the device.'),
   about: text(300).describe('One line for `heliotrope meters list`.'),
-  notes: text(600).optional().describe('What its owner has to switch on, and where.'),
+  notes: text(600).optional().describe('Setup instructions for the device.'),
   settings: z
     .record(
       z.string().regex(/^[A-Za-z][A-Za-z0-9]{0,39}$/),
       z.strictObject({
         about: text(200),
         default: z.union([z.string().max(300), z.number(), z.boolean()]).optional(),
-        optional: z.boolean().optional().describe('What names it is left out when it is not given.'),
-        secret: z.boolean().optional().describe('Never printed.'),
+        optional: z
+          .boolean()
+          .optional()
+          .describe('If the setting is omitted, the parts of the template that use it are removed.'),
+        secret: z.boolean().optional().describe('The value is never printed.'),
       }),
     )
     .default({})
-    .describe('What the owner says of this one device; {name} stands for it in other texts.'),
+    .describe('Settings that the owner provides for a device. {name} in other strings is replaced by the value.'),
   aggregator: z
     .boolean()
     .optional()
-    .describe('It reports the totals of the whole home, as an energy manager does. Other meters are not added.'),
-  staleAfterS: z.number().min(1).max(86_400).default(120).describe('Older values count as unknown.'),
-  timeoutS: z.number().min(0.1).max(60).default(5).describe('How long an answer may take.'),
+    .describe(
+      'The device reports totals of the whole home, as an energy manager does. Other meters are not added to them.',
+    ),
+  staleAfterS: z
+    .number()
+    .min(1)
+    .max(86_400)
+    .default(120)
+    .describe('Age after which a reading counts as unknown, seconds.'),
+  timeoutS: z.number().min(0.1).max(60).default(5).describe('Request timeout, seconds.'),
 };
 const values = <T extends z.ZodType>(term: T) => z.array(value(term)).min(1).max(50);
 
@@ -186,14 +214,14 @@ const variants = {
     source: z.literal('http'),
     ...common,
     url: text().describe('http://{host} or https://{host}'),
-    selfSigned: yesOrNo.default(false).describe('Accept a certificate that nobody vouches for, as home devices have.'),
+    selfSigned: yesOrNo.default(false).describe('Accept a self-signed TLS certificate.'),
     authorization: authorization.optional(),
     login: z
       .strictObject({
         post: pathOnDevice,
         body: z.record(text(40), z.union([z.string().max(300), z.number(), z.boolean()])),
-        token: jsonPath.optional().describe('Where in its answer the bearer token is.'),
-        cookies: z.boolean().optional().describe('Its cookies are sent with what follows.'),
+        token: jsonPath.optional().describe('JSON path of the bearer token in the login response.'),
+        cookies: z.boolean().optional().describe("Send the login response's cookies with later requests."),
       })
       .optional(),
     values: values(TERMS.http),
@@ -204,8 +232,13 @@ const variants = {
     host: text(),
     port: port.default(502),
     unit: wholeNumber(0, 255).describe('Unit id (slave id).'),
-    connectDelayS: z.number().min(0).max(10).optional().describe('Wait after connecting, before the first request.'),
-    requestDelayS: z.number().min(0).max(1).optional().describe('Wait before each request.'),
+    connectDelayS: z
+      .number()
+      .min(0)
+      .max(10)
+      .optional()
+      .describe('Delay between connecting and the first request, seconds.'),
+    requestDelayS: z.number().min(0).max(1).optional().describe('Delay before each request, seconds.'),
     values: values(TERMS.modbus),
   }),
   mqtt: z.strictObject({
@@ -218,7 +251,7 @@ const variants = {
     keepAlive: z
       .strictObject({ topic: text(), payload: z.string().max(300).default(''), everyS: z.number().min(1).max(3_600) })
       .optional()
-      .describe('What the device wants to hear so that it goes on publishing.'),
+      .describe('A message to publish periodically so that the device keeps sending values.'),
     values: values(TERMS.mqtt),
   }),
   'home-assistant': z.strictObject({
@@ -229,7 +262,7 @@ const variants = {
     token: text(4_000),
     values: z
       .union([z.literal('energy-dashboard'), values(TERMS['home-assistant'])])
-      .describe('energy-dashboard: what its Energy settings name.'),
+      .describe("The values to read, or energy-dashboard for the sensors in Home Assistant's Energy settings."),
   }),
   nut: z.strictObject({
     source: z.literal('nut'),
@@ -257,10 +290,11 @@ export const templateSchema = z
       const issue = (key: string, message: string): void =>
         addIssue({ code: 'custom', path: ['values', i, key], message });
       if (unit === undefined && template.source !== 'home-assistant')
-        issue('unit', 'is missing: say in which unit the device has it');
+        issue('unit', 'is missing: give the unit that the device uses');
       if (!isQuantity(quantity)) continue;
-      if (unit !== undefined && !unitFits(quantity, unit)) issue('unit', `${unit} is no unit of ${quantity}`);
-      if (sign === -1 && !SIGNED.has(quantity)) issue('sign', `${quantity} has no direction that could be turned`);
+      if (unit !== undefined && !unitFits(quantity, unit)) issue('unit', `${unit} is not a unit of ${quantity}`);
+      if (sign === -1 && !SIGNED.has(quantity))
+        issue('sign', `${quantity} has no direction, so its sign cannot be inverted`);
     }
   });
 

@@ -1,8 +1,8 @@
 import { COUNTERS, QUANTITY_UNITS, type Reading } from './reading.ts';
 
 /**
- * What a value does over time that no home does. A reading that is doubted is held back, with the doubt in words; it counts as unknown. One doubt of
- * a jump or of a counter ends when the next reading says the same again: then it is so (a new meter, a large load).
+ * Detects implausible changes over time. A suspect reading is withheld and counts as unknown. A jump or a counter reset
+ * is accepted once the next reading confirms it (a new meter, a large load).
  */
 export type DoubtKind = 'jumps' | 'goes-backwards' | 'sticks';
 
@@ -11,20 +11,23 @@ export interface Doubt {
   readonly what: string;
 }
 
-/** What is remembered of one quantity of one meter. */
+/** History of one quantity of one meter. */
 export interface Trace {
-  /** The last one that was believed. */
+  /** The last accepted reading. */
   readonly believed?: Reading;
-  /** The last one, when it was not. */
+  /** The latest reading, if it was rejected. */
   readonly doubted?: Reading;
-  /** Since when it says exactly the same. */
+  /** Start of the current run of identical values. */
   readonly sameSinceMs?: number;
 }
 
-/** More than a home's connection can change by between two polls. */
+/** Largest plausible change between two polls. */
 const JUMP_W = 25_000;
 const JUMP_PERCENT = 40;
-/** What stays exactly the same this long, and is not 0, is no measurement: a meter with several powers, and one that has a single one. */
+/**
+ * A meter counts as frozen after its nonzero values are identical for this long. The longer limit is for meters with a
+ * single power value.
+ */
 export const STUCK_MS = 15 * 60_000;
 export const STUCK_ALONE_MS = 60 * 60_000;
 
@@ -50,19 +53,19 @@ function doubtOf(before: Reading, { quantity, value, atMs }: Reading): Doubt | u
       return { kind: 'goes-backwards', what: `${quantity} went back from ${show(before.value)} to ${show(value)} Wh` };
     const hours = Math.max(atMs - before.atMs, 1_000) / 3_600_000;
     if (change / hours > 4 * JUMP_W && change > 1_000)
-      return { kind: 'jumps', what: `${quantity} rose by ${show(change)} Wh, which no home uses in that time` };
+      return { kind: 'jumps', what: `${quantity} rose by ${show(change)} Wh, which is implausible in that time` };
     return undefined;
   }
-  const most = unit === 'W' ? JUMP_W : unit === '%' ? JUMP_PERCENT : Number.POSITIVE_INFINITY;
-  if (Math.abs(change) <= most) return undefined;
+  const maxChange = unit === 'W' ? JUMP_W : unit === '%' ? JUMP_PERCENT : Number.POSITIVE_INFINITY;
+  if (Math.abs(change) <= maxChange) return undefined;
   return { kind: 'jumps', what: `${quantity} jumped from ${show(before.value)} to ${show(value)} ${unit}` };
 }
 
 /**
- * Whether a meter has frozen: every power that it measures, and that is not 0, is to the last digit what it was. (An inverter at its limit says the
- * same for long; its meter at the grid does not.)
+ * Detects a frozen meter: all of its nonzero power readings are exactly unchanged. One constant value is weak evidence,
+ * because an inverter at its limit is constant too.
  *
- * @param traces of all its measured powers
+ * @param traces one per measured power
  */
 export function stuck(traces: readonly Trace[], nowMs: number): Doubt | undefined {
   const live = traces.filter(({ believed }) => believed !== undefined && believed.value !== 0);
@@ -71,7 +74,7 @@ export function stuck(traces: readonly Trace[], nowMs: number): Doubt | undefine
   const forMs = nowMs - sinceMs;
   if (forMs < (live.length > 1 ? STUCK_MS : STUCK_ALONE_MS)) return undefined;
   const values = live.map(({ believed }) => `${believed!.quantity} ${show(believed!.value)}`).join(', ');
-  return { kind: 'sticks', what: `it has said exactly ${values} for ${Math.round(forMs / 60_000)} minutes` };
+  return { kind: 'sticks', what: `it has reported exactly ${values} for ${Math.round(forMs / 60_000)} minutes` };
 }
 
 const show = (value: number): string => value.toLocaleString('en', { maximumFractionDigits: 1 });

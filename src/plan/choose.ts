@@ -11,37 +11,37 @@ const EXCHANGES: readonly Exchange[] = (['star', 'butterfly'] as const).flatMap(
     ...[4, 8, 16, 32].map((fragments) => ({ kind: 'decoupled', fragments, codec, topology }) as const),
   ]),
 );
-/** Over the rule's H. */
-const STRETCHES = [1, 2, 4, 8, 16, 32] as const;
+/** Multiples of the default number of inner steps (H) to try. */
+const INNER_STEP_FACTORS = [1, 2, 4, 8, 16, 32] as const;
 
-/** To add up among each other islands have to reach one another: that should save a twentieth at least. */
-const BUTTERFLY_WORTH = 1.05;
+/** Butterfly all-reduce needs direct connections between islands, so it must be at least 5 % better. */
+const BUTTERFLY_PENALTY = 1.05;
 
-/** Where nobody gives a deadline: one island alone is often the cheapest, and nobody waits for years. */
+/** Default deadline of one year. Without it, the cheapest plan is often a single island that takes years. */
 export const PATIENCE_S = 365 * 86_400;
 
 /**
- * The best of all settings and parts of the islands: those that work before others, then those that meet the deadline, then the least of the
- * goal for what is learned. Where none meets the deadline, the soonest.
+ * Searches all settings and subsets of the islands. Plans are ranked by feasibility, then by meeting the deadline, then
+ * by the goal adjusted for loss. If none meets the deadline, the fastest wins.
  *
- * More islands, faster links and a later deadline only add to what there is to choose from, and none is judged by the others: so they never
- * make the answer worse.
+ * More islands, more bandwidth or a later deadline only add candidates, and candidates are scored independently, so the
+ * result never gets worse.
  *
- * @returns undefined where the loss cannot be reached with a model of this size
+ * @returns undefined if the target loss is unreachable at this model size
  */
 export const findPlan = (question: Question): FoundPlan | undefined => bestOf(question, partsOf(question));
 
-/** The soonest, whatever its loss. */
+/** The fastest plan, regardless of its loss. */
 export const findSoonest = (question: Question): FoundPlan | undefined => findPlan({ ...question, deadlineS: 0 });
 
-/** The best settings for some of the islands that there are. */
+/** The best plan among the given subsets of islands. */
 export function bestOf(question: Question, parts: readonly (readonly IslandGroup[])[]): FoundPlan | undefined {
   let best: { readonly plan: FoundPlan; readonly scores: Scores } | undefined;
   for (const groups of parts) {
     if (best !== undefined && cannotBeat(question, groups, best.scores)) continue;
     const isAlone = islandsIn(groups) === 1;
     for (const exchange of isAlone ? [ALONE] : EXCHANGES)
-      for (const stretch of isAlone ? [1] : STRETCHES) {
+      for (const stretch of isAlone ? [1] : INNER_STEP_FACTORS) {
         const plan = planWith(question, groups, exchange, stretch);
         if (plan === undefined) continue;
         const scores = scoresOf(question, plan);
@@ -51,7 +51,7 @@ export function bestOf(question: Question, parts: readonly (readonly IslandGroup
   return best?.plan;
 }
 
-/** Whether it does not work, whether it is late, the goal, the time: the first that differ decide. */
+/** Compared lexicographically; lower is better. */
 type Scores = readonly [impossible: number, late: number, amount: number, timeS: number];
 
 export function scoresOf(question: Question, plan: FoundPlan): Scores {
@@ -59,8 +59,8 @@ export function scoresOf(question: Question, plan: FoundPlan): Scores {
   const impossible = Number(obstaclesOf(question, plan).length > 0);
   if (plan.calendarS > deadlineS) return [impossible, 1, plan.calendarS, plan.gap.likely];
   const amount = { time: plan.calendarS, cost: plan.cost, carbon: plan.gCO2e }[goal];
-  const times = (plan.exchange.topology === 'butterfly' ? BUTTERFLY_WORTH : 1) / worthOf(question, plan);
-  // What costs or emits nothing anyway is to take the least time.
+  const times = (plan.exchange.topology === 'butterfly' ? BUTTERFLY_PENALTY : 1) / tokenEfficiency(question, plan);
+  // Time breaks ties, such as when cost or emissions are zero.
   return [impossible, 0, amount * times, plan.calendarS * times];
 }
 
@@ -69,19 +69,19 @@ function isLess(scores: Scores, others: Scores): boolean {
   return first >= 0 && scores[first]! < others[first]!;
 }
 
-/** Even if they never waited for a link. */
+/** Whether a subset loses to the best plan even with zero communication time. */
 function cannotBeat(question: Question, groups: readonly IslandGroup[], [impossible, late, amount]: Scores): boolean {
   if (impossible === 1 || (late === 0 && question.goal !== 'time') || 'loss' in question.until) return false;
   return question.until.tokens / fullTokensPerS(question.model, groups) > amount;
 }
 
 /**
- * The share of its tokens that the rule's settings would need for the same loss; 1 where the loss is the aim. What more islands cost is not
- * in it: whoever has them wants to use them.
+ * Token efficiency of a plan: the share of its tokens that the default settings would need for the same loss; 1 if the
+ * target is a loss. The penalty for more islands is excluded, because the user wants to use them.
  */
-function worthOf({ model: { parameters }, until }: Question, { gap, islands, exchange }: FoundPlan): number {
+function tokenEfficiency({ model: { parameters }, until }: Question, { gap, islands, exchange }: FoundPlan): number {
   if ('loss' in until || exchange.kind === 'alone') return 1;
-  const least = gapOf(parameters, islandsIn(islands), 1, { codec: 'int4', kind: 'rounds' }).likely;
-  const loss = clusterLoss(parameters, until.tokens) * (1 + Math.max(0, gap.likely - least));
+  const baselineGap = gapOf(parameters, islandsIn(islands), 1, { codec: 'int4', kind: 'rounds' }).likely;
+  const loss = clusterLoss(parameters, until.tokens) * (1 + Math.max(0, gap.likely - baselineGap));
   return Math.min(1, tokensFor(parameters, loss) / until.tokens);
 }

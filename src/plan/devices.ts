@@ -1,16 +1,19 @@
-/** A processor, as its maker and the market describe it. */
+/** Specifications and rental price of a GPU. */
 export interface Device {
   readonly name: string;
-  /** Dense bf16, with sums in float32. */
+  /** Dense bf16 with float32 accumulation. */
   readonly flopPerS: number;
   readonly memoryBytes: number;
-  /** Its power limit. */
+  /** Power limit, W. */
   readonly watts: number;
   /** US dollars. */
   readonly rentPerHour: number;
 }
 
-/** Makers' data sheets. Rents: list prices on Akash on 20 September 2026; of the RTX 4090 the middle of Vast.ai's in May 2026. */
+/**
+ * Specifications from manufacturers' data sheets. Rents are Akash list prices of 20 September 2026; for the RTX 4090,
+ * the midpoint of Vast.ai's in May 2026.
+ */
 export const DEVICES = {
   'rtx-4090': { name: 'RTX 4090', flopPerS: 165e12, memoryBytes: 24e9, watts: 450, rentPerHour: 0.38 },
   a100: { name: 'A100', flopPerS: 312e12, memoryBytes: 80e9, watts: 400, rentPerHour: 1.71 },

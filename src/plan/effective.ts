@@ -2,7 +2,7 @@ import { chooseSettings, type OuterSettings } from '../outer/settings.ts';
 import { clusterLoss, gapOf, isKnownCodec, tokensFor } from './loss.ts';
 import { lossRangeOf } from './loss-range.ts';
 
-/** Tokens that one synchronous cluster would have needed for the loss at which islands end. */
+/** Tokens that one synchronous cluster would need to reach the same loss as the islands. */
 export interface EffectiveTokens {
   readonly least: number;
   readonly likely: number;
@@ -11,14 +11,14 @@ export interface EffectiveTokens {
   readonly extrapolated?: true;
 }
 
-/** Nothing is published of more islands that are merged at once. */
-const MOST_ISLANDS = 16;
+/** No published results cover more islands per merge. */
+const MAX_ISLANDS = 16;
 
 /**
- * What islands' tokens are worth, by the measured gaps of `loss.ts`.
+ * Estimates effective tokens from the measured loss gaps in `loss.ts`.
  *
- * @param islands that are merged at once
- * @returns undefined where nobody has measured it: more than 16 islands, or updates of another kind
+ * @param run `islands` is the number of islands per merge
+ * @returns undefined outside the measured range: more than 16 islands, or an unmeasured codec
  */
 export function effectiveTokens(
   parameters: number,
@@ -27,13 +27,13 @@ export function effectiveTokens(
 ): EffectiveTokens | undefined {
   const { islands, steps, outer } = run;
   const { upCodec: codec, innerSteps } = outer;
-  if (tokens === 0 || islands > MOST_ISLANDS || !isKnownCodec(codec)) return undefined;
+  if (tokens === 0 || islands > MAX_ISLANDS || !isKnownCodec(codec)) return undefined;
   if (innerSteps === 1) return { least: tokens, likely: tokens, most: tokens };
   const kind = outer.oneStepDelay ? 'delayed' : outer.overlapSteps > 0 ? 'decoupled' : 'rounds';
   const rule = chooseSettings({ islands, steps, inner: 'muon' }).innerSteps;
   const gap = gapOf(parameters, islands, innerSteps / rule, { codec, kind });
   const loss = clusterLoss(parameters, tokens);
-  // Islands are no better than a cluster, whatever a fit says.
+  // Clamp the fit: islands never beat a synchronous cluster.
   const worth = (share: number): number => Math.min(tokens, tokensFor(parameters, loss * (1 + Math.max(0, share))));
   const range = lossRangeOf({ parameters }, tokens) === 'fitted' ? {} : ({ extrapolated: true } as const);
   return { least: worth(gap.most), likely: worth(gap.likely), most: worth(gap.least), ...range };

@@ -3,13 +3,16 @@ import type { Topology } from '../outer/settings.ts';
 import { MAX_CHUNKS, sumCodecOf } from '../protocol/butterfly.ts';
 import type { NumberCodecName } from '../protocol/codec-names.ts';
 
-/** How updates travel between islands and coordinator. */
+/** The communication scheme between islands and coordinator. */
 export interface Exchange {
-  /** alone: one island, and nothing travels · rounds: islands wait for the merge · delayed: it is taken a round later (DiLoCoX) · decoupled: fragments in turn, and nobody waits. */
+  /**
+   * `alone`: one island, no communication. `rounds`: islands wait for each merge. `delayed`: the merge is applied one
+   * round later (DiLoCoX). `decoupled`: fragments are merged in turn while training continues.
+   */
   readonly kind: 'alone' | 'rounds' | 'delayed' | 'decoupled';
   readonly fragments: number;
   readonly codec: NumberCodecName;
-  /** Who adds up: the coordinator (star), or islands among each other (butterfly); left out, the coordinator. */
+  /** `star` (default): the coordinator sums the updates. `butterfly`: the islands all-reduce them. */
   readonly topology?: Topology;
 }
 
@@ -21,24 +24,24 @@ export interface Link {
   readonly roundTripS: number;
 }
 
-/** The machine that merges: what it can take and give, and how many numbers of islands' updates it merges in a second. */
+/** The coordinator's bandwidth and merge throughput (update values per second). */
 export interface Host {
   readonly bitsPerS: number;
   readonly numbersPerS: number;
 }
 
 /**
- * Of a link's rate, what updates get. Data-parallel training behind 20 Mbit/s, 80 ms and 1 % loss sent 7.0 Mbit/s on average, so that a step
- * took 5.2 s; its transfers alone would take 3.65 s (`npm run bench link`).
+ * Share of a link's nominal bandwidth that updates achieve. Data-parallel training at 20 Mbit/s, 80 ms and 1 % packet
+ * loss averaged 7.0 Mbit/s, so a step took 5.2 s instead of the nominal 3.65 s (`npm run bench link`).
  */
 export const RATE_SHARE = 0.73;
 
 export const updateBytes = (parameters: number, { codec }: Exchange): number => encodedBytes(codec, parameters);
 
-/** Whether so many islands can all add up among each other. */
+/** Whether butterfly all-reduce supports this many islands. */
 export const canReduce = (islands: number): boolean => islands > 1 && islands <= MAX_CHUNKS;
 
-/** Bytes of one fragment's merge, each way: over an island's link, and over the coordinator's. */
+/** Traffic per fragment merge in each direction, bytes: on an island's link and on the coordinator's. */
 export function trafficOf(
   parameters: number,
   islands: number,
@@ -48,14 +51,14 @@ export function trafficOf(
   const bytes = updateBytes(parameters, exchange) / exchange.fragments;
   if (exchange.topology !== 'butterfly') return { islandBytes: bytes, hostBytes: islands * bytes };
   const sumBytes = encodedBytes(sumCodecOf(exchange.codec), parameters) / exchange.fragments;
-  // One sum comes to the coordinator, and one result leaves it.
+  // The coordinator receives one sum and sends one result.
   const hostBytes = (sumBytes + bytes) / 2;
   return { islandBytes: (2 * bytes * (islands - 1) + hostBytes) / islands, hostBytes };
 }
 
-/** Seconds from an island's fragment to the merged one. */
+/** Time from the start of a fragment's upload to the arrival of the merged fragment, s. */
 export interface ExchangeTime {
-  /** To the host. */
+  /** Upload time. */
   readonly upS: number;
   readonly downS: number;
   readonly mergeS: number;
@@ -63,7 +66,6 @@ export interface ExchangeTime {
   readonly allS: number;
 }
 
-/** From an island's fragment to the merged one. */
 export const exchangeTime = (
   parameters: number,
   islands: number,
@@ -72,49 +74,50 @@ export const exchangeTime = (
   host: Host,
 ): ExchangeTime => {
   if (exchange.kind === 'alone') return { upS: 0, downS: 0, mergeS: 0, latencyS: 0, allS: 0 };
-  return (exchange.topology === 'butterfly' ? byIslands : byHost)(parameters, islands, exchange, link, host);
+  return (exchange.topology === 'butterfly' ? butterflyTime : starTime)(parameters, islands, exchange, link, host);
 };
 
 /**
- * Up, merged, down. All islands send at once, so each has its own link or its share of the host's. Two round trips: the request, and
- * the handing over.
+ * Star topology: upload, merge, download. All islands send at once, so each gets the lower of its own bandwidth and its
+ * share of the host's. Takes two round trips: the request and the transfer.
  */
-function byHost(parameters: number, islands: number, exchange: Exchange, link: Link, host: Host): ExchangeTime {
+function starTime(parameters: number, islands: number, exchange: Exchange, link: Link, host: Host): ExchangeTime {
   const bits = (8 * updateBytes(parameters, exchange)) / exchange.fragments;
   const share = host.bitsPerS / islands;
-  const rateOf = (bitsPerS: number): number => RATE_SHARE * Math.min(bitsPerS, share);
-  const upS = bits / rateOf(link.upBitsPerS);
-  const downS = bits / rateOf(link.downBitsPerS);
+  const effectiveBitsPerS = (bitsPerS: number): number => RATE_SHARE * Math.min(bitsPerS, share);
+  const upS = bits / effectiveBitsPerS(link.upBitsPerS);
+  const downS = bits / effectiveBitsPerS(link.downBitsPerS);
   const mergeS = (islands * parameters) / exchange.fragments / host.numbersPerS;
   const latencyS = 2 * link.roundTripS;
   return { upS, downS, mergeS, latencyS, allS: upS + mergeS + downS + latencyS };
 }
 
 /**
- * Islands hand each other their chunks (reduce-scatter), the sums go to the host, and what was merged comes back in pieces that they hand on (all-gather): one after the other.
- * Round trips: the request, the question for a sum with the pieces that it takes, the sum, and what was merged.
+ * Butterfly topology, in sequence: reduce-scatter among islands, upload of the sums to the host, download of the merged
+ * pieces, all-gather. Round trips cover the request, the query for a sum with its pieces, the sum, and the merged
+ * result.
  */
-function byIslands(parameters: number, islands: number, exchange: Exchange, link: Link, host: Host): ExchangeTime {
+function butterflyTime(parameters: number, islands: number, exchange: Exchange, link: Link, host: Host): ExchangeTime {
   const bits = (8 * updateBytes(parameters, exchange)) / exchange.fragments;
   const sumBits = (8 * encodedBytes(sumCodecOf(exchange.codec), parameters)) / exchange.fragments;
   const betweenS = (bits * (islands - 1)) / islands / (RATE_SHARE * Math.min(link.upBitsPerS, link.downBitsPerS));
-  const rateOf = (bitsPerS: number): number => RATE_SHARE * Math.min(islands * bitsPerS, host.bitsPerS);
-  const upS = betweenS + sumBits / rateOf(link.upBitsPerS);
-  const downS = betweenS + bits / rateOf(link.downBitsPerS);
-  // Islands add up as many numbers as there are, each its chunk of all; the host takes their sum.
+  const effectiveBitsPerS = (bitsPerS: number): number => RATE_SHARE * Math.min(islands * bitsPerS, host.bitsPerS);
+  const upS = betweenS + sumBits / effectiveBitsPerS(link.upBitsPerS);
+  const downS = betweenS + bits / effectiveBitsPerS(link.downBitsPerS);
+  // The islands' reduction and the host's merge each process one fragment's worth of values.
   const mergeS = (2 * parameters) / exchange.fragments / host.numbersPerS;
   const latencyS = 5 * link.roundTripS;
   return { upS, downS, mergeS, latencyS, allS: upS + mergeS + downS + latencyS };
 }
 
 /**
- * The share of an island's time whose steps end up in a merge.
+ * Goodput: the share of an island's time spent on steps that reach a merge.
  *
- * Decoupled islands train on for the τ steps that an exchange takes, and what they train in them is dropped: H / (H + τ), which is
- * what was measured (docs/decisions/0011-goodput-and-overlap.md: 91 % at H 20, τ 2; 80 % at τ 5).
+ * Decoupled islands keep training for the τ steps of an exchange, and those steps are discarded. That gives H / (H +
+ * τ), matching measurements of 91 % at H = 20, τ = 2 and 80 % at τ = 5.
  *
- * @param stepS of one step of this island
- * @param exchangedS of one fragment
+ * @param stepS duration of one inner step on this island
+ * @param exchangedS exchange time of one fragment
  */
 export function usefulShare(exchange: Exchange, innerSteps: number, stepS: number, exchangedS: number): number {
   const trainingS = innerSteps * stepS;
@@ -126,7 +129,7 @@ export function usefulShare(exchange: Exchange, innerSteps: number, stepS: numbe
     case 'delayed':
       return Math.min(1, trainingS / exchangedS);
     case 'decoupled': {
-      // Fragments go one after the other. Where they do not keep up, each would be merged more seldom than H says.
+      // Fragments are sent sequentially. If they cannot all be sent within H steps, the setting is infeasible.
       if (exchange.fragments * exchangedS > trainingS) return 0;
       return innerSteps / (innerSteps + Math.ceil(exchangedS / stepS));
     }

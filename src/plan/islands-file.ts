@@ -4,40 +4,64 @@ import { HelioError } from '../util/errors.ts';
 import { DEVICE_NAMES, DEVICES } from './devices.ts';
 import type { IslandGroup } from './plan.ts';
 
-/** `islands.yaml`: which islands there are, what links and energy they have. */
+/** Schema of `islands.yaml`, the planner's input: groups of islands with their hardware, bandwidth and energy. */
 
 const amount = z.number().positive().max(1e12);
 
 const groupSchema = z.strictObject({
-  name: z.string().min(1).max(100).optional(),
-  count: z.int().min(1).max(1_000_000).optional().describe('How many islands are like this; default 1.'),
-  device: z.enum(DEVICE_NAMES).optional().describe('What they compute with.'),
+  name: z.string().min(1).max(100).optional().describe('Name of the group, shown in the plan.'),
+  count: z.int().min(1).max(1_000_000).optional().describe('Number of islands in the group. Default: 1.'),
+  device: z.enum(DEVICE_NAMES).optional().describe('GPU type. Default: h100.'),
   devices: z
     .int()
     .min(1)
     .max(1_000_000)
     .optional()
-    .describe('Of each island; default: the fewest on which the model fits.'),
-  tokensPerS: amount.optional().describe('Of each island, measured; default: by the data sheet of its devices.'),
-  uplinkMbitPerS: amount.optional(),
-  downlinkMbitPerS: amount.optional().describe('Default: as the uplink.'),
-  roundTripMs: z.number().min(0).max(60_000).optional().describe('To the coordinator and back.'),
-  gCO2ePerKWh: z.number().min(0).max(10_000).optional().describe('Of the power that they take.'),
-  pricePerKWh: z.number().min(0).max(1_000).optional(),
-  rentPerHour: z.number().min(0).max(1e6).optional().describe('Of each device, in US dollars; 0 where it is your own.'),
-  hoursPerDay: z.number().positive().max(24).optional().describe('In which there is energy for training.'),
+    .describe('GPUs per island. Default: the fewest that fit the model.'),
+  tokensPerS: amount
+    .optional()
+    .describe('Measured throughput per island, tokens/s. Default: estimated from the GPU data sheet.'),
+  uplinkMbitPerS: amount.optional().describe('Upload bandwidth per island, Mbit/s. Default: 1000.'),
+  downlinkMbitPerS: amount
+    .optional()
+    .describe('Download bandwidth per island, Mbit/s. Default: the same as the uplink.'),
+  roundTripMs: z
+    .number()
+    .min(0)
+    .max(60_000)
+    .optional()
+    .describe('Round-trip time to the coordinator, ms. Default: 80.'),
+  gCO2ePerKWh: z
+    .number()
+    .min(0)
+    .max(10_000)
+    .optional()
+    .describe('Carbon intensity of the electricity, gCO2e/kWh. Default: 473, the world average.'),
+  pricePerKWh: z.number().min(0).max(1_000).optional().describe('Electricity price per kWh, US dollars. Default: 0.'),
+  rentPerHour: z
+    .number()
+    .min(0)
+    .max(1e6)
+    .optional()
+    .describe('Rent per GPU and hour, US dollars; 0 for your own hardware. Default: a list price.'),
+  hoursPerDay: z
+    .number()
+    .positive()
+    .max(24)
+    .optional()
+    .describe('Hours per day with energy for training. Default: 24.'),
   isReached: z
     .boolean()
     .optional()
     .describe(
-      'Whether other islands can connect to them; default: only behind links of data centers. Home routers have to forward a port for that.',
+      'Whether other islands can connect to these directly. Assumed only for data center links; a home router needs port forwarding.',
     ),
 });
 export type DescribedIslands = z.output<typeof groupSchema>;
 
 export const islandsSchema = z.strictObject({ islands: z.array(groupSchema).min(1).max(100) });
 
-/** What is taken where nobody says. Carbon: the mean of the world's electricity in 2024 (Ember, Global Electricity Review 2025). */
+/** The carbon intensity is the 2024 world average (Ember, Global Electricity Review 2025). */
 const DEFAULTS = {
   count: 1,
   device: 'h100',
@@ -48,7 +72,7 @@ const DEFAULTS = {
   hoursPerDay: 24,
 } as const;
 
-/** Routers of homes let nobody in. Their links send more slowly than they receive, or than any data center's. */
+/** An asymmetric or slow uplink suggests a home connection, whose router blocks inbound connections. */
 const isLikeHome = ({ upBitsPerS, downBitsPerS }: IslandGroup['link']): boolean =>
   upBitsPerS < Math.max(downBitsPerS, 100e6);
 
@@ -66,32 +90,32 @@ export function parseIslands(source: string, file: string): readonly DescribedIs
     throw new HelioError(
       'HELIO-1011',
       `${file}: two groups are called ${twice}.`,
-      'Give each group a name of its own, or none.',
+      'Give each group a unique name, or omit the names.',
     );
   return islands;
 }
 
-/** @param otherwise what holds for all groups that do not say it themselves */
+/** @param otherwise defaults for keys that the group omits */
 export function groupOf(described: DescribedIslands, otherwise: DescribedIslands, index: number): IslandGroup {
-  const said = <K extends keyof DescribedIslands>(key: K): DescribedIslands[K] => described[key] ?? otherwise[key];
-  const name = said('device') ?? DEFAULTS.device;
+  const setting = <K extends keyof DescribedIslands>(key: K): DescribedIslands[K] => described[key] ?? otherwise[key];
+  const name = setting('device') ?? DEFAULTS.device;
   const device = DEVICES[name];
-  const uplinkMbitPerS = said('uplinkMbitPerS') ?? DEFAULTS.uplinkMbitPerS;
+  const uplinkMbitPerS = setting('uplinkMbitPerS') ?? DEFAULTS.uplinkMbitPerS;
   const link = {
     upBitsPerS: 1e6 * uplinkMbitPerS,
-    downBitsPerS: 1e6 * (said('downlinkMbitPerS') ?? uplinkMbitPerS),
-    roundTripS: (said('roundTripMs') ?? DEFAULTS.roundTripMs) / 1_000,
+    downBitsPerS: 1e6 * (setting('downlinkMbitPerS') ?? uplinkMbitPerS),
+    roundTripS: (setting('roundTripMs') ?? DEFAULTS.roundTripMs) / 1_000,
   };
   return {
-    name: said('name') ?? `${name} ${index + 1}`,
-    count: said('count') ?? DEFAULTS.count,
-    device: { ...device, rentPerHour: said('rentPerHour') ?? device.rentPerHour },
-    devices: said('devices'),
-    tokensPerS: said('tokensPerS'),
+    name: setting('name') ?? `${name} ${index + 1}`,
+    count: setting('count') ?? DEFAULTS.count,
+    device: { ...device, rentPerHour: setting('rentPerHour') ?? device.rentPerHour },
+    devices: setting('devices'),
+    tokensPerS: setting('tokensPerS'),
     link,
-    gCO2ePerKWh: said('gCO2ePerKWh') ?? DEFAULTS.gCO2ePerKWh,
-    pricePerKWh: said('pricePerKWh') ?? DEFAULTS.pricePerKWh,
-    hoursPerDay: said('hoursPerDay') ?? DEFAULTS.hoursPerDay,
-    isReached: said('isReached') ?? (isLikeHome(link) ? undefined : true),
+    gCO2ePerKWh: setting('gCO2ePerKWh') ?? DEFAULTS.gCO2ePerKWh,
+    pricePerKWh: setting('pricePerKWh') ?? DEFAULTS.pricePerKWh,
+    hoursPerDay: setting('hoursPerDay') ?? DEFAULTS.hoursPerDay,
+    isReached: setting('isReached') ?? (isLikeHome(link) ? undefined : true),
   };
 }

@@ -1,6 +1,6 @@
 import type { Exchange } from './exchange.ts';
 
-/** A share of the loss by which a run of islands ends above one synchronous cluster: 0.01 is 1 %. */
+/** Relative increase in final loss over one synchronous cluster; 0.01 is 1 %. */
 export interface Gap {
   readonly least: number;
   readonly likely: number;
@@ -8,14 +8,14 @@ export interface Gap {
 }
 
 /**
- * Loss after so many tokens in one cluster: L = E + A / N^α + B / D^β, with Chinchilla's constants as Besiroglu et al. corrected
- * them (arXiv 2404.10102). They are of one corpus and one tokenizer: their differences are worth more than their values.
+ * Chinchilla scaling law, L = E + A / N^α + B / D^β, with the constants as corrected by Besiroglu et al. (arXiv
+ * 2404.10102). They are specific to one corpus and tokenizer, so differences are more reliable than absolute values.
  */
 const [E, A, ALPHA, B, BETA] = [1.8172, 482.01, 0.3478, 2085.43, 0.3658];
 export const clusterLoss = (parameters: number, tokens: number): number =>
   E + A / parameters ** ALPHA + B / tokens ** BETA;
 
-/** Tokens that end at this loss; infinite where the model is too small for it. */
+/** Tokens needed to reach `loss`; infinite if the model is too small. */
 export function tokensFor(parameters: number, loss: number): number {
   const left = loss - E - A / parameters ** ALPHA;
   return left <= 0 ? Number.POSITIVE_INFINITY : (B / left) ** (1 / BETA);
@@ -27,13 +27,16 @@ export function tokensFor(parameters: number, loss: number): number {
  */
 const SMALL = { parameters: 35e6, gaps: [-0.001, 0.007, 0.02, 0.039, 0.053] } as const;
 const LARGE = { parameters: 2.4e9, gaps: [-0.004, -0.001, 0.003, 0.011, 0.033] } as const;
-/** At 16 islands AdamW and Muon differ by about two points either way (arXiv 2505.23725): half a point a doubling. */
-const DOUBT_PER_DOUBLING = 0.005;
+/**
+ * Uncertainty of the gap per doubling of islands: at 16 islands, AdamW and Muon differ by about ±2 points (arXiv
+ * 2505.23725).
+ */
+const UNCERTAINTY_PER_DOUBLING = 0.005;
 
 function gapOfIslands(parameters: number, islands: number): number {
   const doublings = Math.log2(islands);
   const at = (gaps: readonly number[]): number => {
-    // Beyond 16 nothing is published: the last slope goes on.
+    // No published data beyond 16 islands: extrapolate the last slope.
     const before = Math.min(Math.floor(doublings), gaps.length - 2);
     return gaps[before]! + (doublings - before) * (gaps[before + 1]! - gaps[before]!);
   };
@@ -42,35 +45,38 @@ function gapOfIslands(parameters: number, islands: number): number {
   return (1 - share) * at(SMALL.gaps) + share * at(LARGE.gaps);
 }
 
-/** Measured with four islands over 400 steps: docs/decisions/0010-default-outer-settings.md, point 3. */
+/** Loss gap per codec, measured with four islands over 400 steps. */
 const CODEC_GAPS = { f32: 0, f16: 0, bf16: 0.001, int8: 0.001, int4: 0.002, e3m0: 0.004, int2: 0.015, sign: 0.062 };
 
 export const isKnownCodec = (name: string): name is keyof typeof CODEC_GAPS => Object.hasOwn(CODEC_GAPS, name);
 
 /**
- * For each doubling of H over the rule's. Least: nothing, as in runs of 6,400 steps with 32 sequences (decision 0010). Most: 4 %, as in
- * runs of 400 steps (docs/results/quality.md, inner-steps). Likely: DiLoCoX's 3.1 % at 107 B, with H 125 where the rule has 32
- * (arXiv 2506.21263, table 1).
+ * Loss gap per doubling of H above the default. Minimum: 0, measured in runs of 6,400 steps with 32 sequences. Maximum:
+ * 4 %, measured in runs of 400 steps. Likely: from DiLoCoX's 3.1 % at 107 B parameters, with H = 125 where the default
+ * is 32 (arXiv 2506.21263, table 1).
  */
 const H_DOUBLING: Gap = { least: 0, likely: 0.015, most: 0.04 };
 
-/** Decoupled merging ended where rounds did (decision 0010, point 5); a round of delay cost DiLoCoX 4.20 beside 4.15 (its table 1). */
+/**
+ * Decoupled merging matched synchronous rounds in our measurements. A one-round delay raised DiLoCoX's loss from 4.15
+ * to 4.20 (its table 1).
+ */
 const KIND_GAPS = { rounds: 0, decoupled: 0, delayed: 0.012 };
 
-/** @param overRule H over that of the rule */
+/** @param innerStepFactor H ÷ the default H */
 export function gapOf(
   parameters: number,
   islands: number,
-  overRule: number,
+  innerStepFactor: number,
   { codec, kind }: Pick<Exchange, 'codec' | 'kind'>,
 ): Gap {
   if (kind === 'alone') return { least: 0, likely: 0, most: 0 };
   const known = gapOfIslands(parameters, islands) + CODEC_GAPS[codec] + KIND_GAPS[kind];
-  const doubt = DOUBT_PER_DOUBLING * Math.log2(islands);
-  const doublings = Math.max(0, Math.log2(overRule));
+  const uncertainty = UNCERTAINTY_PER_DOUBLING * Math.log2(islands);
+  const doublings = Math.max(0, Math.log2(innerStepFactor));
   return {
-    least: known - doubt + doublings * H_DOUBLING.least,
+    least: known - uncertainty + doublings * H_DOUBLING.least,
     likely: known + doublings * H_DOUBLING.likely,
-    most: known + doubt + doublings * H_DOUBLING.most,
+    most: known + uncertainty + doublings * H_DOUBLING.most,
   };
 }

@@ -3,32 +3,32 @@ import { type FoundPlan, fitsOn, fullTokensPerS, type Question } from './plan.ts
 
 export type Obstacle =
   | { readonly kind: 'memory'; readonly island: string }
-  /** After the deadline; without one, after a year. */
+  /** Misses the deadline (default: one year). */
   | { readonly kind: 'late' }
   | { readonly kind: 'waiting'; readonly share: number }
-  /** One island alone would end at this loss in the same time, which is lower. */
+  /** A single island would reach this lower loss in the same time. */
   | { readonly kind: 'alone'; readonly loss: number }
   | { readonly kind: 'host-memory'; readonly bytes: number };
 
-/** Less than half of the time: fewer islands, or one cluster, would do as much. */
-const LEAST_SHARE = 0.5;
-/** What the largest ordinary servers have. */
-const MOST_HOST_MEMORY = 4e12;
+/** Below this goodput, fewer islands or one cluster would do as well. */
+const MIN_GOODPUT = 0.5;
+/** Memory of the largest common servers, bytes. */
+const MAX_HOST_MEMORY_BYTES = 4e12;
 
-/** What is in the way of a plan, whatever its deadline. */
+/** Reasons why a plan is impractical, apart from the deadline. */
 export function obstaclesOf(question: Question, plan: FoundPlan): readonly Obstacle[] {
   const { islands, hostMemoryBytes } = plan;
   const aloneLoss = lossOfOne(question, plan);
   const share = Math.min(...islands.map(({ usefulShare }) => usefulShare));
   return [
     ...islands.flatMap(({ fits, name }) => (fits ? [] : [{ kind: 'memory', island: name } as const])),
-    ...(hostMemoryBytes > MOST_HOST_MEMORY ? [{ kind: 'host-memory', bytes: hostMemoryBytes } as const] : []),
-    ...(share < LEAST_SHARE ? [{ kind: 'waiting', share } as const] : []),
+    ...(hostMemoryBytes > MAX_HOST_MEMORY_BYTES ? [{ kind: 'host-memory', bytes: hostMemoryBytes } as const] : []),
+    ...(share < MIN_GOODPUT ? [{ kind: 'waiting', share } as const] : []),
     ...(plan.exchange.kind !== 'alone' && aloneLoss < plan.loss ? [{ kind: 'alone', loss: aloneLoss } as const] : []),
   ];
 }
 
-/** Of the fastest island that there is, alone, after the time that the plan takes. */
+/** The loss that the fastest single island would reach in the plan's duration. */
 function lossOfOne({ model, groups }: Question, { tokens, calendarS }: FoundPlan): number {
   const speeds = groups.map((group) => (fitsOn(model, group) ? fullTokensPerS(model, [{ ...group, count: 1 }]) : 0));
   return clusterLoss(model.parameters, Math.min(tokens, Math.max(...speeds) * calendarS));

@@ -4,21 +4,23 @@ import { canReduce, type Exchange, exchangeTime, type Host, type Link, trafficOf
 import { clusterLoss, type Gap, gapOf, tokensFor } from './loss.ts';
 import { batchTokens, fewestDevices, fits, flopPerToken, type ModelSize, stateBytesPerDevice } from './model-size.ts';
 
-/** Islands that are alike. */
+/** A group of identical islands. */
 export interface IslandGroup {
   readonly name: string;
   readonly count: number;
   readonly device: Device;
-  /** Of each island; left out, the fewest on which the model fits. */
+  /** GPUs per island. Default: the fewest that fit the model. */
   readonly devices?: number | undefined;
-  /** Of an island, measured (`heliotrope train --dry-run`); left out, by the device's data sheet. */
+  /** Measured throughput per island (`heliotrope train --dry-run`). Default: estimated from the data sheet. */
   readonly tokensPerS?: number | undefined;
   readonly link: Link;
   readonly gCO2ePerKWh: number;
   readonly pricePerKWh: number;
-  /** In which there is energy for training. */
+  /** Hours per day with energy for training. */
   readonly hoursPerDay: number;
-  /** Whether other islands reach them: then they can add up among each other. Undefined: nobody knows, so it is not counted on. */
+  /**
+   * Whether other islands can connect directly, as butterfly all-reduce requires. Undefined (unknown) counts as false.
+   */
   readonly isReached: boolean | undefined;
 }
 
@@ -26,7 +28,7 @@ export type Goal = 'time' | 'cost' | 'carbon';
 
 export interface Question {
   readonly model: ModelSize;
-  /** How long to train, or until which loss. */
+  /** The token budget or target loss. */
   readonly until: { readonly tokens: number } | { readonly loss: number };
   readonly groups: readonly IslandGroup[];
   readonly host: Host;
@@ -34,7 +36,7 @@ export interface Question {
   readonly deadlineS?: number | undefined;
 }
 
-/** What one island of a group needs and does. */
+/** Resources and throughput of one island of a group. */
 export interface IslandPlan {
   readonly name: string;
   readonly count: number;
@@ -43,7 +45,7 @@ export interface IslandPlan {
   readonly fits: boolean;
   readonly stateBytesPerDevice: number;
   readonly tokensPerS: number;
-  /** Of its time, whose steps are merged. */
+  /** Goodput: the share of its time spent on steps that are merged. */
   readonly usefulShare: number;
 }
 
@@ -51,63 +53,66 @@ export interface FoundPlan {
   readonly islands: readonly IslandPlan[];
   readonly innerSteps: number;
   readonly exchange: Exchange;
-  /** τ, of the group with the slowest link. */
+  /** τ for the group with the slowest link. */
   readonly overlapSteps: number;
   readonly steps: number;
-  /** Tokens of one step of one island. */
+  /** Batch size per island, tokens. */
   readonly batchTokens: number;
   readonly tokens: number;
   readonly loss: number;
   readonly gap: Gap;
-  /** From one merge of a fragment to its next. */
+  /** Time between two merges of a fragment. */
   readonly roundS: number;
-  /** From beginning to end, with the hours in which there is no energy. */
+  /** Total wall-clock time, including hours without energy. */
   readonly calendarS: number;
-  /** From an island's fragment to the merged one, over the slowest link; and where the coordinator adds up. */
+  /** Exchange time of one fragment on the slowest link; and the same with the star topology. */
   readonly exchangeS: number;
   readonly exchangeByHostS: number;
   readonly energyWh: number;
   readonly gCO2e: number;
   readonly cost: number;
-  /** Of a fragment, over an island's link each way. */
+  /** Traffic per fragment on an island's link, in each direction. */
   readonly bytesPerMerge: number;
   readonly hostMeanBitsPerS: number;
-  /** When all islands send at once. */
+  /** Host bandwidth when all islands upload at once. */
   readonly hostPeakBitsPerS: number;
   readonly hostMemoryBytes: number;
 }
 
-/** Share of a device's FLOP/s that training gets: INTELLECT-1 had 43 % on 8 H100 without exchanges (arXiv 2412.01152). */
-const FLOP_SHARE = 0.4;
-/** Processors, fans and cooling on top of the devices' own power: assumed. */
+/** Model FLOPs utilization. INTELLECT-1 reached 43 % on 8 H100s without communication (arXiv 2412.01152). */
+const MFU = 0.4;
+/** Assumed factor for CPUs, fans and cooling on top of GPU power. */
 export const POWER_OVERHEAD = 1.3;
-/** A merge of 400 MB took 3.28 GB, 1.07 of them for contributions that wait (docs/results/README.md, the coordinator). */
+/** Fitted to a measured merge of a 400 MB model: 3.28 GB in total, of which 1.07 GB were queued updates. */
 const hostMemoryBytes = (parameters: number): number => 1.07e9 + 5.5 * 4 * parameters;
 
-/** Outer steps with 8 islands on 10⁸ numbers took 8.4 s, on two cores that played the islands as well (`npm run bench coordinator`). */
+/**
+ * Measured merge throughput: an outer step with 8 islands and 10⁸ parameters took 8.4 s on two cores that also ran the
+ * islands (`npm run bench coordinator`).
+ */
 export const MEASURED_NUMBERS_PER_S = (8 * 1e8) / 8.4;
 
-/** With these islands and settings; undefined where the exchange does not keep up or the loss is out of reach. */
+/** Evaluates one configuration. Undefined if communication cannot keep up or the target loss is unreachable. */
 export function planWith(
   { model, until, host }: Question,
   groups: readonly IslandGroup[],
   exchange: Exchange,
-  stretch: number,
+  innerStepFactor: number,
 ): FoundPlan | undefined {
   const { parameters } = model;
   const count = islandsIn(groups);
   const isAlone = exchange.kind === 'alone';
   const isButterfly = exchange.topology === 'butterfly';
-  if (isButterfly && !(canReduce(count) && groups.every((group) => addsUp(model, group)))) return undefined;
-  const aimed = 'tokens' in until ? until.tokens : tokensFor(parameters, until.loss);
-  if (!Number.isFinite(aimed)) return undefined;
-  const batch = batchTokens(model, aimed) / count;
-  // Whole hundreds, which rounds divide.
-  const planned = 100 * Math.ceil(aimed / count / batch / 100);
-  const ruled = chooseSettings({ islands: count, steps: planned, inner: 'muon' }).innerSteps;
-  // As many steps from each fragment to the next.
-  const innerSteps = exchange.fragments * Math.ceil((ruled * stretch) / exchange.fragments);
-  const gap = gapOf(parameters, count, innerSteps / ruled, exchange);
+  if (isButterfly && !(canReduce(count) && groups.every((group) => supportsButterfly(model, group)))) return undefined;
+  const targetTokens = 'tokens' in until ? until.tokens : tokensFor(parameters, until.loss);
+  if (!Number.isFinite(targetTokens)) return undefined;
+  const batch = batchTokens(model, targetTokens) / count;
+  // Round up to a multiple of 100, which divides evenly into rounds.
+  const planned = 100 * Math.ceil(targetTokens / count / batch / 100);
+  const defaultInnerSteps = chooseSettings({ islands: count, steps: planned, inner: 'muon' }).innerSteps;
+  // Make H a multiple of the fragment count, so that fragments are evenly spaced.
+  const innerSteps = exchange.fragments * Math.ceil((defaultInnerSteps * innerStepFactor) / exchange.fragments);
+  const gap = gapOf(parameters, count, innerSteps / defaultInnerSteps, exchange);
   const tokens = 'tokens' in until ? until.tokens : tokensFor(parameters, until.loss / (1 + gap.likely));
   if (!Number.isFinite(tokens)) return undefined;
 
@@ -119,7 +124,8 @@ export function planWith(
   const slowestS = Math.max(...exchanged);
   const islands = groups.map((group, i): IslandPlan => {
     const stepS = batch / speeds[i]!;
-    // In rounds all wait for the slowest link, and so does a sum of all; slower islands take fewer steps (`outer.stepsBySpeed`).
+    // Synchronous rounds and butterfly wait for the slowest link. Slower islands take fewer steps
+    // (`outer.stepsBySpeed`).
     const waitedS = exchange.kind === 'decoupled' && !isButterfly ? exchanged[i]! : slowestS;
     const devices = devicesOf(model, group);
     return {
@@ -173,20 +179,20 @@ export function planWith(
   };
 }
 
-/** Those with several devices train with PyTorch, and hand in to the coordinator. */
-const addsUp = (model: ModelSize, group: IslandGroup): boolean =>
+/** Multi-GPU islands train with PyTorch and upload only to the coordinator. */
+const supportsButterfly = (model: ModelSize, group: IslandGroup): boolean =>
   group.isReached === true && devicesOf(model, group) === 1;
 
 export const devicesOf = (model: ModelSize, { devices, device }: IslandGroup): number =>
   devices ?? fewestDevices(model, device.memoryBytes);
 
 export const speedOf = (model: ModelSize, group: IslandGroup): number =>
-  group.tokensPerS ?? (devicesOf(model, group) * group.device.flopPerS * FLOP_SHARE) / flopPerToken(model);
+  group.tokensPerS ?? (devicesOf(model, group) * group.device.flopPerS * MFU) / flopPerToken(model);
 
 export const fitsOn = (model: ModelSize, group: IslandGroup): boolean =>
   fits(model, devicesOf(model, group), group.device.memoryBytes);
 
-/** Of all together, if none ever waited. */
+/** Combined throughput at full goodput. */
 export const fullTokensPerS = (model: ModelSize, groups: readonly IslandGroup[]): number =>
   sum(groups, (group) => (group.count * speedOf(model, group) * group.hoursPerDay) / 24);
 

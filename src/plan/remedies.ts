@@ -2,22 +2,24 @@ import { findPlan, PATIENCE_S } from './choose.ts';
 import { obstaclesOf } from './obstacles.ts';
 import { devicesOf, type FoundPlan, islandsIn, type Question } from './plan.ts';
 
-/** What would make a plan work that does not. */
+/** Changes that would make an impractical plan work. */
 export interface Remedies {
-  /** So many times as fast; 1 where it is fast enough. */
+  /** Required speedup factors of the links and the host; 1 if already fast enough. */
   readonly faster: { readonly links: number; readonly host: number; readonly plan: FoundPlan } | undefined;
-  /** The largest that the same islands would train, with as many tokens a parameter. */
+  /** The largest model that the same islands could train at the same tokens per parameter. */
   readonly smallerModel: { readonly parameters: number; readonly plan: FoundPlan } | undefined;
 }
 
-/** Powers of two: no link and no coordinator is more than a thousand times as fast as another. */
-const MOST_DOUBLINGS = 10;
-/** 1, 2, 5, 10: models are no more alike than that. */
+/** Speedups are searched in powers of two, up to 1,024. */
+const MAX_DOUBLINGS = 10;
+/** Model sizes are searched in 1, 2, 5 steps. */
 const SIZES = [5, 2, 1] as const;
-/** Nobody asks for less than a million parameters. */
-const LEAST_ZEROS = 6;
+/** The smallest model size to suggest is 10⁶ parameters. */
+const MIN_EXPONENT = 6;
 
-/** Whether several islands do it together, by when it has to be done. */
+/**
+ * Whether a plan meets the deadline, has no obstacles, and (if time is the goal) uses several islands when they exist.
+ */
 export function isPractical(question: Question, plan: FoundPlan): boolean {
   const isTogether = plan.exchange.kind !== 'alone' || islandsIn(question.groups) === 1 || question.goal !== 'time';
   return isTogether && plan.calendarS <= (question.deadlineS ?? PATIENCE_S) && obstaclesOf(question, plan).length === 0;
@@ -33,18 +35,18 @@ function practical(question: Question): FoundPlan | undefined {
   return plan !== undefined && isPractical(question, plan) ? plan : undefined;
 }
 
-/** The slowest links that do, and then the slowest coordinator for them. */
+/** The smallest sufficient link speedup, then the smallest sufficient host speedup for it. */
 function faster(question: Question): Remedies['faster'] {
-  const links = leastTimes((times) => practical(speeded(question, times, Number.POSITIVE_INFINITY)) !== undefined);
+  const links = minSpeedup((times) => practical(speeded(question, times, Number.POSITIVE_INFINITY)) !== undefined);
   if (links === undefined) return undefined;
-  const host = leastTimes((times) => practical(speeded(question, links, times)) !== undefined);
+  const host = minSpeedup((times) => practical(speeded(question, links, times)) !== undefined);
   return host === undefined ? undefined : { links, host, plan: practical(speeded(question, links, host))! };
 }
 
-/** What is faster is never worse: so the middle decides for a half. */
-function leastTimes(isEnough: (times: number) => boolean): number | undefined {
-  if (!isEnough(2 ** MOST_DOUBLINGS)) return undefined;
-  let [tooFew, enough] = [-1, MOST_DOUBLINGS];
+/** Binary search, which is valid because more speed never makes a plan worse. */
+function minSpeedup(isEnough: (times: number) => boolean): number | undefined {
+  if (!isEnough(2 ** MAX_DOUBLINGS)) return undefined;
+  let [tooFew, enough] = [-1, MAX_DOUBLINGS];
   while (enough - tooFew > 1) {
     const middle = Math.floor((tooFew + enough) / 2);
     if (isEnough(2 ** middle)) enough = middle;
@@ -53,7 +55,7 @@ function leastTimes(isEnough: (times: number) => boolean): number | undefined {
   return 2 ** enough;
 }
 
-/** With links and a coordinator that are so many times as fast. */
+/** Scales the link bandwidth and the host's speed by the given factors. */
 export const speeded = (question: Question, links: number, host: number): Question => ({
   ...question,
   groups: question.groups.map((group) => {
@@ -65,15 +67,15 @@ export const speeded = (question: Question, links: number, host: number): Questi
 
 function smallerModel({ model, until, ...question }: Question): Remedies['smallerModel'] {
   if ('loss' in until) return undefined;
-  // The islands stay what they are, even where it would fit on fewer devices.
+  // Keep the number of GPUs per island, even if the smaller model would fit on fewer.
   const groupsFor = (share: number): Question['groups'] =>
     question.groups.map((group) => ({
       ...group,
       devices: devicesOf(model, group),
       tokensPerS: group.tokensPerS && group.tokensPerS / share,
     }));
-  for (let zeros = Math.floor(Math.log10(model.parameters)); zeros >= LEAST_ZEROS; zeros--)
-    for (const parameters of SIZES.map((size) => size * 10 ** zeros).filter((size) => size < model.parameters)) {
+  for (let exponent = Math.floor(Math.log10(model.parameters)); exponent >= MIN_EXPONENT; exponent--)
+    for (const parameters of SIZES.map((size) => size * 10 ** exponent).filter((size) => size < model.parameters)) {
       const share = parameters / model.parameters;
       const plan = practical({
         ...question,

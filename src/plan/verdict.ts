@@ -5,42 +5,45 @@ import { partsOf } from './parts.ts';
 import { type FoundPlan, islandsIn, type Question } from './plan.ts';
 import { isPractical, type Remedies, remediesFor, speeded } from './remedies.ts';
 
-/** Whether a plan works, and what else there would be. */
+/** Whether a plan is practical, and the alternatives to it. */
 export interface Verdict {
-  /** Whether several islands do it together, by the deadline; without one, within a year. Or one of them in a day. */
+  /** True if several islands finish by the deadline (default: one year), or one island finishes within a day. */
   readonly works: boolean;
-  /** What is in the way; empty where it works. */
+  /** Empty if the plan works. */
   readonly obstacles: readonly Obstacle[];
-  /** With a higher loss, where that saves more than a tenth of the time. */
+  /** A plan with a higher loss that is more than 10 % faster. */
   readonly sooner: FoundPlan | undefined;
-  /** After the deadline, where that ends at a lower loss. */
+  /** A plan with a lower loss that misses the deadline. */
   readonly lowerLoss: FoundPlan | undefined;
-  /** Where it does not work: what would change that. */
+  /** Set if the plan does not work. */
   readonly remedies: Remedies | undefined;
-  /** With a coordinator and a link of its own that are so many times as fast, where that saves more than a tenth of the time. */
+  /** The plan with a host that is `times` faster in bandwidth and merging, if that saves more than 10 % of the time. */
   readonly fasterHost: { readonly times: number; readonly plan: FoundPlan } | undefined;
-  /** With all islands, where a part is better, and what would be in the way. */
+  /** The plan with all islands and its obstacles, if the best plan uses only a subset. */
   readonly allIslands: { readonly plan: FoundPlan; readonly obstacles: readonly Obstacle[] } | undefined;
-  /** With at most half of the islands, where that takes at most half as long again. */
+  /** A plan with at most half the islands that takes at most 50 % longer. */
   readonly fewerIslands: FoundPlan | undefined;
-  /** Among each other, if all islands of which nobody has said it reached one another, where that would be better. */
+  /** A better butterfly plan, assuming that islands of unknown reachability can connect to each other. */
   readonly ifReached: FoundPlan | undefined;
-  /** Of the time, what islands would compute if they exchanged after every step, as data-parallel training does. */
+  /** Share of time spent computing under data-parallel training, which communicates after every step. */
   readonly dataParallelShare: number;
 }
 
-/** No coordinator is a thousand times as fast as another. */
-const MOST_TIMES = 1_024;
+/** Largest host speedup to try. */
+const MAX_SPEEDUP = 1_024;
 
 export function judge(question: Question, plan: FoundPlan): Verdict {
   const isLate = plan.calendarS > (question.deadlineS ?? PATIENCE_S);
   const works = isPractical(question, plan) || isSoonDone(question, plan);
-  const patient = question.deadlineS === undefined ? plan : findPlan({ ...question, deadlineS: undefined });
+  const withoutDeadline = question.deadlineS === undefined ? plan : findPlan({ ...question, deadlineS: undefined });
   return {
     works,
     obstacles: [...(isLate ? [{ kind: 'late' } as const] : []), ...obstaclesOf(question, plan)],
     sooner: isLate ? undefined : ifSooner(plan, findSoonest(question)),
-    lowerLoss: patient !== undefined && patient.gap.likely < plan.gap.likely - LEAST_GAP ? patient : undefined,
+    lowerLoss:
+      withoutDeadline !== undefined && withoutDeadline.gap.likely < plan.gap.likely - MIN_GAP
+        ? withoutDeadline
+        : undefined,
     remedies: works ? undefined : remediesFor(question),
     fasterHost: works ? fasterHost(question, plan) : undefined,
     allIslands: allIslands(question, plan),
@@ -50,23 +53,23 @@ export function judge(question: Question, plan: FoundPlan): Verdict {
   };
 }
 
-/** What one island does in a day, nobody needs the others for. */
+/** A job that finishes within a day does not need several islands. */
 const isSoonDone = (question: Question, plan: FoundPlan): boolean =>
   plan.calendarS <= Math.min(DAY_S, question.deadlineS ?? PATIENCE_S) && obstaclesOf(question, plan).length === 0;
 const DAY_S = 86_400;
 
-/** A difference of loss that is worth a word: half a percent. */
-const LEAST_GAP = 0.005;
+/** Smallest loss difference worth reporting: 0.5 %. */
+const MIN_GAP = 0.005;
 
 const ifSooner = (plan: FoundPlan, other: FoundPlan | undefined): FoundPlan | undefined =>
   other !== undefined && other.calendarS < 0.9 * plan.calendarS ? other : undefined;
 
-/** The least that brings nearly all that a coordinator without limits would. */
+/** The smallest host speedup that comes within 10 % of an infinitely fast host. */
 function fasterHost(question: Question, plan: FoundPlan): Verdict['fasterHost'] {
   const planAt = (times: number): FoundPlan | undefined => findPlan(speeded(question, 1, times));
   const best = ifSooner(plan, planAt(Number.POSITIVE_INFINITY));
   if (best === undefined) return undefined;
-  for (let times = 2; times <= MOST_TIMES; times *= 2) {
+  for (let times = 2; times <= MAX_SPEEDUP; times *= 2) {
     const faster = planAt(times);
     if (faster !== undefined && faster.calendarS < 1.1 * best.calendarS) return { times, plan: faster };
   }
@@ -79,10 +82,10 @@ function allIslands(question: Question, plan: FoundPlan): Verdict['allIslands'] 
   return all && { plan: all, obstacles: obstaclesOf(question, all) };
 }
 
-/** More islands end higher: where a few do most of the work, the others may not be worth it. */
+/** More islands raise the final loss, so the rest may not pay off if a few do most of the work. */
 function fewerIslands(question: Question, plan: FoundPlan): FoundPlan | undefined {
-  const most = islandsIn(plan.islands) / 2;
-  const parts = partsOf({ ...question, goal: 'time' }).filter((groups) => islandsIn(groups) <= most);
+  const maxIslands = islandsIn(plan.islands) / 2;
+  const parts = partsOf({ ...question, goal: 'time' }).filter((groups) => islandsIn(groups) <= maxIslands);
   const fewer = bestOf({ ...question, goal: 'time', deadlineS: undefined }, parts);
   return fewer !== undefined && fewer.calendarS <= 1.5 * plan.calendarS ? fewer : undefined;
 }

@@ -33,7 +33,7 @@ const findings = async (yaml: string | undefined, nowMs = Date.now()) => {
 it('without a home it says what the machine has, and finds no fault', async () => {
   const of = await findings(undefined);
   expect([of('Processor’s power'), of('Site file')]).toEqual([
-    { name: 'Processor’s power', ok: true, found: expect.stringContaining('modelled by its load') },
+    { name: 'Processor’s power', ok: true, found: expect.stringContaining('modelled from CPU load') },
     undefined,
   ]);
 });
@@ -66,7 +66,7 @@ it('counters that root alone may read: the command that changes it', () => {
   if (process.getuid?.() === 0) return;
   chmodSync(path.join(zone, 'energy_uj'), 0);
   expect(raplFinding(folder)).toEqual({
-    found: expect.stringContaining('may be read by root alone'),
+    found: expect.stringContaining('requires root'),
     fix: 'sudo chmod -R a+r /sys/class/powercap/intel-rapl*',
   });
 });

@@ -86,12 +86,14 @@ gridOperator:
   expect((await attic()).tokens).toBe(tokens);
   await expect
     .poll(async () => (await run(['status'], folder)).stdout, soon)
-    .toMatch(/^home: away · grid-signal\n.*allows 0 W until.*\n {2}the grid operator is not heard: .* says 503/);
+    .toMatch(
+      /^home: away · grid-signal\n.*allows 0 W until.*\n {2}the grid operator is unavailable: .* returned HTTP 503/,
+    );
 
   // It takes the event back.
   vtn.events = [];
   vtn.instead = undefined;
-  await home.said('the grid operator is heard again');
+  await home.said('the grid operator is reachable again');
   await expect.poll(async () => (await attic()).tokens, soon).toBeGreaterThan(tokens);
 
   vtn.events = [adrEvent({ type: 'DISPATCH_SETPOINT', value: 0.15, start: new Date().toISOString() })];

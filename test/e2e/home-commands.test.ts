@@ -80,7 +80,7 @@ it('follows its owner’s mode at once, says where it stands, and computes at th
   await serving.said('attic is ready');
   await expect
     .poll(async () => (await status()).stdout, soon)
-    .toMatch(/^home: training · 200 W at most · resumed-by-owner\n {2}You told it to train until/);
+    .toMatch(/^home: training · 200 W at most · resumed-by-owner\n {2}Resumed by you until/);
   if (existsSync('/proc/self/task')) {
     await expect.poll(() => busyThreads(home.child.pid!).length, soon).toBeGreaterThan(0);
     expect(new Set(busyThreads(home.child.pid!))).toEqual(new Set([19]));
@@ -113,14 +113,14 @@ it('follows its owner’s mode at once, says where it stands, and computes at th
   ]);
   expect(readFileSync(site, 'utf8')).toBe(written.replace('mode: always', 'mode: off'));
   await home.said('the site file changed: the new policy is in effect');
-  await home.said('not training: Its mode is off.');
+  await home.said('not training: The energy mode is "off".');
   await expect
     .poll(async () => (await status()).stdout, soon)
-    .toBe('home: away · switched-off\n  Its mode is off.\n  heliotrope provide --mode sun\n');
+    .toBe('home: away · switched-off\n  The energy mode is "off".\n  heliotrope provide --mode sun\n');
   const sunless = await run(['provide', '--mode', 'sun-only'], folder);
   expect([sunless.status, sunless.stderr]).toEqual([2, expect.stringContaining('has no solar panels and no meter')]);
   expect((await run(['provide', '--mode', 'always'], folder)).status).toBe(0);
-  await home.said(/mode is off\.[\s\S]*training: You told it to train/);
+  await home.said(/mode is "off"\.[\s\S]*training: Resumed by you/);
   for (const each of [home, serving]) each.child.kill('SIGINT');
   await Promise.all([home.done, serving.done]);
 });

@@ -301,13 +301,13 @@ policy: { mode: always }
     const attic = async (): Promise<Status['islands'][number]> =>
       (JSON.parse((await run(['status', 'planned', '--json'], folder)).stdout) as Status).islands[0]!;
     // It trains until it is known how fast it is; then the plan is made.
-    await home.said('The run plans power from its grid for');
+    await home.said("The run's schedule defers training to");
     await expect.poll(async () => (await attic()).status, { timeout: 20_000, interval: 300 }).toBe('away');
     const { standing, tokens } = await attic();
     expect([standing.reason, standing.next!.atS]).toEqual(['planned-later', startMs / 1000 + 3 * 3600]);
     expect(tokens).toBeGreaterThan(0);
     const told = await run(['status', 'planned'], folder);
-    expect(told.stdout).toMatch(/plan: .* of the next \d+ h by the sun/);
+    expect(told.stdout).toMatch(/plan: .* of the next \d+ h on solar power/);
     expect((await run(['resume', '--for', '1h'], folder)).status).toBe(0);
     await expect.poll(async () => (await attic()).tokens, { timeout: 30_000, interval: 500 }).toBeGreaterThan(tokens);
     for (const each of [home, serving]) each.child.kill('SIGINT');
@@ -327,7 +327,7 @@ policy: { mode: always }
         ['join', url, '--name', 'attic', '--threads', '1', '--site', site, '--state', path.join(folder, 'attic')],
         folder,
       );
-    const used = 'It has used the 0.0001 GB that it may send and receive in a month.';
+    const used = 'The monthly data budget of 0.0001 GB is used up.';
     const home = join();
     await home.said(used);
     const attic = async (): Promise<Status['islands'][number]> =>

@@ -80,16 +80,16 @@ policy: { mode: sun-and-battery, startDelayS: 0, minOffMinutes: 0 }
     );
     ends.push(() => island.child.kill('SIGKILL'));
     // From the battery, until what 10 h without the grid need.
-    await island.said(/training: From the battery at 80 %; it stops at 42 %\./);
+    await island.said(/training: Using the battery at 80 %; training stops at 42 %\./);
     await expect.poll(async () => (await attic()).tokens, soon).toBeGreaterThan(0);
 
     Object.assign(home, { mains: 'off', batteryW: 900, percent: 79 });
-    await island.said("not training: The grid is down: the battery's 79 % are for the home, about 19 h.");
+    await island.said('not training: The grid is down: the battery (79 %) is reserved for the home, about 19 h.');
     await expect.poll(async () => (await attic()).status, soon).toBe('away');
     const dark = await attic();
     expect(dark.standing.reason).toBe('grid-outage');
     expect((await run(['status', 'outage'], folder)).stdout).toContain(
-      "grid outage: The grid is down: the battery's 79 %",
+      'grid outage: The grid is down: the battery (79 %)',
     );
     const shown = JSON.parse(readFileSync(path.join(folder, 'home/site/standing.json'), 'utf8')) as {
       standing: unknown;
@@ -109,7 +109,7 @@ policy: { mode: sun-and-battery, startDelayS: 0, minOffMinutes: 0 }
     Object.assign(home, { batteryW: 700, percent: 70 });
     await expect.poll(async () => (await attic()).status, soon).toBe('training');
     await expect.poll(async () => (await attic()).tokens, soon).toBeGreaterThan(dark.tokens);
-    await island.said('training: From the battery at 70 %');
+    await island.said('training: Using the battery at 70 %');
     expect(serving.stderr()).not.toContain('attic is gone');
     for (const each of [island, serving]) each.child.kill('SIGINT');
     await Promise.all([island.done, serving.done]);

@@ -2,17 +2,17 @@ import type { Quality } from '../figure.ts';
 
 export interface EnergyEstimate {
   readonly energyWh: number;
-  /** How the figure was got, in one sentence for the reader of a report. */
+  /** One-sentence description of the method, for reports. */
   readonly energyMethod: string;
   readonly gCO2e: number;
   readonly carbonMethod: string;
-  /** Of energy and carbon together: as good as the worse of them. */
+  /** The lower of the quality levels of the energy and carbon figures. */
   readonly energyQuality: Quality;
 }
 
 /**
- * The last fallback, where no meter and no model of the machine is at hand: busy core seconds × assumed power of a busy core. It leaves out
- * idle power, memory, power supply and network.
+ * Fallback estimate when there is no meter and no power model: CPU seconds × assumed power per busy core. Excludes idle
+ * power, memory, power supply losses and the network.
  *
  * @param cpuS CPU seconds of all processes of the run
  * @param wattsPerCore electric power of one busy core, W

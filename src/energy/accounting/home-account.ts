@@ -7,8 +7,8 @@ import { type About, type Flows, recordOf, sourcesOf } from './record.ts';
 import { anchored, type StoredCarbon, storedAt } from './stored-carbon.ts';
 
 /**
- * What is carried from interval to interval: the home as it is, and its shadow, the same home without compute. Both go by the same model of the
- * battery, so that what the model gets wrong is in both and not in their difference.
+ * State carried between intervals: the actual home, and `shadow`, the counterfactual home without compute. Both use the
+ * same battery model, so model errors cancel in their difference.
  */
 export interface HomeAccount {
   readonly actual: BatteryState;
@@ -16,14 +16,14 @@ export interface HomeAccount {
   readonly stored: StoredCarbon;
 }
 
-/** @param average of the grid: what the battery held before is counted as if it came from there */
+/** @param average grid intensity, assumed for the battery's initial charge */
 export const openAccount = (energyWh: number, average: AverageIntensity): HomeAccount => ({
   actual: { energyWh },
   shadow: { energyWh },
   stored: storedAt(energyWh, average.gPerKWh),
 });
 
-/** A machine without a home: a coordinator in a data centre, a network. */
+/** A grid-only site, such as a coordinator in a data center or the network. */
 export const GRID_ONLY: Home = {
   battery: NO_BATTERY,
   reserveWh: 0,
@@ -31,22 +31,22 @@ export const GRID_ONLY: Home = {
   importLimitW: Number.POSITIVE_INFINITY,
 };
 
-/** What a home and its machine did in a stretch of time. */
+/** Power flows of a home and its machine during one time step. */
 export interface MeteredStep {
-  /** `computeW` is what the machine drew by its meter, else by its model: the sum of the sources will be that. */
+  /** `computeW` is the machine's metered or modelled power. The per-source amounts add up to it. */
   readonly step: HomeStep;
-  /** By the home's meters, where they are: they divide the energy, and give the step's sun and household. */
+  /** Readings of the home's meters, if any. They determine the split by source, PV power and household load. */
   readonly measured?: MeasuredHome;
 }
 
 export interface IntervalInput extends About {
   readonly step: Omit<HomeStep, 'hours'>;
   readonly measured?: MeasuredHome;
-  /** What the battery's meter said at the start. */
+  /** Measured battery energy at the start of the interval. */
   readonly measuredBatteryWh?: number;
 }
 
-/** A step of a machine that has the grid alone. */
+/** A time step of a grid-only machine. */
 export const gridStep = (computeW: number): IntervalInput['step'] => ({
   pvW: 0,
   loadW: 0,
@@ -58,13 +58,13 @@ export const gridStep = (computeW: number): IntervalInput['step'] => ({
 });
 
 /**
- * One interval of a home in both books.
+ * Computes the attributional and the counterfactual emissions of one interval.
  *
- * Attributional: the household has the sun first; what compute had from each source × that source's intensity. Counterfactual: import with compute −
- * import without. Compute on the sun's surplus has little in the first book and more in the second, as the battery is emptier in the evening: also
- * intervals without compute have a counterfactual part then.
+ * Attributional: the household gets solar power first; compute's energy from each source × that source's intensity.
+ * Counterfactual: grid import with compute − import without. Training on solar surplus can leave the battery emptier in
+ * the evening, so an interval without compute can have counterfactual emissions.
  *
- * @throws HelioError HELIO-1010 or HELIO-1012 for figures that cannot be
+ * @throws HelioError HELIO-1010 or HELIO-1012 for out-of-range values
  */
 export function accountInterval(
   home: Home,
@@ -79,14 +79,14 @@ export function accountInterval(
   return { account: accountAfter(flows, stored), record };
 }
 
-/** The battery of the account is the model's; the carbon in it goes by the meters where they are. */
+/** The account after an interval. Battery energy comes from the model; stored carbon follows the meters, if any. */
 export const accountAfter = ({ actual, shadow }: Flows, { energyWh, grams }: StoredCarbon): HomeAccount => ({
   actual: { energyWh: actual.energyWh },
   shadow: { energyWh: shadow.energyWh },
   stored: { energyWh, grams },
 });
 
-/** Where each watt-hour went: with compute, and without. */
+/** Energy flows of one step, with and without compute. */
 export function flowsOf(
   home: Home,
   before: Pick<HomeAccount, 'actual' | 'shadow'>,
@@ -105,7 +105,7 @@ export function flowsOf(
   return { actual, shadow, sources: { ...sources, dischargeWh: measured.dischargeWh } };
 }
 
-/** What the meter says that the battery holds is true; the shadow keeps its distance. */
+/** Resets battery energy to the measured value, keeping the counterfactual battery's offset from it. */
 export function withMeter(
   account: HomeAccount,
   battery: Battery,

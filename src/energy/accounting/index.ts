@@ -1,4 +1,7 @@
-/** What a run used and emitted, in two books that are never added. Pure. docs/energy-accounting.md. */
+/**
+ * Energy and carbon accounting. Attributional and counterfactual emissions are reported separately and never summed.
+ * Pure.
+ */
 export { type CounterReading, energyBetween } from './counter.ts';
 export { type EnergyEstimate, estimateEnergy } from './cpu-estimate.ts';
 export {

@@ -1,8 +1,8 @@
 import { z } from 'zod';
 import { type Origin, QUALITIES } from '../figure.ts';
 
-const words = (most: number) => z.string().min(1).max(most);
-/** Cut, not refused: eight GPUs, or a long error message, must not make a record unreadable. */
+const shortText = (maxLength: number) => z.string().min(1).max(maxLength);
+/** Truncated rather than rejected: a list of eight GPUs or a long error message must not invalidate a record. */
 const description = z
   .string()
   .min(1)
@@ -10,18 +10,21 @@ const description = z
 export const originSchema: z.ZodType<Origin> = z.strictObject({
   quality: z.enum(QUALITIES),
   method: description,
-  vintage: words(60).exactOptional(),
+  vintage: shortText(60).exactOptional(),
   insteadOf: description.exactOptional(),
 });
 
-/** Coal of the worst kind is below 1,500; more is g/MWh, lb/MWh or a mistake. Marginal intensity may be negative in theory, and is not here. */
+/**
+ * The dirtiest coal is below 1,500 g/kWh; far larger values indicate a wrong unit. Marginal intensity can be negative
+ * in theory, but that is not supported.
+ */
 const gPerKWh = z.number().min(0).max(5_000);
-const zone = words(60);
+const zone = shortText(60);
 const factor = { gPerKWh, zone, origin: originSchema };
 
 /**
- * What the grid's plants emit for each kWh that is consumed. `lifecycle` counts mining, building and scrapping of the plants too; `direct`
- * their fuel alone; `unstated` is what a service does not say. For books that are divided among consumers.
+ * Average carbon intensity of the grid, for attributional accounting. Scope `lifecycle` includes mining, construction
+ * and decommissioning; `direct` is combustion only; `unstated` means that the data source does not say.
  */
 export const averageSchema = z.strictObject({
   kind: z.literal('average'),
@@ -30,25 +33,29 @@ export const averageSchema = z.strictObject({
 });
 export type AverageIntensity = z.output<typeof averageSchema>;
 
-/** What the grid would emit more for one kWh more: for decisions, and for what was caused. */
+/**
+ * Marginal carbon intensity: the emissions of one additional kWh of demand. Used for decisions and counterfactual
+ * accounting.
+ */
 export const marginalSchema = z.strictObject({ kind: z.literal('marginal'), ...factor });
 export type MarginalIntensity = z.output<typeof marginalSchema>;
 
-/** By contract or certificate: never in the same sum as the grid where the machine stands. */
+/** Market-based intensity from a contract or certificate. Never summed with location-based emissions. */
 export const contractSchema = z.strictObject({ kind: z.literal('contract'), ...factor });
 export type ContractIntensity = z.output<typeof contractSchema>;
 
-/** Of a kWh that is consumed. A marginal intensity does not fit, and the compiler says so. */
+/** Average emissions, g. The type prevents passing a marginal intensity. */
 export const averageG = (wh: number, { gPerKWh }: AverageIntensity): number => (wh / 1000) * gPerKWh;
 
-/** Of a kWh more. */
+/** Marginal emissions, g. */
 export const marginalG = (wh: number, { gPerKWh }: MarginalIntensity): number => (wh / 1000) * gPerKWh;
 
-/** By contract. */
+/** Market-based emissions, g. */
 export const contractG = (wh: number, { gPerKWh }: ContractIntensity): number => (wh / 1000) * gPerKWh;
 
 /**
- * Lifecycle emissions of plants, gCO2e/kWh: medians of IPCC AR5 WG3, annex III, table A.III.2 (2014). Panels and wind are not 0: somebody made them.
+ * Lifecycle emissions by generation type, gCO2e/kWh: medians of IPCC AR5 WG3, annex III, table A.III.2 (2014). Solar
+ * and wind are nonzero because of embodied emissions.
  */
 export const LIFECYCLE_G_PER_KWH = {
   coal: 820,
@@ -72,5 +79,5 @@ export const ROOFTOP_PV: AverageIntensity = {
   origin: { quality: 'assumed', method: 'median of rooftop PV, IPCC AR5 WG3 annex III', vintage: '2014' },
 };
 
-/** WattTime and the US grid say pounds a MWh. */
+/** Converts from lb/MWh, the unit of WattTime and US grid data. */
 export const gPerKWhFromPoundsPerMWh = (poundsPerMWh: number): number => poundsPerMWh * 0.45359237;

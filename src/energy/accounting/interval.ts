@@ -4,16 +4,16 @@ import { QUALITIES, type Quality, worstQuality } from '../figure.ts';
 import { averageSchema, contractSchema, marginalSchema, originSchema } from './intensity.ts';
 
 export const INTERVAL_MS = 15 * 60_000;
-const LONGEST_MS = 3_600_000;
+const MAX_INTERVAL_MS = 3_600_000;
 
 export const SOURCES = ['pv', 'battery', 'grid', 'unallocated'] as const;
 export type Source = (typeof SOURCES)[number];
-/** Who used it. A run is more than its islands. */
+/** The components of a run that consume energy. */
 export const PARTS = ['island', 'coordinator', 'network'] as const;
 
 const amount = z.number().min(0).max(1e12);
 const change = z.number().min(-1e12).max(1e12);
-/** Of any currency; below 0 where the grid has too much. */
+/** In any currency. Negative when the grid has excess supply. */
 const price = z.number().min(-1e6).max(1e6);
 const bySource = z.strictObject({ pv: amount, battery: amount, grid: amount, unallocated: amount });
 export type BySource = z.output<typeof bySource>;
@@ -26,42 +26,48 @@ const fields = z.strictObject({
   startMs: z.int().min(0),
   endMs: z.int().min(0),
   zone: z.string().min(1).max(60),
-  /** Trained in it; null where nobody counted. */
+  /** Tokens trained in the interval; null if not counted. */
   tokens: z.int().min(0).nullable(),
-  /** What the machine drew. The sum is its meter; `unallocated` is what no source explains. */
+  /**
+   * The machine's consumption by source. The sum equals its meter reading; `unallocated` is the part that no source
+   * explains.
+   */
   computeWh: bySource,
-  /** How the sum was got, and how it was divided. */
+  /** Provenance of the total, and of its split by source. */
   energyOrigin: originSchema,
   splitOrigin: originSchema,
-  /** Of the grid; of the panels; of what the battery gave, from what had charged it, losses included. */
+  /** Intensities of the grid, of PV, and of battery discharge (the charging mix, including losses). */
   average: averageSchema,
   pvGPerKWh: z.number().min(0).max(5_000),
   batteryGPerKWh: z.number().min(0).max(1e6),
   marginal: marginalSchema.nullable(),
   contract: contractSchema.nullable(),
-  /** Location-based, with average intensity. What is unallocated counts as if it came from the grid. */
+  /** Location-based emissions at average intensity. Unallocated energy counts as grid energy. */
   attributionalG: bySource,
-  /** Market-based: grid and unallocated by contract, the home's own sources as above. Null without a contract. */
+  /**
+   * Market-based emissions: grid and unallocated energy at the contract intensity, PV and battery as above. Null
+   * without a contract.
+   */
   marketG: amount.nullable(),
-  /** What grid and unallocated energy cost, by the tariff; absent where nobody told one. */
+  /** Cost of grid and unallocated energy; absent if no tariff is configured. */
   cost: z
     .strictObject({ perKWh: price, currency: z.string().regex(/^[A-Z]{3}$/), wh: amount, amount: change })
     .exactOptional(),
-  /** The same home without compute: what is different. The first five add up to what the machine drew. */
+  /** Difference from the same home without compute. The first five fields add up to the machine's consumption. */
   counterfactual: z.strictObject({
     extraImportWh: change,
     lostExportWh: change,
-    /** What would have been thrown away: it causes nothing. */
+    /** Solar energy that would otherwise have been curtailed. It causes no emissions. */
     usedSpillWh: change,
-    /** Taken from what the battery would hold, losses included: it is missed later. */
+    /** Reduction of the battery's charge, including losses. It causes grid import later. */
     fromBatteryWh: change,
-    /** What the household went without, in an outage. */
+    /** Household load left unserved during an outage. */
     fromHouseholdWh: change,
     averageG: change,
     marginalG: change.nullable(),
-    /** What other plants made instead of the lost export; never within the others. */
+    /** Marginal emissions of the generation that replaces the lost feed-in. Not included in the other figures. */
     lostExportMarginalG: change.nullable(),
-    /** What the battery holds less than it would, at the end of the interval. */
+    /** Battery charge deficit relative to the home without compute, at the end of the interval. */
     storedDebtWh: change,
   }),
   quality: z.enum(QUALITIES),
@@ -70,13 +76,16 @@ const fields = z.strictObject({
 const near = (found: number, wanted: number): boolean =>
   Math.abs(found - wanted) <= 1e-6 * Math.max(1, Math.abs(found), Math.abs(wanted));
 
-/** One line of `energy.jsonl`: what one part of a run drew in at most an hour, as a rule 15 minutes, and what that emitted. */
+/**
+ * One line of `energy.jsonl`: energy and emissions of one component of a run over an interval (usually 15 minutes, at
+ * most an hour).
+ */
 export const intervalSchema = fields.check(({ value: r, issues }) => {
-  const say = (path: string, message: string): void => {
+  const addIssue = (path: string, message: string): void => {
     issues.push({ code: 'custom', path: [path], message, input: r });
   };
-  if (!(r.endMs > r.startMs && r.endMs - r.startMs <= LONGEST_MS))
-    say('endMs', 'must be after startMs, by an hour at most');
+  if (!(r.endMs > r.startMs && r.endMs - r.startMs <= MAX_INTERVAL_MS))
+    addIssue('endMs', 'must be after startMs, by an hour at most');
   const { computeWh: wh, attributionalG: g, counterfactual: c } = r;
   const perKWh = {
     pv: r.pvGPerKWh,
@@ -86,49 +95,52 @@ export const intervalSchema = fields.check(({ value: r, issues }) => {
   };
   for (const source of SOURCES)
     if (!near(g[source], (wh[source] / 1000) * perKWh[source]))
-      say('attributionalG', `${source} is not its energy × its intensity`);
+      addIssue('attributionalG', `${source} is not its energy × its intensity`);
   if (!near(totalOf(wh), c.extraImportWh + c.lostExportWh + c.usedSpillWh + c.fromBatteryWh + c.fromHouseholdWh))
-    say('counterfactual', 'does not add up to what was drawn');
+    addIssue('counterfactual', 'does not add up to what was drawn');
   if ((r.marginal === null) !== (c.marginalG === null))
-    say('counterfactual', 'marginalG goes with a marginal intensity');
-  if ((r.contract === null) !== (r.marketG === null)) say('marketG', 'goes with a contract');
+    addIssue('counterfactual', 'marginalG and marginal must both be set or both be null');
+  if ((r.contract === null) !== (r.marketG === null))
+    addIssue('marketG', 'marketG and contract must both be set or both be null');
   const { cost } = r;
   if (
     cost !== undefined &&
     !(near(cost.wh, wh.grid + wh.unallocated) && near(cost.amount, (cost.wh / 1000) * cost.perKWh))
   )
-    say('cost', "is not the grid's energy × its price");
-  if (r.quality !== qualityOf(r)) say('quality', 'is not the worst of its parts');
+    addIssue('cost', "is not the grid's energy × its price");
+  if (r.quality !== qualityOf(r)) addIssue('quality', 'is not the worst of its parts');
 });
 export type EnergyInterval = z.output<typeof fields>;
 
 export const totalOf = ({ pv, battery, grid, unallocated }: BySource): number => pv + battery + grid + unallocated;
 
-/** As good as its worst part. */
+/** The lowest quality level among the record's inputs. */
 export const qualityOf = (record: Pick<EnergyInterval, 'energyOrigin' | 'splitOrigin' | 'average'>): Quality =>
   worstQuality([record.energyOrigin.quality, record.splitOrigin.quality, record.average.origin.quality]);
 
 export const intervalLine = (record: EnergyInterval): string => `${JSON.stringify(record)}\n`;
 
-const MOST_LINE = 10_000;
+const MAX_LINE_LENGTH = 10_000;
 
 /**
- * @param where file and line, for the person who reads the error
- * @throws HelioError HELIO-1012 for a line that is no record, or whose parts do not add up
+ * Parses one line of the energy log.
+ *
+ * @param where file and line number, for error messages
+ * @throws HelioError HELIO-1012 if the line is malformed or its totals are inconsistent
  */
 export function readInterval(line: string, where: string): EnergyInterval {
   const refused = (why: string): HelioError =>
     new HelioError(
       'HELIO-1012',
-      `${where} is no record of energy: ${why}.`,
-      'Leave the line out: what it says cannot be used.',
+      `${where} is not a valid energy record: ${why}.`,
+      'Remove the line from the energy log.',
     );
-  if (line.length > MOST_LINE) throw refused(`${line.length} letters, more than ${MOST_LINE}`);
+  if (line.length > MAX_LINE_LENGTH) throw refused(`${line.length} characters, more than ${MAX_LINE_LENGTH}`);
   let parsed: unknown;
   try {
     parsed = JSON.parse(line);
   } catch {
-    throw refused('no JSON');
+    throw refused('invalid JSON');
   }
   const result = intervalSchema.safeParse(parsed);
   if (result.success) return result.data;

@@ -1,6 +1,6 @@
 import { HelioError } from '../../util/errors.ts';
 
-/** Energy of one interval as meters of a home say it, all ≥ 0. */
+/** Metered energy flows of a home over one interval, all ≥ 0. */
 export interface MeasuredHome {
   readonly pvWh: number;
   readonly importWh: number;
@@ -9,12 +9,12 @@ export interface MeasuredHome {
   readonly dischargeWh: number;
 }
 
-/** Which source gave what. */
+/** Energy by source and destination. */
 export interface MeasuredSplit {
   readonly pvWh: number;
   readonly batteryWh: number;
   readonly gridWh: number;
-  /** What none of the meters explains. */
+  /** Compute energy that the home's meters do not explain. */
   readonly unallocatedWh: number;
   readonly pvToBatteryWh: number;
   readonly gridToBatteryWh: number;
@@ -22,11 +22,11 @@ export interface MeasuredSplit {
 }
 
 /**
- * Divides what a home's meters say between household and compute, by the same order as balance.ts: the household has the sun first, then the
- * battery; compute has what is left of them, then the grid. What the sum of the sources does not reach stays `unallocated`.
+ * Splits metered energy between household and compute in the dispatch order of balance.ts: the household gets solar
+ * power first, then the battery; compute gets the remainder, then the grid. Any shortfall is `unallocated`.
  *
- * @param computeWh what the machine's own meter says
- * @throws HelioError HELIO-1012 for a figure that is negative or unknown
+ * @param computeWh reading of the machine's own meter
+ * @throws HelioError HELIO-1012 for a negative or non-finite value
  */
 export function splitMeasured(home: MeasuredHome, computeWh: number): MeasuredSplit {
   for (const [name, value] of Object.entries({ ...home, computeWh })) {
@@ -34,7 +34,7 @@ export function splitMeasured(home: MeasuredHome, computeWh: number): MeasuredSp
     throw new HelioError(
       'HELIO-1012',
       `${name} of the interval is ${value}.`,
-      'Energy of an interval is 0 Wh or more; one that a meter did not see is left out, and the model stands in for it.',
+      'Energy must be 0 Wh or more. Omit intervals that the meter missed; the model is used for them.',
     );
   }
   const { pvWh, importWh, exportWh, chargeWh, dischargeWh } = home;

@@ -1,7 +1,7 @@
 import { HelioError } from '../../util/errors.ts';
 import type { Origin } from '../figure.ts';
 
-/** Electricity of moving data, as somebody published it. */
+/** A published estimate of the energy intensity of data transfer. */
 export interface NetworkAssumption {
   readonly whPerGB: number;
   readonly source: string;
@@ -9,8 +9,8 @@ export interface NetworkAssumption {
 }
 
 /**
- * An upper figure: it divides all energy of the networks by all bytes. Networks draw nearly the same with and without our bytes, so that what is
- * caused is far less; nobody measures it for a run.
+ * An upper bound: total network energy divided by total traffic. Network power barely depends on load, so the marginal
+ * energy of a run's traffic is far lower, but it is not measured.
  */
 export const SUSTAINABLE_WEB_DESIGN: NetworkAssumption = {
   whPerGB: 59,
@@ -18,18 +18,18 @@ export const SUSTAINABLE_WEB_DESIGN: NetworkAssumption = {
   vintage: '2024',
 };
 
-const MOST_WH_PER_GB = 100_000;
+const MAX_WH_PER_GB = 100_000;
 
 /** @throws HelioError HELIO-1012 */
 export function networkEnergy(
   bytes: number,
   { whPerGB, source, vintage }: NetworkAssumption,
 ): { readonly wh: number; readonly origin: Origin } {
-  if (!(bytes >= 0 && bytes < Number.POSITIVE_INFINITY && whPerGB >= 0 && whPerGB <= MOST_WH_PER_GB))
+  if (!(bytes >= 0 && bytes < Number.POSITIVE_INFINITY && whPerGB >= 0 && whPerGB <= MAX_WH_PER_GB))
     throw new HelioError(
       'HELIO-1012',
-      `The network's energy was asked for ${bytes} bytes at ${whPerGB} Wh/GB.`,
-      `Give bytes of 0 or more, and from 0 to ${MOST_WH_PER_GB} Wh/GB.`,
+      `Cannot estimate network energy for ${bytes} bytes at ${whPerGB} Wh/GB.`,
+      `Use a byte count of 0 or more and an intensity from 0 to ${MAX_WH_PER_GB} Wh/GB.`,
     );
   return {
     wh: (bytes / 1e9) * whPerGB,

@@ -14,10 +14,10 @@ import { type BySource, type EnergyInterval, qualityOf } from './interval.ts';
 import type { MeasuredSplit } from './measured-split.ts';
 import { charged, discharged, type StoredCarbon } from './stored-carbon.ts';
 
-/** Which source gave what to compute and to the battery, and what the battery gave in all. */
+/** Energy to compute and to the battery by source, and total battery discharge. */
 export type Sources = Omit<MeasuredSplit, 'householdWh'> & { readonly dischargeWh: number };
 
-/** Of a home and its shadow, the same home without compute: where each watt-hour went in a stretch of time. */
+/** Energy flows over a period, for the actual home and for the counterfactual home without compute (`shadow`). */
 export interface Flows {
   readonly actual: HomeFlows;
   readonly shadow: HomeFlows;
@@ -28,14 +28,14 @@ export const sourcesOf = (flows: HomeFlows): Sources => ({
   pvWh: flows.pvToComputeWh,
   batteryWh: flows.batteryToComputeWh,
   gridWh: flows.gridToComputeWh,
-  // What the model could not serve was drawn all the same, as the meter says: nothing explains it.
+  // The meter saw energy that the model could not supply, so its source is unknown.
   unallocatedWh: flows.unservedComputeWh,
   pvToBatteryWh: flows.pvToBatteryWh,
   gridToBatteryWh: flows.gridToBatteryWh,
   dischargeWh: flows.batteryToLoadWh + flows.batteryToComputeWh,
 });
 
-/** Two stretches as one; the battery holds what it holds at the end of the later one. */
+/** Adds two consecutive periods. Battery energy is taken from the later one. */
 export const sumOf = (a: Flows, b: Flows): Flows => ({
   actual: added(a.actual, b.actual),
   shadow: added(a.shadow, b.shadow),
@@ -57,26 +57,26 @@ export interface Tariff {
   readonly currency: string;
 }
 
-/** What a record says beside its energy. */
+/** Metadata of an energy record. */
 export interface About {
   readonly part: EnergyInterval['part'];
   readonly name: string;
   readonly startMs: number;
   readonly endMs: number;
-  /** Null where nobody counted them. */
+  /** Null if not counted. */
   readonly tokens: number | null;
   readonly energyOrigin: Origin;
   readonly splitOrigin: Origin;
   readonly average: AverageIntensity;
   readonly marginal?: MarginalIntensity;
   readonly contract?: ContractIntensity;
-  /** What a kWh of the grid costs. */
+  /** Price of grid energy. */
   readonly tariff?: Tariff;
   /** Default {@link ROOFTOP_PV}. */
   readonly pv?: AverageIntensity;
 }
 
-/** Flows as a record in both books, and what the battery holds of carbon afterwards. */
+/** Builds the energy record for `flows`, and returns the carbon stored in the battery afterwards. */
 export function recordOf(
   battery: Battery,
   before: StoredCarbon,

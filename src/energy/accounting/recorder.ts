@@ -3,9 +3,12 @@ import { type EnergyInterval, INTERVAL_MS } from './interval.ts';
 import { type About, type Flows, recordOf, sumOf } from './record.ts';
 import type { StoredCarbon } from './stored-carbon.ts';
 
-type Words = Omit<About, 'startMs' | 'endMs'>;
+type Metadata = Omit<About, 'startMs' | 'endMs'>;
 
-/** Adds stretches of a home's time up to records of a quarter of an hour. A record ends early where a factor, a method or time itself is another. */
+/**
+ * Aggregates time steps into 15-minute energy records. A record ends early when its metadata (such as an intensity or a
+ * method) changes or time is discontinuous.
+ */
 export class IntervalRecorder {
   readonly #battery: Battery;
   readonly #emit: (record: EnergyInterval) => void;
@@ -18,30 +21,30 @@ export class IntervalRecorder {
     this.#emit = emit;
   }
 
-  /** What the battery holds of carbon, as of the last record. */
+  /** Carbon stored in the battery as of the last emitted record. */
   get stored(): StoredCarbon {
     return this.#stored;
   }
 
-  /** Of stretches in the order of time, each at most a quarter of an hour. */
-  add(fromMs: number, toMs: number, flows: Flows, words: Words): void {
+  /** Adds a time step of at most 15 minutes. Steps must be in chronological order. */
+  add(fromMs: number, toMs: number, flows: Flows, metadata: Metadata): void {
     if (toMs <= fromMs) return;
-    if (this.#open !== undefined && !continues(this.#open.about, fromMs, words)) this.flush();
+    if (this.#open !== undefined && !continues(this.#open.about, fromMs, metadata)) this.flush();
     const open = this.#open;
-    if (open === undefined) this.#open = { flows, about: { ...words, startMs: fromMs, endMs: toMs } };
+    if (open === undefined) this.#open = { flows, about: { ...metadata, startMs: fromMs, endMs: toMs } };
     else
       this.#open = {
         flows: sumOf(open.flows, flows),
-        about: { ...open.about, endMs: toMs, tokens: both(open.about.tokens, words.tokens) },
+        about: { ...open.about, endMs: toMs, tokens: sumOrNull(open.about.tokens, metadata.tokens) },
       };
   }
 
-  /** What is open, as the record that it would be now; it stays open. */
+  /** A snapshot of the record in progress. */
   get open(): EnergyInterval | undefined {
     return this.#ended()?.record;
   }
 
-  /** What is open becomes a record, however short. */
+  /** Emits the record in progress, however short. */
   flush(): void {
     const ended = this.#ended();
     if (ended === undefined) return;
@@ -57,9 +60,9 @@ export class IntervalRecorder {
 
 const quarterOf = (ms: number): number => Math.floor(ms / INTERVAL_MS);
 
-function continues(about: About, fromMs: number, words: Words): boolean {
+function continues(about: About, fromMs: number, metadata: Metadata): boolean {
   const { startMs, endMs, tokens: _, ...before } = about;
-  const { tokens: __, ...now } = words;
+  const { tokens: __, ...now } = metadata;
   return (
     fromMs === endMs &&
     quarterOf(fromMs) === quarterOf(startMs) &&
@@ -69,4 +72,4 @@ function continues(about: About, fromMs: number, words: Words): boolean {
   );
 }
 
-const both = (a: number | null, b: number | null): number | null => (a === null || b === null ? null : a + b);
+const sumOrNull = (a: number | null, b: number | null): number | null => (a === null || b === null ? null : a + b);

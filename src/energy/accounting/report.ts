@@ -3,14 +3,16 @@ import { QUALITIES, type Quality, worstQuality } from '../figure.ts';
 import { HOUR_MS } from '../series.ts';
 import { type BySource, type EnergyInterval, PARTS, SOURCES, totalOf } from './interval.ts';
 
-/** Part of a report: of one zone, one hour, one kind of machine. */
+/** Subtotal for one zone, hour or component. */
 export interface Share {
   readonly wh: number;
   readonly attributionalG: number;
   readonly counterfactualG: number;
 }
 
-/** Many intervals in one. Average, marginal and contract stand beside each other, and are never added. */
+/**
+ * Totals over many intervals. Average, marginal and market-based emissions are reported separately and never summed.
+ */
 export interface EnergyReport {
   readonly intervals: number;
   readonly fromMs: number;
@@ -21,41 +23,42 @@ export interface EnergyReport {
   /** Location-based, average intensity. */
   readonly attributionalG: BySource;
   readonly totalG: number;
-  /** Market-based, for the energy that has a contract. */
+  /** Market-based emissions of the energy covered by a contract. */
   readonly market: { readonly g: number; readonly wh: number };
   readonly counterfactual: {
     readonly extraImportWh: number;
     readonly lostExportWh: number;
-    /** Would have been thrown away: 0 g. */
+    /** Solar energy that would otherwise have been curtailed: 0 g. */
     readonly usedSpillWh: number;
     readonly fromBatteryWh: number;
     readonly fromHouseholdWh: number;
     readonly averageG: number;
     /** For the intervals whose marginal intensity is known. */
     readonly marginal: { readonly g: number; readonly lostExportG: number; readonly extraImportWh: number };
-    /** What batteries hold less than they would, at the end: import that is still to come. */
+    /** Battery charge deficit at the end, which will cause grid import later. */
     readonly storedDebtWh: number;
   };
   readonly byZone: ReadonlyMap<string, Share>;
   /** By the start of each hour, UTC, Unix ms. */
   readonly byHour: ReadonlyMap<number, Share>;
   readonly byPart: ReadonlyMap<EnergyInterval['part'], Share>;
-  /** The worst of its parts; null of an empty report. */
+  /** The lowest quality level of any record; null for an empty report. */
   readonly quality: Quality | null;
   /** Share of the energy by quality, 0 to 1. */
   readonly qualityShare: Readonly<Record<Quality, number>>;
 }
 
 /** Eleven years of hours. */
-const MOST_HOURS = 100_000;
-const MOST_ZONES = 1_000;
+const MAX_HOURS = 100_000;
+const MAX_ZONES = 1_000;
 
 const noSources = (): Record<keyof BySource, number> => ({ pv: 0, battery: 0, grid: 0, unallocated: 0 });
 
 /**
- * Adds records up, one by one: a year of them is never held at once.
+ * Aggregates records in one streaming pass.
  *
- * @throws HelioError HELIO-1012 when two records of one machine overlap, or there are more hours or zones than any run has
+ * @throws HelioError HELIO-1012 if two records of one machine overlap, or the number of hours or zones exceeds the
+ * limit
  */
 export function reportOf(records: Iterable<EnergyInterval>): EnergyReport {
   const computeWh = noSources();
@@ -97,8 +100,8 @@ export function reportOf(records: Iterable<EnergyInterval>): EnergyReport {
       marginal.extraImportWh += c.extraImportWh;
     }
     const share = { wh, attributionalG: totalOf(record.attributionalG), counterfactualG: c.averageG };
-    add(byZone, record.zone, share, MOST_ZONES, 'zones');
-    add(byHour, Math.floor(record.startMs / HOUR_MS) * HOUR_MS, share, MOST_HOURS, 'hours');
+    add(byZone, record.zone, share, MAX_ZONES, 'zones');
+    add(byHour, Math.floor(record.startMs / HOUR_MS) * HOUR_MS, share, MAX_HOURS, 'hours');
     add(byPart, record.part, share, PARTS.length, 'parts');
     qualityWh[record.quality] += wh;
     qualities.add(record.quality);
@@ -127,7 +130,7 @@ export function reportOf(records: Iterable<EnergyInterval>): EnergyReport {
   };
 }
 
-/** Records of one machine come in the order of time: none is counted twice. */
+/** Rejects overlapping or out-of-order records of a machine, which would be counted twice. */
 function checkOrder(
   record: EnergyInterval,
   last: Map<string, { readonly endMs: number; readonly debtWh: number }>,
@@ -138,15 +141,19 @@ function checkOrder(
     throw new HelioError(
       'HELIO-1012',
       `The ${record.part} ${record.name} has a record from ${new Date(record.startMs).toISOString()}, before its last one ends.`,
-      'Give records in the order of time, and each once.',
+      'Pass records in chronological order, without duplicates.',
     );
   last.set(machine, { endMs: record.endMs, debtWh: record.counterfactual.storedDebtWh });
 }
 
-function add<Key>(to: Map<Key, Share>, key: Key, share: Share, most: number, what: string): void {
+function add<Key>(to: Map<Key, Share>, key: Key, share: Share, max: number, what: string): void {
   const before = to.get(key);
-  if (before === undefined && to.size >= most)
-    throw new HelioError('HELIO-1012', `The records have more than ${most} ${what}.`, 'Report on fewer at a time.');
+  if (before === undefined && to.size >= max)
+    throw new HelioError(
+      'HELIO-1012',
+      `The records have more than ${max} ${what}.`,
+      'Split the records into several reports.',
+    );
   to.set(key, {
     wh: (before?.wh ?? 0) + share.wh,
     attributionalG: (before?.attributionalG ?? 0) + share.attributionalG,

@@ -1,14 +1,14 @@
 import { HelioError } from '../../util/errors.ts';
 
-/** What making a machine emitted, and which part of it a run used: ISO/IEC 21031, M = TE × (TiR / EL) × (RR / ToR). */
+/** Inputs for a run's share of a machine's embodied emissions: ISO/IEC 21031, M = TE × (TiR / EL) × (RR / ToR). */
 export interface Embodied {
-  /** TE: of the whole machine, gCO2e, as its maker says. */
+  /** TE: total embodied emissions of the machine according to its manufacturer, gCO2e. */
   readonly totalG: number;
-  /** EL: how long it is expected to live, h. */
+  /** EL: expected lifetime, h. */
   readonly lifeHours: number;
-  /** TiR: how long the run reserved it, h. */
+  /** TiR: time reserved by the run, h. */
   readonly reservedHours: number;
-  /** RR / ToR: share of it that was reserved, above 0 up to 1. */
+  /** RR / ToR: reserved share of the machine, in (0, 1]. */
   readonly share: number;
 }
 
@@ -18,13 +18,16 @@ export function embodiedG({ totalG, lifeHours, reservedHours, share }: Embodied)
   if (!sound || reservedHours > lifeHours)
     throw new HelioError(
       'HELIO-1012',
-      `Embodied emissions were asked of ${totalG} g, ${reservedHours} of ${lifeHours} hours, share ${share}.`,
-      'Give grams of the whole machine, hours reserved within its life, and the share of it from 0 to 1.',
+      `Cannot compute embodied emissions from ${totalG} g, ${reservedHours} of ${lifeHours} hours, share ${share}.`,
+      "Use the whole machine's emissions in grams, reserved hours within its lifetime, and a share from 0 to 1.",
     );
   return totalG * (reservedHours / lifeHours) * share;
 }
 
-/** Software Carbon Intensity, ISO/IEC 21031:2024: (O + M) per R. Location-based by its rules: no contracts, no offsets. */
+/**
+ * Software Carbon Intensity, ISO/IEC 21031:2024: (O + M) per R. The standard requires location-based emissions, without
+ * contracts or offsets.
+ */
 export interface CarbonRate {
   readonly gPerUnit: number;
   readonly operationalG: number;
@@ -33,7 +36,7 @@ export interface CarbonRate {
   readonly unit: string;
 }
 
-/** @throws HelioError HELIO-1012 when nothing was made: a rate per nothing is no figure */
+/** @throws HelioError HELIO-1012 if `units` is not positive or emissions are negative */
 export function softwareCarbonIntensity(
   operationalG: number,
   embodied: number,
@@ -43,24 +46,25 @@ export function softwareCarbonIntensity(
   if (!(units > 0 && operationalG >= 0 && embodied >= 0))
     throw new HelioError(
       'HELIO-1012',
-      `SCI was asked of ${operationalG} + ${embodied} g over ${units} ${unit}.`,
-      'Give grams of 0 or more, and more than 0 units.',
+      `Cannot compute SCI from ${operationalG} + ${embodied} g over ${units} ${unit}.`,
+      'Emissions must be 0 g or more, and the number of units must be positive.',
     );
   return { gPerUnit: (operationalG + embodied) / units, operationalG, embodiedG: embodied, units, unit };
 }
 
-/** One run on the way to a model: also those that failed, that only tried something, or that evaluated. */
+/** Emissions of one run that contributed to a model, including failed, experimental and evaluation runs. */
 export interface RunCost {
   readonly operationalG: number;
   readonly embodiedG: number;
   readonly tokens: number;
-  /** Whether its tokens are in the published model. */
+  /** Whether the published model was trained on this run's tokens. */
   readonly inModel: boolean;
 }
 
 /**
- * SCI for AI, provider score per training token (Green Software Foundation, 2025): all runs count above the line. `gross` divides by every
- * token that was trained on, `effective` by those that the published model has seen: it charges the model with its failures.
+ * SCI for AI provider score per training token (Green Software Foundation, 2025). The numerator includes all runs.
+ * `gross` divides by all trained tokens; `effective` divides by the tokens of the published model, so failed runs raise
+ * it.
  *
  * @throws HelioError HELIO-1012
  */

@@ -1,18 +1,21 @@
 import type { Battery } from '../home/battery.ts';
 
-/** What a battery holds, with the emissions that came with it: it gives back the mean of what charged it, and its losses cost more grams. */
+/**
+ * Energy in a battery and the emissions attributed to it. Discharge has the mean intensity of the charging mix,
+ * increased by losses.
+ */
 export interface StoredCarbon {
   readonly energyWh: number;
   readonly grams: number;
 }
 
-/** @param gPerKWh of what was stored before anybody counted: assumed */
+/** @param gPerKWh assumed intensity of the initial charge */
 export const storedAt = (energyWh: number, gPerKWh: number): StoredCarbon => ({
   energyWh,
   grams: (energyWh / 1000) * gPerKWh,
 });
 
-/** @param wh at the home's wires, before the loss of charging */
+/** @param wh AC energy, before charging losses */
 export function charged(stored: StoredCarbon, wh: number, gPerKWh: number, battery: Battery): StoredCarbon {
   return {
     energyWh: stored.energyWh + wh * battery.chargeEfficiency,
@@ -21,10 +24,11 @@ export function charged(stored: StoredCarbon, wh: number, gPerKWh: number, batte
 }
 
 /**
- * Takes `wh` at the home's wires out. In a battery that is charged and emptied at one intensity, what comes out has it ÷ round-trip efficiency.
+ * Discharges `wh` of AC energy. If all charging had one intensity, discharge has that intensity ÷ round-trip
+ * efficiency.
  *
- * @param otherwiseGPerKWh of what the battery gave and was not known to hold: a meter's drift
- * @returns what is left, and the grams that go with what was taken
+ * @param otherwiseGPerKWh intensity of energy discharged beyond the tracked charge (meter drift)
+ * @returns the remaining store and the emissions of the discharged energy
  */
 export function discharged(
   stored: StoredCarbon,
@@ -41,7 +45,7 @@ export function discharged(
   };
 }
 
-/** The same mean in what a meter says that the battery holds. */
+/** Rescales the store to a measured energy, keeping its mean intensity. */
 export function anchored(stored: StoredCarbon, energyWh: number, otherwiseGPerKWh: number): StoredCarbon {
   if (stored.energyWh <= 0) return storedAt(energyWh, otherwiseGPerKWh);
   return { energyWh, grams: stored.grams * (energyWh / stored.energyWh) };

@@ -2,7 +2,7 @@ import type { EnergyTotals } from '../../protocol/energy.ts';
 import { type EnergyInterval, SOURCES, totalOf } from './interval.ts';
 import { embodiedG } from './sci.ts';
 
-/** Sums of energy books: what an island hands in, and what a run adds up. */
+/** Empty energy totals. Islands report totals, and the coordinator adds them up. */
 
 export const NO_TOTALS: EnergyTotals = {
   coveredS: 0,
@@ -26,19 +26,19 @@ export const NO_TOTALS: EnergyTotals = {
   embodiedG: null,
 };
 
-/** What making a machine emitted, and how long it is used. */
+/** Embodied emissions and expected lifetime of a machine. */
 export interface MachineMade {
   readonly totalG: number;
   readonly lifeHours: number;
 }
 
-/** One record as sums. */
-export function totalsOfRecord(record: EnergyInterval, made?: MachineMade): EnergyTotals {
+/** Converts one record to totals. */
+export function totalsOfRecord(record: EnergyInterval, footprint?: MachineMade): EnergyTotals {
   const { computeWh, counterfactual: c, marketG, cost } = record;
   const seconds = (record.endMs - record.startMs) / 1000;
   const wh = totalOf(computeWh);
   const drawingS = wh > 0 ? seconds : 0;
-  const reserved = { reservedHours: Math.min(drawingS / 3600, made?.lifeHours ?? 0), share: 1 };
+  const reserved = { reservedHours: Math.min(drawingS / 3600, footprint?.lifeHours ?? 0), share: 1 };
   return {
     coveredS: seconds,
     drawingS,
@@ -61,11 +61,11 @@ export function totalsOfRecord(record: EnergyInterval, made?: MachineMade): Ener
         : { extraImportWh: c.extraImportWh, g: c.marginalG, lostExportG: c.lostExportMarginalG ?? 0 },
     market: marketG === null ? NO_TOTALS.market : { wh, g: marketG },
     cost: cost === undefined ? [] : [{ currency: cost.currency, wh: cost.wh, amount: cost.amount }],
-    embodiedG: made === undefined ? null : embodiedG({ ...made, ...reserved }),
+    embodiedG: footprint === undefined ? null : embodiedG({ ...footprint, ...reserved }),
   };
 }
 
-/** @param later of what comes after it, where that counts: what the battery lacks is what it lacks at the end */
+/** @param later totals of the later period; its battery deficit replaces the earlier one */
 export function sumOfTotals(a: EnergyTotals, later: EnergyTotals): EnergyTotals {
   return {
     coveredS: a.coveredS + later.coveredS,
@@ -103,6 +103,6 @@ function addedCost(a: EnergyTotals['cost'], b: EnergyTotals['cost']): EnergyTota
   return [...sums.values()];
 }
 
-/** What the machine drew, Wh. */
+/** Total consumption of the machine, Wh. */
 export const drawnWh = ({ computeWh }: EnergyTotals): number =>
   SOURCES.reduce((sum, source) => sum + computeWh[source], 0);

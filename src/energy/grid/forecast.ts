@@ -1,9 +1,9 @@
 import { type Band, HOUR_MS, type Series } from '../series.ts';
 import { nearlyNormal } from './noise.ts';
 
-/** Forecasts made from what really comes, as wrong as real ones are. */
+/** Synthetic forecasts: ground truth plus noise of realistic magnitude. */
 
-/** Mean absolute error over the mean, by hours ahead; between two of them it grows in a line, beyond the last it stays. */
+/** Relative mean absolute error by lead time. Interpolated linearly between points, constant beyond the last. */
 export interface ForecastError {
   readonly points: readonly (readonly [hoursAhead: number, meanAbsoluteShare: number])[];
   readonly source: string;
@@ -11,11 +11,11 @@ export interface ForecastError {
 
 /** A normal error of deviation s has a mean absolute error of s × √(2/π). */
 const MEAN_ABSOLUTE = Math.sqrt(2 / Math.PI);
-/** What is assumed of a day ahead, where nobody measured: a deviation of 22.5 %. */
+/** Assumed day-ahead error: a standard deviation of 22.5 %. */
 const DAY_AHEAD = 0.225 * MEAN_ABSOLUTE;
 
 export const FORECAST_ERRORS = {
-  /** Of 15-minute steps by daylight. */
+  /** For 15-minute steps in daylight. */
   sun: {
     points: [
       [0.25, 0.105],
@@ -45,19 +45,18 @@ export function meanAbsoluteShare({ points }: ForecastError, hoursAhead: number)
   return e0 + ((e1 - e0) * (hoursAhead - h0)) / (h1 - h0);
 }
 
-/** Neighbouring hours are wrong in the same way. */
-const MEMORY = 0.9;
-/** 80 % of a normal distribution. */
-const TENTH = 1.2816;
-const LEAST = 0.1;
+/** Hour-to-hour autocorrelation of the error. */
+const AUTOCORRELATION = 0.9;
+/** The z-score of the 90th percentile. */
+const Z_90 = 1.2816;
+const MIN_FACTOR = 0.1;
 
 /**
- * What a forecast that is issued at a moment would have said of a truth, with the band in which four of five truths lie.
+ * Simulates a forecast issued at `issuedMs`, with an 80 % prediction interval. The error is multiplicative, so zero
+ * values (solar power at night) stay zero.
  *
- * The error is a share of the value: nothing is forecast where nothing comes, as at night.
- *
- * @param truth what comes; its gaps stay gaps
- * @param hours how far the forecast goes
+ * @param truth actual values; gaps are preserved
+ * @param hours forecast horizon
  */
 export function forecastFrom(
   truth: Series,
@@ -68,17 +67,17 @@ export function forecastFrom(
   const last = Math.min(truth.values.length, Math.ceil((issuedMs + hours * HOUR_MS - truth.startMs) / stepMs));
   const count = Math.max(0, last - first);
   const [low, mid, high] = [new Float64Array(count), new Float64Array(count), new Float64Array(count)];
-  const memory = MEMORY ** (stepMs / HOUR_MS);
+  const memory = AUTOCORRELATION ** (stepMs / HOUR_MS);
   const issue = Math.floor(issuedMs / stepMs);
-  let wrong = nearlyNormal(seed, issue, -1);
+  let errorZ = nearlyNormal(seed, issue, -1);
   for (let i = 0; i < count; i++) {
-    if (i > 0) wrong = memory * wrong + Math.sqrt(1 - memory * memory) * nearlyNormal(seed, issue, i);
+    if (i > 0) errorZ = memory * errorZ + Math.sqrt(1 - memory * memory) * nearlyNormal(seed, issue, i);
     const aheadHours = (truth.startMs + (first + i + 0.5) * stepMs - issuedMs) / HOUR_MS;
     const deviation = meanAbsoluteShare(error, Math.max(0, aheadHours)) / MEAN_ABSOLUTE;
-    const said = truth.values[first + i]! * Math.max(LEAST, 1 + deviation * wrong);
-    mid[i] = said;
-    low[i] = said / (1 + TENTH * deviation);
-    high[i] = said / Math.max(LEAST, 1 - TENTH * deviation);
+    const predicted = truth.values[first + i]! * Math.max(MIN_FACTOR, 1 + deviation * errorZ);
+    mid[i] = predicted;
+    low[i] = predicted / (1 + Z_90 * deviation);
+    high[i] = predicted / Math.max(MIN_FACTOR, 1 - Z_90 * deviation);
   }
   const series = (values: Float64Array): Series => ({
     startMs: truth.startMs + first * stepMs,

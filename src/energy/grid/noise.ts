@@ -1,35 +1,35 @@
-/** Seeded noise with memory, whose value at an hour depends on seed and hour alone: whoever asks for other hours sees the same process. */
+/** Seeded autocorrelated noise. A value depends only on the seed and the hour, not on the requested range. */
 
 const BLOCK = 4096;
-/** Hours before a block from which it begins: even at a memory of 0.995 an hour, 0.6 % is left of what was before. */
+/** Burn-in hours before each block. Even at an autocorrelation of 0.995, only 0.6 % of the initial state remains. */
 const WARM_UP = 1024;
 
-/** 32 bits of a seed and two places: murmur3's finalizer. */
-export function hash(seed: number, stream: number, place: number): number {
-  let h = Math.imul(seed ^ 0x9e3779b9, 0x85ebca6b) ^ Math.imul(stream + 1, 0xc2b2ae35) ^ Math.imul(place, 0x27d4eb2f);
+/** 32-bit hash of a seed, a stream and an index (murmur3 finalizer). */
+export function hash(seed: number, stream: number, index: number): number {
+  let h = Math.imul(seed ^ 0x9e3779b9, 0x85ebca6b) ^ Math.imul(stream + 1, 0xc2b2ae35) ^ Math.imul(index, 0x27d4eb2f);
   h = Math.imul(h ^ (h >>> 16), 0x85ebca6b);
   h = Math.imul(h ^ (h >>> 13), 0xc2b2ae35);
   return (h ^ (h >>> 16)) >>> 0;
 }
 
-/** Of a name, so that each zone and place has noise of its own (FNV-1a). */
+/** Derives a seed from a name (FNV-1a), so that each zone and location gets independent noise. */
 export function seedOf(name: string, seed: number): number {
   let h = 0x811c9dc5 ^ seed;
   for (let i = 0; i < name.length; i++) h = Math.imul(h ^ name.charCodeAt(i), 0x01000193);
   return h | 0;
 }
 
-/** Mean 0, deviation 1; the sum of four uniform numbers, so that nothing is farther out than 3.5. */
-export function nearlyNormal(seed: number, stream: number, place: number): number {
-  const a = hash(seed, stream, place);
-  const b = hash(seed, stream + 0x10000, place);
+/** Approximately standard normal: the sum of four uniform numbers, bounded by ±3.5. */
+export function nearlyNormal(seed: number, stream: number, index: number): number {
+  const a = hash(seed, stream, index);
+  const b = hash(seed, stream + 0x10000, index);
   return (((a & 0xffff) + (a >>> 16) + (b & 0xffff) + (b >>> 16)) / 65536 - 2) * Math.sqrt(3);
 }
 
 /**
- * A first-order autoregressive process, hourly: mean 0, deviation 1.
+ * An hourly AR(1) process with mean 0 and standard deviation 1.
  *
- * @param memory correlation of an hour with the next, 0 to 0.995
+ * @param memory hour-to-hour autocorrelation, 0 to 0.995
  */
 export function noise(seed: number, stream: number, memory: number, firstHour: number, hours: number): Float64Array {
   const values = new Float64Array(hours);
@@ -46,7 +46,7 @@ export function noise(seed: number, stream: number, memory: number, firstHour: n
   return values;
 }
 
-/** Share of a normal distribution below a value (Abramowitz and Stegun 26.2.17, error < 7.5e-8): uniform in 0 to 1 for normal noise. */
+/** Standard normal CDF (Abramowitz and Stegun 26.2.17, error < 7.5e-8). */
 export function normalShare(z: number): number {
   const t = 1 / (1 + 0.2316419 * Math.abs(z));
   const tail =

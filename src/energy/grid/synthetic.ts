@@ -3,35 +3,38 @@ import { HOUR_MS, type Series } from '../series.ts';
 import { noise, seedOf } from './noise.ts';
 import type { Zone } from './zones.ts';
 
-/** A grid that nobody measured: hours drawn from the statistics of a zone's year. */
+/** Synthetic hourly grid data, sampled from a zone's annual statistics. */
 
 export interface SyntheticGrid {
-  /** gCO2e/kWh of all that is generated: for reports. */
+  /** Average carbon intensity, gCO2e/kWh, for reports. */
   readonly averageG: Series;
-  /** gCO2e/kWh of what would be generated more or less: for decisions. Never add it to the average. */
+  /** Marginal carbon intensity, gCO2e/kWh, for decisions. Never add it to the average. */
   readonly marginalG: Series;
-  /** Price over its mean: 1 in the mean of a year. Times a mean price it is a tariff. */
+  /** Price relative to its annual mean. Multiply by a mean price to get a tariff. */
   readonly priceShare: Series;
 }
 
-/** Lifecycle medians of IPCC AR5: what follows demand. */
+/** Lifecycle medians (IPCC AR5) of the marginal generators. */
 const GAS_G = 490;
 const COAL_G = 820;
-/** From this far above the least of the year up, a plant that burns something follows demand; below, more and more wind and sun do. */
-const SPILL_SHARE = 0.25;
-/** How much of the relative swing of intensity a price shows. */
+/**
+ * Above this fraction of the way from the annual minimum to the mean, the marginal generator is fossil. Below it,
+ * curtailed wind and solar increasingly take its place.
+ */
+const CURTAILMENT_SHARE = 0.25;
+/** Relative price change per relative change in intensity. */
 const PRICE_SHARE = 0.6;
 
 const DAY_HOURS = 24;
 const YEAR_DAYS = 365.25;
 
 /**
- * Hourly intensity and price of a zone. The same zone and seed give the same hour the same value, whichever hours are asked for.
+ * Hourly intensity and price of a zone. A value depends only on the zone, the seed and the hour.
  *
- * Means, daily swing and range of `averageG` are those of the zone's 2024. No published statistic stands behind `marginalG` and
- * `priceShare`: they follow the average by the rules above, and say so.
+ * The mean, daily swing and range of `averageG` match the zone's 2024 data. `marginalG` and `priceShare` are heuristics
+ * derived from the average, and are labelled as assumed.
  *
- * @returns from the hour of `fromMs` to that which ends at or after `toMs`
+ * @returns whole hours covering `fromMs` to `toMs`
  */
 export function syntheticGrid(zone: Zone, seed: number, fromMs: number, toMs: number): SyntheticGrid {
   const firstHour = Math.floor(fromMs / HOUR_MS);
@@ -47,8 +50,8 @@ export function syntheticGrid(zone: Zone, seed: number, fromMs: number, toMs: nu
       zone.meanG,
     ),
   );
-  const followsG = zone.meanG < (GAS_G + COAL_G) / 2 ? GAS_G : COAL_G;
-  const spillG = zone.leastG + SPILL_SHARE * (zone.meanG - zone.leastG);
+  const fossilG = zone.meanG < (GAS_G + COAL_G) / 2 ? GAS_G : COAL_G;
+  const curtailmentG = zone.leastG + CURTAILMENT_SHARE * (zone.meanG - zone.leastG);
   let seasonG = 0;
   for (let i = 0; i < hours; i++) {
     const hour = firstHour + i;
@@ -58,7 +61,7 @@ export function syntheticGrid(zone: Zone, seed: number, fromMs: number, toMs: nu
     const value = profile[ofDay]! + seasonG + zone.noiseG * average[i]!;
     const g = Math.min(zone.mostG, Math.max(zone.leastG, value));
     average[i] = g;
-    marginal[i] = followsG * Math.min(1, (g - zone.leastG) / (spillG - zone.leastG));
+    marginal[i] = fossilG * Math.min(1, (g - zone.leastG) / (curtailmentG - zone.leastG));
     price[i] = Math.max(0.2, 1 + PRICE_SHARE * (g / zone.meanG - 1));
   }
   const series = (values: Float64Array, origin: Origin): Series => ({
@@ -72,7 +75,7 @@ export function syntheticGrid(zone: Zone, seed: number, fromMs: number, toMs: nu
     averageG: series(average, { quality: 'modelled', method, vintage: '2024' }),
     marginalG: series(marginal, {
       quality: 'assumed',
-      method: `${method}: ${followsG} g/kWh follows demand, less where the grid is cleanest`,
+      method: `${method}: marginal generation at ${fossilG} g/kWh, lower in the cleanest hours`,
     }),
     priceShare: series(price, { quality: 'assumed', method: `${method}: price follows intensity` }),
   };

@@ -3,18 +3,18 @@ import { HOUR_MS, type Series } from '../series.ts';
 import { clearSkyWeather, type Place, type Weather } from '../sun/index.ts';
 import { noise, normalShare, seedOf } from './noise.ts';
 
-/** Weather that nobody measured: clouds, air and wind over a place, seeded. Its parameters are plain assumptions, stated here. */
+/** Parameters of the seeded synthetic weather model. All values are assumptions. */
 
 interface ClimateFigures {
-  /** A year's mean of global irradiance over that of a clear sky. */
+  /** Annual mean clear-sky index: global irradiance ÷ clear-sky irradiance. */
   readonly cloudFactor: number;
-  /** Correlation of an hour's clouds with the next hour's. */
+  /** Hour-to-hour autocorrelation of cloud cover. */
   readonly persistence: number;
-  /** Added to the mean air of the latitude. */
+  /** Offset from the latitude's mean air temperature. */
   readonly warmerC: number;
-  /** Multiplies the seasons of the latitude. */
+  /** Scale factor for the latitude's seasonal temperature swing. */
   readonly seasons: number;
-  /** Half of what lies between night and afternoon. */
+  /** Amplitude of the daily temperature cycle. */
   readonly dayC: number;
   readonly windMPerS: number;
 }
@@ -28,11 +28,11 @@ export const CLIMATES = {
 } as const satisfies Record<string, ClimateFigures>;
 export type Climate = keyof typeof CLIMATES;
 
-/** What comes through the thickest cloud. */
+/** Clear-sky index under the thickest cloud. */
 const DARKEST = 0.12;
 const DAY_HOURS = 24;
 const YEAR_HOURS = 8766;
-/** The warmest time: the end of July in the north, by the hour after two by the sun. */
+/** Temperature peaks in late July (northern hemisphere), at 14:30 solar time. */
 const WARMEST_DAY = 205;
 const WARMEST_HOUR = 14.5;
 
@@ -41,18 +41,18 @@ export interface SkyOptions {
   readonly seed: number;
 }
 
-/** Hourly, without the sun itself: put a moment's figures into clearSkyWeather(). */
+/** Hourly weather without solar geometry. Pass its values to clearSkyWeather() to get irradiance. */
 export interface Sky {
-  /** Global irradiance over that of a clear sky, 0.12 to 1. */
+  /** Clear-sky index, 0.12 to 1. */
   readonly cloudFactor: Series;
   readonly airC: Series;
   readonly windMPerS: Series;
 }
 
 /**
- * Clouds, air and wind over a place. Two that ask for the same place and seed have the same sky, whichever hours they ask for.
+ * Synthetic cloud cover, air temperature and wind. A value depends only on the location, the options and the hour.
  *
- * @returns hourly, from the hour of `fromMs` to that which ends at or after `toMs`
+ * @returns whole hours covering `fromMs` to `toMs`
  */
 export function syntheticSky(place: Place, { climate, seed }: SkyOptions, fromMs: number, toMs: number): Sky {
   const figures: ClimateFigures = CLIMATES[climate];
@@ -63,7 +63,7 @@ export function syntheticSky(place: Place, { climate, seed }: SkyOptions, fromMs
   const warmth = noise(own, 2, 0.985, firstHour, hours);
   const gusts = noise(own, 3, 0.9, firstHour, hours);
 
-  // A share u^p has the mean 1/(p+1): p is such that the mean comes out as stated.
+  // For uniform u, u^p has mean 1/(p+1). Choose p to match the climate's mean.
   const power = (1 - DARKEST) / (1 - figures.cloudFactor) - 1;
   const latitude = Math.abs(place.latitudeDeg);
   const meanC = 27.5 - 0.0085 * latitude * latitude + figures.warmerC - 0.0065 * place.altitudeM;
@@ -74,9 +74,9 @@ export function syntheticSky(place: Place, { climate, seed }: SkyOptions, fromMs
     const season = Math.cos((2 * Math.PI * (middle - WARMEST_DAY * DAY_HOURS)) / YEAR_HOURS);
     const day = Math.cos((2 * Math.PI * (middle + place.longitudeDeg / 15 - WARMEST_HOUR)) / DAY_HOURS);
     clouds[i] = factor;
-    // Clouds keep the day's warmth out and the night's in.
+    // Clouds damp the daily temperature cycle.
     warmth[i] = meanC + seasonC * season + figures.dayC * day * (0.4 + 0.6 * factor) + 3 * warmth[i]!;
-    // Rayleigh's distribution, of the stated mean.
+    // Rayleigh distribution with the climate's mean wind speed.
     const calm = Math.max(1e-9, 1 - normalShare(gusts[i]!));
     gusts[i] = figures.windMPerS * (2 / Math.sqrt(Math.PI)) * Math.sqrt(-Math.log(calm));
   }
@@ -90,7 +90,7 @@ export function syntheticSky(place: Place, { climate, seed }: SkyOptions, fromMs
   return { cloudFactor: series(clouds), airC: series(warmth), windMPerS: series(gusts) };
 }
 
-/** The weather of a moment under such a sky; undefined where the sky is not known. */
+/** Weather at `atMs`; undefined if `sky` does not cover that time. */
 export function weatherUnder(sky: Sky, place: Place, atMs: number): Weather | undefined {
   const { startMs, stepMs } = sky.cloudFactor;
   const i = Math.floor((atMs - startMs) / stepMs);

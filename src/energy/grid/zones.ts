@@ -1,21 +1,21 @@
-/** Sixteen grid zones by what their year 2024 was like: statistics of hourly lifecycle intensity, none of its hours. */
+/** Summary statistics of hourly lifecycle carbon intensity in 2024, for sixteen grid zones. */
 export interface Zone {
   readonly name: string;
-  /** A large city of it. */
+  /** Location of a large city in the zone. */
   readonly latitudeDeg: number;
   readonly longitudeDeg: number;
   readonly timeZone: string;
-  /** Of the year's hours, gCO2e/kWh, life cycle. */
+  /** Annual mean, minimum and maximum, gCO2e/kWh. */
   readonly meanG: number;
   readonly leastG: number;
   readonly mostG: number;
-  /** Mean over the days of the day's most less its least. */
+  /** Mean of daily maximum minus daily minimum. */
   readonly dailySwingG: number;
-  /** Waves of 24, 12 and 8 hours of the mean day: height, and the hour UTC of their first top. */
+  /** The 24, 12 and 8 hour harmonics of the mean day: amplitude, and UTC hour of the first peak. */
   readonly day: readonly (readonly [heightG: number, topHour: number])[];
-  /** The same of the year, with its day of the top. */
+  /** The annual harmonic: amplitude and day of the peak. */
   readonly year: readonly [heightG: number, topDay: number];
-  /** What is left then, and how much of it an hour hands to the next. */
+  /** Standard deviation and hourly autocorrelation of the residual. */
   readonly noiseG: number;
   readonly memory: number;
 }
@@ -74,8 +74,8 @@ export const ZONES: readonly Zone[] = ROWS.map(([name, row]) => {
   return { name, latitudeDeg, longitudeDeg, timeZone, meanG, leastG, mostG, dailySwingG, day, year, noiseG, memory };
 });
 
-/** Other names of the same; one that is not known has no zone, never a neighbour's. */
-const ALSO: ReadonlyMap<string, string> = new Map([
+/** Zone aliases. An unknown name never falls back to a neighboring zone. */
+const ALIASES: ReadonlyMap<string, string> = new Map([
   ['DE', 'DE-LU'],
   ['CAISO', 'US-CAL-CISO'],
   ['ERCOT', 'US-TEX-ERCO'],
@@ -85,5 +85,5 @@ const ALSO: ReadonlyMap<string, string> = new Map([
 
 export const zoneOf = (name: string): Zone | undefined => {
   const upper = name.toUpperCase();
-  return ZONES.find((zone) => zone.name === (ALSO.get(upper) ?? upper));
+  return ZONES.find((zone) => zone.name === (ALIASES.get(upper) ?? upper));
 };

@@ -2,75 +2,75 @@ import { HelioError } from '../../util/errors.ts';
 import { type Battery, type BatteryState, checkBattery, checkStored } from './battery.ts';
 import { checkNumber, MOST_W, WATTS } from './check.ts';
 
-/** What compute may take energy from, as the policy says. */
+/** Sources that the energy policy allows compute to use. */
 export interface ComputeMayUse {
   readonly pv: boolean;
   readonly battery: boolean;
   readonly grid: boolean;
 }
 
-/** Who gets the sun that the household leaves. */
+/** Whether compute or the battery gets the solar surplus first. */
 export type PvOrder = 'compute-first' | 'battery-first';
 
-/** What does not change from step to step. */
+/** Static parameters of a home. */
 export interface Home {
   readonly battery: Battery;
-  /** Never taken by compute, and by the household only while the grid is lost; see reserve.ts. */
+  /** Battery reserve. Compute never uses it; the household uses it only during an outage. See reserve.ts. */
   readonly reserveWh: number;
-  /** The most that may go to the grid; Infinity where nobody limits it. */
+  /** Feed-in limit; Infinity if unlimited. */
   readonly exportLimitW: number;
-  /** The most that the connection gives; Infinity where nobody limits it. */
+  /** Grid import limit; Infinity if unlimited. */
   readonly importLimitW: number;
 }
 
-/** Mean powers over one step, and what the policy allows in it. */
+/** Mean powers and policy settings for one time step. */
 export interface HomeStep {
   readonly hours: number;
   readonly pvW: number;
-  /** Of the household, without the island's machine. */
+  /** Household load, excluding the island's machine. */
   readonly loadW: number;
-  /** What the island's machine asks for. */
+  /** Power demand of the island's machine. */
   readonly computeW: number;
   readonly computeMayUse: ComputeMayUse;
   readonly pvOrder: PvOrder;
-  /** Charge the battery from the grid, up to this; it then does not discharge. 0 as a rule. */
+  /** Maximum power for charging the battery from the grid, usually 0. If positive, the battery does not discharge. */
   readonly gridChargeW: number;
   readonly gridConnected: boolean;
 }
 
-/** Where each watt-hour of a step went: all ≥ 0 but `storedWh`. */
+/** Energy flows of one step. All are ≥ 0 except `storedWh`. */
 export interface HomeFlows {
   readonly pvToLoadWh: number;
   readonly pvToComputeWh: number;
   readonly pvToBatteryWh: number;
   readonly pvToGridWh: number;
-  /** What the inverter throws away. */
+  /** Solar energy curtailed by the inverter. */
   readonly curtailedWh: number;
   readonly batteryToLoadWh: number;
   readonly batteryToComputeWh: number;
   readonly gridToLoadWh: number;
   readonly gridToComputeWh: number;
   readonly gridToBatteryWh: number;
-  /** What the household asked for, and nothing could give. */
+  /** Household demand that no source could supply. */
   readonly unservedLoadWh: number;
-  /** What compute asked for, and was not allowed or not there. */
+  /** Compute demand that no permitted source could supply. */
   readonly unservedComputeWh: number;
   /** Lost in charging and discharging. */
   readonly batteryLossWh: number;
-  /** Change of what the battery holds. */
+  /** Change in stored energy. */
   readonly storedWh: number;
   readonly energyWh: number;
 }
 
-/** The loop over a year writes into one of these again and again. */
+/** Mutable flows, reused across steps to avoid allocation. */
 export type FlowsBuffer = { -readonly [Key in keyof HomeFlows]: number };
 
-/** The same for what goes into it. */
+/** Mutable step input, reused likewise. */
 export type StepBuffer = { -readonly [Key in keyof HomeStep]: HomeStep[Key] };
 
 export const ALL_SOURCES: ComputeMayUse = { pv: true, battery: true, grid: true };
 
-/** Half a watt each: V8 keeps a field that began as a whole number slower. */
+/** Fields start at 0.5 because V8 is slower with fields that change from integer to double. */
 export const emptyStep = (hours = 1): StepBuffer => ({
   hours,
   pvW: 0.5,
@@ -107,10 +107,11 @@ export const computeWh = (flows: HomeFlows): number =>
   flows.pvToComputeWh + flows.batteryToComputeWh + flows.gridToComputeWh;
 
 /**
- * One step of a home: the household first, then compute, then the battery, then the grid (or the battery before compute, as `pvOrder` says).
- * Nothing is lost: PV + import = served load + served compute + export + curtailed + stored + lost in the battery.
+ * Dispatches energy for one step: household first, then compute, battery and feed-in (`pvOrder` can put the battery
+ * before compute). Energy is conserved: PV + import = served load + served compute + export + curtailed + stored +
+ * battery losses.
  *
- * @throws HelioError HELIO-1010 for a figure that no home has; a gap (NaN) is never taken for 0
+ * @throws HelioError HELIO-1010 for an out-of-range value; NaN is never treated as 0
  */
 export function balance(home: Home, { energyWh }: BatteryState, step: HomeStep): HomeFlows {
   checkHome(home);
@@ -122,26 +123,32 @@ export function balance(home: Home, { energyWh }: BatteryState, step: HomeStep):
   return flows;
 }
 
-const HOURS = { min: 1e-6, max: 24, unit: 'h', remedy: 'Give steps of a second to a day: 0.25 for 15 minutes.' };
+const HOURS = {
+  min: 1e-6,
+  max: 24,
+  unit: 'h',
+  remedy: 'Use a step between one second and one day, such as 0.25 for 15 minutes.',
+};
 
-/** @throws HelioError HELIO-1010 naming the first figure that no home has */
+/** @throws HelioError HELIO-1010 naming the first invalid value */
 export function checkHome({ battery, reserveWh, exportLimitW, importLimitW }: Home): void {
   checkBattery(battery);
   checkNumber('reserveWh', reserveWh, {
     min: 0,
     max: battery.capacityWh,
     unit: "Wh, the battery's capacity",
-    remedy: 'reserveWh() computes it from a share and from hours of outage.',
+    remedy: 'Use reserveWh() to compute it from a share of the capacity and an outage duration.',
   });
   if (exportLimitW !== Number.POSITIVE_INFINITY) checkNumber('exportLimitW', exportLimitW, WATTS);
   if (importLimitW !== Number.POSITIVE_INFINITY) checkNumber('importLimitW', importLimitW, WATTS);
 }
 
 /**
- * {@link balance} without an allocation, for loops: reads the battery's energy from `flows`, and leaves there where everything went.
+ * Allocation-free {@link balance} for loops. Reads the battery's energy from `flows` and overwrites `flows` with the
+ * result.
  *
- * @param home checked by {@link checkHome}
- * @throws HelioError HELIO-1010 for a power that is negative, NaN or beyond any home's
+ * @param home already validated by {@link checkHome}
+ * @throws HelioError HELIO-1010 for a negative, NaN or implausibly large power
  */
 export function balanceInto(home: Home, step: HomeStep, flows: FlowsBuffer): void {
   const { battery, reserveWh } = home;
@@ -157,12 +164,13 @@ export function balanceInto(home: Home, step: HomeStep, flows: FlowsBuffer): voi
     Math.max(0, battery.capacityWh - heldWh) / battery.chargeEfficiency,
   );
   const gridCharge = gridConnected ? step.gridChargeW * hours : 0;
-  // While the battery is charged from the grid it gives nothing. The household may have the reserve when there is no grid, compute never.
+  // The battery does not discharge while it charges from the grid. Only the household may use the reserve, and only in
+  // an outage.
   const dischargeable = gridCharge > 0 ? 0 : battery.maxDischargeW * hours;
   const above = Math.max(0, heldWh - reserveWh) * battery.dischargeEfficiency;
   const forLoad = Math.min(dischargeable, gridConnected ? above : heldWh * battery.dischargeEfficiency);
 
-  // The sun.
+  // Solar dispatch.
   const pvToLoad = Math.min(pv, load);
   const surplus = pv - pvToLoad;
   let pvToCompute = 0;
@@ -173,21 +181,21 @@ export function balanceInto(home: Home, step: HomeStep, flows: FlowsBuffer): voi
     );
   let pvToBattery = Math.min(surplus - pvToCompute, chargeable);
   if (computeMayUse.battery && pvToBattery > 0) {
-    // No battery charges and discharges at once: what it would hand on in the same moment goes past it.
+    // A battery cannot charge and discharge at once, so that energy bypasses it.
     pvToCompute += Math.min(pvToBattery, compute - pvToCompute, dischargeable, above);
     pvToBattery = Math.min(surplus - pvToCompute, chargeable);
   }
   const spare = surplus - pvToCompute - pvToBattery;
   const pvToGrid = gridConnected ? Math.min(spare, home.exportLimitW * hours) : 0;
 
-  // The battery.
+  // Battery dispatch.
   const batteryToLoad = Math.min(load - pvToLoad, forLoad);
   const batteryToCompute =
     computeMayUse.battery && pvToBattery === 0
       ? Math.min(compute - pvToCompute, Math.max(0, Math.min(dischargeable, above) - batteryToLoad))
       : 0;
 
-  // The grid.
+  // Grid import.
   const importable = gridConnected ? home.importLimitW * hours : 0;
   const gridToLoad = Math.min(load - pvToLoad - batteryToLoad, importable);
   const gridToCompute = computeMayUse.grid
@@ -213,7 +221,7 @@ export function balanceInto(home: Home, step: HomeStep, flows: FlowsBuffer): voi
   flows.unservedComputeWh = compute - pvToCompute - batteryToCompute - gridToCompute;
   flows.batteryLossWh = charged - discharged - stored;
   flows.storedWh = stored;
-  // Rounding may leave it a hair beyond its bounds.
+  // Clamp rounding errors.
   flows.energyWh = Math.min(battery.capacityWh, Math.max(0, heldWh + stored));
 }
 
@@ -221,5 +229,5 @@ const isPower = (value: number): boolean => value >= 0 && value <= MOST_W;
 
 function refuse(step: HomeStep): never {
   for (const name of ['pvW', 'loadW', 'computeW'] as const) checkNumber(name, step[name], WATTS);
-  throw new HelioError('HELIO-1010', 'A power of the step cannot be.', 'Give watts, 0 or more.');
+  throw new HelioError('HELIO-1010', 'A power value of the step is invalid.', 'Use a value in watts, 0 or more.');
 }

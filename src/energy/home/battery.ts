@@ -1,20 +1,20 @@
 import { HelioError } from '../../util/errors.ts';
 import { checkNumber, WATTS } from './check.ts';
 
-/** A home battery as its plate says it; efficiencies are between the home's wires (AC) and what is stored. */
+/** Nameplate data of a home battery. Efficiencies are between the AC side and the stored energy. */
 export interface Battery {
-  /** What it can store and give again; 0 is a home without one. */
+  /** Usable capacity; 0 for no battery. */
   readonly capacityWh: number;
   readonly maxChargeW: number;
   readonly maxDischargeW: number;
-  /** Share of what goes in that is stored, above 0 up to 1. */
+  /** In (0, 1]. */
   readonly chargeEfficiency: number;
-  /** Share of what is taken from the store that comes out, above 0 up to 1. */
+  /** In (0, 1]. */
   readonly dischargeEfficiency: number;
 }
 
 export interface BatteryState {
-  /** Stored, before the loss of discharging. */
+  /** Stored energy, before discharge losses. */
   readonly energyWh: number;
 }
 
@@ -35,7 +35,7 @@ const CAPACITY = {
 const EFFICIENCY = { min: 0.01, max: 1, unit: '(a share)', remedy: 'Give a share: 0.95 where 5 % are lost.' };
 
 /**
- * @param roundTripEfficiency share of what is charged that comes back; the loss is shared between both ways, as data sheets do not tell it apart
+ * @param roundTripEfficiency split equally between charging and discharging, because data sheets give only the product
  * @throws HelioError HELIO-1010
  */
 export function batteryOf(
@@ -57,7 +57,7 @@ export function batteryOf(
   return battery;
 }
 
-/** @throws HelioError HELIO-1010 naming the first figure that no battery has */
+/** @throws HelioError HELIO-1010 naming the first invalid value */
 export function checkBattery(battery: Battery): void {
   checkNumber('capacityWh', battery.capacityWh, CAPACITY);
   checkNumber('maxChargeW', battery.maxChargeW, WATTS);
@@ -66,15 +66,15 @@ export function checkBattery(battery: Battery): void {
   checkNumber('dischargeEfficiency', battery.dischargeEfficiency, EFFICIENCY);
 }
 
-/** What a clean meter may say above full, as rounding does. */
+/** Tolerance for rounding errors. */
 const SLACK_WH = 1e-6;
 
-/** @throws HelioError HELIO-1010 unless the battery can hold that much */
+/** @throws HelioError HELIO-1010 unless `energyWh` is between 0 and the capacity */
 export function checkStored({ capacityWh }: Battery, energyWh: number): void {
   if (energyWh >= -SLACK_WH && energyWh <= capacityWh + SLACK_WH) return;
   throw new HelioError(
     'HELIO-1010',
     `The battery holds ${energyWh} Wh, which is not from 0 to its capacity of ${capacityWh} Wh.`,
-    'Give what is stored in Wh (capacity × charge in % / 100), and the capacity that the charge is a share of.',
+    'Give the stored energy in Wh (capacity × state of charge in % / 100), and check the capacity.',
   );
 }

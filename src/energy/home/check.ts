@@ -1,6 +1,6 @@
 import { HelioError } from '../../util/errors.ts';
 
-/** What a number of a home must be, in words for the person who typed it or whose meter said it. */
+/** Valid range of a value, with text for the error message. */
 export interface Bounds {
   readonly min: number;
   readonly max: number;
@@ -9,13 +9,13 @@ export interface Bounds {
   readonly remedy: string;
 }
 
-/** Larger than any home; Infinity and NaN are beyond it. */
+/** Upper bound for any power value. Also rejects Infinity and NaN. */
 export const MOST_W = 1e9;
 export const WATTS: Bounds = {
   min: 0,
   max: MOST_W,
   unit: 'W',
-  remedy: 'Give watts, 0 or more; what no meter knows is left out, and never 0.',
+  remedy: 'Use a value in watts, 0 or more. Omit unknown values instead of passing 0.',
 };
 
 /** @throws HelioError HELIO-1010 unless `value` is a number within the bounds */

@@ -1,4 +1,4 @@
-/** A home with panels, a battery and a grid: where every watt-hour goes. Pure. */
+/** Energy dispatch model of a home with PV, a battery and a grid connection. Pure. */
 export {
   ALL_SOURCES,
   balance,

@@ -11,7 +11,7 @@ import {
 } from './balance.ts';
 import { checkStored } from './battery.ts';
 
-/** Powers of a home over time, of equal steps. */
+/** PV and load time series with a common step length. */
 export interface HomeTraces {
   readonly hours: number;
   readonly pvW: ArrayLike<number>;
@@ -19,18 +19,18 @@ export interface HomeTraces {
 }
 
 /**
- * What the machine asks for in step `i`, W, from the sun and household of that step and what the battery holds at its start.
- * The tight loop of the policies that are compared; a home's own is policy/.
+ * Returns the machine's power demand in step `i`, W, given PV power, household load and the battery's energy at the
+ * start of the step. For comparing strategies; real sites use policy/.
  */
 export type ComputeRule = (i: number, pvW: number, loadW: number, energyWh: number) => number;
 
 /**
- * A home over all steps of its traces, with the battery carried on. Nothing is allocated in the loop: `visit` gets the same buffer each time, and
- * copies what it keeps.
+ * Simulates a home over its traces. The loop does not allocate: `visit` receives the same buffer each time and must
+ * copy anything it retains.
  *
- * @param startWh what the battery holds at first
- * @returns what it holds at the end
- * @throws HelioError HELIO-1010 for traces of two lengths, and a gap or negative power with its step
+ * @param startWh initial battery energy
+ * @returns final battery energy
+ * @throws HelioError HELIO-1010 if the traces differ in length or contain NaN or negative power
  */
 export function runHome(
   home: Home,
@@ -47,7 +47,7 @@ export function runHome(
     throw new HelioError(
       'HELIO-1010',
       `The home has ${pvW.length} steps of PV and ${loadW.length} of load.`,
-      'Give both on the same grid of time; resampled() of series.ts makes one.',
+      'Resample both to the same time steps with resampled() from series.ts.',
     );
   const step = { ...emptyStep(hours), computeMayUse, pvOrder };
   const flows = emptyFlows(startWh);

@@ -2,45 +2,49 @@ import { MOST_W } from '../home/check.ts';
 import type { Home } from '../home/index.ts';
 import { HomeAhead } from '../schedule/caused.ts';
 
-/** What an island may tell, g/kWh: a battery's losses come on top of the dirtiest grid. */
-const MOST_G = 5_000;
+/** Maximum intensity that an island may report, g/kWh. Leaves room for battery losses on top of the dirtiest grid. */
+const MAX_G_PER_KWH = 5_000;
 
-/** The coming hours of a home: mean powers, W, and the grid's intensity; NaN where nobody knows. */
+/** Hourly forecast of a home: mean powers in W and grid intensity; NaN if unknown. */
 export interface HomeHours {
   readonly pvW: readonly number[];
   readonly loadW: readonly number[];
   readonly intensityGPerKWh: readonly number[];
-  /** What training has of the sun, and what it would take beside that. */
+  /** Solar power available to training, and additional grid power that training would use. */
   readonly sunW: readonly number[];
   readonly gridW: readonly number[];
 }
 
 /**
- * What a kWh beyond the sun would cause in each hour, g: the grid's intensity in a home without a battery; with one, that of the evening on which the battery
- * lacks what training took. Hours after the first unknown one have the grid's own.
+ * Counterfactual emissions per kWh of non-solar training in each hour, g/kWh. Without a battery this is the grid
+ * intensity. With one, it is the intensity at the later time when the depleted battery forces grid import. From the
+ * first unknown hour on, the grid intensity is used.
  *
- * @param heldWh what the battery holds now
+ * @param storedWh current battery energy
  */
-export function causedByGridG(home: Home, heldWh: number, hours: HomeHours): readonly number[] {
+export function causedByGridG(home: Home, storedWh: number, hours: HomeHours): readonly number[] {
   const { pvW, loadW, intensityGPerKWh, sunW, gridW } = hours;
   if (home.battery.capacityWh === 0) return intensityGPerKWh;
   const unknown = intensityGPerKWh.findIndex((g, hour) => Number.isNaN(g + pvW[hour]! + loadW[hour]!));
   const length = unknown < 0 ? intensityGPerKWh.length : unknown;
-  // A meter may say anything; a home has no more.
-  const possible = (values: readonly number[]): readonly number[] =>
+  // Clamp implausible meter readings.
+  const clamped = (values: readonly number[]): readonly number[] =>
     values.slice(0, length).map((w) => Math.min(MOST_W, Math.max(0, w)));
   const outlook = {
     hours: 1,
-    pvW: possible(pvW),
-    loadW: possible(loadW),
+    pvW: clamped(pvW),
+    loadW: clamped(loadW),
     intensityGPerKWh: intensityGPerKWh.slice(0, length),
   };
   const ahead = new HomeAhead(home);
   const gramsOf = (hour: number, watts: number): number =>
-    watts > 0 ? ahead.causedGPerKWh(outlook, heldWh, hour, Math.min(MOST_W, watts)) * watts : 0;
+    watts > 0 ? ahead.causedGPerKWh(outlook, storedWh, hour, Math.min(MOST_W, watts)) * watts : 0;
   return intensityGPerKWh.map((g, hour) => {
     const more = gridW[hour]!;
     if (hour >= length || !(more > 0)) return g;
-    return Math.min(MOST_G, Math.max(0, (gramsOf(hour, sunW[hour]! + more) - gramsOf(hour, sunW[hour]!)) / more));
+    return Math.min(
+      MAX_G_PER_KWH,
+      Math.max(0, (gramsOf(hour, sunW[hour]! + more) - gramsOf(hour, sunW[hour]!)) / more),
+    );
   });
 }

@@ -19,9 +19,9 @@ import type { PolicyMemory, SiteForecast, SiteNow, Vehicle } from './site-now.ts
 import { homeSurplusW, surplusW, takenFirst } from './surplus.ts';
 
 export interface Decision {
-  /** Where the site stands: `training`, or `away` with the one rule that wins, what happens next and when. */
+  /** The site's status: `training`, or `away` with the deciding rule and the next expected change. */
   readonly standing: Standing;
-  /** What the machine may draw, W; 0 when it does not train. */
+  /** Power limit for the machine, W; 0 while paused. */
   readonly powerW: number;
   readonly memory: PolicyMemory;
 }
@@ -32,16 +32,18 @@ export interface Policies {
 }
 
 const HOUR_MS = 3_600_000;
-const MOST_STARTS_AN_HOUR = 2;
-/** How much import beyond the tolerance stops it before its least time on is over. */
-const FAR_BEYOND = 1.5;
+const MAX_STARTS_PER_HOUR = 2;
+/** Multiple of the import tolerance at which training stops even before the minimum on time. */
+const HARD_IMPORT_FACTOR = 1.5;
 
 /**
- * Whether a site's machine trains now, and with how much power. Pure: the same site, forecast, policy, moment and memory give the same decision.
+ * Decides whether a site's machine trains or pauses, and at what power. Pure.
  *
- * Rules are asked by rank, and the first that says no is named: what the owner says by hand, a signal from outside, an outage, heat; then who uses the
- * machine, quiet hours and the data budget, which `resume` lifts; then where the power comes from. Only the last have delays, least times and a
- * tolerance in energy: a cloud or a kettle stops nothing.
+ * Rules are checked in priority order, and the first that blocks training is reported:
+ * 1. Hard rules: manual pause, grid signal, outage, temperature.
+ * 2. Soft rules, which `resume` overrides: user activity, quiet hours, data budget.
+ * 3. Energy source rules. Only these have hysteresis (delays, minimum on and off times, an import tolerance), so that a
+ * passing cloud or a short load spike does not stop training.
  */
 export function decide(
   site: SiteNow,
@@ -56,58 +58,66 @@ export function decide(
   const { override } = site;
   if (override?.kind === 'resume' && (override.untilMs === null || override.untilMs > nowMs)) {
     const until = override.untilMs === null ? '' : ` until ${clockTime(override.untilMs, timeZone)}`;
-    return trains(situation, memory, 'resumed-by-owner', `You told it to train${until}.`, mostW(situation));
+    return trains(situation, memory, 'resumed-by-owner', `Resumed by you${until}.`, mostW(situation));
   }
   const soft = firstOf(SOFT_RULES, situation);
   if (soft !== null) return stopped(situation, memory, soft);
   if (site.isCheapNow === true && site.isGridConnected && firstOf(GRID_RULES, situation) === null)
-    return trains(situation, memory, 'at-work', 'Power from the grid is cheap now, says evcc.', mostW(situation));
-  // Off the grid whoever trains takes from the sun alone, as the battery is the home's.
-  if (policy.mode !== 'always' || !site.isGridConnected) return bySun(situation, memory);
+    return trains(situation, memory, 'at-work', 'evcc reports that grid power is cheap now.', mostW(situation));
+  // During an outage, training uses only solar power. The battery is reserved for the household.
+  if (policy.mode !== 'always' || !site.isGridConnected) return decideBySurplus(situation, memory);
   const grid = firstOf(GRID_RULES, situation);
-  if (grid === null) return trains(situation, memory, 'at-work', 'It always trains.', mostW(situation));
-  // What the home has left is neither dirty nor dear.
+  if (grid === null) return trains(situation, memory, 'at-work', 'The energy mode is "always".', mostW(situation));
+  // Carbon and price limits do not apply to solar surplus.
   return (surplusW(site, policy) ?? 0) >= site.machine.leastW
-    ? bySun(situation, memory)
+    ? decideBySurplus(situation, memory)
     : stopped(situation, memory, grid);
 }
 
-/** The most that the machine may draw now. */
+/** The machine's current power limit, W. */
 function mostW({ site, policy, nowMs }: Situation): number {
   const { mostW: most } = site.machine;
   return Math.min(most, policy.powerCapW ?? most, strictestSignal(site, nowMs)?.allowedW ?? most);
 }
 
-/** With what the home has left, and from the battery where that is allowed. */
-function bySun(situation: Situation, memory: PolicyMemory): Decision {
+/** Decides on training with solar surplus and, if permitted, the battery. */
+function decideBySurplus(situation: Situation, memory: PolicyMemory): Decision {
   const { site, policy } = situation;
   const { leastW } = site.machine;
   const silent = meterRule(situation);
   if (silent !== null) return stopped(situation, memory, silent);
   const surplus = surplusW(site, policy);
-  // A meter that is silent for a moment: nothing begins, and nothing ends.
+  // Keep the current state during a short meter dropout.
   if (surplus === undefined)
     return memory.isOn
-      ? trains(situation, memory, 'at-work', 'A meter says nothing for a moment.', leastW)
-      : stopped(situation, memory, { reason: 'meter-silent', what: 'No meter says what the home has.', untilMs: null });
+      ? trains(situation, memory, 'at-work', 'A meter reading is temporarily missing.', leastW)
+      : stopped(situation, memory, {
+          reason: 'meter-silent',
+          what: 'No meter reports the solar surplus.',
+          untilMs: null,
+        });
   const battery = batteryAllows(situation, memory);
   const share = 1 - (gridAllowed(situation) ? policy.gridSharePercent / 100 : 0);
-  // What is needed of the surplus to train at the least power, and what the surplus carries.
+  // Surplus needed to train at minimum power, and the training power that the surplus supports.
   const neededW = share * leastW;
-  const carriedW = battery ? mostW(situation) : share === 0 ? mostW(situation) : surplus / share;
+  const supportedW = battery ? mostW(situation) : share === 0 ? mostW(situation) : surplus / share;
   const isEnough = battery || surplus >= neededW;
-  const powerW = Math.min(mostW(situation), Math.max(leastW, carriedW));
+  const powerW = Math.min(mostW(situation), Math.max(leastW, supportedW));
   const deficitW = battery ? 0 : Math.max(0, share * site.power.computeW - surplus);
   const next = memory.isOn ? running(situation, memory, isEnough, deficitW) : waiting(situation, memory, isEnough);
-  if (next.isOn) return trains(situation, next, 'at-work', sunSentence(situation, surplus, battery, next), powerW);
-  return stopped(situation, next, sunStop(situation, next, surplus, neededW));
+  if (next.isOn)
+    return trains(situation, next, 'at-work', surplusExplanation(situation, surplus, battery, next), powerW);
+  return stopped(situation, next, surplusStop(situation, next, surplus, neededW));
 }
 
-/** Cars that charge with the sun and come first. */
+/** Electric vehicles that have priority for the solar surplus. */
 const waitingVehicles = ({ site, policy }: Situation): readonly Vehicle[] =>
   takenFirst(site.vehicles ?? [], homeSurplusW(site, policy) ?? 0);
 
-/** While off: enough for a while starts it, unless it stopped a moment ago or has started too often. */
+/**
+ * Hysteresis while paused: start after a sustained surplus, subject to the minimum off time and the limit on starts per
+ * hour.
+ */
 function waiting({ policy, nowMs }: Situation, memory: PolicyMemory, isEnough: boolean): PolicyMemory {
   const timerSinceMs = isEnough ? (memory.timerSinceMs ?? nowMs) : null;
   const startsMs = memory.startsMs.filter((ms) => ms > nowMs - HOUR_MS);
@@ -123,14 +133,17 @@ function waiting({ policy, nowMs }: Situation, memory: PolicyMemory, isEnough: b
   };
 }
 
-/** When it starts if there is enough until then. */
+/** Earliest start time if the surplus persists. */
 function startsAtMs(policy: Policy, { timerSinceMs, sinceMs, startsMs }: PolicyMemory): number {
   const second =
-    startsMs.length < MOST_STARTS_AN_HOUR ? Number.NEGATIVE_INFINITY : startsMs.at(-MOST_STARTS_AN_HOUR)! + HOUR_MS;
+    startsMs.length < MAX_STARTS_PER_HOUR ? Number.NEGATIVE_INFINITY : startsMs.at(-MAX_STARTS_PER_HOUR)! + HOUR_MS;
   return Math.max(timerSinceMs! + 1000 * policy.startDelayS, sinceMs + 60_000 * policy.minOffMinutes, second);
 }
 
-/** While on: energy beyond what it may take is added up, and surplus pays it back. Too much of it, or too little power for too long, stops it. */
+/**
+ * Hysteresis while training: accumulate excess grid import, which decays during surplus. Stop after a sustained deficit
+ * that exceeds the import tolerance, or at once if the import is far above it.
+ */
 function running(
   { policy, nowMs }: Situation,
   memory: PolicyMemory,
@@ -141,19 +154,22 @@ function running(
   const importWh =
     isEnough && deficitW === 0 ? Math.max(0, memory.importWh - 100 * hours) : memory.importWh + deficitW * hours;
   const timerSinceMs = isEnough ? null : (memory.timerSinceMs ?? nowMs);
-  const goesOn = { ...memory, importWh, timerSinceMs, decidedMs: nowMs };
-  if (timerSinceMs === null) return goesOn;
+  const continued = { ...memory, importWh, timerSinceMs, decidedMs: nowMs };
+  if (timerSinceMs === null) return continued;
   const isLong = nowMs - timerSinceMs >= 1000 * policy.stopDelayS;
-  const isMuch = importWh > policy.importToleranceWh;
+  const isOverTolerance = importWh > policy.importToleranceWh;
   const hasRun = nowMs - memory.sinceMs >= 60_000 * policy.minOnMinutes;
-  const stops = (isLong && isMuch && hasRun) || importWh > FAR_BEYOND * policy.importToleranceWh;
-  return stops ? { ...goesOn, isOn: false, sinceMs: nowMs, timerSinceMs: null, importWh: 0 } : goesOn;
+  const stops = (isLong && isOverTolerance && hasRun) || importWh > HARD_IMPORT_FACTOR * policy.importToleranceWh;
+  return stops ? { ...continued, isOn: false, sinceMs: nowMs, timerSinceMs: null, importWh: 0 } : continued;
 }
 
-/** Whether the battery may train: above a level that is higher to start than to go on, and never into the reserve. */
+/**
+ * Whether training may use the battery. The start threshold is above the stop threshold (hysteresis), and the reserve
+ * is never used.
+ */
 function batteryAllows(situation: Situation, { isOn }: PolicyMemory): boolean {
   const { site, policy } = situation;
-  // What the battery gives to training, the sun would lack at the car.
+  // Recharging the battery would take solar power from the vehicle.
   if (waitingVehicles(situation).length > 0) return false;
   const { batteryPercent, reservePercent } = site;
   if (policy.mode !== 'sun-and-battery' || batteryPercent === undefined || !site.isGridConnected) return false;
@@ -165,20 +181,20 @@ function batteryAllows(situation: Situation, { isOn }: PolicyMemory): boolean {
 const gridAllowed = (situation: Situation): boolean =>
   situation.site.isGridConnected && firstOf(GRID_RULES, situation) === null;
 
-function sunSentence(
+function surplusExplanation(
   { site, policy }: Situation,
   surplus: number,
   battery: boolean,
   { importWh }: PolicyMemory,
 ): string {
   if (battery)
-    return `From the battery at ${site.batteryPercent!.toFixed(0)} %; it stops at ${Math.max(policy.batteryStopPercent, site.reservePercent).toFixed(0)} %.`;
-  if (surplus >= site.machine.leastW) return `With ${watts(surplus)} of sun that the home does not need.`;
-  return `A cloud: ${watts(surplus)} of ${watts(site.machine.leastW)}; it stops when it has taken ${policy.importToleranceWh} Wh (now ${importWh.toFixed(0)}).`;
+    return `Using the battery at ${site.batteryPercent!.toFixed(0)} %; training stops at ${Math.max(policy.batteryStopPercent, site.reservePercent).toFixed(0)} %.`;
+  if (surplus >= site.machine.leastW) return `Using ${watts(surplus)} of solar surplus.`;
+  return `Low solar surplus: ${watts(surplus)} of ${watts(site.machine.leastW)}; training stops after importing ${policy.importToleranceWh} Wh (now ${importWh.toFixed(0)}).`;
 }
 
-/** Why it waits for power, and until when. */
-function sunStop(situation: Situation, memory: PolicyMemory, surplus: number, neededW: number): Stop {
+/** Explains why training is waiting for solar power, and until when. */
+function surplusStop(situation: Situation, memory: PolicyMemory, surplus: number, neededW: number): Stop {
   const { site, forecast, policy, nowMs, timeZone } = situation;
   const first = waitingVehicles(situation)
     .map(({ name, moreW }) => `${name}, which would take ${watts(moreW)} more`)
@@ -191,11 +207,11 @@ function sunStop(situation: Situation, memory: PolicyMemory, surplus: number, ne
       ? { reason: 'starts-soon', what: `${has}: starts in ${countdown(atMs - nowMs)} if it lasts.`, untilMs: atMs }
       : {
           reason: 'rests-between-starts',
-          what: `${has}; it pauses until ${clockTime(atMs, timeZone)}, so as not to start too often.`,
+          what: `${has}; paused until ${clockTime(atMs, timeZone)} to avoid frequent restarts.`,
           untilMs: atMs,
         };
   }
-  const untilMs = nextSun(forecast, neededW, policy, nowMs);
+  const untilMs = nextSurplusMs(forecast, neededW, policy, nowMs);
   const battery =
     policy.mode === 'sun-and-battery' && site.batteryPercent !== undefined
       ? `, battery at ${site.batteryPercent.toFixed(0)} % of ${Math.max(policy.batteryStartPercent, site.reservePercent).toFixed(0)} %`
@@ -207,8 +223,11 @@ function sunStop(situation: Situation, memory: PolicyMemory, surplus: number, ne
   };
 }
 
-/** The first moment at which the forecast has enough for the least time on. Not now, whatever it says: there is too little now. */
-function nextSun(
+/**
+ * First future step from which the forecast surplus lasts for the minimum on time. The current step is skipped, because
+ * the measured surplus is too low.
+ */
+function nextSurplusMs(
   { pvW, loadW }: SiteForecast,
   neededW: number,
   { minOnMinutes }: Policy,
@@ -217,13 +236,13 @@ function nextSun(
   if (pvW === undefined) return null;
   const { startMs, stepMs, values } = pvW.mid;
   const first = Math.max(0, Math.floor((nowMs - startMs) / stepMs) + 1);
-  const least = Math.max(1, Math.ceil((60_000 * minOnMinutes) / stepMs));
+  const minSteps = Math.max(1, Math.ceil((60_000 * minOnMinutes) / stepMs));
   let run = 0;
   for (let i = first; i < values.length; i++) {
     const atMs = startMs + i * stepMs;
     const load = loadW === undefined ? 0 : valueAt(loadW, atMs);
     run = values[i]! - (Number.isNaN(load) ? 0 : load) >= neededW ? run + 1 : 0;
-    if (run === least) return Math.max(nowMs, startMs + (i - least + 1) * stepMs);
+    if (run === minSteps) return Math.max(nowMs, startMs + (i - minSteps + 1) * stepMs);
   }
   return null;
 }
@@ -231,19 +250,19 @@ function nextSun(
 function trains(situation: Situation, memory: PolicyMemory, reason: Reason, what: string, powerW: number): Decision {
   const { site, nowMs, timeZone } = situation;
   const strictest = strictestSignal(site, nowMs);
-  // Whoever is dimmed reads by whom.
+  // If a grid signal limits the power, name its source.
   const isDimmed = strictest !== null && powerW < site.machine.mostW && powerW >= strictest.allowedW;
-  const said = isDimmed
+  const status = isDimmed
     ? standing('training', 'grid-signal', `${what} ${allowance(strictest, timeZone)}.`)
     : standing('training', reason, what);
   const next = memory.isOn
     ? { ...memory, decidedMs: nowMs }
     : { ...memory, isOn: true, sinceMs: nowMs, timerSinceMs: null, importWh: 0, decidedMs: nowMs };
-  return { standing: said, powerW, memory: next };
+  return { standing: status, powerW, memory: next };
 }
 
 function stopped({ nowMs }: Situation, memory: PolicyMemory, { reason, what, untilMs, fix }: Stop): Decision {
-  // The sun is not to blame: no least time off, and the start is none of a cloudy day's.
+  // A stop caused by a rule, not by low surplus, does not count toward the minimum off time or the start limit.
   const next = memory.isOn
     ? {
         isOn: false,
@@ -262,7 +281,7 @@ function stopped({ nowMs }: Situation, memory: PolicyMemory, { reason, what, unt
   };
 }
 
-/** Like 0:45 or 12:00, minutes and seconds; or 2 h 05 min. */
+/** Formats a duration as `0:45` (minutes and seconds) or `2 h 05 min`. */
 export function countdown(ms: number): string {
   const seconds = Math.max(0, Math.ceil(ms / 1000));
   if (seconds < 3600) return `${Math.floor(seconds / 60)}:${String(seconds % 60).padStart(2, '0')}`;

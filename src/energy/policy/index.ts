@@ -1,4 +1,4 @@
-/** When a site's machine trains: one pure function. docs/energy-policy.md. */
+/** The energy policy: a pure function that decides when a site's machine trains or pauses. */
 export { countdown, type Decision, decide, type Policies } from './decide.ts';
 export { type LinkCaps, linkCapsAt, lowerCaps, NO_CAPS } from './link-caps.ts';
 export { clockTime } from './local-time.ts';

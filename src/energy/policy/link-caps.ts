@@ -1,7 +1,7 @@
 import { isWithin, localTime } from './local-time.ts';
 import type { Policy } from './policy-schema.ts';
 
-/** What may be used of a link in each direction, bit/s; null: all that it has. */
+/** Bandwidth limits per direction, bit/s; null for unlimited. */
 export interface LinkCaps {
   readonly upBitsPerS: number | null;
   readonly downBitsPerS: number | null;
@@ -9,7 +9,7 @@ export interface LinkCaps {
 
 export const NO_CAPS: LinkCaps = { upBitsPerS: null, downBitsPerS: null };
 
-/** The caps of an owner's policy at a moment. Hours that name one direction leave the other as it is. */
+/** The policy's bandwidth limits at `atMs`. A time window that limits one direction leaves the other unchanged. */
 export function linkCapsAt({ link }: Pick<Policy, 'link'>, atMs: number, timeZone: string): LinkCaps {
   if (link === undefined) return NO_CAPS;
   const local = link.hours.length === 0 ? undefined : localTime(atMs, timeZone);
@@ -22,7 +22,7 @@ export function linkCapsAt({ link }: Pick<Policy, 'link'>, atMs: number, timeZon
   return { upBitsPerS: capOf('maxUpMbitPerS'), downBitsPerS: capOf('maxDownMbitPerS') };
 }
 
-/** Where two say so, the lower cap holds. */
+/** The lower limit in each direction. */
 export function lowerCaps(a: LinkCaps, b: LinkCaps): LinkCaps {
   const lower = (one: number | null, other: number | null): number | null =>
     one === null ? other : other === null ? one : Math.min(one, other);

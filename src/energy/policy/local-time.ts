@@ -1,7 +1,7 @@
 import type { Hours, Weekday } from './policy-schema.ts';
 import { WEEKDAYS } from './policy-schema.ts';
 
-/** Time on the wall of a site: quiet hours go by it, through the days on which clocks change. */
+/** A site's local time, including daylight saving time, as used for quiet hours. */
 
 const formats = new Map<string, Intl.DateTimeFormat>();
 
@@ -21,7 +21,7 @@ function formatOf(timeZone: string): Intl.DateTimeFormat {
 
 export interface LocalTime {
   readonly day: Weekday;
-  /** Since midnight by the wall clock: two moments of the day on which clocks go back have the same. */
+  /** Minutes since midnight on the wall clock. Values repeat when clocks go back. */
   readonly minute: number;
 }
 
@@ -37,7 +37,7 @@ export function localTime(atMs: number, timeZone: string): LocalTime {
   };
 }
 
-/** Like 07:41. */
+/** Formats local time as `07:41`. */
 export function clockTime(atMs: number, timeZone: string): string {
   const { minute } = localTime(atMs, timeZone);
   return `${String(Math.floor(minute / 60)).padStart(2, '0')}:${String(minute % 60).padStart(2, '0')}`;
@@ -46,7 +46,7 @@ export function clockTime(atMs: number, timeZone: string): string {
 const minuteOf = (time: string): number => 60 * Number(time.slice(0, 2)) + Number(time.slice(3));
 const dayBefore = (day: Weekday): Weekday => WEEKDAYS[(WEEKDAYS.indexOf(day) + 6) % 7]!;
 
-/** Whether a moment is within hours that may go past midnight. Equal times are a whole day. */
+/** Whether a local time is inside a window, which may cross midnight. Equal `from` and `to` mean a whole day. */
 export function isWithin({ days = [...WEEKDAYS], from, to }: Hours, { day, minute }: LocalTime): boolean {
   const [begin, end] = [minuteOf(from), minuteOf(to)];
   if (begin < end) return days.includes(day) && minute >= begin && minute < end;
@@ -57,7 +57,7 @@ const MINUTE_MS = 60_000;
 const DAY_MINUTES = 24 * 60;
 const WEEK_MINUTES = 7 * DAY_MINUTES;
 
-/** When a stretch of such hours ends, to the minute; null when it never does. */
+/** End of the current run of adjoining windows, to the minute; null if they cover the whole week. */
 export function endOf(hours: readonly Hours[], atMs: number, timeZone: string): number | null {
   const { day, minute } = localTime(atMs, timeZone);
   const start = DAY_MINUTES * WEEKDAYS.indexOf(day) + minute;
@@ -66,14 +66,14 @@ export function endOf(hours: readonly Hours[], atMs: number, timeZone: string): 
     const at = (start + delta) % WEEK_MINUTES;
     if (covered[at] === 1) continue;
     const ms = (Math.floor(atMs / MINUTE_MS) + delta) * MINUTE_MS;
-    // Where clocks change in between, the wall shows another minute then.
+    // Correct for a daylight saving transition in between.
     const ahead = localTime(ms, timeZone).minute - (at % DAY_MINUTES);
     return ms - MINUTE_MS * (ahead > 720 ? ahead - DAY_MINUTES : ahead < -720 ? ahead + DAY_MINUTES : ahead);
   }
   return null;
 }
 
-/** Each minute of a week by the wall clock: 1 where the hours cover it. */
+/** A mask with one entry per minute of the week: 1 if a window covers it. */
 function weekOf(hours: readonly Hours[]): Uint8Array {
   const week = new Uint8Array(WEEK_MINUTES);
   for (const { days = WEEKDAYS, from, to } of hours) {

@@ -5,12 +5,13 @@ import { isWithin, localTime } from './local-time.ts';
 import type { Policy } from './policy-schema.ts';
 import type { SiteForecast, SiteNow } from './site-now.ts';
 
-/** Hours that a site tells a run of. */
+/** Horizon of the forecast that a site sends to the coordinator. */
 const HOURS = 48;
 
 /**
- * What a site's rules leave to training in the coming hours, from its sun and from the grid. What its battery gives is not counted: it belongs to the home's
- * evening, and whether the policy may use it the moment decides. So what is taken beside the sun has the intensity of what it causes, also hours later.
+ * Hourly forecast of the solar and grid power that the site's policy makes available to training. Battery energy is
+ * excluded: the household needs it in the evening, and its use is decided in real time. Non-solar power gets its
+ * counterfactual intensity, which includes grid import caused hours later.
  */
 export function shareOf(
   { machine, isGridConnected, power, home, batteryPercent }: SiteNow,
@@ -24,7 +25,7 @@ export function shareOf(
   const over = (series: Series | undefined, atMs: number): number =>
     series === undefined ? Number.NaN : meanOver(series, atMs, atMs + HOUR_MS);
   const known = (value: number): number | null => (Number.isNaN(value) ? null : value);
-  // An hour that is quiet in part counts as quiet. Where clocks are half an hour beside UTC, all quiet hours begin and end so.
+  // A partly quiet hour counts as quiet. This affects every window in time zones with a half-hour offset.
   const isOpen = hours.map(
     (fromMs) =>
       policy.mode !== 'off' &&
@@ -59,7 +60,7 @@ export function shareOf(
           sunW: mid,
           gridW,
         });
-  // Less than the least with which it trains is nothing.
+  // Power below the machine's minimum training power counts as 0.
   const trains = (value: number, hour: number): number => (mid[hour]! + gridW[hour]! >= machine.leastW ? value : 0);
   return {
     startS: startMs / 1000,

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { pricePerKWhSchema } from '../../protocol/forecast.ts';
 
-/** What an owner sets of when the machine may train: the part `policy` of site.yaml. Every rule is off until it is set. */
+/** Schema of the `policy` section of site.yaml: when the machine may train. Optional rules are disabled until set. */
 
 export const MODES = ['off', 'sun', 'sun-and-battery', 'always'] as const;
 export type Mode = (typeof MODES)[number];
@@ -15,19 +15,24 @@ const minutes = z.number().min(0).max(1_440);
 const time = z
   .string()
   .regex(/^([01]\d|2[0-3]):[0-5]\d$|^24:00$/, 'a time like 07:30')
-  .describe('Local time at the site, like 07:30.');
+  .describe('Local time at the site, as HH:MM (07:30).');
 
 export const hoursSchema = z.strictObject({
-  days: z.array(z.enum(WEEKDAYS)).min(1).max(7).optional().describe('Days on which it begins; all when left out.'),
+  days: z
+    .array(z.enum(WEEKDAYS))
+    .min(1)
+    .max(7)
+    .optional()
+    .describe('Weekdays on which the window starts. Default: every day.'),
   from: time,
-  to: time.describe('Local time at which it ends; before `from` it is on the next day.'),
+  to: time.describe('Local time at which the window ends, as HH:MM. A time before `from` is on the next day.'),
 });
 export type Hours = z.output<typeof hoursSchema>;
 
 const mbitPerS = z.number().min(0.05).max(1_000_000);
 const caps = {
-  maxUpMbitPerS: mbitPerS.optional().describe('The most that it sends, Mbit/s; no cap when left out.'),
-  maxDownMbitPerS: mbitPerS.optional().describe('The most that it receives, Mbit/s; no cap when left out.'),
+  maxUpMbitPerS: mbitPerS.optional().describe('Upload bandwidth limit, Mbit/s. Default: unlimited.'),
+  maxDownMbitPerS: mbitPerS.optional().describe('Download bandwidth limit, Mbit/s. Default: unlimited.'),
 };
 
 const linkSchema = z.strictObject({
@@ -36,7 +41,7 @@ const linkSchema = z.strictObject({
     .array(z.strictObject({ ...hoursSchema.shape, ...caps }))
     .max(50)
     .default([])
-    .describe('Hours with other caps than these. Where some overlap, the lowest cap holds.'),
+    .describe('Time windows with different bandwidth limits. If windows overlap, the lowest limit applies.'),
 });
 
 export const policySchema = z.strictObject({
@@ -45,61 +50,89 @@ export const policySchema = z.strictObject({
     .transform((mode): Mode => (mode === 'sun-only' ? 'sun' : mode === 'sun-battery' ? 'sun-and-battery' : mode))
     .prefault('sun')
     .describe(
-      'off: never. sun: with solar power that the home does not need. sun-and-battery: also from the battery, above the level below. always: whenever no other rule stops it. sun-only and sun-battery are aliases.',
+      'When to train. off: never. sun: on solar surplus. sun-and-battery: on solar surplus or on the battery (see batteryStartPercent). always: whenever no other rule blocks training. sun-only and sun-battery are aliases.',
     ),
   gridSharePercent: percent
     .default(0)
     .describe(
-      'In the sun modes: how much of the training power may come from the grid, so that a small surplus is used.',
+      'In the sun modes, the share of training power that may come from the grid, %. Allows training on a small surplus.',
     ),
   batteryFirst: z
     .boolean()
     .default(true)
-    .describe('In mode sun: solar power fills the battery before it trains. It is needed in the evening.'),
-  batteryStartPercent: percent.default(60).describe('In mode sun-and-battery: the charge above which it starts.'),
+    .describe('In mode sun, charge the battery before using solar surplus for training.'),
+  batteryStartPercent: percent
+    .default(60)
+    .describe('In mode sun-and-battery, the state of charge at which training on the battery starts, %.'),
   batteryStopPercent: percent
     .default(30)
-    .describe("In mode sun-and-battery: the charge below which it stops; never less than the battery's reserve."),
+    .describe(
+      'In mode sun-and-battery, the state of charge at which training on the battery stops, %. The battery reserve applies if it is higher.',
+    ),
   maxIntensityGPerKWh: z
     .number()
     .positive()
     .max(5_000)
     .optional()
-    .describe('Takes grid power only below this carbon intensity.'),
-  maxPricePerKWh: pricePerKWhSchema.optional().describe('Takes grid power only at or below this price.'),
+    .describe('Use grid power only while its carbon intensity is below this value, gCO2e/kWh.'),
+  maxPricePerKWh: pricePerKWhSchema
+    .optional()
+    .describe('Use grid power only while its price per kWh is at or below this value.'),
   idleOnly: z
     .boolean()
     .default(false)
-    .describe('Trains only while nobody uses the machine; yields at the end of the step that it trains.'),
-  idleAfterS: z.number().min(1).max(86_400).default(120).describe('Nobody uses it: no input for so long.'),
-  quietHours: z.array(hoursSchema).max(50).default([]).describe('Hours in which it never trains.'),
-  maxTemperatureC: z.number().min(-20).max(120).optional().describe('Stops above this temperature of room or device.'),
+    .describe('Train only while the machine is idle. On user activity, training pauses after the current step.'),
+  idleAfterS: z
+    .number()
+    .min(1)
+    .max(86_400)
+    .default(120)
+    .describe('Time without user input after which the machine counts as idle, seconds.'),
+  quietHours: z.array(hoursSchema).max(50).default([]).describe('Time windows in which training is paused.'),
+  maxTemperatureC: z
+    .number()
+    .min(-20)
+    .max(120)
+    .optional()
+    .describe('Pause while the measured room or device temperature is above this value, °C.'),
   monthlyDataGB: z
     .number()
     .positive()
     .max(1e6)
     .optional()
-    .describe('Stops when it has sent and received so much in a calendar month.'),
-  link: linkSchema.optional().describe('The share of the internet connection that training may use.'),
-  powerCapW: powerW.optional().describe('The most that the machine may draw while it trains.'),
+    .describe('Pause after this much traffic (upload plus download) in a calendar month, GB.'),
+  link: linkSchema.optional().describe('Bandwidth limits for training traffic.'),
+  powerCapW: powerW.optional().describe('Maximum power draw of the machine while training, W.'),
   trainInOutage: z
     .boolean()
     .default(false)
-    .describe('Trains on solar power while the grid is down. The battery is left to the home.'),
-  startDelayS: z.number().min(0).max(3_600).default(60).describe('Surplus for so long before it starts.'),
-  stopDelayS: z.number().min(0).max(3_600).default(180).describe('Too little for so long before it stops.'),
+    .describe('Train on solar surplus during a grid outage. The battery stays reserved for the household.'),
+  startDelayS: z
+    .number()
+    .min(0)
+    .max(3_600)
+    .default(60)
+    .describe('How long a sufficient surplus must last before training starts, seconds.'),
+  stopDelayS: z
+    .number()
+    .min(0)
+    .max(3_600)
+    .default(180)
+    .describe('How long the surplus must be insufficient before training stops, seconds.'),
   minOnMinutes: minutes
     .default(10)
-    .describe('It trains for at least so long, unless a rule other than the sun stops it.'),
+    .describe('Minimum training time before a low surplus stops training, minutes. Other rules stop it at once.'),
   minOffMinutes: minutes
     .default(20)
-    .describe('It pauses for at least so long, so that a cloudy day has two starts an hour at most.'),
+    .describe('Minimum pause after a low surplus stopped training, minutes. Limits restarts on cloudy days.'),
   importToleranceWh: z
     .number()
     .min(0)
     .max(10_000)
     .default(15)
-    .describe('Energy taken from the grid beyond the allowed share before it stops: a kettle stops nothing.'),
+    .describe(
+      'Grid import beyond the allowed share that is tolerated before training stops, Wh. Bridges short load spikes.',
+    ),
 });
 export type Policy = z.output<typeof policySchema>;
 

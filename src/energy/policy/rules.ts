@@ -4,14 +4,14 @@ import { clockTime, endOf, isWithin, localTime } from './local-time.ts';
 import type { Policy } from './policy-schema.ts';
 import type { Signal, SiteForecast, SiteNow } from './site-now.ts';
 
-/** Why the machine may not train, whatever the sun does. */
+/** A reason why the machine may not train. */
 export interface Stop {
   readonly reason: Reason;
   /** One sentence for the owner. */
   readonly what: string;
-  /** When it is expected to be over, Unix ms; null where nobody knows. */
+  /** Expected end, Unix ms; null if unknown. */
   readonly untilMs: number | null;
-  /** The command that changes it. */
+  /** A command that lets training continue. */
   readonly fix?: string;
 }
 
@@ -21,17 +21,17 @@ export interface Situation {
   readonly policy: Policy;
   readonly timeZone: string;
   readonly nowMs: number;
-  /** Whether it trains until now. */
+  /** Whether the machine is currently training. */
   readonly isOn: boolean;
 }
 
 type Rule = (situation: Situation) => Stop | null;
 
-/** A meter that is silent for so long is no hiccup. */
-const SILENT_MS = 120_000;
+/** A meter counts as offline after this long without a reading. */
+const METER_TIMEOUT_MS = 120_000;
 const GB = 1e9;
 
-/** In the order of their rank: of several that apply the first is named. What the owner says by hand comes first. */
+/** Rules that `resume` cannot override, in priority order. The first that applies is reported. */
 export const HARD_RULES: readonly Rule[] = [
   ({ site, nowMs, timeZone }) => {
     const { override } = site;
@@ -46,13 +46,18 @@ export const HARD_RULES: readonly Rule[] = [
   },
   ({ policy }) =>
     policy.mode === 'off'
-      ? { reason: 'switched-off', what: 'Its mode is off.', untilMs: null, fix: 'heliotrope provide --mode sun' }
+      ? {
+          reason: 'switched-off',
+          what: 'The energy mode is "off".',
+          untilMs: null,
+          fix: 'heliotrope provide --mode sun',
+        }
       : null,
   ({ site, nowMs, timeZone, isOn }) => {
     const strictest = strictestSignal(site, nowMs);
     if (strictest === null) return null;
     const { signal, allowedW } = strictest;
-    // What the rest of the home takes comes and goes: it begins only with something to spare.
+    // Hysteresis: household load fluctuates, so starting requires a 25 % margin.
     const neededW = site.machine.leastW * (signal.of === 'home' && !isOn ? 1.25 : 1);
     if (allowedW >= neededW) return null;
     return {
@@ -66,9 +71,8 @@ export const HARD_RULES: readonly Rule[] = [
     if (policy.trainInOutage) return null;
     const { batteryPercent, batteryLastsHours: hours } = site;
     const lasts = hours === undefined || !Number.isFinite(hours) ? '' : `, about ${hours.toFixed(0)} h`;
-    const has =
-      batteryPercent === undefined ? 'what the home has is' : `the battery's ${batteryPercent.toFixed(0)} % are`;
-    return { reason: 'grid-outage', what: `The grid is down: ${has} for the home${lasts}.`, untilMs: null };
+    const has = batteryPercent === undefined ? 'all local power is' : `the battery (${batteryPercent.toFixed(0)} %) is`;
+    return { reason: 'grid-outage', what: `The grid is down: ${has} reserved for the home${lasts}.`, untilMs: null };
   },
   ({ site, policy }) => {
     const { maxTemperatureC } = policy;
@@ -76,13 +80,13 @@ export const HARD_RULES: readonly Rule[] = [
     if (maxTemperatureC === undefined || temperatureC === undefined || temperatureC <= maxTemperatureC) return null;
     return {
       reason: 'too-hot',
-      what: `It has ${temperatureC.toFixed(0)} °C, and may have ${maxTemperatureC} °C.`,
+      what: `The temperature is ${temperatureC.toFixed(0)} °C, above the limit of ${maxTemperatureC} °C.`,
       untilMs: null,
     };
   },
 ];
 
-/** Rules that the owner's `resume` lifts for a while. */
+/** Rules that the owner's `resume` overrides temporarily. */
 export const SOFT_RULES: readonly Rule[] = [
   ({ site, policy, nowMs }) => {
     const { idleSinceMs, idleProblem } = site;
@@ -93,7 +97,7 @@ export const SOFT_RULES: readonly Rule[] = [
     if (nowMs - idleSinceMs >= idleMs) return null;
     return {
       reason: 'owner-active',
-      what: 'Somebody uses the machine.',
+      what: 'The machine is in use.',
       untilMs: idleSinceMs + idleMs,
     };
   },
@@ -111,13 +115,13 @@ export const SOFT_RULES: readonly Rule[] = [
     const now = new Date(nowMs);
     return {
       reason: 'data-budget',
-      what: `It has used the ${monthlyDataGB} GB that it may send and receive in a month.`,
+      what: `The monthly data budget of ${monthlyDataGB} GB is used up.`,
       untilMs: Date.UTC(now.getUTCFullYear(), now.getUTCMonth() + 1),
     };
   },
 ];
 
-/** Rules about power from the grid: they do not hold where training takes none. */
+/** Rules that apply only when training would use grid power. */
 export const GRID_RULES: readonly Rule[] = [
   ({ site, forecast, policy, nowMs, timeZone }) => {
     const { maxIntensityGPerKWh: most } = policy;
@@ -126,10 +130,12 @@ export const GRID_RULES: readonly Rule[] = [
     if (now !== undefined && now < most) return null;
     const untilMs = firstBelow(forecast.intensityGPerKWh, most, nowMs);
     const have =
-      now === undefined ? 'Nobody knows the carbon intensity of the grid now' : `The grid has ${now.toFixed(0)} g/kWh`;
+      now === undefined
+        ? "The grid's carbon intensity is unknown"
+        : `The grid's carbon intensity is ${now.toFixed(0)} g/kWh`;
     return {
       reason: 'dirty-power',
-      what: `${have}; it trains below ${most} g/kWh${expected(untilMs, timeZone)}.`,
+      what: `${have}; training starts below ${most} g/kWh${expected(untilMs, timeZone)}.`,
       untilMs,
     };
   },
@@ -139,16 +145,16 @@ export const GRID_RULES: readonly Rule[] = [
     const { pricePerKWh: now } = site;
     if (now !== undefined && now <= most) return null;
     const untilMs = firstBelow(forecast.pricePerKWh, most, nowMs);
-    const have = now === undefined ? 'Nobody knows the price of power now' : `A kWh costs ${now.toFixed(2)}`;
+    const have = now === undefined ? 'The electricity price is unknown' : `A kWh costs ${now.toFixed(2)}`;
     return {
       reason: 'dear-power',
-      what: `${have}; it trains at ${most} or less${expected(untilMs, timeZone)}.`,
+      what: `${have}; training starts at ${most} or less${expected(untilMs, timeZone)}.`,
       untilMs,
     };
   },
   ({ site: { plan }, nowMs, timeZone }) => {
     const hour = plan === undefined ? -1 : Math.floor((nowMs / 1000 - plan.startS) / 3600);
-    // A plan that is over binds nobody.
+    // Ignore an expired plan.
     if (plan === undefined || hour < 0 || hour >= plan.gridWh.length || plan.gridWh[hour]! > 0) return null;
     const next = plan.gridWh.findIndex((wh, at) => at > hour && wh > 0);
     const untilMs = 1000 * (plan.startS + 3600 * (next < 0 ? plan.gridWh.length : next));
@@ -158,21 +164,21 @@ export const GRID_RULES: readonly Rule[] = [
       reason: 'planned-later',
       what:
         next < 0
-          ? `The run needs no power from its grid until ${at}.`
-          : `The run plans power from its grid for ${at}, when it is ${better}.`,
+          ? `The run's schedule needs no grid power from this site until ${at}.`
+          : `The run's schedule defers training to ${at}, when grid power is ${better}.`,
       untilMs,
       fix: 'heliotrope resume',
     };
   },
 ];
 
-/** The sun modes need to know what the home has. */
+/** Stops the sun modes when a required meter is offline. */
 export const meterRule: Rule = ({ site, nowMs }) => {
   const { silentMeter } = site;
-  if (silentMeter === undefined || nowMs - silentMeter.sinceMs < SILENT_MS) return null;
+  if (silentMeter === undefined || nowMs - silentMeter.sinceMs < METER_TIMEOUT_MS) return null;
   return {
     reason: 'meter-silent',
-    what: `The meter ${silentMeter.name} has said nothing for ${Math.round((nowMs - silentMeter.sinceMs) / 60_000)} min: nobody knows what the home has.`,
+    what: `The meter ${silentMeter.name} has sent no reading for ${Math.round((nowMs - silentMeter.sinceMs) / 60_000)} min, so the solar surplus is unknown.`,
     untilMs: null,
     fix: 'heliotrope doctor',
   };
@@ -190,11 +196,11 @@ const isOver = (untilMs: number | null, nowMs: number): boolean => untilMs !== n
 
 export interface Allowed {
   readonly signal: Signal;
-  /** What it leaves to this machine, W. */
+  /** Power that the signal leaves for this machine, W. */
   readonly allowedW: number;
 }
 
-/** What is allowed at most from outside, if anything is. */
+/** The active grid signal that leaves the least power, or null. */
 export function strictestSignal(site: SiteNow, nowMs: number): Allowed | null {
   return site.signals
     .filter(({ untilMs }) => !isOver(untilMs, nowMs))
@@ -205,7 +211,10 @@ export function strictestSignal(site: SiteNow, nowMs: number): Allowed | null {
     );
 }
 
-/** Of a limit of the home: what the rest of it leaves, by the meter at the grid, else by sun and household. */
+/**
+ * For a whole-home limit, subtracts the rest of the home's import: from the grid meter if available, else from PV, load
+ * and battery power.
+ */
 function leftToMachineW(
   { limitW, of }: Signal,
   { gridW, computeW, loadW = 0, pvW = 0, batteryW = 0 }: SiteNow['power'],
@@ -215,17 +224,17 @@ function leftToMachineW(
   return Math.max(0, limitW - othersW);
 }
 
-/** Who allows what until when, without a full stop. */
+/** Describes a signal's source, limit and end time, without a final period. */
 export function allowance({ signal, allowedW }: Allowed, timeZone: string): string {
   const until = signal.untilMs === null ? '' : ` until ${clockTime(signal.untilMs, timeZone)}`;
   const left =
     signal.of === 'home'
-      ? `the home ${watts(signal.limitW)} of the grid${until}, which leaves ${watts(allowedW)}`
+      ? `the home to import ${watts(signal.limitW)}${until}, which leaves ${watts(allowedW)}`
       : `${watts(allowedW)}${until}`;
   return `${signal.from} allows ${left}`;
 }
 
-/** The first moment from now at which a forecast is below a limit; null where it never is. */
+/** First time from now at which a forecast is at or below `limit`; null if never. */
 function firstBelow(series: Series | undefined, limit: number, nowMs: number): number | null {
   if (series === undefined) return null;
   const { startMs, stepMs, values } = series;

@@ -3,81 +3,84 @@ import type { GridPlan } from '../../protocol/forecast.ts';
 import type { Home } from '../home/index.ts';
 import type { Band, Series } from '../series.ts';
 
-/** A site at one moment, as far as anybody knows: what is not known is not there, and never 0. */
+/** A snapshot of a site. Unknown values are undefined, never 0. */
 export interface SiteNow {
   readonly power: {
-    /** What the panels give, ≥ 0. */
+    /** PV power, ≥ 0. */
     readonly pvW?: number | undefined;
-    /** Import is +. */
+    /** Positive for import, negative for feed-in. */
     readonly gridW?: number | undefined;
-    /** Discharge is +. */
+    /** Positive for discharge. */
     readonly batteryW?: number | undefined;
-    /** What the home takes without this machine. */
+    /** Household load, excluding this machine. */
     readonly loadW?: number | undefined;
-    /** What this machine draws now. */
+    /** Power draw of this machine. */
     readonly computeW: number;
-    /** What the inverter throws away now, as more may not go to the grid. */
+    /** PV power curtailed by the feed-in limit. */
     readonly curtailedW?: number | undefined;
   };
   readonly batteryPercent?: number | undefined;
-  /** How long the battery carries an average household by itself; undefined where nobody knows. */
+  /** How long the battery alone can supply the average household load. */
   readonly batteryLastsHours?: number | undefined;
-  /** The owner's reserve, and all of the battery in an outage; 0 without a battery. */
+  /** Battery reserve: the owner's setting, 100 in an outage, 0 without a battery. */
   readonly reservePercent: number;
   readonly isGridConnected: boolean;
-  /** Its battery and connection, as far as they do not change; undefined where nobody knows. */
+  /** Static parameters of the battery and the grid connection. */
   readonly home?: Home | undefined;
-  /** What the machine draws when it does nothing, the least at which it trains, and the most. */
+  /** The machine's idle power, and its minimum and maximum training power. */
   readonly machine: { readonly idleW: number; readonly leastW: number; readonly mostW: number };
   readonly temperatureC?: number | undefined;
-  /** Since when nobody has used the machine, Unix ms; undefined where nobody can tell. */
+  /** Time of the last user input, Unix ms. */
   readonly idleSinceMs?: number | undefined;
   /** Why the desktop's idle time is unknown. The owner then counts as present. */
   readonly idleProblem?: string | undefined;
   readonly intensityGPerKWh?: number | undefined;
   readonly pricePerKWh?: number | undefined;
-  /** Cars that come first. */
+  /** Electric vehicles that have priority for the solar surplus. */
   readonly vehicles?: readonly Vehicle[] | undefined;
-  /** Power from the grid is cheap now, as the home's energy manager says, which takes it as well. */
+  /** The home's energy manager reports a low grid price and is using grid power itself. */
   readonly isCheapNow?: boolean | undefined;
   readonly dataThisMonthBytes: number;
-  /** What somebody outside asks for; the strictest counts. */
+  /** External power limits. The strictest applies. */
   readonly signals: readonly Signal[];
-  /** What the owner last said by hand. */
+  /** The owner's latest manual command. */
   readonly override: Override | null;
-  /** When the run plans that it takes power from the grid; undefined where it plans nothing. */
+  /** The coordinator's schedule for this site's grid use, if any. */
   readonly plan?: GridPlan | undefined;
-  /** A meter that the mode needs and that says nothing: its name, and since when. */
+  /** A required meter that has stopped reporting, and since when. */
   readonly silentMeter?: { readonly name: string; readonly sinceMs: number } | undefined;
 }
 
-/** A car, or another load of evcc's, that would take sun before training does. */
+/** An electric vehicle or other evcc load that has priority over training. */
 export interface Vehicle {
   readonly name: string;
-  /** The least with which it begins; 0 while it charges. */
+  /** Minimum power to start charging; 0 while charging. */
   readonly leastW: number;
-  /** What it would take beyond what it takes. */
+  /** Additional power that it could use. */
   readonly moreW: number;
 }
 
-/** A home's energy manager dims, or a grid operator has an event. */
+/** A power limit from a home energy manager or a grid operator's demand response event. */
 export interface Signal {
-  /** Who says so, for the sentence that the owner reads. */
+  /** Name of the source, shown to the owner. */
   readonly from: string;
-  /** The most that the machine may draw; 0 stops it. With `of: 'home'` the most that the home may take from the grid. */
+  /** Power limit of the machine; 0 stops it. With `of: 'home'`, the grid import limit of the whole home. */
   readonly limitW: number;
   readonly of?: 'home' | undefined;
-  /** Null: until it is taken back. */
+  /** Null: until revoked. */
   readonly untilMs: number | null;
 }
 
 export interface Override {
-  /** `drain` hands in what there is and then pauses; `resume` trains whatever the sun does. Hard limits stay. */
+  /**
+   * `drain` uploads the current update and then pauses. `resume` trains regardless of the surplus; hard rules still
+   * apply.
+   */
   readonly kind: 'pause' | 'resume' | 'drain';
   readonly untilMs: number | null;
 }
 
-/** What is expected: W, 0 and more. Empty where there is no forecast. */
+/** Forecasts for a site. Powers are in W and ≥ 0; unavailable forecasts are omitted. */
 export interface SiteForecast {
   readonly pvW?: Band;
   readonly loadW?: Series;
@@ -87,24 +90,24 @@ export interface SiteForecast {
 
 const ms = z.number().min(0).max(8.64e15);
 
-/** What the controller remembers from one decision to the next. Plain data: it is saved, so that a restart starts nothing twice. */
+/** Hysteresis state between decisions. It is persisted, so that delays and start limits survive a restart. */
 export const policyMemorySchema = z
   .strictObject({
     isOn: z.boolean(),
-    /** Since when it is on, or off. */
+    /** Time of the last start or stop. */
     sinceMs: ms,
-    /** Since when there has been enough (while off) or too little (while on); null while that is not so. */
+    /** Start of the current surplus (while paused) or deficit (while training); null if there is none. */
     timerSinceMs: ms.nullable(),
-    /** Energy that it took beyond what it may, Wh; it is paid back by surplus. */
+    /** Accumulated grid import beyond the allowed share, Wh. Decays during surplus. */
     importWh: z.number().min(0).max(1e9),
-    /** When it started within the last hour. */
+    /** Start times within the last hour. */
     startsMs: z.array(ms).max(1_000).readonly(),
     decidedMs: ms,
   })
   .readonly();
 export type PolicyMemory = z.output<typeof policyMemorySchema>;
 
-/** A machine that was off for ever. */
+/** Initial state: paused, with no minimum off time pending. */
 export const newMemory = (nowMs: number): PolicyMemory => ({
   isOn: false,
   sinceMs: 0,

@@ -1,50 +1,50 @@
 import type { Home } from '../home/index.ts';
 import type { LpSolver } from './types.ts';
 
-/** What a home expects, step by step; all series have one length. */
+/** Forecast of a home. All series have the same length. */
 export interface HomeOutlook {
   readonly hours: number;
   readonly pvW: Float64Array;
-  /** Of the household, without the machine. */
+  /** Household load, excluding the machine. */
   readonly loadW: Float64Array;
-  /** Of a kWh from the grid: g, or currency. */
+  /** Emissions (g) or price per imported kWh. */
   readonly importPerKWh: Float64Array;
-  /** What a kWh that goes to the grid is worth, in the same unit; nothing where left out. */
+  /** Credit per kWh of feed-in, in the same unit. Default: 0. */
   readonly exportPerKWh?: Float64Array;
 }
 
 export interface BatteryJob {
-  /** What the battery holds now, and at least at the end: a plan that leaves it empty has only borrowed. */
+  /** Initial battery energy and required final energy. The latter keeps the plan from draining the battery for free. */
   readonly storedWh: number;
   readonly endStoredWh: number;
-  /** What the machine is to use in all, and the most that it draws. */
+  /** Total energy and maximum power of the machine. */
   readonly computeWh: number;
   readonly computeW: number;
-  /** Whether the inverter may charge the battery from the grid; no where left out. */
+  /** Whether the battery may charge from the grid. Default: false. */
   readonly mayChargeFromGrid?: boolean;
 }
 
 export type BatteryPlan =
   | {
       readonly kind: 'plan';
-      /** Wh of each step. */
+      /** Energy per step, Wh. */
       readonly computeWh: Float64Array;
       readonly chargeWh: Float64Array;
       readonly dischargeWh: Float64Array;
       readonly importWh: Float64Array;
       readonly exportWh: Float64Array;
-      /** What the battery holds after each step. */
+      /** Battery energy after each step. */
       readonly storedWh: Float64Array;
-      /** Of the whole home, g or currency. What training adds is this less the total of a plan with `computeWh: 0`. */
+      /** Emissions (g) or cost of the whole home. Subtract the total for `computeWh: 0` to get training's share. */
       readonly total: number;
     }
   | { readonly kind: 'infeasible'; readonly rule: 'energy' | 'solver'; readonly message: string }
   | { readonly kind: 'refused'; readonly message: string };
 
 /**
- * When a home trains, charges and discharges, for least carbon or cost: a linear program (as EMHASS has it), solved by HiGHS. The household and the owner's
- * reserve come first; the battery gives nothing to the grid. It knows what a rule of the moment does not: that sun which trains at noon may be missing in the
- * evening's battery.
+ * Optimal dispatch of training and battery for minimum carbon or cost: a linear program as in EMHASS, solved by HiGHS.
+ * The household and the reserve have priority, and the battery never feeds in. Unlike a real-time rule, it accounts for
+ * solar energy used at noon being missing from the battery in the evening.
  */
 export function planBattery(home: Home, outlook: HomeOutlook, job: BatteryJob, solve: LpSolver): BatteryPlan {
   const bad = badInput(home, outlook, job);
@@ -54,7 +54,7 @@ export function planBattery(home: Home, outlook: HomeOutlook, job: BatteryJob, s
   const steps = pvW.length;
   const most = (w: number): string => (w === Number.POSITIVE_INFINITY ? 'inf' : `${w * hours}`);
   const price = (perKWh: number): string => `${perKWh < 0 ? '-' : '+'} ${Math.abs(perKWh) / 1000}`;
-  // What is stored already below the reserve may stay there, and is not taken from.
+  // A battery that starts below the reserve may stay at that level, but not go lower.
   const floorWh = Math.min(reserveWh, job.storedWh);
   const objective: string[] = [];
   const rows: string[] = [];
@@ -95,7 +95,7 @@ export function planBattery(home: Home, outlook: HomeOutlook, job: BatteryJob, s
     return {
       kind: 'infeasible',
       rule: 'energy',
-      message: `The home cannot give ${Math.round(job.computeWh)} Wh in ${steps * hours} h and end with ${Math.round(job.endStoredWh)} Wh in the battery. Ask for less, or give it longer.`,
+      message: `The home cannot supply ${Math.round(job.computeWh)} Wh in ${steps * hours} h and end with ${Math.round(job.endStoredWh)} Wh in the battery. Request less energy or allow more time.`,
     };
   if (Status !== 'Optimal')
     return { kind: 'infeasible', rule: 'solver', message: `The solver stopped with "${Status}" and no plan.` };

@@ -1,7 +1,7 @@
 import { HOUR_MS, type Series, seriesOf } from '../series.ts';
 import type { PlanIsland, Planned } from './types.ts';
 
-/** Each island's compute budget of the next `hours` hours, in Wh per hour: what a coordinator publishes. NaN after the plan's end. */
+/** Each island's planned energy for the next `hours` hours, in Wh per hour. NaN outside the plan. */
 export function budgetCurves(
   islands: readonly PlanIsland[],
   plan: Planned,

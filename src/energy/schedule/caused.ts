@@ -1,12 +1,12 @@
 import { balanceInto, emptyFlows, emptyStep, type FlowsBuffer, type Home, importWh } from '../home/index.ts';
 
 /**
- * What an hour of training would cause: the grams of the import that a home would not have without it. Sun that is left over costs nothing only where
- * the battery gets full all the same; what is taken from a battery costs the import of the evening on which it is missed, and nothing where
- * tomorrow's sun would have been thrown away. It is the shadow price of energy in the home, found by running the home ahead with and without.
+ * Counterfactual emissions of training: the extra grid import that it causes, found by simulating the home with and
+ * without it (the shadow price of energy in the home). Solar surplus is free only if the battery fills anyway. Battery
+ * energy costs the import that later replaces it, or nothing if surplus solar power refills the battery first.
  */
 
-/** A home as it is expected from now on, by equal steps: mean powers, W, and the grid's intensity. */
+/** Forecast of a home in equal steps from now: mean powers in W and grid intensity. */
 export interface Outlook {
   readonly hours: number;
   readonly pvW: ArrayLike<number>;
@@ -14,37 +14,37 @@ export interface Outlook {
   readonly intensityGPerKWh: ArrayLike<number>;
 }
 
-/** Where both batteries differ by less, the home goes on as it would have. */
-const SAME_WH = 0.01;
+/** The two simulations have converged once their battery energies differ by less than this. */
+const CONVERGED_WH = 0.01;
 
-/** One room for many questions about one home: nothing is allocated to answer them. */
+/** Look-ahead simulation of one home. Reuses its buffers across queries. */
 export class HomeAhead {
   readonly #home: Home;
   readonly #with: FlowsBuffer = emptyFlows();
   readonly #without: FlowsBuffer = emptyFlows();
   readonly #step = emptyStep();
 
-  /** @param home one that `checkHome` has checked */
+  /** @param home already validated by `checkHome` */
   constructor(home: Home) {
     this.#home = home;
   }
 
   /**
-   * gCO2e for each kWh of training at `computeW` in step `at` alone, by average intensity. What the battery still lacks at the end of the outlook
-   * counts at the outlook's mean intensity.
+   * gCO2e per kWh of training at `computeW` in step `at` only, using average intensity. A battery deficit that remains
+   * at the end of the forecast is valued at the mean intensity.
    *
-   * @param heldWh what the battery holds now
-   * @throws HelioError HELIO-1010 for a power of the outlook that cannot be
+   * @param storedWh current battery energy
+   * @throws HelioError HELIO-1010 for an invalid power in the forecast
    */
   causedGPerKWh(
     { hours, pvW, loadW, intensityGPerKWh }: Outlook,
-    heldWh: number,
+    storedWh: number,
     at: number,
     computeW: number,
   ): number {
     const step = this.#step;
     const [actual, shadow] = [this.#with, this.#without];
-    shadow.energyWh = heldWh;
+    shadow.energyWh = storedWh;
     let grams = 0;
     for (let i = 0; i < pvW.length; i++) {
       if (i === at) actual.energyWh = shadow.energyWh;
@@ -57,7 +57,7 @@ export class HomeAhead {
       step.computeW = i === at ? computeW : 0;
       balanceInto(this.#home, step, actual);
       grams += ((importWh(actual) - importWh(shadow)) / 1000) * intensityGPerKWh[i]!;
-      if (shadow.energyWh - actual.energyWh < SAME_WH) return (grams * 1000) / (computeW * hours);
+      if (shadow.energyWh - actual.energyWh < CONVERGED_WH) return (grams * 1000) / (computeW * hours);
     }
     let sum = 0;
     for (let i = 0; i < pvW.length; i++) sum += intensityGPerKWh[i]!;

@@ -1,6 +1,6 @@
 /**
- * Jain's index (Jain, Chiu, Hawe 1984) of participation relative to the energy that was there: 1 when every owner gave the same share of
- * their available energy, 1/n when one gave all. Owners without available energy are left out; NaN when none has any.
+ * Jain's fairness index (Jain, Chiu, Hawe 1984) of used ÷ available energy: 1 if all owners contribute the same share,
+ * 1/n if only one contributes. Owners without available energy are ignored; NaN if none remain.
  */
 export function participationBalance(
   owners: readonly { readonly usedWh: number; readonly availableWh: number }[],
@@ -18,7 +18,7 @@ export function participationBalance(
   return squares > 0 ? (sum * sum) / (count * squares) : Number.NaN;
 }
 
-/** How an owner has taken part so far, and whether it waits now. */
+/** An owner's participation count, and whether it is currently excluded. */
 export interface Participation {
   readonly name: string;
   readonly participatedRounds: number;
@@ -26,8 +26,8 @@ export interface Participation {
 }
 
 /**
- * FedZero's exclusion (its selection_strategy.py): who took part in the last round waits; each is let in again with probability
- * min(α / (rounds − ω), 1), and surely at or below ω, the mean participation.
+ * FedZero's client exclusion (selection_strategy.py). Participants of the last round are excluded. Each is readmitted
+ * with probability min(α / (rounds − ω), 1), or always if rounds ≤ ω, the mean participation.
  *
  * @param random uniform in [0, 1), seeded by the caller
  */

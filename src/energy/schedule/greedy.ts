@@ -2,18 +2,18 @@ import { type Problem, problemOf } from './problem.ts';
 import { kthLargest, priceThatBuys } from './select.ts';
 import type { PlanIsland, PlanJob, Planned, PlanResult } from './types.ts';
 
-/** At most; each narrows the price of a token. */
-const TRIALS = 60;
-/** A choice that can train so much more than was asked for is near enough: who takes part would hardly change. */
-const NEAR = 1e-3;
+/** Maximum number of iterations of the search for the token price λ. */
+const MAX_ITERATIONS = 60;
+/** The search stops once a selection exceeds the token target by at most this fraction. */
+const TOLERANCE = 1e-3;
 
-/** Who takes part at a price of a token, and what they then train. */
+/** The islands selected at a token price, and the tokens that they would train. */
 interface Choice {
   readonly members: Int32Array;
   readonly tokens: number;
 }
 
-/** One value an island, written anew in each trial; only the first are used. */
+/** Per-island buffers, reused in each iteration. */
 interface Scratch {
   readonly gain: Float64Array;
   readonly made: Float64Array;
@@ -22,9 +22,9 @@ interface Scratch {
 }
 
 /**
- * Who trains when, fast: Lagrange's relaxation of the tokens. For a price λ of a token each island takes the slots cheaper than λ, and those
- * whose gain is largest take part; the λ is sought that buys the tokens. Without limits on who takes part it is exact (a fractional
- * knapsack); with them it is near.
+ * Fast scheduler, by Lagrangian relaxation of the token target. At a token price λ, each island takes its slots cheaper
+ * than λ, and the islands with the largest gain participate. λ is searched until the target is met. Exact without
+ * participation limits (a fractional knapsack), approximate with them.
  */
 export function planGreedy(islands: readonly PlanIsland[], job: PlanJob): PlanResult {
   const found = problemOf(islands, job);
@@ -35,14 +35,14 @@ export function planGreedy(islands: readonly PlanIsland[], job: PlanJob): PlanRe
   return fill(problem, cheapestChoice(problem).members);
 }
 
-/** The cheapest choice found that reaches the job's tokens. */
+/** The cheapest selection found that meets the token target. */
 function cheapestChoice(problem: Problem): Choice {
   const wanted = problem.job.tokens;
   const values = (): Float64Array => new Float64Array(problem.islands.length);
-  const scratch: Scratch = { leastPrice: leastPriceOf(problem), gain: values(), made: values(), ranked: values() };
+  const scratch: Scratch = { leastPrice: minTokensCost(problem), gain: values(), made: values(), ranked: values() };
   const low = problem.cheapest - 1e-12;
   const high = problem.dearest + 1e-12;
-  // Far above every price the gain is the tokens themselves: those that can train most take part, and that reaches the job's tokens.
+  // For very large λ the islands with the most capacity are selected, which meets the target.
   let floor = { lambda: low, tokens: 0 };
   let ceiling = high;
   let chosen = choose(problem, scratch, ceiling);
@@ -55,10 +55,10 @@ function cheapestChoice(problem: Problem): Choice {
     ceiling = high * 1e12;
     chosen = choose(problem, scratch, ceiling);
   }
-  for (let k = 0; k < TRIALS; k++) {
-    if (chosen.tokens <= wanted * (1 + NEAR) || ceiling - floor.lambda < 1e-7 * Math.abs(ceiling)) break;
-    // A straight line between the two ends comes near soon; every other trial halves, as steps are no line.
-    const share = k % 2 === 0 ? (wanted * (1 + NEAR / 2) - floor.tokens) / (chosen.tokens - floor.tokens) : 0.5;
+  for (let k = 0; k < MAX_ITERATIONS; k++) {
+    if (chosen.tokens <= wanted * (1 + TOLERANCE) || ceiling - floor.lambda < 1e-7 * Math.abs(ceiling)) break;
+    // Alternate linear interpolation with bisection, because tokens are a step function of λ.
+    const share = k % 2 === 0 ? (wanted * (1 + TOLERANCE / 2) - floor.tokens) / (chosen.tokens - floor.tokens) : 0.5;
     const lambda = floor.lambda + (ceiling - floor.lambda) * Math.min(0.99, Math.max(0.01, share));
     const trial = choose(problem, scratch, lambda);
     if (trial.tokens >= wanted) [ceiling, chosen] = [lambda, trial];
@@ -67,8 +67,8 @@ function cheapestChoice(problem: Problem): Choice {
   return chosen;
 }
 
-/** The usable slots of island i from cheap to dear. */
-function fromCheapToDear({ steps, capWh, pricePerToken }: Problem, i: number): Int32Array {
+/** The usable slots of island i, by ascending price. */
+function slotsByPrice({ steps, capWh, pricePerToken }: Problem, i: number): Int32Array {
   const slots = new Int32Array(steps);
   let count = 0;
   for (let slot = i * steps; slot < (i + 1) * steps; slot++) {
@@ -80,13 +80,13 @@ function fromCheapToDear({ steps, capWh, pricePerToken }: Problem, i: number): I
   return slots.subarray(0, count);
 }
 
-/** What each island's least tokens cost, or all that it can train where that is less. Nothing where no least is asked for. */
-function leastPriceOf(problem: Problem): Float64Array | undefined {
+/** Each island's cost of training `minTokensEach` (or its capacity, if lower). Undefined if there is no minimum. */
+function minTokensCost(problem: Problem): Float64Array | undefined {
   const { islands, job, capWh, pricePerToken } = problem;
   if (job.minTokensEach === 0) return undefined;
   return Float64Array.from(islands, ({ tokensPerWh }, i) => {
     let [left, price] = [job.minTokensEach, 0];
-    for (const slot of fromCheapToDear(problem, i)) {
+    for (const slot of slotsByPrice(problem, i)) {
       const made = Math.min(left, capWh[slot]! * tokensPerWh);
       price += made * pricePerToken[slot]!;
       left -= made;
@@ -97,7 +97,7 @@ function leastPriceOf(problem: Problem): Float64Array | undefined {
 }
 
 function choose(problem: Problem, scratch: Scratch, lambda: number): Choice {
-  const { leastPrice } = scratch;
+  const { leastPrice: minCost } = scratch;
   const { islands, steps, job, capWh, pricePerToken, reachTokens } = problem;
   const able = new Int32Array(islands.length);
   const { gain, made } = scratch;
@@ -113,10 +113,10 @@ function choose(problem: Problem, scratch: Scratch, lambda: number): Choice {
       spent += capWh[slot]! * pricePerToken[slot]!;
     }
     const { tokensPerWh } = islands[i]!;
-    const enough = leastPrice === undefined || wh * tokensPerWh >= job.minTokensEach;
+    const enough = minCost === undefined || wh * tokensPerWh >= job.minTokensEach;
     const tokens = enough ? wh * tokensPerWh : job.minTokensEach;
     made[count] = tokens;
-    gain[count] = lambda * tokens - (enough ? spent * tokensPerWh : leastPrice[i]!);
+    gain[count] = lambda * tokens - (enough ? spent * tokensPerWh : minCost[i]!);
     if (gain[count]! > 0) gaining++;
     able[count++] = i;
   }
@@ -127,7 +127,7 @@ function choose(problem: Problem, scratch: Scratch, lambda: number): Choice {
   const edge = kthLargest(ranked, members);
   let above = 0;
   for (let k = 0; k < count; k++) if (gain[k]! > edge) above++;
-  // Of those whose gain is the edge itself, the first.
+  // Break ties by island order.
   let ties = members - above;
   let tokens = 0;
   let at = 0;
@@ -139,7 +139,10 @@ function choose(problem: Problem, scratch: Scratch, lambda: number): Choice {
   return { members: able.subarray(0, at), tokens };
 }
 
-/** The cheapest way for these members: first the least of each, then the cheapest slots of all, to the token. */
+/**
+ * Cheapest allocation for these islands: first each island's minimum, then the cheapest remaining slots up to the exact
+ * target.
+ */
 function fill(problem: Problem, members: Int32Array): Planned {
   const { islands, steps, job, capWh, pricePerToken, gaps } = problem;
   const usedWh = new Float64Array(islands.length * steps);
@@ -157,19 +160,19 @@ function fill(problem: Problem, members: Int32Array): Planned {
   if (job.minTokensEach > 0)
     for (const i of members) {
       let least = job.minTokensEach;
-      for (const slot of fromCheapToDear(problem, i)) if (least > 0) least -= take(i, slot, least);
+      for (const slot of slotsByPrice(problem, i)) if (least > 0) least -= take(i, slot, least);
     }
   const open = openSlots(problem, members, usedWh);
   const { below, upTo } = priceThatBuys(open.price, open.tokens, left);
-  const dear: number[] = [];
+  const marginalSlots: number[] = [];
   for (let k = 0; k < open.slot.length; k++) {
     const slot = open.slot[k]!;
     if (open.price[k]! < below) take(open.island[k]!, slot, Number.POSITIVE_INFINITY);
-    else if (open.price[k]! <= upTo) dear.push(k);
+    else if (open.price[k]! <= upTo) marginalSlots.push(k);
   }
-  // At one price the earlier hour is the better one.
-  dear.sort((a, b) => open.price[a]! - open.price[b]! || (open.slot[a]! % steps) - (open.slot[b]! % steps));
-  for (const k of dear) if (left > 0) take(open.island[k]!, open.slot[k]!, left);
+  // At equal price, prefer the earlier step.
+  marginalSlots.sort((a, b) => open.price[a]! - open.price[b]! || (open.slot[a]! % steps) - (open.slot[b]! % steps));
+  for (const k of marginalSlots) if (left > 0) take(open.island[k]!, open.slot[k]!, left);
   const energyWh: Float64Array[] = [];
   for (let at = 0; at < usedWh.length; at += steps) energyWh.push(usedWh.subarray(at, at + steps));
   const takesPart = islands.map(() => false);
@@ -177,7 +180,7 @@ function fill(problem: Problem, members: Int32Array): Planned {
   return { kind: 'plan', energyWh, takesPart, tokens: job.tokens - left, total, gaps };
 }
 
-/** What is left of the members' slots, each with its price and the tokens that it can make. */
+/** The members' slots with remaining capacity, with the price and tokens of each. */
 function openSlots({ islands, steps, capWh, pricePerToken }: Problem, members: Int32Array, usedWh: Float64Array) {
   const most = members.length * steps;
   const slot = new Int32Array(most);

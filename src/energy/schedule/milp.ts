@@ -2,8 +2,9 @@ import { infeasible, problemOf } from './problem.ts';
 import type { LpSolver, PlanIsland, PlanJob, PlanResult } from './types.ts';
 
 /**
- * Who trains when, exactly: FedZero's selection (Wiesner et al. 2024, section 4) as one linear program with a binary for each island, b = 1
- * where it takes part: min Σ price·x, Σ x ≥ 1, least·b ≤ Σₜ x ≤ b (x: tokens of a slot as a share of the job's).
+ * Exact scheduler: FedZero's client selection (Wiesner et al. 2024, section 4) as a mixed-integer linear program. x is
+ * a slot's share of the job's tokens, and the binary b is 1 if an island participates: minimize Σ price·x subject to Σ
+ * x = 1 and minShare·b ≤ Σₜ x ≤ b.
  */
 export function planMilp(islands: readonly PlanIsland[], job: PlanJob, solve: LpSolver, gap = 1e-6): PlanResult {
   const found = problemOf(islands, job);
@@ -40,7 +41,7 @@ export function planMilp(islands: readonly PlanIsland[], job: PlanJob, solve: Lp
     'Minimize',
     `price: ${objective.join('\n ')}`,
     'Subject To',
-    // Exactly the tokens: where hours pay for what is taken, more would otherwise be trained than was asked for.
+    // An equality, because negative prices would otherwise make the solver exceed the target.
     `tokens: ${all.join('\n ')} = 1`,
     `fewest: ${count} >= ${full.minIslands}`,
     `largest: ${count} <= ${full.maxIslands}`,
@@ -55,7 +56,7 @@ export function planMilp(islands: readonly PlanIsland[], job: PlanJob, solve: Lp
   if (Status === 'Infeasible')
     return infeasible(
       'minimum-islands',
-      'No choice of islands trains the tokens with each its least share. Lower the least share or number.',
+      'No selection of islands meets the token target with the per-island minimum. Lower minTokensEach or minIslands.',
       gaps,
     );
   if (Status !== 'Optimal')

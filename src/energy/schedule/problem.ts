@@ -1,18 +1,21 @@
 import { HOUR_MS } from '../series.ts';
 import type { Conflict, Gap, PlanIsland, PlanJob, PlanResult } from './types.ts';
 
-/** What both planners solve: slots (island × step) with tokens and a price each. Row-major, `steps` to an island. */
+/**
+ * Input of both schedulers: slots (island × step), each with a capacity and a price. Row-major, `steps` slots per
+ * island.
+ */
 export interface Problem {
   readonly islands: readonly PlanIsland[];
   readonly job: Required<PlanJob>;
   readonly steps: number;
-  /** Wh that may be used; 0 where nothing may. */
+  /** Usable energy per slot, Wh. */
   readonly capWh: Float64Array;
-  /** g, or currency, per token; infinite where nothing may be used. */
+  /** Emissions (g) or cost per token; infinite for unusable slots. */
   readonly pricePerToken: Float64Array;
-  /** What each island can train in all its slots. */
+  /** Each island's total capacity in tokens. */
   readonly reachTokens: Float64Array;
-  /** Of all slots; 0 among them. */
+  /** Minimum and maximum price over all slots and 0. */
   readonly cheapest: number;
   readonly dearest: number;
   readonly gaps: readonly Gap[];
@@ -20,7 +23,7 @@ export interface Problem {
 
 type Failure = Exclude<PlanResult, { readonly kind: 'plan' }>;
 
-/** Refuses what is no input, and names the rule that leaves too little. */
+/** Validates the input and builds the problem. If it is infeasible, names the constraint responsible. */
 export function problemOf(
   islands: readonly PlanIsland[],
   given: PlanJob,
@@ -48,7 +51,7 @@ export function problemOf(
   let atFullPower = 0;
   let withoutQuiet = 0;
   for (let i = 0; i < islands.length; i++) {
-    // Read and checked at once: of ten thousand islands, fetching them from memory takes longest.
+    // Validate in the same pass: with 10,000 islands, memory access dominates the time.
     const bad = badIsland(islands[i]!, islands[0]!, job.trust);
     if (bad !== undefined) return refused(`${islands[i]!.name}: ${bad}`);
     const { name, availableW, intensityGPerKWh, pricePerKWh, tokensPerWh, minW, maxW, quiet } = islands[i]!;
@@ -113,7 +116,7 @@ function conflictOf(
       rule: 'deadline',
       message: short(
         atFullPower,
-        'The deadline is too near even at full power',
+        'The deadline is too early even at full power',
         'Move the deadline, or ask for fewer tokens.',
       ),
     };
@@ -123,27 +126,23 @@ function conflictOf(
       message: short(
         withoutQuiet,
         'Too little energy is forecast before the deadline',
-        'Move the deadline, or allow more of the grid.',
+        'Move the deadline, or allow more grid power.',
       ),
     };
   if (sum(reach) < tokens)
     return {
       rule: 'quiet-hours',
-      message: short(sum(reach), 'Quiet hours leave too little', 'Shorten them, or move the deadline.'),
+      message: short(sum(reach), 'Quiet hours leave too little time', 'Shorten them, or move the deadline.'),
     };
   if (able.length < minIslands || minIslands > maxIslands)
     return {
       rule: 'minimum-islands',
-      message: `${Math.min(able.length, maxIslands)} islands can take part, ${minIslands} must. Lower the least number of islands, or what each must train.`,
+      message: `${Math.min(able.length, maxIslands)} islands can take part, but minIslands is ${minIslands}. Lower minIslands or minTokensEach.`,
     };
   if (sum(able) < tokens)
     return {
       rule: 'minimum-islands',
-      message: short(
-        sum(able),
-        'Islands that cannot train their least share leave too little',
-        'Lower what each must train.',
-      ),
+      message: short(sum(able), 'Too few islands can train the per-island minimum', 'Lower minTokensEach.'),
     };
   if (sum(able.slice(Math.max(0, able.length - maxIslands))) < tokens)
     return {
@@ -151,7 +150,7 @@ function conflictOf(
       message: short(
         sum(able.slice(able.length - maxIslands)),
         `At most ${maxIslands} islands may take part`,
-        'Allow more.',
+        'Raise maxIslands.',
       ),
     };
   if (minIslands * minTokensEach > tokens)
@@ -169,14 +168,14 @@ function badJob(job: PlanJob): string | undefined {
   for (const field of ['minIslands', 'maxIslands'] as const) {
     const value = job[field];
     if (value !== undefined && !(Number.isInteger(value) && value >= 1))
-      return `${field} is ${value}; give a whole number from 1 on.`;
+      return `${field} is ${value}; give an integer of 1 or more.`;
   }
   if (job.minTokensEach !== undefined && !(job.minTokensEach >= 0 && Number.isFinite(job.minTokensEach)))
     return `minTokensEach is ${job.minTokensEach}; give 0 or more.`;
   return undefined;
 }
 
-/** All islands have the first one's grid of time. */
+/** Validates an island. Its series must use the same time steps as the first island's. */
 function badIsland(island: PlanIsland, first: PlanIsland, trust: Required<PlanJob>['trust']): string | undefined {
   const { tokensPerWh, minW, maxW, availableW, intensityGPerKWh, pricePerKWh } = island;
   if (!(tokensPerWh > 0 && Number.isFinite(tokensPerWh)))
@@ -186,17 +185,18 @@ function badIsland(island: PlanIsland, first: PlanIsland, trust: Required<PlanJo
   const { startMs, stepMs, values } = availableW[trust];
   const grid = first.availableW[trust];
   if (!(stepMs > 0) || startMs !== grid.startMs || stepMs !== grid.stepMs || values.length !== grid.values.length)
-    return `its forecast begins, steps or ends otherwise than that of ${first.name}; resample both to one grid of time.`;
+    return `its forecast has a different start, step or length than that of ${first.name}; resample both to the same time steps.`;
   return (
     badSeries('available power', values, values.length, 0) ??
     badSeries('intensity', intensityGPerKWh, values.length, 0) ??
-    // A price below 0 is real: some hours pay for what is taken.
+    // Negative prices are valid.
     badSeries('price', pricePerKWh, values.length, -Number.MAX_VALUE)
   );
 }
 
 function badSeries(what: string, series: Float64Array, steps: number, least: number): string | undefined {
-  if (series.length !== steps) return `${what} has ${series.length} steps, the forecast ${steps}; give as many.`;
+  if (series.length !== steps)
+    return `${what} has ${series.length} steps, but the forecast has ${steps}; the lengths must match.`;
   for (let at = 0; at < steps; at++)
     if (series[at]! < least || series[at] === Number.POSITIVE_INFINITY)
       return `${what} is ${series[at]} in step ${at}; give ${least === 0 ? '0 or more' : 'a number'}, or NaN where nothing is known.`;

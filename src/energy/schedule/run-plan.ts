@@ -4,53 +4,58 @@ import { participationBalance } from './fairness.ts';
 import { planGreedy } from './greedy.ts';
 import type { Conflict, PlanIsland } from './types.ts';
 
-/** What is to be trained, and by when. */
+/** A run's remaining tokens, deadline and objective. */
 export interface RunGoal {
   readonly tokensLeft: number;
   readonly deadlineMs: number;
   readonly objective: 'carbon' | 'cost';
-  /** Which edge of the sun's forecast is counted on. */
+  /** Which quantile of the solar forecast to plan with. */
   readonly trust: 'low' | 'mid' | 'high';
 }
 
-/** An island as the run knows it. */
+/** The coordinator's information about an island. */
 export interface Expected {
   readonly island: string;
   readonly forecast: IslandForecast;
-  /** What is counted on: as it was measured, or as far as its own word is believed. Null: nobody knows; it is taken for as fast as the others. */
+  /**
+   * Measured efficiency, or the island's own claim as far as it is trusted. Null if unknown; the mean of the other
+   * islands is then used.
+   */
   readonly tokensPerWh: number | null;
 }
 
 export interface IslandBudget {
   readonly island: string;
-  /** Wh of each hour from the plan's start: of its sun, which it may always use, and what is planned of the grid. */
+  /**
+   * Energy per hour from the plan's start, Wh: solar energy, which the island may always use, and planned grid energy.
+   */
   readonly sunWh: readonly number[];
   readonly gridWh: readonly number[];
 }
 
-/** A plan of a run, or why there is none: then each island lives by its owner's rules alone. */
+/** A run's energy schedule. If `rule` is set, scheduling failed and each island follows only its owner's policy. */
 export interface RunPlan {
   readonly startMs: number;
   readonly rule: Conflict | 'no-forecast' | 'refused' | null;
-  /** One sentence. */
+  /** A one-sentence summary. */
   readonly message: string;
   readonly islands: readonly IslandBudget[];
-  /** Expected of the sun, without anything of the grid. */
+  /** Tokens expected from solar energy alone. */
   readonly sunTokens: number;
-  /** Planned of the grid, and what it emits (g) or costs (currency). */
+  /** Tokens planned on grid energy, and their emissions (g) or cost. */
   readonly gridTokens: number;
   readonly gridTotal: number;
-  /** Jain's index of planned energy as a share of what each island has; NaN where nothing is planned. */
+  /** Jain's fairness index of planned ÷ available energy per island; NaN if nothing is planned. */
   readonly balance: number;
 }
 
 /**
- * When each island of a run takes power from the grid, so that N tokens are trained by a deadline with least carbon or cost (FedZero, Wiesner et al. 2024,
- * section 4). What the islands' sun gives is counted first, as it costs nothing; what is then missing is bought in the cleanest or cheapest hours of all
- * islands together.
+ * Schedules each island's grid use so that the remaining tokens are trained by the deadline at minimum carbon or cost
+ * (FedZero, Wiesner et al. 2024, section 4). Solar energy is free and is counted first. The rest goes to the cleanest
+ * or cheapest hours across all islands.
  *
- * An island whose speed is not known is taken for as fast a Wh as the others; one that does not know the intensity (or price) of an hour is
- * planned in it last, as if it were the worst that anybody knows.
+ * An island with unknown efficiency gets the mean of the others. An hour with unknown intensity or price gets the worst
+ * known value, so it is scheduled last.
  */
 export function planRun(goal: RunGoal, expected: readonly Expected[], nowMs: number): RunPlan {
   const startMs = Math.floor(nowMs / HOUR_MS) * HOUR_MS;
@@ -64,30 +69,30 @@ export function planRun(goal: RunGoal, expected: readonly Expected[], nowMs: num
     gridTotal: 0,
     balance: Number.NaN,
   });
-  const speed = meanSpeed(expected);
+  const speed = meanTokensPerWh(expected);
   if (speed === undefined)
     return none(
       'no-forecast',
-      'No island has told what energy it expects and how fast it trains; each keeps to its own rules.',
+      'No island has reported an energy forecast and its throughput; each island follows its own policy.',
     );
-  if (goal.deadlineMs <= nowMs) return none('deadline', 'The deadline is over; each island keeps to its own rules.');
+  if (goal.deadlineMs <= nowMs) return none('deadline', 'The deadline has passed; each island follows its own policy.');
   const hours = Math.ceil((goal.deadlineMs - startMs) / HOUR_MS);
-  // The first hour is under way, and the last ends at the deadline.
+  // The first and last hours are partial.
   const share = (hour: number): number => {
     const fromMs = Math.max(nowMs, startMs + hour * HOUR_MS);
     return Math.max(0, Math.min(goal.deadlineMs, startMs + (hour + 1) * HOUR_MS) - fromMs) / HOUR_MS;
   };
-  const told = expected.map(({ forecast }) => hourly(forecast, startMs, hours, goal));
-  const length = Math.max(0, ...told.map(({ sunW }) => sunW.length));
+  const forecasts = expected.map(({ forecast }) => hourly(forecast, startMs, hours, goal));
+  const length = Math.max(0, ...forecasts.map(({ sunW }) => sunW.length));
   let worst = 1;
-  for (const { price } of told) for (const each of price) if (each > worst) worst = each;
-  const sunWh = told.map(({ sunW }) => sunW.map((w, hour) => w * share(hour)));
+  for (const { price } of forecasts) for (const each of price) if (each > worst) worst = each;
+  const sunWh = forecasts.map(({ sunW }) => sunW.map((w, hour) => w * share(hour)));
   const tokensOf = (i: number): number => expected[i]!.tokensPerWh ?? speed;
   const sunTokens = sunWh.reduce((sum, its, i) => sum + tokensOf(i) * its.reduce((a, b) => a + b, 0), 0);
   const budgets = (gridWh: (i: number) => readonly number[]): readonly IslandBudget[] =>
     expected.map(({ island }, i) => ({ island, sunWh: sunWh[i]!, gridWh: gridWh(i) }));
-  const noGrid = told.map(({ gridW }) => gridW.map(() => 0));
-  // Where forecasts end before the deadline, their share of the time until then is planned.
+  const noGrid = forecasts.map(({ gridW }) => gridW.map(() => 0));
+  // If the forecasts end before the deadline, plan a proportional share of the tokens.
   const aheadMs = Math.min(goal.deadlineMs, startMs + length * HOUR_MS) - nowMs;
   const due = aheadMs > 0 ? goal.tokensLeft * Math.min(1, aheadMs / (goal.deadlineMs - nowMs)) : goal.tokensLeft;
   const missing = due - sunTokens;
@@ -95,14 +100,14 @@ export function planRun(goal: RunGoal, expected: readonly Expected[], nowMs: num
     return {
       ...none(
         null,
-        'The sun is expected to be enough; nothing is taken from the grid.',
+        'Solar power is expected to be enough; no grid power is planned.',
         budgets((i) => noGrid[i]!),
         sunTokens,
       ),
-      balance: balanceOf(sunWh, noGrid, told),
+      balance: balanceOf(sunWh, noGrid, forecasts),
     };
   const islands = expected.map(({ island, forecast }, i): PlanIsland => {
-    const { gridW, price } = told[i]!;
+    const { gridW, price } = forecasts[i]!;
     const padded = (values: readonly number[], other: number): Float64Array =>
       Float64Array.from({ length }, (_, hour) => values[hour] ?? other);
     const available = seriesOf(
@@ -114,7 +119,7 @@ export function planRun(goal: RunGoal, expected: readonly Expected[], nowMs: num
       ),
       {
         quality: 'assumed',
-        method: 'as the island tells',
+        method: 'reported by the island',
       },
     );
     const perKWh = padded(
@@ -127,7 +132,7 @@ export function planRun(goal: RunGoal, expected: readonly Expected[], nowMs: num
       tokensPerWh: tokensOf(i),
       minW: 0,
       maxW: forecast.mostW,
-      // A price may be negative, and an intensity may not: each stands in its own place.
+      // Separate fields, because prices may be negative and intensities may not.
       intensityGPerKWh: goal.objective === 'carbon' ? perKWh : new Float64Array(length),
       pricePerKWh: goal.objective === 'cost' ? perKWh : new Float64Array(length),
     };
@@ -138,25 +143,25 @@ export function planRun(goal: RunGoal, expected: readonly Expected[], nowMs: num
     const rule = plan.kind === 'infeasible' ? plan.rule : 'refused';
     return none(
       rule,
-      `${plan.message} Each island keeps to its own rules.`,
-      budgets((i) => told[i]!.gridW.map((w, hour) => w * share(hour))),
+      `${plan.message} Each island follows its own policy.`,
+      budgets((i) => forecasts[i]!.gridW.map((w, hour) => w * share(hour))),
       sunTokens,
     );
   }
-  const gridWh = plan.energyWh.map((its, i) => [...its.subarray(0, told[i]!.gridW.length)]);
+  const gridWh = plan.energyWh.map((its, i) => [...its.subarray(0, forecasts[i]!.gridW.length)]);
   return {
     startMs,
     rule: null,
-    message: `${Math.round((100 * sunTokens) / due)} % of the tokens of the next ${Math.round(aheadMs / HOUR_MS)} h by the sun, the rest in the ${goal.objective === 'carbon' ? 'cleanest' : 'cheapest'} hours of the grid.`,
+    message: `${Math.round((100 * sunTokens) / due)} % of the tokens of the next ${Math.round(aheadMs / HOUR_MS)} h on solar power, the rest in the ${goal.objective === 'carbon' ? 'cleanest' : 'cheapest'} hours of the grid.`,
     islands: budgets((i) => gridWh[i]!),
     sunTokens,
     gridTokens: plan.tokens,
     gridTotal: plan.total,
-    balance: balanceOf(sunWh, gridWh, told),
+    balance: balanceOf(sunWh, gridWh, forecasts),
   };
 }
 
-/** What an island is told of its part of a plan; null where its owner's rules alone count. */
+/** The part of a plan that is sent to an island; null if only its owner's policy applies. */
 export function gridPlanOf(
   { rule, startMs }: RunPlan,
   budget: IslandBudget,
@@ -169,11 +174,14 @@ export function gridPlanOf(
 interface Hourly {
   readonly sunW: readonly number[];
   readonly gridW: readonly number[];
-  /** g or currency per kWh; NaN where nobody knows. */
+  /** Emissions (g) or price per kWh; NaN if unknown. */
   readonly price: readonly number[];
 }
 
-/** From the plan's start to the deadline, or to where the forecast ends. No island trains with more than its machine draws, whatever its sun gives. */
+/**
+ * An island's forecast from the plan's start to the deadline or the end of the forecast, capped at the machine's
+ * maximum power.
+ */
 function hourly(
   { startS, sunW, gridW, intensityGPerKWh, pricePerKWh, unclampedPricePerKWh, mostW }: IslandForecast,
   startMs: number,
@@ -181,7 +189,7 @@ function hourly(
   goal: RunGoal,
 ): Hourly {
   const first = (startMs - 1000 * startS) / HOUR_MS;
-  // Of another clock: nothing of it can be placed.
+  // The island's clock is too far off to align its forecast.
   if (Math.abs(first) > MOST_HOURS) return { sunW: [], gridW: [], price: [] };
   const from = (values: readonly (number | null)[], before: number): readonly number[] =>
     Array.from(
@@ -196,8 +204,8 @@ function hourly(
   };
 }
 
-/** Tokens a Wh of those that know theirs; undefined where nobody does. */
-function meanSpeed(expected: readonly Expected[]): number | undefined {
+/** Mean tokens per Wh of the islands that report it; undefined if none does. */
+function meanTokensPerWh(expected: readonly Expected[]): number | undefined {
   const known = expected.flatMap(({ tokensPerWh }) => tokensPerWh ?? []);
   return known.length === 0 ? undefined : known.reduce((a, b) => a + b, 0) / known.length;
 }
@@ -205,11 +213,11 @@ function meanSpeed(expected: readonly Expected[]): number | undefined {
 const balanceOf = (
   sunWh: readonly (readonly number[])[],
   gridWh: readonly (readonly number[])[],
-  told: readonly Hourly[],
+  forecasts: readonly Hourly[],
 ): number => {
   const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0);
   return participationBalance(
-    told.map(({ gridW }, i) => ({
+    forecasts.map(({ gridW }, i) => ({
       usedWh: sum(sunWh[i]!) + sum(gridWh[i]!),
       availableWh: sum(sunWh[i]!) + sum(gridW),
     })),

@@ -1,22 +1,25 @@
-/** `npm run bench energy -- --only returns`: 1.37, 2.0, 2.9 and 3.1 of 2, 4, 8 and 16 islands, by the small model in 200 steps. */
+/**
+ * Fitted to `npm run bench energy -- --only returns`: speedups of 1.37, 2.0, 2.9 and 3.1 with 2, 4, 8 and 16 islands
+ * (small model, 200 steps).
+ */
 const RETURNS_EXPONENT = 0.45;
 
 /**
- * Useful tokens an hour of j islands, as a multiple of one island's, for j = 0 … 64: how many times as long one island alone would have to train for the
- * same loss. Measured as a power of j; a job that knows better gives its own.
+ * Speedup to equal loss with j islands relative to one, for j = 0 … 64, as a measured power law. A job can supply its
+ * own curve.
  */
 export const MEASURED_RETURNS: readonly number[] = Array.from({ length: 65 }, (_, j) => j ** RETURNS_EXPONENT);
 
 export interface ScaleJob {
-  /** Useful tokens. */
+  /** Target, in single-island-equivalent tokens. */
   readonly tokens: number;
-  /** Of one island in one slot. */
+  /** Per island. */
   readonly tokensPerSlot: number;
   readonly whPerIslandSlot: number;
-  /** g/kWh of each slot before the deadline; NaN: unknown, not used. */
+  /** g/kWh of each slot before the deadline. Slots with NaN are not used. */
   readonly intensityGPerKWh: readonly number[];
   readonly maxIslands: number;
-  /** `returns[j]`: multiple of one island's tokens; its differences must not grow. */
+  /** `returns[j]` is the speedup with j islands. Must be concave. */
   readonly returns?: readonly number[];
 }
 
@@ -36,7 +39,10 @@ export type ScalePlan =
     }
   | { readonly kind: 'refused'; readonly message: string; readonly fallback: 'rule-control' };
 
-/** CarbonScaler (Hanafy et al. 2023, algorithm 1): how many islands in each slot, by marginal useful tokens per gram. */
+/**
+ * CarbonScaler (Hanafy et al. 2023, algorithm 1): chooses the number of islands per slot by marginal useful tokens per
+ * gram.
+ */
 export function scaleByCarbon(job: ScaleJob): ScalePlan {
   const { tokens, tokensPerSlot, whPerIslandSlot, intensityGPerKWh, maxIslands, returns = MEASURED_RETURNS } = job;
   const refused = (message: string): ScalePlan => ({ kind: 'refused', message, fallback: 'rule-control' });

@@ -1,4 +1,4 @@
-/** The k-th largest value, k from 1 on (Hoare's selection): linear time on average. It reorders `values`. */
+/** The k-th largest value (k ≥ 1) by quickselect, in linear average time. Reorders `values`. */
 export function kthLargest(values: Float64Array, k: number): number {
   let from = 0;
   let to = values.length - 1;
@@ -23,15 +23,15 @@ export function kthLargest(values: Float64Array, k: number): number {
 }
 
 const BUCKETS = 4096;
-/** So few are sorted at once. */
+/** Refinement stops at this many slots, which the caller sorts. */
 const FEW = 256;
 const ROUNDS = 4;
 
 /**
- * The price at which slots taken from cheap to dear reach an amount, as a narrow bracket: all below `below` together are too little, all up to
- * `upTo` are enough, or are all there is. By sums in buckets of price, in time linear in the number of slots.
+ * Brackets the marginal price at which the cheapest slots add up to `wanted`. Slots below `below` are not enough; slots
+ * up to `upTo` are enough, or are all slots. Uses price histograms, in linear time.
  *
- * @param price and `amount` per slot: same length; amounts not negative
+ * @param price per slot; same length as `amount`, whose values are non-negative
  */
 export function priceThatBuys(
   price: Float64Array,
@@ -56,7 +56,7 @@ export function priceThatBuys(
     }
     let bucket = 0;
     while (bucket < BUCKETS - 1 && bought + sums[bucket]! < wanted) bought += sums[bucket++]!;
-    // Half a bucket more on both sides: what rounding puts into the neighbour is still inside.
+    // Widen by half a bucket on each side to allow for rounding.
     upTo = Math.min(upTo, below + (bucket + 1.5) * width);
     below = Math.max(below, below + (bucket - 0.5) * width);
     bought = 0;

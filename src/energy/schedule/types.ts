@@ -1,19 +1,19 @@
 import type { Band } from '../series.ts';
 
-/** An island as a plan sees it. All series have the grid of time of `availableW`. */
+/** An island as the scheduler sees it. All series use the time steps of `availableW`. */
 export interface PlanIsland {
   readonly name: string;
-  /** Power that its rules leave to training. NaN: unknown, planned as nothing available. */
+  /** Power that the island's policy allows for training. NaN (unknown) counts as 0. */
   readonly availableW: Band;
   readonly tokensPerWh: number;
-  /** Below it the machine does not train: a step with less available is not used. */
+  /** Minimum training power. Steps with less available power are not used. */
   readonly minW: number;
   readonly maxW: number;
-  /** g/kWh of what it would draw, per step. A step without a known figure is not used when carbon is the objective. */
+  /** Carbon intensity per step, g/kWh. With the carbon objective, steps with NaN are not used. */
   readonly intensityGPerKWh: Float64Array;
   /** Currency per kWh, per step; the same currency for every island. */
   readonly pricePerKWh: Float64Array;
-  /** Steps in which the owner wants quiet: true is never used. */
+  /** True for steps in the owner's quiet hours, which are never used. */
   readonly quiet?: readonly boolean[];
 }
 
@@ -21,17 +21,17 @@ export interface PlanJob {
   readonly tokens: number;
   readonly deadlineMs: number;
   readonly objective: 'carbon' | 'cost';
-  /** Least number of islands that take part; 1 where left out. */
+  /** Minimum number of participating islands. Default: 1. */
   readonly minIslands?: number;
-  /** Most islands that take part; all where left out. */
+  /** Maximum number of participating islands. Default: all. */
   readonly maxIslands?: number;
-  /** What an island that takes part trains at least; 0 where left out. */
+  /** Minimum tokens per participating island. Default: 0. */
   readonly minTokensEach?: number;
-  /** Which edge of the forecast is planned with; `mid` where left out. */
+  /** Which quantile of the forecast to plan with. Default: `mid`. */
   readonly trust?: 'low' | 'mid' | 'high';
 }
 
-/** The rule that makes a plan impossible. */
+/** The constraint that makes a plan infeasible. */
 export type Conflict = 'deadline' | 'energy' | 'quiet-hours' | 'minimum-islands' | 'maximum-islands' | 'solver';
 
 export interface Gap {
@@ -46,12 +46,12 @@ export interface Planned {
   readonly energyWh: readonly Float64Array[];
   readonly takesPart: readonly boolean[];
   readonly tokens: number;
-  /** g, or currency. */
+  /** Total emissions (g) or cost. */
   readonly total: number;
   readonly gaps: readonly Gap[];
 }
 
-/** A plan never throws: what has none says why, and islands then live by their own rules alone. */
+/** Schedulers return failures instead of throwing. Islands then follow only their own policies. */
 export type PlanResult =
   | Planned
   | {
@@ -63,7 +63,7 @@ export type PlanResult =
     }
   | { readonly kind: 'refused'; readonly message: string; readonly fallback: 'rule-control' };
 
-/** `highs`' `solve` on a problem in CPLEX's LP format; injected, so that this room stays pure. */
+/** The `solve` function of `highs`, for a problem in CPLEX LP format. Injected to keep this module pure. */
 export type LpSolver = (
   lp: string,
   options?: { readonly mip_rel_gap?: number; readonly time_limit?: number },

@@ -2,7 +2,8 @@ import { LIFECYCLE_G_PER_KWH } from '../accounting/index.ts';
 import type { FleetHome } from './fleet.ts';
 
 /**
- * gCO2e of the next kWh by where it comes from, as instantaneous tools count it: sun as sun, a battery as what sun charged it, else the grid's average.
+ * Attributional intensity of a home's next kWh, gCO2e/kWh, as instantaneous carbon tools compute it: PV and battery
+ * energy at the PV intensity, the rest at the grid average.
  *
  * @param ofYear hour of the year
  */

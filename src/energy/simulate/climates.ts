@@ -1,6 +1,6 @@
 import type { Climate } from '../grid/index.ts';
 
-/** The climate of each zone's large city, of the five that `grid/weather.ts` knows. */
+/** The climate (see `grid/weather.ts`) of each zone's reference city. */
 export const CLIMATE_OF: Readonly<Record<string, Climate>> = {
   'AU-NSW': 'mediterranean',
   'AU-VIC': 'oceanic',

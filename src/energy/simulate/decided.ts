@@ -4,25 +4,31 @@ import { HOUR_MS } from '../series.ts';
 import type { Fleet, FleetHome } from './fleet.ts';
 import type { FleetNow } from './run-fleet.ts';
 
-/** What is decided by of a home over a year of hours. */
+/** The data of a simulated home that the hourly decision needs. */
 export type HourlyHome = Pick<FleetHome, 'home' | 'pvW' | 'loadW' | 'leastW' | 'machineW'>;
 export type Hour = Pick<FleetNow, 'hour' | 'ofYear'> & { readonly fleet: Pick<Fleet, 'startMs'> };
 
-/** Of the grid, and the clock on the home's wall. */
+/** Grid conditions and the home's time zone. */
 export interface HourAround {
-  /** What `maxIntensityGPerKWh` is compared with, where the policy has one. */
+  /** Compared with the policy's `maxIntensityGPerKWh`, if set. */
   readonly intensityGPerKWh?: number | undefined;
   readonly pricePerKWh?: number | undefined;
   readonly timeZone?: string | undefined;
 }
 
 /**
- * What a home's policy lets its machine draw in an hour, W: the real `decide`, with what meters would say while the machine rests. An hour is longer
- * than all delays of a policy: each is decided anew.
+ * Training power that a home's policy allows in one simulated hour, W. Calls the real `decide` with the meter readings
+ * of an idle machine. An hour exceeds all hysteresis delays, so each hour starts from fresh state.
  */
-export function decidedW(home: HourlyHome, now: Hour, heldWh: number, policy: Policy, around: HourAround = {}): number {
+export function decidedW(
+  home: HourlyHome,
+  now: Hour,
+  storedWh: number,
+  policy: Policy,
+  around: HourAround = {},
+): number {
   const nowMs = now.fleet.startMs + now.hour * HOUR_MS;
-  const site = siteOf(home, now.ofYear, heldWh, around);
+  const site = siteOf(home, now.ofYear, storedWh, around);
   const hourly = { policy: { ...policy, startDelayS: 0, minOffMinutes: 0 }, timeZone: around.timeZone ?? 'UTC' };
   return decide(site, {}, hourly, newMemory(nowMs), nowMs).powerW;
 }
@@ -30,13 +36,13 @@ export function decidedW(home: HourlyHome, now: Hour, heldWh: number, policy: Po
 function siteOf(
   { home, pvW, loadW, leastW, machineW }: HourlyHome,
   ofYear: number,
-  heldWh: number,
+  storedWh: number,
   { intensityGPerKWh, pricePerKWh }: HourAround,
 ): SiteNow {
   const { capacityWh } = home.battery;
   const flows = balance(
     home,
-    { energyWh: heldWh },
+    { energyWh: storedWh },
     {
       hours: 1,
       pvW: pvW[ofYear]!,
@@ -57,7 +63,7 @@ function siteOf(
       batteryW: flows.batteryToLoadWh - flows.pvToBatteryWh,
       curtailedW: flows.curtailedWh,
     },
-    ...(capacityWh === 0 ? {} : { batteryPercent: (100 * heldWh) / capacityWh }),
+    ...(capacityWh === 0 ? {} : { batteryPercent: (100 * storedWh) / capacityWh }),
     reservePercent: capacityWh === 0 ? 0 : (100 * home.reserveWh) / capacityWh,
     isGridConnected: true,
     machine: { idleW: 0, leastW, mostW: machineW },

@@ -6,29 +6,31 @@ import { HOUR_MS } from '../series.ts';
 import { clearSkyWeather, type Place, plantPower, type SolarPlant, solarPlant } from '../sun/index.ts';
 import { CLIMATE_OF } from './climates.ts';
 
-/** A grid zone over a year of hours. Forecasts look beyond its end: hours go round. */
+/** One year of hourly data for a grid zone. Lookups past the end wrap around. */
 export interface FleetZone {
   readonly name: string;
   readonly averageG: Float64Array;
-  /** Undefined where nobody published it. */
+  /** Undefined if no marginal data is available. */
   readonly marginalG: Float64Array | undefined;
   readonly pricePerKWh: Float64Array;
 }
 
-/** A home over the same year: hourly means. */
+/** One year of hourly mean powers for a home. */
 export interface FleetHome {
   readonly name: string;
   readonly zone: FleetZone;
   readonly home: Home;
   readonly pvW: Float64Array;
   readonly loadW: Float64Array;
-  /** Mean household by hour of the day, UTC: what its owner's meter has learned. */
+  /** Mean household load by UTC hour of the day, as learned from the meter. */
   readonly usualLoadW: Float64Array;
-  /** What the sun leaves for the machine on a usual day of each season, Wh, by day of the year: from the place and its mean clouds. */
+  /**
+   * Typical solar surplus available to the machine by day of the year, Wh, from the location and its mean cloud cover.
+   */
   readonly usualSurplusWh: Float64Array;
-  /** Beyond idle, which is the household's. */
+  /** Training power above idle. Idle power counts as household load. */
   readonly machineW: number;
-  /** Below it, it does not train. */
+  /** Minimum training power. */
   readonly leastW: number;
 }
 
@@ -40,7 +42,7 @@ export interface Fleet {
 
 export const YEAR_HOURS = 8760;
 
-/** Prices nobody measured: of a kWh that is bought in the mean of a year, and of one that is fed in. */
+/** Assumed prices per kWh: the annual mean for import, and the feed-in tariff. */
 const MEAN_PRICE = 0.25;
 export const FEED_IN = 0.08;
 
@@ -48,7 +50,7 @@ export const FEED_IN = 0.08;
 export interface RealTraces {
   /** gCO2e/kWh of a zone, a year of hours from January 1, UTC. */
   readonly averageG?: (zone: string) => Float64Array | undefined;
-  /** W of a household, a year of hours from January 1, by its own clock. */
+  /** Household loads in W: hourly for a year from January 1, in local time. */
   readonly households?: readonly Float64Array[];
 }
 
@@ -61,8 +63,8 @@ export interface FleetOptions {
 }
 
 /**
- * Homes in the sixteen zones of `grid/`, drawn from plain ranges: 4 to 12 kWp towards the equator, a battery of 5 to 15 kWh in three of four, a
- * household of 250 to 900 W, a machine of 200 to 500 W, and an inverter that feeds in at most 5 kW.
+ * Samples homes in the sixteen zones of `grid/` from uniform ranges: 4 to 12 kWp facing the equator, a 5 to 15 kWh
+ * battery in three of four homes, 250 to 900 W of household load, a 200 to 500 W machine, and a feed-in limit of 5 kW.
  */
 export function drawFleet(options: FleetOptions): Fleet {
   const { startMs, homesPerZone, seed, real } = options;
@@ -84,7 +86,7 @@ export function drawFleet(options: FleetOptions): Fleet {
   return { startMs, homes, zones };
 }
 
-/** Hour of the day on the wall, in the middle of each hour of the year. */
+/** Local hour of the day at the midpoint of each hour of the year. */
 function wallClock(timeZone: string, startMs: number): Float64Array {
   return new Float64Array(YEAR_HOURS).map((_, i) => localTime(startMs + (i + 0.5) * HOUR_MS, timeZone).minute / 60);
 }
@@ -99,7 +101,7 @@ function drawHome(
   const name = `${zone.name} ${index + 1}`;
   const own = seedOf(name, seed);
   let drawn = 0;
-  const between = (least: number, most: number): number => least + (most - least) * uniform(own, drawn++);
+  const between = (min: number, max: number): number => min + (max - min) * uniform(own, drawn++);
   const place: Place = {
     latitudeDeg: zone.latitudeDeg + between(-0.7, 0.7),
     longitudeDeg: zone.longitudeDeg + between(-0.7, 0.7),
@@ -144,22 +146,22 @@ function drawHome(
     usualLoadW,
     usualSurplusWh: usualSurplus(plant, CLIMATES[climate].cloudFactor, usualLoadW, machineW, startMs),
     machineW,
-    leastW: LEAST_SHARE * machineW,
+    leastW: MIN_POWER_SHARE * machineW,
   };
 }
 
-/** Share of full power below which training costs more energy a token (docs/decisions/0016-energy-policy.md). */
-const LEAST_SHARE = 0.6;
+/** Share of full power below which energy per token rises. */
+const MIN_POWER_SHARE = 0.6;
 
 const uniform = (seed: number, place: number): number => hash(seed, 77, place) / 2 ** 32;
 
 function drawnLoad(averageW: number, clock: Float64Array, seed: number, startMs: number): Float64Array {
   const habit = noise(seed, 5, 0.7, Math.floor(startMs / HOUR_MS), YEAR_HOURS);
-  // A log-normal of deviation 0.4, of mean 1.
+  // Log-normal with σ = 0.4 and mean 1.
   return clock.map((hour, i) => averageW * householdShare(hour) * Math.exp(0.4 * habit[i]! - 0.08));
 }
 
-/** By its own clock; half a year later in the south. */
+/** Shifts a recorded load trace to local time, and by half a year in the southern hemisphere. */
 function realLoad(household: Float64Array, zone: Zone, clock: Float64Array): Float64Array {
   const behind = Math.round(clock[0]! - 0.5) + (zone.latitudeDeg < 0 ? 182 * 24 : 0);
   return household.map((_, i) => household[(i + behind) % YEAR_HOURS]!);
@@ -167,7 +169,10 @@ function realLoad(household: Float64Array, zone: Zone, clock: Float64Array): Flo
 
 const EVERY_DAYS = 5;
 
-/** By a sky with the climate's mean clouds, each fifth day: what panels give beyond the household, at most what the machine takes. */
+/**
+ * Daily PV energy minus household load under the climate's mean cloud cover, capped at the machine's demand. Computed
+ * for every fifth day.
+ */
 function usualSurplus(
   plant: SolarPlant,
   cloudFactor: number,

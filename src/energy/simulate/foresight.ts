@@ -2,54 +2,55 @@ import { balanceInto, computeWh, emptyFlows, emptyStep, importWh } from '../home
 import { type Fleet, type FleetHome, YEAR_HOURS } from './fleet.ts';
 
 /**
- * The least that training can cause in a fleet when the whole year is known beforehand. At a price for each kWh trained, every home
- * finds its best hours by itself, by a dynamic program over what its battery holds. Whatever the price, what they save at it is a lower bound (Lagrange's
- * relaxation; Geoffrion 1974); at the price at which they train the right amount it is the tightest. The steps of {@link LEVELS} make it a little too high.
+ * Lower bound on a fleet's counterfactual emissions, with perfect foresight of the year. Given a reward per trained
+ * kWh, each home finds its best hours by dynamic programming over its state of charge. Any reward gives a lower bound
+ * (Lagrangian relaxation; Geoffrion 1974), which is tightest when the homes train the target amount. Discretizing to
+ * {@link LEVELS} makes the bound slightly too high.
  */
 
-/** Steps of what a battery holds; between two, what follows is taken as a line. */
+/** Number of state-of-charge levels. Values in between are interpolated linearly. */
 const LEVELS = 17;
-/** The price is looked for in a part of the fleet: another one would give a bound as well. */
-const LOOKS_AT_EACH = 7;
-const HALVINGS = 10;
-const MOST_G = 1500;
+/** The reward is searched on every n-th home only, because any reward gives a valid bound. */
+const SAMPLE_EVERY = 7;
+const BISECTIONS = 10;
+const MAX_G_PER_KWH = 1500;
 
 /**
- * @param share of what all machines could train in the year
- * @returns g that training causes at least, by average intensity, without what batteries lack at the end
+ * @param share target as a share of the fleet's annual capacity
+ * @returns lower bound on counterfactual emissions at average intensity, g, excluding the final battery deficit
  */
 export function leastPossibleG({ homes }: Fleet, share: number): number {
-  const some = homes.filter((_, h) => h % LOOKS_AT_EACH === 0);
-  const wanted = share * mostWh(some);
-  let [low, high] = [0, MOST_G];
-  for (let i = 0; i < HALVINGS; i++) {
+  const some = homes.filter((_, h) => h % SAMPLE_EVERY === 0);
+  const wanted = share * annualCapacityWh(some);
+  let [low, high] = [0, MAX_G_PER_KWH];
+  for (let i = 0; i < BISECTIONS; i++) {
     const price = (low + high) / 2;
     const trainedWh = some.reduce((sum, home) => sum + bestHours(home, price).trainedWh, 0);
     if (trainedWh < wanted) low = price;
     else high = price;
   }
   const netG = homes.reduce((sum, home) => sum + bestHours(home, high).netG, 0);
-  return netG + (high * share * mostWh(homes)) / 1000;
+  return netG + (high * share * annualCapacityWh(homes)) / 1000;
 }
 
-const mostWh = (homes: readonly FleetHome[]): number =>
+const annualCapacityWh = (homes: readonly FleetHome[]): number =>
   homes.reduce((sum, { machineW }) => sum + machineW * YEAR_HOURS, 0);
 
-/** Of the rest of the year, by what the battery holds. */
-interface Ahead {
-  /** g of all import, less what training earns at its price. */
+/** Cost-to-go for the rest of the year, by state-of-charge level. */
+interface CostToGo {
+  /** Emissions of all grid import minus the training reward, g. */
   readonly netG: Float64Array;
   readonly trainedWh: Float64Array;
-  /** g of import without any training. */
+  /** Emissions of grid import without training, g. */
   readonly withoutG: Float64Array;
 }
 
-/** From the last hour to the first: rest, train at full power, or with what the sun leaves. */
+/** Backward induction. Each hour chooses among idle, full power and the solar surplus. */
 function bestHours({ home, pvW, loadW, machineW, leastW, zone }: FleetHome, price: number) {
   const { battery, reserveWh } = home;
   const levels = battery.capacityWh === 0 ? 1 : LEVELS;
   const levelWh = Math.max(1, battery.capacityWh - reserveWh) / Math.max(1, levels - 1);
-  const fresh = (): Ahead => ({
+  const fresh = (): CostToGo => ({
     netG: new Float64Array(levels),
     trainedWh: new Float64Array(levels),
     withoutG: new Float64Array(levels),
@@ -84,7 +85,7 @@ function bestHours({ home, pvW, loadW, machineW, leastW, zone }: FleetHome, pric
     }
     [after, now] = [now, after];
   }
-  // Half full at first, as in `run-fleet.ts`.
+  // Batteries start half full, as in `run-fleet.ts`.
   const first = levels === 1 ? 0 : Math.round((battery.capacityWh / 2 - reserveWh) / levelWh);
   return { netG: after.netG[first]! - after.withoutG[first]!, trainedWh: after.trainedWh[first]! };
 }

@@ -3,22 +3,22 @@ import { charged, discharged, type StoredCarbon, storedAt } from '../accounting/
 import { type FlowsBuffer, importWh } from '../home/index.ts';
 import { FEED_IN, type FleetHome } from './fleet.ts';
 
-/** Sums of a year in both books, without a record for each hour. */
+/** Attributional and counterfactual totals of a simulation, without per-hour records. */
 export interface FleetBooks {
-  /** Of compute. */
+  /** Compute energy by source. */
   pvWh: number;
   batteryWh: number;
   gridWh: number;
   attributionalG: number;
-  /** Import that would not have been. */
+  /** Additional grid import caused by training. */
   extraImportWh: number;
   counterfactualG: number;
-  /** The same by marginal intensity; NaN where a zone has none. */
+  /** Counterfactual emissions at marginal intensity; NaN if a zone has no marginal data. */
   counterfactualMarginalG: number;
   lostExportWh: number;
-  /** What other plants made instead. */
+  /** Marginal emissions of the generation that replaces the lost feed-in. */
   lostExportMarginalG: number;
-  /** Extra import at its hour's price, and the feed-in that was not paid. */
+  /** Cost of the additional import plus lost feed-in revenue. */
   cost: number;
 }
 
@@ -39,14 +39,13 @@ export const storedAtFirst = ({ zone }: Pick<FleetHome, 'zone'>, energyWh: numbe
   storedAt(energyWh, zone.averageG[0]!);
 
 /**
- * Adds one hour of a home, by the rules of `accounting/`: what compute had from each source × its intensity; and import with compute − import
- * without.
+ * Adds one hour of a home to the totals, by the rules of `accounting/`.
  *
  * @param i hour of the year
- * @returns what the battery holds of carbon afterwards
+ * @returns the carbon stored in the battery afterwards
  */
 export function book(
-  books: FleetBooks,
+  totals: FleetBooks,
   { home, zone }: Pick<FleetHome, 'home' | 'zone'>,
   i: number,
   before: StoredCarbon,
@@ -63,20 +62,20 @@ export function book(
   if (givenWh > 0) {
     const taken = discharged(stored, givenWh, battery, averageG);
     stored = taken.stored;
-    books.attributionalG += (taken.grams * actual.batteryToComputeWh) / givenWh;
+    totals.attributionalG += (taken.grams * actual.batteryToComputeWh) / givenWh;
   }
-  books.pvWh += actual.pvToComputeWh;
-  books.batteryWh += actual.batteryToComputeWh;
-  books.gridWh += actual.gridToComputeWh;
-  books.attributionalG +=
+  totals.pvWh += actual.pvToComputeWh;
+  totals.batteryWh += actual.batteryToComputeWh;
+  totals.gridWh += actual.gridToComputeWh;
+  totals.attributionalG +=
     (actual.pvToComputeWh * LIFECYCLE_G_PER_KWH['solar-rooftop'] + actual.gridToComputeWh * averageG) / 1000;
   const extraWh = importWh(actual) - importWh(shadow);
   const lostWh = shadow.pvToGridWh - actual.pvToGridWh;
-  books.extraImportWh += extraWh;
-  books.counterfactualG += (extraWh / 1000) * averageG;
-  books.counterfactualMarginalG += (extraWh / 1000) * marginalG;
-  books.lostExportWh += lostWh;
-  books.lostExportMarginalG += (lostWh / 1000) * marginalG;
-  books.cost += (extraWh * zone.pricePerKWh[i]! + lostWh * FEED_IN) / 1000;
+  totals.extraImportWh += extraWh;
+  totals.counterfactualG += (extraWh / 1000) * averageG;
+  totals.counterfactualMarginalG += (extraWh / 1000) * marginalG;
+  totals.lostExportWh += lostWh;
+  totals.lostExportMarginalG += (lostWh / 1000) * marginalG;
+  totals.cost += (extraWh * zone.pricePerKWh[i]! + lostWh * FEED_IN) / 1000;
   return stored;
 }

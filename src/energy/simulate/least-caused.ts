@@ -9,21 +9,25 @@ import { type Edge, Outlooks } from './outlooks.ts';
 import type { FleetNow, Strategy } from './run-fleet.ts';
 
 /**
- * Our way: a machine trains in the hours in which that causes least. Once a day a plan over the fleet says which grams a kWh may cause so that the
- * tokens are there by the deadline; each home's policy holds against it, hour by hour, what training would cause in that home by its forecast.
+ * Heliotrope's strategy: train in the hours with the lowest counterfactual emissions. Once a day, a fleet-wide plan
+ * sets the g/kWh threshold that meets the deadline. Every hour, each home's policy compares its forecast counterfactual
+ * intensity with that threshold.
  */
 
-/** The days to come are expected to be like those that were, but for the season. */
-const LOOKS_BACK = 14 * 24;
-/** Of a day's news, what the limit follows at least: it is to be the same all year, and right when the deadline is near. */
-const FOLLOWS = 0.1;
+/** History used to predict the coming days, h. A seasonal correction is added. */
+const HISTORY_HOURS = 14 * 24;
+/**
+ * Minimum daily smoothing factor of the threshold. The threshold should be stable over the year, but adapt quickly near
+ * the deadline.
+ */
+const MIN_SMOOTHING = 0.1;
 const PANELS_G = LIFECYCLE_G_PER_KWH['solar-rooftop'];
-/** What a policy takes. */
-const MOST_G = 5000;
-const LEAST_G = 1e-6;
-/** Sun that nobody misses. */
+/** Range of `maxIntensityGPerKWh` that a policy accepts. */
+const MAX_G_PER_KWH = 5000;
+const EPSILON_G = 1e-6;
+/** Hours below this intensity count as free solar surplus. */
 const FREE_G = 1;
-/** Mean of what may come, from the tenth, fiftieth and ninetieth percentile: Swanson's rule. */
+/** Swanson's rule: estimates the mean from the 10th, 50th and 90th percentiles. */
 const WEIGHTS: readonly (readonly [edge: Edge, weight: number])[] = [
   ['low', 0.3],
   ['mid', 0.4],
@@ -41,11 +45,11 @@ export function leastCaused(fleet: Fleet, options: LeastCausedOptions): Strategy
   const { homes } = fleet;
   const outlooks = new Outlooks(fleet, options.seed);
   const ahead = homes.map(({ home }) => new HomeAhead(home));
-  /** What a kWh would have caused in each hour of late: a row a home, hours go round. */
-  const seenG = homes.map(() => new Float64Array(LOOKS_BACK));
+  /** Recent counterfactual intensities: one ring buffer of hours per home. */
+  const seenG = homes.map(() => new Float64Array(HISTORY_HOURS));
   let policy: Policy = { ...DEFAULT_POLICY, mode: 'always' };
 
-  /** What a kWh in a home is expected to cause from now on, and what it emits by source beyond the making of panels: both books count. */
+  /** Expected counterfactual intensity of a home, plus its attributional intensity above that of PV. */
   const expectedG = (now: FleetNow, h: number, at: number): number => {
     let sum = at === 0 ? Math.max(0, bySourceG(homes[h]!, now.ofYear, now.heldWh[h]!) - PANELS_G) : 0;
     for (const [edge, weight] of WEIGHTS)
@@ -57,34 +61,34 @@ export function leastCaused(fleet: Fleet, options: LeastCausedOptions): Strategy
     pvOrder: 'compute-first',
     ask(now, askW) {
       outlooks.advance(now);
-      // Before the first day nothing was seen: what is expected of it stands in.
+      // There is no history on the first day, so the forecast is used.
       const hours = now.hour === 0 ? 24 : 1;
       for (const [h, seen] of seenG.entries())
-        for (let at = 0; at < hours; at++) seen[(now.hour + at) % LOOKS_BACK] = expectedG(now, h, at);
+        for (let at = 0; at < hours; at++) seen[(now.hour + at) % HISTORY_HOURS] = expectedG(now, h, at);
       if (now.hour % 24 === 0) {
         const limitG = limitOf(fleet, seenG, now, options);
-        const follows = Math.min(1, Math.max(FOLLOWS, (2 * 24) / (options.deadlineHours - now.hour)));
+        const smoothing = Math.min(1, Math.max(MIN_SMOOTHING, (2 * 24) / (options.deadlineHours - now.hour)));
         const before = policy.maxIntensityGPerKWh ?? limitG;
-        policy = { ...policy, maxIntensityGPerKWh: before + follows * (limitG - before) };
+        policy = { ...policy, maxIntensityGPerKWh: before + smoothing * (limitG - before) };
       }
       for (const [h, home] of homes.entries())
         askW[h] = decidedW(home, now, now.heldWh[h]!, policy, {
-          intensityGPerKWh: seenG[h]![now.hour % LOOKS_BACK]!,
+          intensityGPerKWh: seenG[h]![now.hour % HISTORY_HOURS]!,
         });
     },
   };
 }
 
-/** The grams a kWh may cause so that what is left is trained in time. */
+/** The g/kWh threshold at which the remaining tokens are trained by the deadline. */
 function limitOf(
   fleet: Fleet,
   seenG: readonly Float64Array[],
   { hour, tokensLeft }: FleetNow,
   { deadlineHours, tokensPerWh }: LeastCausedOptions,
 ): number {
-  const hours = Math.min(Math.max(24, hour), LOOKS_BACK);
+  const hours = Math.min(Math.max(24, hour), HISTORY_HOURS);
   const hoursLeft = deadlineHours - hour;
-  if (hoursLeft <= 24) return MOST_G;
+  if (hoursLeft <= 24) return MAX_G_PER_KWH;
   const islands = fleet.homes.map(({ name, machineW }, h): PlanIsland => {
     const power = seriesOf(0, HOUR_MS, new Float64Array(hours).fill(machineW), ORIGIN);
     const caused = seenG[h]!.subarray(0, hours);
@@ -101,17 +105,17 @@ function limitOf(
   const moreFreeWh = seasonsSurplusWh(fleet, seenG, hour, hours, hoursLeft);
   const tokens = Math.max(1, (tokensLeft * hours) / hoursLeft - moreFreeWh * tokensPerWh);
   const plan = planGreedy(islands, { tokens, deadlineMs: hours * HOUR_MS, objective: 'carbon' });
-  if (plan.kind !== 'plan') return MOST_G;
-  let dearestG = 0;
+  if (plan.kind !== 'plan') return MAX_G_PER_KWH;
+  let maxUsedG = 0;
   for (const [h, energyWh] of plan.energyWh.entries())
-    for (let i = 0; i < hours; i++) if (energyWh[i]! > 0) dearestG = Math.max(dearestG, seenG[h]![i]!);
-  // The policy trains below its limit.
-  return Math.min(MOST_G, dearestG + LEAST_G);
+    for (let i = 0; i < hours; i++) if (energyWh[i]! > 0) maxUsedG = Math.max(maxUsedG, seenG[h]![i]!);
+  // The policy's limit is exclusive.
+  return Math.min(MAX_G_PER_KWH, maxUsedG + EPSILON_G);
 }
 
 const ORIGIN = { quality: 'modelled', method: 'simulated fleet' } as const;
 
-/** What the sun will leave in as many hours of the seasons to come beyond what it left of late, Wh: free hours go with it, those that are paid do not. */
+/** Seasonal correction: expected change in free solar energy relative to the history window, Wh. */
 function seasonsSurplusWh(
   fleet: Fleet,
   seenG: readonly Float64Array[],
@@ -128,7 +132,7 @@ function seasonsSurplusWh(
   return freeWh * (comes / was - 1);
 }
 
-/** What the sun usually leaves for the machines, Wh a day in the mean of some days. */
+/** The fleet's typical daily solar surplus over `days` days, Wh. */
 function usualSurplusWh({ homes }: Fleet, fromDay: number, days: number): number {
   let sum = 0;
   for (let day = fromDay; day < fromDay + days; day++)

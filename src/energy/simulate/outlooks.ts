@@ -4,23 +4,23 @@ import { type Band, HOUR_MS, type Series, seriesOf } from '../series.ts';
 import { type Fleet, YEAR_HOURS } from './fleet.ts';
 import type { FleetNow } from './run-fleet.ts';
 
-/** How far a home looks ahead, h. */
+/** Forecast horizon, h. */
 const AHEAD_HOURS = 48;
 const ISSUED_EVERY = 6;
-/** Days after which a household's new habit is mostly known. */
+/** Time constant of the learned household load profile, days. */
 const LEARNS_DAYS = 28;
-/** A busy hour says so much of the next one. */
+/** Hour-to-hour persistence of a deviation from the usual load. */
 const PERSISTS = 0.6;
-/** Four nights of five are within this share of the usual household. */
+/** Relative half-width of the 80 % interval of household load. */
 const HOUSEHOLD_BAND = 0.3;
 
-/** An edge of what is expected: `low` is little sun and a busy household. */
+/** A forecast quantile. `low` means little solar power and high household load. */
 export type Edge = 'low' | 'mid' | 'high';
 const BUSY: Readonly<Record<Edge, number>> = { low: 1 + HOUSEHOLD_BAND, mid: 1, high: 1 - HOUSEHOLD_BAND };
 
 /**
- * What each home of a fleet expects: its sun and its zone's intensity by forecasts as wrong as real ones, issued every six hours; its household by
- * what its meter has learned. What is now, its meters say.
+ * Forecasts for each home of a fleet. Solar power and grid intensity have realistic errors and are reissued every six
+ * hours; household load comes from a learned profile. The current hour uses actual values.
  */
 export class Outlooks {
   readonly #fleet: Fleet;
@@ -42,7 +42,7 @@ export class Outlooks {
     this.#usualW = fleet.homes.map(({ usualLoadW }) => usualLoadW.slice());
   }
 
-  /** Once an hour. */
+  /** Call once per simulated hour. */
   advance(now: FleetNow): void {
     const hourOfDay = now.ofYear % 24;
     for (const [h, { loadW }] of this.#fleet.homes.entries()) {
@@ -72,7 +72,7 @@ export class Outlooks {
     );
   }
 
-  /** One room for all: what is given holds until the next question. */
+  /** Returns a shared buffer, which is valid until the next call. */
   of(h: number, { hour, ofYear }: FleetNow, edge: Edge): Outlook {
     const { pvW, loadW, intensityGPerKWh } = this.#outlook;
     const home = this.#fleet.homes[h]!;

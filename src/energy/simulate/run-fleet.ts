@@ -7,20 +7,20 @@ import { book, emptyBooks, type FleetBooks, storedAtFirst } from './home-books.t
 /** The fleet at the start of an hour, as a strategy sees it. */
 export interface FleetNow {
   readonly fleet: Fleet;
-  /** Since the start of the job. */
+  /** Hours since the start of the job. */
   readonly hour: number;
-  /** The same within the year, which goes round. */
+  /** Hour of the year, wrapping around. */
   readonly ofYear: number;
-  /** What each home's battery holds. */
+  /** Each home's battery energy. */
   readonly heldWh: Float64Array;
   readonly tokensLeft: number;
 }
 
-/** Who trains: the sun of the hour is known, as meters say it, and all that comes only by forecasts that the strategy makes itself. */
+/** A scheduling strategy. It sees the current hour's actual values, and must forecast later hours itself. */
 export interface Strategy {
   readonly mayUse: ComputeMayUse;
   readonly pvOrder: PvOrder;
-  /** Writes what each home's machine shall draw, W; 0 rests. */
+  /** Writes each machine's power demand into `askW`, W; 0 is idle. */
   ask(now: FleetNow, askW: Float64Array): void;
 }
 
@@ -35,20 +35,20 @@ export interface FleetOutcome {
   readonly days: number;
   /** Tokens of each home. */
   readonly tokens: Float64Array;
-  /** Jain's index of used energy as a share of the year's own surplus, {@link participationBalance}. */
+  /** Jain's fairness index of used energy ÷ annual solar surplus; see {@link participationBalance}. */
   readonly balance: number;
 }
 
-const MOST_YEARS = 20;
-/** Batteries that would be fuller without training cause import after it: so long at most. */
+const MAX_YEARS = 20;
+/** Maximum time to keep simulating after the job, while battery deficits still cause import. */
 const AFTER_HOURS = 60 * 24;
 const SETTLED_WH = 1;
 
 /**
- * Trains the job's tokens by a strategy, hour by hour, and keeps both books. The books go on after the last token until every battery holds what it
- * would hold without training.
+ * Simulates a job hour by hour under a strategy, with attributional and counterfactual accounting. Accounting continues
+ * after the last token until every battery matches its counterfactual.
  *
- * @throws Error when the tokens are not trained within twenty years
+ * @throws Error if the job does not finish within twenty years
  */
 export function runFleet(fleet: Fleet, { tokens, tokensPerWh }: FleetJob, strategy: Strategy): FleetOutcome {
   const { homes } = fleet;
@@ -72,8 +72,8 @@ export function runFleet(fleet: Fleet, { tokens, tokensPerWh }: FleetJob, strate
   let left = tokens;
   let doneAt = -1;
   for (let hour = 0; ; hour++) {
-    if (hour > MOST_YEARS * YEAR_HOURS)
-      throw new Error(`${left} of ${tokens} tokens are left after ${MOST_YEARS} years.`);
+    if (hour > MAX_YEARS * YEAR_HOURS)
+      throw new Error(`${left} of ${tokens} tokens are left after ${MAX_YEARS} years.`);
     const ofYear = hour % YEAR_HOURS;
     if (doneAt < 0) {
       for (let h = 0; h < homes.length; h++) heldWh[h] = actual[h]!.energyWh;
@@ -84,7 +84,7 @@ export function runFleet(fleet: Fleet, { tokens, tokensPerWh }: FleetJob, strate
       const home = homes[h]!;
       step.pvW = home.pvW[ofYear]!;
       step.loadW = home.loadW[ofYear]!;
-      // The last tokens need no whole hour.
+      // The last hour may be partial.
       step.computeW = Math.min(askW[h]!, left / tokensPerWh);
       balanceInto(home.home, step, actual[h]!);
       step.computeW = 0;
@@ -107,7 +107,7 @@ export function runFleet(fleet: Fleet, { tokens, tokensPerWh }: FleetJob, strate
   };
 }
 
-/** What the machine could take in a year of the sun that the household leaves. */
+/** Annual solar surplus that the machine could use, Wh. */
 function surplusOfYearWh({ pvW, loadW, machineW }: Fleet['homes'][number]): number {
   let sum = 0;
   for (let i = 0; i < pvW.length; i++) sum += Math.min(machineW, Math.max(0, pvW[i]! - loadW[i]!));

@@ -4,11 +4,11 @@ import { bySourceG } from './by-source.ts';
 import { decidedW } from './decided.ts';
 import type { Strategy } from './run-fleet.ts';
 
-/** Strategies to compare with; ours is `least-caused.ts`. */
+/** Baseline strategies. Heliotrope's own is in `least-caused.ts`. */
 
 const ALL = { pv: true, battery: true, grid: true } as const;
 
-/** A data centre's habit: every machine, every hour. */
+/** Every machine trains every hour, as in a data center. */
 export const alwaysOn = (): Strategy => ({
   mayUse: ALL,
   pvOrder: 'compute-first',
@@ -18,10 +18,10 @@ export const alwaysOn = (): Strategy => ({
 });
 
 /**
- * Each hour the homes whose next kWh is cleanest, as instantaneous, attributional tools count it (sun as sun, a battery as what sun charged it, else the
- * grid's average), as many as keep the pace.
+ * Each hour, trains on the homes with the lowest attributional intensity ({@link bySourceG}), up to a fixed total
+ * power.
  *
- * @param share of all the machines' power
+ * @param share of the fleet's total power
  */
 export const greedyGreen = (share: number): Strategy => ({
   mayUse: ALL,
@@ -38,7 +38,7 @@ export const greedyGreen = (share: number): Strategy => ({
   },
 });
 
-/** Each home by its default policy, mode `sun`, as `decide` says; an hour is longer than all its delays. */
+/** Each home follows the default policy (mode `sun`). */
 export const sunOnly = (): Strategy => ({
   mayUse: ALL,
   pvOrder: 'battery-first',
@@ -48,10 +48,10 @@ export const sunOnly = (): Strategy => ({
 });
 
 /**
- * After FedZero (Wiesner et al. 2024): rounds of an hour on excess sun alone, which counts as free; each round the n clients that can do most, less those
- * who wait because they took part more than the mean.
+ * Modelled on FedZero (Wiesner et al. 2024): one-hour rounds on solar surplus only, which counts as free. Each round
+ * selects the n clients with the most surplus, excluding those that participated more than average.
  *
- * @param share of the homes that a round takes
+ * @param share of the homes selected per round
  * @param random uniform in [0, 1), seeded
  */
 export const fedZeroLike = (share: number, random: () => number): Strategy => {

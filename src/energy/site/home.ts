@@ -2,21 +2,21 @@ import { batteryOf, checkHome, type Home, NO_BATTERY, reserveWh } from '../home/
 import type { Site } from './site-schema.ts';
 
 /**
- * What does not change of a site's wires: its battery, its owner's reserve, and the limits of its connection.
+ * The dispatch model's static parameters for a site: battery, reserve and grid limits.
  *
- * @throws HelioError HELIO-1010 for a figure that no home has; a site that was parsed has none
+ * @throws HelioError HELIO-1010 for an invalid value; never for a site from `parseSite`
  */
 export function homeOf({ battery: has, household, solar, grid }: Site): Home {
   const battery =
     has === undefined ? NO_BATTERY : batteryOf(has.capacityWh, has.chargeW, has.dischargeW, has.roundTripEfficiency);
-  const wish = {
+  const reserve = {
     minimumShare: (has?.reservePercent ?? 0) / 100,
     outageHours: has?.outageHours ?? 0,
     baseLoadW: household.averageW,
   };
   const home = {
     battery,
-    reserveWh: reserveWh(battery, wish),
+    reserveWh: reserveWh(battery, reserve),
     exportLimitW: solar?.exportLimitW ?? Number.POSITIVE_INFINITY,
     importLimitW: grid.importLimitW ?? Number.POSITIVE_INFINITY,
   };
@@ -24,6 +24,6 @@ export function homeOf({ battery: has, household, solar, grid }: Site): Home {
   return home;
 }
 
-/** The charge below which no training goes, outages thought of, in % of the battery's capacity; 0 without a battery. */
+/** The battery reserve, including the outage reserve, as a state of charge in %; 0 without a battery. */
 export const reservePercentOf = ({ battery, reserveWh }: Home): number =>
   battery.capacityWh === 0 ? 0 : (100 * reserveWh) / battery.capacityWh;

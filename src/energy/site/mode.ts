@@ -2,7 +2,7 @@ import { isMap, isNode, parseDocument, type YAMLMap } from 'yaml';
 import { tidyYaml } from '../../formats/yaml-text.ts';
 import type { Mode } from '../policy/index.ts';
 
-/** The four plain modes: as a person says them, and as site.yaml writes them. */
+/** Maps the user-facing mode names to the values in site.yaml. */
 export const PLAIN_MODES = {
   off: 'off',
   'sun-only': 'sun',
@@ -11,14 +11,14 @@ export const PLAIN_MODES = {
 } as const satisfies Readonly<Record<string, Mode>>;
 export type PlainMode = keyof typeof PLAIN_MODES;
 
-/** In either of the two words for it; undefined where it is none. */
+/** Parses either name of a mode; undefined if it is unknown. */
 export const modeOf = (text: string): Mode | undefined => {
   const word = text.trim().toLowerCase();
   return Object.entries(PLAIN_MODES).find((names) => (names as readonly string[]).includes(word))?.[1];
 };
 
 /**
- * A site file with another mode. All other text stays as it is, including comments and line ends.
+ * Sets `policy.mode` in a site file, preserving all other text, comments and line endings.
  *
  * @param source a valid site file
  */

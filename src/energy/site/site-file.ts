@@ -4,17 +4,19 @@ import { homeOf, reservePercentOf } from './home.ts';
 import { type Site, siteSchema } from './site-schema.ts';
 import { plantOf } from './solar.ts';
 
-/** Longest site file that is read. */
-const SITE_BYTES = 200_000;
+/** Maximum length of a site file, in characters. */
+const MAX_SITE_LENGTH = 200_000;
 
 /**
+ * Parses and validates a site file.
+ *
  * @param source YAML text
- * @param file its name, for messages
- * @throws HelioError HELIO-1011 with file, line and column, or what two keys contradict
+ * @param file file name for error messages
+ * @throws HelioError HELIO-1011 with the line and column of an invalid key, or naming two conflicting keys
  */
 export function parseSite(source: string, file: string): Site {
-  if (source.length > SITE_BYTES)
-    throw wrong(`${file} has ${source.length} characters; ${SITE_BYTES} at most.`, 'Is it the right file?');
+  if (source.length > MAX_SITE_LENGTH)
+    throw invalid(`${file} has ${source.length} characters; ${MAX_SITE_LENGTH} at most.`, 'Is it the right file?');
   const site = parseYaml(source, {
     file,
     schema: siteSchema,
@@ -25,9 +27,9 @@ export function parseSite(source: string, file: string): Site {
   return site;
 }
 
-const wrong = (what: string, remedy: string): HelioError => new HelioError('HELIO-1011', what, remedy);
+const invalid = (what: string, remedy: string): HelioError => new HelioError('HELIO-1011', what, remedy);
 
-/** What no single key shows: kW where W was meant, and settings that contradict. */
+/** Checks beyond the schema: values in kW instead of W, and conflicting settings. */
 const CHECKS: readonly ((site: Site, file: string) => void)[] = [
   ({ solar, battery, household, grid, machine }, file) => {
     const powers: readonly (readonly [key: string, powerW: number | undefined, leastW: number])[] = [
@@ -39,68 +41,68 @@ const CHECKS: readonly ((site: Site, file: string) => void)[] = [
       ['grid.importLimitW', grid.importLimitW, 50],
       ['machine.trainW', machine.trainW, 3],
     ];
-    // 0 is a wish: no export, an empty house.
-    for (const [key, powerW, leastW] of powers)
-      if (powerW !== undefined && powerW > 0 && powerW < leastW)
-        throw wrong(
-          `${file}: ${key} is ${powerW}: that is ${powerW} W.`,
+    // 0 is deliberate, as for an empty house.
+    for (const [key, powerW, minW] of powers)
+      if (powerW !== undefined && powerW > 0 && powerW < minW)
+        throw invalid(
+          `${file}: ${key} is ${powerW} W, which is implausibly low.`,
           `If you meant ${powerW} kW, write ${powerW * 1000}.`,
         );
   },
   ({ battery }, file) => {
     if (battery !== undefined && battery.capacityWh < 200)
-      throw wrong(
-        `${file}: battery.capacityWh is ${battery.capacityWh}: less than a toolbox has.`,
+      throw invalid(
+        `${file}: battery.capacityWh is ${battery.capacityWh} Wh, which is implausibly small.`,
         `If you meant ${battery.capacityWh} kWh, write ${battery.capacityWh * 1000}.`,
       );
   },
   ({ machine }, file) => {
     const { trainW, idleW, minTrainW } = machine;
     if (idleW >= trainW)
-      throw wrong(
-        `${file}: machine.idleW is ${idleW} and machine.trainW ${trainW}: it draws no more when it trains.`,
-        'trainW is what the whole machine draws while it trains.',
+      throw invalid(
+        `${file}: machine.idleW is ${idleW} and machine.trainW ${trainW}, but training power must exceed idle power.`,
+        'Set trainW to the power draw of the whole machine while it trains.',
       );
     if (minTrainW !== undefined && minTrainW > trainW)
-      throw wrong(
+      throw invalid(
         `${file}: machine.minTrainW is ${minTrainW}, more than trainW ${trainW}.`,
-        'Make it less, or leave it out.',
+        'Lower minTrainW, or remove it.',
       );
   },
   ({ policy, solar, battery, meters, evcc }, file) => {
     const { mode, batteryStartPercent, batteryStopPercent } = policy;
-    // What a meter says need not be described.
-    const isBlind = meters.length === 0 && evcc === undefined;
-    if ((mode === 'sun' || mode === 'sun-and-battery') && solar === undefined && isBlind)
-      throw wrong(
+    // Equipment that a meter reports need not be described in the file.
+    const hasNoMeter = meters.length === 0 && evcc === undefined;
+    if ((mode === 'sun' || mode === 'sun-and-battery') && solar === undefined && hasNoMeter)
+      throw invalid(
         `${file}: policy.mode is ${mode}, and the site has no solar panels and no meter.`,
-        'Describe them under `solar`, or choose mode: always with a rule such as maxIntensityGPerKWh.',
+        'Add a `solar` section, or use mode: always with a rule such as maxIntensityGPerKWh.',
       );
-    if (mode === 'sun-and-battery' && battery === undefined && isBlind)
-      throw wrong(
+    if (mode === 'sun-and-battery' && battery === undefined && hasNoMeter)
+      throw invalid(
         `${file}: policy.mode is sun-and-battery, and the site has no battery and no meter.`,
-        'Describe it, or use mode: sun.',
+        'Add a `battery` section, or use mode: sun.',
       );
     if (batteryStopPercent >= batteryStartPercent)
-      throw wrong(
+      throw invalid(
         `${file}: policy.batteryStopPercent is ${batteryStopPercent}, and batteryStartPercent ${batteryStartPercent}.`,
-        'It has to stop at a lower charge than it starts at.',
+        'Set batteryStopPercent below batteryStartPercent.',
       );
   },
   ({ policy, grid }, file) => {
     if (policy.maxPricePerKWh !== undefined && grid.tariff === undefined)
-      throw wrong(`${file}: policy.maxPricePerKWh is set, and the site has no tariff.`, 'Add `tariff` under `grid`.');
+      throw invalid(`${file}: policy.maxPricePerKWh is set, and the site has no tariff.`, 'Add `tariff` under `grid`.');
   },
   ({ policy, machine }, file) => {
     const { powerCapW } = policy;
-    const least = leastTrainW(machine);
-    if (powerCapW !== undefined && powerCapW < least)
-      throw wrong(
-        `${file}: policy.powerCapW is ${powerCapW}, and the machine does not train below ${least} W.`,
-        `Set it to ${least} or more, or machine.minTrainW lower.`,
+    const minPowerW = leastTrainW(machine);
+    if (powerCapW !== undefined && powerCapW < minPowerW)
+      throw invalid(
+        `${file}: policy.powerCapW is ${powerCapW}, and the machine does not train below ${minPowerW} W.`,
+        `Set it to ${minPowerW} or more, or lower machine.minTrainW.`,
       );
   },
-  // The rooms that compute with it know more of what cannot be.
+  // The solar and battery models run further checks.
   (site, file) => {
     for (const [part, opened] of [
       ['solar', plantOf],
@@ -109,7 +111,7 @@ const CHECKS: readonly ((site: Site, file: string) => void)[] = [
       try {
         opened(site);
       } catch (error) {
-        if (error instanceof HelioError) throw wrong(`${file}: ${part}: ${error.what}`, error.remedy);
+        if (error instanceof HelioError) throw invalid(`${file}: ${part}: ${error.what}`, error.remedy);
         throw error;
       }
   },
@@ -120,17 +122,17 @@ const CHECKS: readonly ((site: Site, file: string) => void)[] = [
     const why =
       reservePercent === 100
         ? 'battery.reservePercent is 100'
-        : `battery.outageHours ${outageHours} need all of the battery`;
-    throw wrong(
-      `${file}: policy.mode is sun-and-battery, and ${why}: none of it is left to training.`,
+        : `battery.outageHours ${outageHours} reserves the whole battery`;
+    throw invalid(
+      `${file}: policy.mode is sun-and-battery, but ${why}, so training can never use the battery.`,
       'Lower the reserve, or use mode: sun.',
     );
   },
 ];
 
-/** Share of full power below which a cap usually costs more energy a token than it saves (docs/decisions/0016-energy-policy.md). */
-const LEAST_SHARE = 0.6;
+/** Share of full power below which a power cap usually increases the energy per token. */
+const MIN_POWER_SHARE = 0.6;
 
-/** The least that the machine draws when it trains, W. */
+/** The machine's minimum training power, W. */
 export const leastTrainW = ({ trainW, minTrainW, idleW }: Site['machine']): number =>
-  minTrainW ?? Math.max(idleW, LEAST_SHARE * trainW);
+  minTrainW ?? Math.max(idleW, MIN_POWER_SHARE * trainW);

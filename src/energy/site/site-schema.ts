@@ -5,26 +5,29 @@ import { MODULES, MOUNTINGS } from '../sun/system.ts';
 import { gridOperatorSchema } from './grid-operator-schema.ts';
 import { evccAddress, intensitySchema, tariffSchema, weatherSchema } from './sources-schema.ts';
 
-/** `site.yaml`: a home, a laboratory, a data center, as its owner describes it. The one declaration of its type, its validator and its JSON Schema. */
+/**
+ * Schema of `site.yaml`, which describes a home, lab or data center. The type, the validator and the JSON Schema derive
+ * from it.
+ */
 
 const powerW = z.number().min(0).max(10_000_000);
 
 const arraySchema = z.strictObject({
-  peakW: powerW.min(1).describe('Rated power of the panels, W. 8 kW are 8000.'),
-  tiltDeg: z.number().min(0).max(90).describe('0 lies flat, 90 stands.'),
+  peakW: powerW.min(1).describe('Rated DC power of the array, W (8000 for 8 kWp).'),
+  tiltDeg: z.number().min(0).max(90).describe('Tilt from the horizontal, degrees: 0 is flat, 90 is vertical.'),
   azimuthDeg: z
     .number()
     .min(0)
     .max(360)
-    .describe('Where they look, clockwise from north: 90 east, 180 south, 270 west.'),
-  mounting: z.enum(MOUNTINGS).default('roof').describe('How much air cools them.'),
-  module: z.enum(MODULES).optional().describe('Kind of module; standard when left out.'),
+    .describe('Direction that the panels face, degrees clockwise from north: 90 east, 180 south, 270 west.'),
+  mounting: z.enum(MOUNTINGS).default('roof').describe('Mounting type. It determines the cooling of the panels.'),
+  module: z.enum(MODULES).optional().describe('Module type. Default: standard.'),
   horizonDeg: z
     .array(z.number().min(0).max(90))
     .min(1)
     .max(360)
     .optional()
-    .describe('How high hills and houses stand, for equal sectors clockwise from north.'),
+    .describe('Horizon elevation from hills and buildings, degrees, for equal sectors clockwise from north.'),
 });
 
 export const siteSchema = z.strictObject({
@@ -32,101 +35,123 @@ export const siteSchema = z.strictObject({
     .string()
     .regex(/^[a-z0-9][a-z0-9-]{0,62}$/, 'up to 63 lower-case letters, digits and dashes')
     .default('home')
-    .describe("The site's name, and the island's."),
+    .describe('Name of the site, also used as its island name.'),
   location: z
     .strictObject({
-      latitudeDeg: z.number().min(-90).max(90).describe('North of the equator is +.'),
-      longitudeDeg: z.number().min(-180).max(180).describe('East of Greenwich is +.'),
-      altitudeM: z.number().min(-500).max(9_000).default(0),
+      latitudeDeg: z.number().min(-90).max(90).describe('Latitude, degrees. North is positive.'),
+      longitudeDeg: z.number().min(-180).max(180).describe('Longitude, degrees. East is positive.'),
+      altitudeM: z.number().min(-500).max(9_000).default(0).describe('Altitude above sea level, m.'),
       timeZone: z
         .string()
         .max(64)
         .refine(isTimeZone, 'an IANA time zone, like Europe/Berlin')
         .default('UTC')
-        .describe('IANA time zone, like Europe/Berlin: quiet hours and tariffs go by it.'),
+        .describe('IANA time zone for quiet hours and tariffs, such as Europe/Berlin.'),
       onMap: z
         .boolean()
         .default(false)
-        .describe('Tells runs where it is, to a whole degree (about 100 km), for their map.'),
+        .describe('Share the location with runs for their map, rounded to a whole degree (about 100 km).'),
     })
-    .describe('Where it is.'),
+    .describe('Location of the site.'),
   solar: z
     .strictObject({
-      arrays: z.array(arraySchema).min(1).max(16),
-      inverterW: powerW
-        .min(1)
+      arrays: z.array(arraySchema).min(1).max(16).describe('One entry per panel orientation.'),
+      inverterW: powerW.min(1).optional().describe('Maximum AC power of the inverter, W. Default: total peakW ÷ 1.2.'),
+      lossPercent: z
+        .number()
+        .min(0)
+        .max(99)
         .optional()
-        .describe('Most AC power of the inverter; the peak power of the panels ÷ 1.2 when left out.'),
-      lossPercent: z.number().min(0).max(99).optional().describe('Dirt, wires, ageing; 14.08 when left out.'),
+        .describe('System losses from soiling, wiring and aging, %. Default: 14.08.'),
       exportLimitW: powerW
         .optional()
-        .describe('The most that may go to the grid. What is above is thrown away, or trains.'),
+        .describe('Feed-in limit, W. Solar power above it is curtailed unless training uses it.'),
     })
     .optional()
-    .describe('Its panels.'),
+    .describe('The PV system.'),
   battery: z
     .strictObject({
-      capacityWh: z.number().min(1).max(1e9).describe('Usable energy, Wh. 10 kWh are 10000.'),
-      chargeW: powerW.min(1),
-      dischargeW: powerW.min(1),
-      roundTripEfficiency: z.number().min(0.3).max(1).default(0.9),
+      capacityWh: z.number().min(1).max(1e9).describe('Usable capacity, Wh (10000 for 10 kWh).'),
+      chargeW: powerW.min(1).describe('Maximum charging power, W.'),
+      dischargeW: powerW.min(1).describe('Maximum discharging power, W.'),
+      roundTripEfficiency: z
+        .number()
+        .min(0.3)
+        .max(1)
+        .default(0.9)
+        .describe('Share of the charged energy that is available for discharge, 0.3 to 1.'),
       reservePercent: z
         .number()
         .min(0)
         .max(100)
         .default(20)
-        .describe("The owner's reserve: never touched for training."),
+        .describe('State of charge that training never goes below, %.'),
       outageHours: z
         .number()
         .min(0)
         .max(168)
         .default(0)
-        .describe('Raises the reserve to what the household needs for so long.'),
+        .describe('Raises the reserve to cover the average household load during an outage of this length, hours.'),
     })
-    .optional(),
+    .optional()
+    .describe('The home battery.'),
   household: z
-    .strictObject({ averageW: powerW.default(400).describe('What the home takes on average, without this machine.') })
-    .prefault({}),
+    .strictObject({ averageW: powerW.default(400).describe('Average household load excluding this machine, W.') })
+    .prefault({})
+    .describe('Consumption of the household.'),
   grid: z
     .strictObject({
       zone: z
         .string()
         .regex(/^[A-Za-z0-9_-]{1,32}$/)
         .optional()
-        .describe('Name of the grid zone, like DE or US-CAL-CISO.'),
-      intensity: intensitySchema.prefault({ kind: 'constant' }),
-      tariff: tariffSchema.optional(),
-      importLimitW: powerW.optional(),
+        .describe('Grid zone, such as DE or US-CAL-CISO.'),
+      intensity: intensitySchema.prefault({ kind: 'constant' }).describe("Source of the grid's carbon intensity."),
+      tariff: tariffSchema.optional().describe('Source of electricity prices.'),
+      importLimitW: powerW.optional().describe('Maximum grid import of the connection, W. Default: unlimited.'),
     })
-    .prefault({}),
-  weather: weatherSchema.prefault({ kind: 'clear-sky' }),
+    .prefault({})
+    .describe('The grid connection.'),
+  weather: weatherSchema
+    .prefault({ kind: 'clear-sky' })
+    .describe('Source of weather data for modelling and forecasting PV power.'),
   machine: z
     .strictObject({
-      idleW: powerW.default(40).describe('What the machine draws when it does nothing.'),
-      trainW: powerW.gt(0).default(200).describe('What it draws when it trains without a cap.'),
+      idleW: powerW.default(40).describe('Power draw of the machine when idle, W.'),
+      trainW: powerW.gt(0).default(200).describe('Power draw of the machine while training without a power cap, W.'),
       minTrainW: powerW
         .optional()
-        .describe('Below it a cap costs more energy a token than it saves; 60 % of trainW when left out.'),
+        .describe(
+          'Minimum training power, W. Below it, a power cap increases the energy per token. Default: 60 % of trainW.',
+        ),
       gpuPowerLimit: z
         .boolean()
         .default(false)
-        .describe('Caps NVIDIA GPUs by their power limit while it trains, and not by pauses alone. Needs root.'),
-      embodiedKg: z.number().min(0).max(1e6).optional().describe('kg CO2e of making it.'),
-      lifetimeYears: z.number().positive().max(30).default(4),
+        .describe('Enforce power caps through the NVIDIA GPU power limit, in addition to pauses. Requires root.'),
+      embodiedKg: z.number().min(0).max(1e6).optional().describe('Embodied emissions of the machine, kgCO2e.'),
+      lifetimeYears: z
+        .number()
+        .positive()
+        .max(30)
+        .default(4)
+        .describe('Lifetime over which the embodied emissions are amortized, years.'),
     })
-    .prefault({}),
+    .prefault({})
+    .describe('The machine that trains.'),
   meters: z
     .array(
       z.looseObject({
         template: z
           .string()
           .max(200)
-          .describe('A template that is shipped, or a file of your own: heliotrope meters list.'),
+          .describe('Name of a built-in meter template (see heliotrope meters list), or the path of your own.'),
       }),
     )
     .max(16)
     .default([])
-    .describe("Devices that tell the home's power. With a template stand its settings, like host."),
+    .describe(
+      "Devices that measure the site's power. Each entry has a template and that template's settings, such as host.",
+    ),
   signals: z
     .strictObject({
       port: z
@@ -134,32 +159,36 @@ export const siteSchema = z.strictObject({
         .min(0)
         .max(65_535)
         .default(7421)
-        .describe('PUT /v1/limit there dims training, or stops it at the end of a step.'),
+        .describe('TCP port for PUT /v1/limit, which limits training power or pauses training after the current step.'),
       token: z
         .string()
         .min(16)
         .max(200)
         .optional()
-        .describe('With it other machines may send; without it this machine alone.'),
+        .describe('Token that lets other machines send limits. Without it, only this machine can.'),
     })
     .optional()
-    .describe('A switch for an energy manager, evcc or a script of your own.'),
+    .describe('An HTTP endpoint through which an energy manager, evcc or a script can limit training.'),
   evcc: z
     .strictObject({
       ...evccAddress,
       vehiclesFirst: z
         .boolean()
         .default(true)
-        .describe('Cars that charge with the sun (mode smart, formerly pv and minpv) come before training.'),
+        .describe('Give solar-charging vehicles (evcc mode smart, formerly pv and minpv) priority over training.'),
       cheapHours: z
         .boolean()
         .default(false)
-        .describe('While evcc charges with cheap power from the grid (its smart cost limit), training takes it too.'),
+        .describe('Also train on grid power while evcc charges below its smart cost limit.'),
     })
     .optional()
-    .describe('evcc: its meters are those of the home, and training gets what its cars leave.'),
-  gridOperator: gridOperatorSchema.optional().describe('A grid operator whose events dim training, or stop it.'),
-  policy: policySchema.prefault({}),
+    .describe(
+      'Integration with evcc: its meters measure the site, and training uses the surplus left after vehicle charging.',
+    ),
+  gridOperator: gridOperatorSchema
+    .optional()
+    .describe('A grid operator whose demand response events limit or pause training.'),
+  policy: policySchema.prefault({}).describe('Rules for when the machine may train.'),
 });
 export type Site = z.output<typeof siteSchema>;
 export type SiteFile = z.input<typeof siteSchema>;

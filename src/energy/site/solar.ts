@@ -10,18 +10,18 @@ import {
 } from '../sun/index.ts';
 import type { Site } from './site-schema.ts';
 
-/** What a site's panels should give, by its sun and the weather that is known. */
+/** Modelled and forecast PV power of a site. */
 
-/** Inverters are built this much smaller than the panels, as a rule (PVWatts' DC to AC ratio). */
+/** Typical ratio of array power to inverter power (the PVWatts default). */
 const DC_TO_AC = 1.2;
-/** A panel on a balcony has one as large as itself. */
-const LEAST_INVERTER_W = 50;
+/** Lower bound of the default inverter size, for very small balcony systems. */
+const MIN_INVERTER_W = 50;
 
 /** @returns undefined for a site without panels */
 function solarSystemOf({ solar }: Site): SolarSystem | undefined {
   if (solar === undefined) return undefined;
   const peakW = solar.arrays.reduce((sum, array) => sum + array.peakW, 0);
-  const { arrays, inverterW = Math.max(LEAST_INVERTER_W, peakW / DC_TO_AC), lossPercent, exportLimitW } = solar;
+  const { arrays, inverterW = Math.max(MIN_INVERTER_W, peakW / DC_TO_AC), lossPercent, exportLimitW } = solar;
   return {
     arrays: arrays.map(({ module, horizonDeg, ...array }) => ({
       ...array,
@@ -34,13 +34,13 @@ function solarSystemOf({ solar }: Site): SolarSystem | undefined {
   };
 }
 
-/** Weather at a moment; undefined where nobody knows it. */
+/** Weather at a given time; undefined if unknown. */
 export type WeatherAt = (atMs: number) => Weather | undefined;
 
 const AIR_C = 15;
 const WIND_M_PER_S = 2;
 
-/** A clear sky with a share of clouds. */
+/** Clear-sky weather scaled by a constant cloud factor. */
 export function assumedWeather({ location }: Site, cloudFactor: number): WeatherAt {
   return (atMs) => clearSkyWeather(location, atMs, AIR_C, WIND_M_PER_S, cloudFactor);
 }
@@ -56,15 +56,15 @@ export function modelledPvW(plant: SolarPlant, weatherAt: WeatherAt, atMs: numbe
   return weather === undefined ? undefined : plantPower(plant, atMs, weather).acW;
 }
 
-/** Of the error of a forecast of the sun a day ahead: an assumption, as no file of ours has it. */
+/** Assumed relative error of a day-ahead solar forecast. */
 const DAY_AHEAD_ERROR = 0.25;
-/** Within which four of five outcomes fall, of a normal error. */
+/** The z-score of the 90th percentile. */
 const NORMAL_90 = 1.2816;
 
 /**
- * The next hours of sun, in quarters of an hour, with a band that grows with the distance.
+ * PV power forecast in 15-minute steps, with a prediction interval that widens with lead time.
  *
- * @param origin where the weather comes from
+ * @param origin provenance of the weather data
  */
 export function pvForecast(
   plant: SolarPlant,
@@ -87,5 +87,8 @@ export function pvForecast(
   return { low: band(-1), mid: { startMs, stepMs, origin, values: mid }, high: band(1) };
 }
 
-/** Relative error of a forecast so many hours ahead: 10 % at once, as measured (research: Solcast, ten cities), a quarter from six hours on. */
+/**
+ * Relative forecast error by lead time: 10 % at first (measured on Solcast data for ten cities), rising to 25 % at six
+ * hours.
+ */
 const errorAfter = (hours: number): number => 0.1 + (DAY_AHEAD_ERROR - 0.1) * Math.min(1, hours / 6);

@@ -4,75 +4,78 @@ import { pricePerKWhSchema as price } from '../../protocol/forecast.ts';
 import { CLIMATES, type Climate } from '../grid/weather.ts';
 import { hoursSchema } from '../policy/policy-schema.ts';
 
-/** Where a site's figures of grid and weather come from. docs/energy-sources.md. */
+/** Schemas of a site's data sources: carbon intensity, tariff and weather. */
 
 const gPerKWh = z.number().min(0).max(5_000);
 const currency = z
   .string()
   .regex(/^[A-Z]{3}$/, 'three capital letters, like EUR')
-  .default('EUR');
+  .default('EUR')
+  .describe('ISO 4217 currency code of the prices.');
 const seed = z
   .int()
   .min(0)
   .max(2 ** 31)
   .default(1)
-  .describe('Another seed, another course of the same statistics.');
+  .describe('Random seed. Another seed gives another series with the same statistics.');
 export const baseUrl = z
   .url({ protocol: /^https?$/ })
   .max(300)
   .refine((text) => {
     const { username, password, search, hash } = new URL(text);
     return username + password + search + hash === '';
-  }, 'no user, password, query or # in it: it is shown in messages. A token stands under `token`');
-const zone = z
-  .string()
-  .min(1)
-  .max(60)
-  .optional()
-  .describe('Name of the zone there; that of `grid.zone` when left out.');
+  }, 'the URL must not contain a user, password, query or #, because it appears in messages. Put a token under `token`');
+const zone = z.string().min(1).max(60).optional().describe('Zone name for this source. Default: `grid.zone`.');
 const tokenFrom = z.strictObject({
-  env: z.string().min(1).max(100).optional().describe('Name of the environment variable that holds it.'),
-  file: z.string().min(1).max(1_000).optional().describe('File whose first line it is.'),
+  env: z.string().min(1).max(100).optional().describe('Environment variable that contains the secret.'),
+  file: z.string().min(1).max(1_000).optional().describe('File whose first line is the secret.'),
 });
 const column = z.string().min(1).max(100);
 const table = {
-  path: z.string().min(1).max(1_000).describe('A text table such as CSV, an .xlsx workbook, or a .json file.'),
+  path: z.string().min(1).max(1_000).describe('Path of a text table such as CSV, an .xlsx workbook, or a .json file.'),
   time: column
     .default('time')
-    .describe('Column of the times at which rows begin. Without a column `time`, the only column of times is used.'),
+    .describe(
+      "Column with each row's start time. If there is no column named `time`, the only column of times is used.",
+    ),
   timeZone: z
     .string()
     .max(64)
     .refine(isTimeZone, 'expected an IANA time zone such as Europe/Berlin, UTC, or an offset such as "+01:00"')
     .optional()
-    .describe('Zone of times that name none. Default: the zone in the name of the column, else `location.timeZone`.'),
+    .describe(
+      'Time zone of timestamps that have none. Default: the zone in the column name, else `location.timeZone`.',
+    ),
   dates: z
     .enum(['day-first', 'month-first'])
     .optional()
-    .describe('How to read 03/04/2026, if the file does not show it.'),
+    .describe('Order of day and month in dates such as 03/04/2026, if the file is ambiguous.'),
   decimal: z
     .enum(['.', ','])
     .optional()
-    .describe('The decimal separator in 1.234 or 1,234, if the file does not show it.'),
-  stepMinutes: z.number().min(1).max(1_440).default(60).describe('For how long a row holds.'),
+    .describe('Decimal separator in numbers such as 1.234 or 1,234, if the file is ambiguous.'),
+  stepMinutes: z.number().min(1).max(1_440).default(60).describe('Duration of each row, minutes.'),
 };
 const file = {
   kind: z.literal('file').describe('A CSV or JSON file with a time and a value in each row.'),
   ...table,
-  value: column.default('value').describe('Column of the values.'),
+  value: column.default('value').describe('Column with the values.'),
 };
 
 const constantIntensity = z.strictObject({
-  kind: z.literal('constant').describe('One figure for all hours.'),
-  gPerKWh: gPerKWh.default(475).describe('gCO2e/kWh; the world average when left out.'),
+  kind: z.literal('constant').describe('One carbon intensity for all hours.'),
+  gPerKWh: gPerKWh.default(475).describe('Average carbon intensity, gCO2e/kWh. The default is the world average.'),
 });
 const fileIntensity = z.strictObject({
   ...file,
-  unit: z.enum(['g/kWh', 'kg/kWh', 'kg/MWh', 'lb/MWh']).describe('What the values are given in.'),
-  signal: z.enum(['average', 'marginal']).default('average').describe('What the values are: the two are never added.'),
+  unit: z.enum(['g/kWh', 'kg/kWh', 'kg/MWh', 'lb/MWh']).describe('Unit of the values.'),
+  signal: z
+    .enum(['average', 'marginal'])
+    .default('average')
+    .describe('Whether the values are average or marginal emissions.'),
 });
 const syntheticIntensity = z.strictObject({
-  kind: z.literal('synthetic').describe('Drawn from the statistics of a zone; labelled as modelled.'),
+  kind: z.literal('synthetic').describe("Synthetic data sampled from a zone's statistics; labelled as modelled."),
   zone,
   seed,
 });
@@ -80,77 +83,81 @@ const intensityFallback = z
   .array(z.discriminatedUnion('kind', [constantIntensity, fileIntensity, syntheticIntensity]))
   .max(3)
   .default([])
-  .describe('What stands in, in this order, while the service gives nothing; it is shown as a fallback.');
+  .describe('Sources to try in order while the service is unavailable. Their values are marked as a fallback.');
 
 export const intensitySchema = z.discriminatedUnion('kind', [
   constantIntensity,
   fileIntensity,
   syntheticIntensity,
   z.strictObject({
-    kind: z.literal('gb-carbon-intensity').describe('carbonintensity.org.uk: Great Britain, no key, 48 h ahead.'),
-    baseUrl: baseUrl.default('https://api.carbonintensity.org.uk'),
+    kind: z
+      .literal('gb-carbon-intensity')
+      .describe('carbonintensity.org.uk: Great Britain only, no API key, 48-hour forecast.'),
+    baseUrl: baseUrl.default('https://api.carbonintensity.org.uk').describe('Base URL of the API.'),
     fallback: intensityFallback,
   }),
   z.strictObject({
-    kind: z.literal('electricity-maps').describe('Electricity Maps v3, or a service of the same shape.'),
-    baseUrl: baseUrl.default('https://api.electricitymaps.com'),
+    kind: z.literal('electricity-maps').describe('The Electricity Maps v3 API, or a compatible service.'),
+    baseUrl: baseUrl.default('https://api.electricitymaps.com').describe('Base URL of the API.'),
     zone,
-    token: tokenFrom,
+    token: tokenFrom.describe('Source of the API token.'),
     products: z
       .array(z.enum(['latest', 'history', 'forecast']))
       .min(1)
       .max(3)
       .default(['latest'])
-      .describe('What the account may ask for.'),
+      .describe('The API endpoints that the account has access to.'),
     fallback: intensityFallback,
   }),
   z.strictObject({
-    kind: z.literal('watttime').describe('WattTime v3, or a service of the same shape: marginal intensity.'),
-    baseUrl: baseUrl.default('https://api.watttime.org'),
+    kind: z.literal('watttime').describe('The WattTime v3 API, or a compatible service. Provides marginal emissions.'),
+    baseUrl: baseUrl.default('https://api.watttime.org').describe('Base URL of the API.'),
     zone,
-    user: z.string().min(1).max(200),
-    token: tokenFrom.describe('Where the password is.'),
+    user: z.string().min(1).max(200).describe('User name of the WattTime account.'),
+    token: tokenFrom.describe("Source of the account's password."),
     fallback: intensityFallback,
   }),
 ]);
 export type IntensityConfig = z.output<typeof intensitySchema>;
 
-/** Where evcc is. */
+/** Address of an evcc instance. */
 export const evccAddress = {
   host: z
     .string()
-    .regex(/^[A-Za-z0-9._-]{1,253}$|^\[[0-9A-Fa-f:.]{2,45}\]$/, 'a name or an address, without http:// and port')
+    .regex(/^[A-Za-z0-9._-]{1,253}$|^\[[0-9A-Fa-f:.]{2,45}\]$/, 'a host name or IP address, without http:// and port')
     .default('evcc.local')
-    .describe('Address of evcc.'),
-  port: z.int().min(1).max(65_535).default(7070),
+    .describe('Host name or IP address of evcc.'),
+  port: z.int().min(1).max(65_535).default(7070).describe('HTTP port of evcc.'),
 };
 
 export const tariffSchema = z.discriminatedUnion('kind', [
   z.strictObject({
     kind: z.literal('constant').describe('One price for all hours.'),
-    perKWh: price.describe('Price of a kWh.'),
+    perKWh: price.describe('Price per kWh.'),
     currency,
   }),
   z.strictObject({
-    kind: z.literal('time-of-use').describe('Prices by weekday and hour of the site’s time zone.'),
-    perKWh: price.describe('Price of a kWh outside of all periods.'),
+    kind: z.literal('time-of-use').describe("Prices by weekday and time of day, in the site's time zone."),
+    perKWh: price.describe('Price per kWh outside all periods.'),
     periods: z
-      .array(z.strictObject({ ...hoursSchema.shape, perKWh: price }))
+      .array(z.strictObject({ ...hoursSchema.shape, perKWh: price.describe('Price per kWh in this window.') }))
       .min(1)
       .max(50)
-      .describe('The first that holds decides.'),
+      .describe('Time windows with their own prices. The first match applies.'),
     currency,
   }),
-  z.strictObject({ ...file, unit: z.enum(['kWh', 'MWh']).describe('The price is for one of these.'), currency }),
+  z.strictObject({ ...file, unit: z.enum(['kWh', 'MWh']).describe('Energy unit that the prices refer to.'), currency }),
   z.strictObject({
-    kind: z.literal('synthetic').describe('Follows the synthetic intensity of a zone; labelled as assumed.'),
+    kind: z
+      .literal('synthetic')
+      .describe("Prices that follow a zone's synthetic carbon intensity; labelled as assumed."),
     zone,
     seed,
-    perKWh: price.default(0.3).describe('Mean price of a kWh.'),
+    perKWh: price.default(0.3).describe('Mean price per kWh.'),
     currency,
   }),
   z.strictObject({
-    kind: z.literal('evcc').describe('Prices as evcc knows them, with its forecast.'),
+    kind: z.literal('evcc').describe('Current and forecast grid prices from evcc.'),
     ...evccAddress,
     currency,
   }),
@@ -158,12 +165,22 @@ export const tariffSchema = z.discriminatedUnion('kind', [
 export type TariffConfig = z.output<typeof tariffSchema>;
 
 const clearSky = z.strictObject({
-  kind: z.literal('clear-sky').describe('Computed: a clear sky, times a factor for clouds.'),
-  cloudFactor: z.number().min(0.05).max(1).default(0.7).describe('Share of a clear sky that comes through on average.'),
+  kind: z.literal('clear-sky').describe('Clear-sky irradiance scaled by a constant cloud factor.'),
+  cloudFactor: z
+    .number()
+    .min(0.05)
+    .max(1)
+    .default(0.7)
+    .describe('Mean irradiance as a share of clear-sky irradiance, 0.05 to 1.'),
 });
 const syntheticWeather = z.strictObject({
-  kind: z.literal('synthetic').describe('Seeded clouds, air and wind of a climate; labelled as modelled.'),
-  climate: z.enum(Object.keys(CLIMATES) as [Climate, ...Climate[]]).default('continental'),
+  kind: z
+    .literal('synthetic')
+    .describe('Synthetic cloud cover, temperature and wind for a climate; labelled as modelled.'),
+  climate: z
+    .enum(Object.keys(CLIMATES) as [Climate, ...Climate[]])
+    .default('continental')
+    .describe('Climate type to simulate.'),
   seed,
 });
 const fileWeather = z.strictObject({
@@ -171,32 +188,36 @@ const fileWeather = z.strictObject({
   ...table,
   columns: z
     .strictObject({
-      ghiWPerM2: column.default('ghi').describe('Global irradiance on the level, W/m².'),
-      dniWPerM2: column.optional().describe('Direct irradiance across the beam, W/m²; derived when left out.'),
-      dhiWPerM2: column.optional().describe('Diffuse irradiance on the level, W/m²; derived when left out.'),
-      airC: column.optional().describe('Air, °C; 15 when left out.'),
-      windMPerS: column.optional().describe('Wind, m/s; 2 when left out.'),
+      ghiWPerM2: column.default('ghi').describe('Column with global horizontal irradiance, W/m².'),
+      dniWPerM2: column
+        .optional()
+        .describe('Column with direct normal irradiance, W/m². Default: derived from global irradiance.'),
+      dhiWPerM2: column
+        .optional()
+        .describe('Column with diffuse horizontal irradiance, W/m². Default: derived from global irradiance.'),
+      airC: column.optional().describe('Column with air temperature, °C. Without it, 15 °C is assumed.'),
+      windMPerS: column.optional().describe('Column with wind speed, m/s. Without it, 2 m/s is assumed.'),
     })
     .prefault({})
-    .describe('Names of its columns.'),
+    .describe('Column names in the file.'),
 });
 export const weatherSchema = z.discriminatedUnion('kind', [
   clearSky,
   fileWeather,
   syntheticWeather,
   z.strictObject({
-    kind: z.literal('open-meteo').describe('Open-Meteo, or a service of the same shape.'),
-    baseUrl: baseUrl.default('https://api.open-meteo.com'),
+    kind: z.literal('open-meteo').describe('The Open-Meteo API, or a compatible service.'),
+    baseUrl: baseUrl.default('https://api.open-meteo.com').describe('Base URL of the API.'),
     stepMinutes: z
       .literal([15, 60])
       .default(60)
-      .describe('15 where its models have quarters of an hour, as in Europe and North America.'),
-    token: tokenFrom.optional().describe('Where the key of an account is, for its customers’ base URL.'),
+      .describe('Time resolution, minutes. Use 15 where the weather models offer it, as in Europe and North America.'),
+    token: tokenFrom.optional().describe('Source of the API key, for the commercial base URL.'),
     fallback: z
       .array(z.discriminatedUnion('kind', [clearSky, fileWeather, syntheticWeather]))
       .max(3)
       .default([{ kind: 'clear-sky', cloudFactor: 0.7 }])
-      .describe('What stands in, in this order, while the service gives nothing; it is shown as a fallback.'),
+      .describe('Sources to try in order while the service is unavailable. Their values are marked as a fallback.'),
   }),
 ]);
 export type WeatherConfig = z.output<typeof weatherSchema>;

@@ -1,10 +1,10 @@
 import { HelioError } from '../../util/errors.ts';
 
-/** One answer of a service on the internet: with a deadline, bounded, and JSON or a plain word about what it was instead. */
+/** Fetches JSON from a web service, with a timeout, a size limit and descriptive errors. */
 
 export const MOST_BYTES = 2 ** 21;
 
-/** A service that does not answer as it should; `retryAfterMs` when it said for how long it wants peace. */
+/** A failed request to a service. `retryAfterMs` comes from its Retry-After header. */
 export class NoAnswer extends HelioError {
   readonly retryAfterMs: number | undefined;
   /** The HTTP status, when the service answered with one other than 200. */
@@ -16,14 +16,15 @@ export class NoAnswer extends HelioError {
   }
 }
 
-/** An address of a service whose base URL may have a path of its own, as behind a proxy. */
+/** Appends `path` to a base URL that may have its own path prefix, as behind a proxy. */
 export const under = (baseUrl: string, path: string): URL => new URL(baseUrl.replace(/\/+$/, '') + path);
 
-const AGAIN = 'It is asked again later, ever more rarely; until then a fallback stands in, where the site names one.';
+const RETRY_NOTE = "The request is retried with backoff. Until then, the site's fallback is used, if it has one.";
 
 /**
- * @param name of the service, for messages; its address is shown without the query, and no header ever
- * @throws NoAnswer HELIO-6201 (not there, late, busy), HELIO-6202 (not JSON), HELIO-6204 (refused)
+ * @param name service name for messages, which never include the query string or headers
+ * @throws NoAnswer HELIO-6201 (unreachable, timeout, overloaded), HELIO-6202 (invalid response), HELIO-6204
+ * (unauthorized)
  */
 export async function fetchJson(
   name: string,
@@ -32,13 +33,13 @@ export async function fetchJson(
     readonly headers?: Readonly<Record<string, string>>;
     readonly timeoutMs: number;
     readonly nowMs: () => number;
-    /** Is sent by POST. */
+    /** If set, the request is a POST with this body. */
     readonly form?: URLSearchParams;
-    /** What becomes of it now, in place of what is said of fallbacks. */
+    /** Replaces the default sentence about retries in error messages. */
     readonly again?: string;
   },
 ): Promise<unknown> {
-  const { again = AGAIN, form } = options;
+  const { again = RETRY_NOTE, form } = options;
   const at = `${name} at ${url.host}`;
   let text: string;
   try {
@@ -46,17 +47,17 @@ export async function fetchJson(
       headers: { accept: 'application/json', ...options.headers },
       ...(form === undefined ? {} : { method: 'POST', body: form }),
       redirect: 'manual',
-      // Of the whole, body and all.
+      // The timeout includes reading the body.
       signal: AbortSignal.timeout(options.timeoutMs),
     });
     const { status } = response;
     if (status !== 200) {
       await response.body?.cancel();
-      const error = refusal(at, url, status, response.headers.get('retry-after'), options.nowMs(), again);
+      const error = statusError(at, url, status, response.headers.get('retry-after'), options.nowMs(), again);
       error.status = status;
       throw error;
     }
-    text = await bounded(at, response);
+    text = await readBody(at, response);
   } catch (error) {
     if (error instanceof HelioError) throw error;
     const late = error instanceof Error && error.name === 'TimeoutError';
@@ -70,12 +71,12 @@ export async function fetchJson(
   try {
     return JSON.parse(text);
   } catch {
-    const instead = /^\s*</.test(text) ? 'HTML' : text.trim() === '' ? 'nothing' : 'something cut short or malformed';
+    const instead = /^\s*</.test(text) ? 'HTML' : text.trim() === '' ? 'nothing' : 'truncated or malformed data';
     throw new NoAnswer('HELIO-6202', `${at} answered ${instead} instead of JSON.`, `Check the base URL. ${again}`);
   }
 }
 
-function refusal(
+function statusError(
   at: string,
   url: URL,
   status: number,
@@ -84,20 +85,24 @@ function refusal(
   again: string,
 ): NoAnswer {
   if (status === 401 || status === 403)
-    return new NoAnswer('HELIO-6204', `${at} refused (${status}).`, 'Check the token, and what the account may ask.');
+    return new NoAnswer(
+      'HELIO-6204',
+      `${at} refused (${status}).`,
+      'Check the token and the permissions of the account.',
+    );
   const seconds = Number(retryAfter);
   const afterMs = Number.isFinite(seconds) ? seconds * 1000 : Date.parse(retryAfter!) - nowMs;
   if (status === 429 || status >= 500)
     return new NoAnswer(
       'HELIO-6201',
-      `${at} says ${status}${status === 429 ? ': asked too often' : ''}.`,
+      `${at} returned HTTP ${status}${status === 429 ? ': too many requests' : ''}.`,
       again,
       retryAfter !== null && afterMs > 0 ? Math.min(afterMs, 24 * 3_600_000) : undefined,
     );
-  return new NoAnswer('HELIO-6202', `${at} says ${status} to ${url.pathname}.`, 'Check base URL and zone.');
+  return new NoAnswer('HELIO-6202', `${at} returned HTTP ${status} for ${url.pathname}.`, 'Check base URL and zone.');
 }
 
-async function bounded(at: string, response: Response): Promise<string> {
+async function readBody(at: string, response: Response): Promise<string> {
   const pieces: Uint8Array[] = [];
   let bytes = 0;
   for await (const piece of response.body ?? []) {

@@ -7,8 +7,9 @@ import type { Points } from './points.ts';
 import { shaped } from './services.ts';
 
 /**
- * evcc, the energy manager that charges cars with the sun: `GET /api/state` (docs.evcc.io/en/reference/state) and `GET /api/tariff/grid`
- * (docs.evcc.io/en/integrations/rest-api). Versions before 0.207 wrap both in `result`.
+ * Client for evcc, an energy manager for solar vehicle charging: `GET /api/state` (docs.evcc.io/en/reference/state) and
+ * `GET /api/tariff/grid` (docs.evcc.io/en/integrations/rest-api). Versions before 0.207 wrap both responses in
+ * `result`.
  */
 
 export interface EvccAddress {
@@ -19,11 +20,11 @@ export interface EvccAddress {
 const NAME = 'evcc';
 const TIMEOUT_MS = 5_000;
 const POLL_MS = 10_000;
-/** Older says nothing of now. */
+/** State older than this is ignored. */
 const STALE_MS = 60_000;
 const MAX_LOADPOINTS = 32;
 const MAX_TITLE = 40;
-const AGAIN = 'It is asked again by itself.';
+const RETRY_NOTE = 'The request is retried automatically.';
 
 const urlOf = ({ host, port }: EvccAddress, path: string): URL => new URL(path, `http://${host}:${port}`);
 
@@ -53,15 +54,15 @@ type Loadpoint = z.output<typeof loadpointSchema>;
 const stateSchema = z.object({ loadpoints: z.array(loadpointSchema).max(MAX_LOADPOINTS) });
 
 export interface EvccState {
-  /** Those that charge with the sun, and take less than they would. */
+  /** Solar-charging vehicles that could use more power. */
   readonly vehicles: readonly Vehicle[];
-  /** Whether evcc charges with power from the grid, as it is cheap or clean now. */
+  /** Whether evcc is charging from the grid because power is cheap or clean. */
   readonly isCheap: boolean;
-  /** What evcc reported that this version does not know. */
+  /** Warnings about unrecognized values in the response. */
   readonly warnings?: readonly string[];
 }
 
-/** @throws NoAnswer where it is no state of evcc */
+/** @throws NoAnswer if the response is not an evcc state */
 export function evccState(answer: unknown): EvccState {
   const { loadpoints } = shaped(NAME, stateSchema, unwrapped(answer));
   const warnings = loadpoints.flatMap((loadpoint, i) =>
@@ -92,31 +93,31 @@ const printable = (text: string): string =>
 const nameOf = ({ title }: Loadpoint, index: number): string => printable(title ?? '') || `charger ${index + 1}`;
 
 const VOLTS = 230;
-/** A car that takes less of what it is offered is nearly full, and would take no more. */
-const TAKES_ALL = 0.8;
+/** A vehicle that draws less than this share of the offered power is nearly full and would not use more. */
+const SATURATED_SHARE = 0.8;
 
-/** A load point that would take more of the sun; undefined for one that would not. */
+/** The vehicle at a load point, if it would use more solar power. */
 function waiting(point: Loadpoint, index: number): Vehicle | undefined {
   const { mode, connected, charging, enabled, vehicleSoc, effectiveLimitSoc } = point;
   if (connected !== true || FIXED_MODES.includes(mode ?? '')) return undefined;
   if (vehicleSoc && effectiveLimitSoc && vehicleSoc >= effectiveLimitSoc) return undefined;
   const perAmpereW = VOLTS * Math.min(3, Math.max(1, point.phasesActive || 1));
-  const mostW = perAmpereW * (point.effectiveMaxCurrent || point.maxCurrent || 16);
+  const maxW = perAmpereW * (point.effectiveMaxCurrent || point.maxCurrent || 16);
   const takesW = charging === true ? Math.max(0, point.chargePower ?? 0) : 0;
-  // It is offered power, and takes none: it is full.
+  // Enabled but not charging: the vehicle is full.
   if (charging !== true && enabled === true) return undefined;
   const offeredW = perAmpereW * (point.offeredCurrent ?? point.chargeCurrent ?? 0);
-  if (charging === true && takesW < TAKES_ALL * offeredW) return undefined;
-  if (takesW >= 0.95 * mostW) return undefined;
+  if (charging === true && takesW < SATURATED_SHARE * offeredW) return undefined;
+  if (takesW >= 0.95 * maxW) return undefined;
   return {
     name: nameOf(point, index),
-    // While it charges, any power more is taken.
+    // A charging vehicle can use any additional power.
     leastW: charging === true ? 0 : perAmpereW * (point.effectiveMinCurrent || point.minCurrent || 6),
-    moreW: mostW - takesW,
+    moreW: maxW - takesW,
   };
 }
 
-/** evcc as a home's island sees it: asked every ten seconds, beside the policy, which never waits for it. */
+/** Polls evcc every ten seconds in the background, so that the policy never blocks on it. */
 export class Evcc {
   readonly #address: EvccAddress;
   readonly #deps: SourceDeps;
@@ -124,7 +125,7 @@ export class Evcc {
   #heardMs: number;
   #dueMs = Number.NEGATIVE_INFINITY;
   #problem: HelioError | undefined;
-  #asking: Promise<void> | undefined;
+  #polling: Promise<void> | undefined;
 
   constructor(address: EvccAddress, deps: SourceDeps) {
     this.#address = address;
@@ -132,45 +133,45 @@ export class Evcc {
     this.#heardMs = deps.nowMs();
   }
 
-  /** Cheap while it is not due. Never rejects for what evcc does. */
+  /** Returns at once if no poll is due. Errors of evcc do not reject the promise. */
   poll(): Promise<void> {
     const nowMs = this.#deps.nowMs();
-    if (this.#asking === undefined && nowMs < this.#dueMs && this.#dueMs - nowMs <= POLL_MS) return Promise.resolve();
-    this.#asking ??= this.#ask().finally(() => {
-      this.#asking = undefined;
+    if (this.#polling === undefined && nowMs < this.#dueMs && this.#dueMs - nowMs <= POLL_MS) return Promise.resolve();
+    this.#polling ??= this.#request().finally(() => {
+      this.#polling = undefined;
     });
-    return this.#asking;
+    return this.#polling;
   }
 
-  /** @returns undefined where nobody knows what its cars want */
+  /** @returns undefined if there is no recent state */
   state(nowMs: number): EvccState | undefined {
     return Math.abs(nowMs - this.#heardMs) > STALE_MS ? undefined : this.#state;
   }
 
-  /** When it was last heard, Unix ms. */
+  /** Time of the last successful poll, Unix ms. */
   get heardMs(): number {
     return this.#heardMs;
   }
 
-  /** Why it is not heard. */
+  /** The error of the last poll, if it failed. */
   get problem(): string | undefined {
     return this.#problem?.what;
   }
 
-  async #ask(): Promise<void> {
+  async #request(): Promise<void> {
     const { nowMs, say, timeoutMs = TIMEOUT_MS } = this.#deps;
     try {
       const reported = this.#state?.warnings ?? [];
       this.#state = evccState(
-        await fetchJson(NAME, urlOf(this.#address, '/api/state'), { timeoutMs, nowMs, again: AGAIN }),
+        await fetchJson(NAME, urlOf(this.#address, '/api/state'), { timeoutMs, nowMs, again: RETRY_NOTE }),
       );
       for (const warning of this.#state.warnings ?? []) if (!reported.includes(warning)) say(warning);
       this.#heardMs = nowMs();
-      if (this.#problem !== undefined) say('evcc is heard again');
+      if (this.#problem !== undefined) say('evcc is reachable again');
       this.#problem = undefined;
     } catch (error) {
       if (!(error instanceof HelioError)) throw error;
-      if (this.#problem === undefined) say(`what evcc leaves nobody knows: ${error.message}`);
+      if (this.#problem === undefined) say(`evcc is unavailable, so the vehicles' demand is unknown: ${error.message}`);
       this.#problem = error;
     }
     this.#dueMs = nowMs() + POLL_MS;
@@ -181,14 +182,14 @@ const rate = z.object({
   start: z.iso.datetime({ offset: true }),
   end: z.iso.datetime({ offset: true }),
   value: z.number().nullish(),
-  /** Its name before 0.207. */
+  /** The name of `value` before 0.207. */
   price: z.number().nullish(),
 });
 const ratesSchema = z.object({ rates: z.array(rate).max(2_000) });
 const HOUR_MS = 3_600_000;
 const MIN_STEP_MS = 60_000;
 
-/** Prices of power from the grid, as evcc knows them. */
+/** A feed of evcc's grid prices. */
 export const evccTariff = (address: EvccAddress, deps: SourceDeps): Feed<Points> =>
   new Feed(
     {
@@ -198,14 +199,14 @@ export const evccTariff = (address: EvccAddress, deps: SourceDeps): Feed<Points>
         fetchJson(NAME, urlOf(address, '/api/tariff/grid'), {
           timeoutMs: deps.timeoutMs ?? TIMEOUT_MS,
           nowMs: deps.nowMs,
-          again: AGAIN,
+          again: RETRY_NOTE,
         }),
       parse: (answer) => pointsOf(shaped(NAME, ratesSchema, unwrapped(answer)).rates),
     },
     deps,
   );
 
-/** Rates of any lengths, as steps of the shortest. */
+/** Splits rates of different durations into steps of the shortest. */
 function pointsOf(rates: readonly z.output<typeof rate>[]): Points {
   const spans = rates
     .map(({ start, end, value, price }) => ({

@@ -8,69 +8,69 @@ import { MOST_BYTES, NoAnswer } from './answer.ts';
 
 export interface SourceDeps {
   readonly nowMs: () => number;
-  /** 0 to 1; so that a thousand homes do not ask again at the same moment. */
+  /** Uniform in 0 to 1, for retry jitter. */
   readonly random: () => number;
-  /** Where answers are kept; nothing is kept without it. */
+  /** Folder for cached responses. Without it, nothing is cached on disk. */
   readonly cacheFolder?: string;
   readonly env: Readonly<Record<string, string | undefined>>;
-  /** A sentence for whoever runs the site. */
+  /** Logs a message for the site's operator. */
   readonly say: (sentence: string) => void;
   readonly timeoutMs?: number;
 }
 
-const keptSchema = z.object({
+const cachedSchema = z.object({
   fromMs: z.number(),
   toMs: z.number(),
   fetchedMs: z.number(),
   answer: z.unknown(),
 });
-type Kept = z.output<typeof keptSchema>;
+type Cached = z.output<typeof cachedSchema>;
 
 const feedFileSchema = z.object({
-  /** What was asked, so that an answer for another zone is never used. */
+  /** Identifies the request, so that a response for another zone is never used. */
   about: z.string(),
-  kept: keptSchema.optional(),
-  /** A service that wants peace has it from the next process too. */
+  kept: cachedSchema.optional(),
+  /** A Retry-After deadline, persisted so that it survives a restart. */
   peace: z.object({ untilMs: z.number(), what: z.string().max(1_000), remedy: z.string().max(1_000) }).optional(),
 });
 
-/** What a feed has, and how it stands. */
+/** A feed's value and its age. */
 export interface Fed<T> {
   readonly value: T;
   readonly fetchedMs: number;
-  /** Why it is not of now. */
+  /** Why the value could not be refreshed. */
   readonly stale?: string;
 }
 
 interface FeedOptions<T> {
   readonly name: string;
-  /** Address and zone; no token. */
+  /** Cache key: URL and zone, without credentials. */
   readonly about: string;
-  /** Longest range that may be asked for at once; left out where an answer is the same for all ranges. */
+  /** Longest time range per request. Omit if the response does not depend on the range. */
   readonly mostMs?: number;
   ask(fromMs: number, toMs: number): Promise<unknown>;
-  /** @throws HelioError when it is of another shape */
+  /** @throws HelioError if the response has an unexpected format */
   parse(answer: unknown): T;
 }
 
 const FRESH_MS = 15 * 60_000;
-/** What is older says nothing of now. */
+/** Maximum age of a cached response that is used while the service fails. */
 const STALE_MS = 6 * 3_600_000;
-const FIRST_WAIT_MS = 30_000;
-const LONGEST_WAIT_MS = 3_600_000;
-/** Clocks may differ by this much. */
+const MIN_BACKOFF_MS = 30_000;
+const MAX_BACKOFF_MS = 3_600_000;
+/** Tolerated clock skew. */
 const SKEW_MS = 60_000;
 
-/** A service that is asked as rarely as it can be: kept on disk, left in peace when it fails. */
+/** A web service behind a disk cache, with exponential backoff on failure. */
 export class Feed<T> {
   readonly #options: FeedOptions<T>;
   readonly #deps: SourceDeps;
-  #kept: Kept | undefined;
+  #cached: Cached | undefined;
   #failures = 0;
   #retryAtMs = 0;
   #error: HelioError | undefined;
-  /** Who asks while another waits gets a turn after that one, and mostly finds its answer kept. */
-  #turn: Promise<unknown> = Promise.resolve();
+  /** Serializes requests, so that a concurrent caller usually hits the cache. */
+  #queue: Promise<unknown> = Promise.resolve();
 
   constructor(options: FeedOptions<T>, deps: SourceDeps) {
     this.#options = options;
@@ -78,49 +78,49 @@ export class Feed<T> {
     this.#load();
   }
 
-  /** @throws HelioError when there is neither an answer nor one of the last six hours */
+  /** @throws HelioError if the request fails and there is no cached response from the last six hours */
   get(fromMs: number, toMs: number): Promise<Fed<T>> {
     const { mostMs } = this.#options;
     const untilMs = mostMs === undefined ? toMs : Math.min(toMs, fromMs + mostMs);
-    const mine = this.#turn.then(() => this.#get(fromMs, untilMs));
-    this.#turn = mine.catch(() => {});
+    const mine = this.#queue.then(() => this.#get(fromMs, untilMs));
+    this.#queue = mine.catch(() => {});
     return mine;
   }
 
   async #get(fromMs: number, toMs: number): Promise<Fed<T>> {
     const nowMs = this.#deps.nowMs();
-    // A clock that was set back makes answers of the future: they are asked for again.
-    if (this.#kept !== undefined && this.#kept.fetchedMs > nowMs + SKEW_MS) this.#kept = undefined;
-    const kept = this.#kept;
+    // A timestamp in the future means that the clock was set back. Fetch again.
+    if (this.#cached !== undefined && this.#cached.fetchedMs > nowMs + SKEW_MS) this.#cached = undefined;
+    const kept = this.#cached;
     const { mostMs } = this.#options;
     const isFresh = kept !== undefined && nowMs - kept.fetchedMs < FRESH_MS;
     if (isFresh && (mostMs === undefined || (kept.fromMs <= fromMs && kept.toMs >= toMs)))
       return { value: this.#options.parse(kept.answer), fetchedMs: kept.fetchedMs };
-    // Of two who ask for other hours in turns, neither drives out the other's.
+    // Fetch the union of both ranges, so that alternating callers do not evict each other's data.
     if (isFresh && Math.max(toMs, kept.toMs) - Math.min(fromMs, kept.fromMs) <= mostMs!)
       [fromMs, toMs] = [Math.min(fromMs, kept.fromMs), Math.max(toMs, kept.toMs)];
-    if (nowMs < this.#retryAtMs && this.#retryAtMs - nowMs <= 24 * LONGEST_WAIT_MS) return this.#orOlder(nowMs);
+    if (nowMs < this.#retryAtMs && this.#retryAtMs - nowMs <= 24 * MAX_BACKOFF_MS) return this.#staleOrThrow(nowMs);
     try {
       const answer = await this.#options.ask(fromMs, toMs);
       const value = this.#options.parse(answer);
       this.#failures = 0;
-      this.#kept = { fromMs, toMs, fetchedMs: nowMs, answer };
+      this.#cached = { fromMs, toMs, fetchedMs: nowMs, answer };
       this.#save({});
       return { value, fetchedMs: nowMs };
     } catch (error) {
       if (!(error instanceof HelioError)) throw error;
-      const wait = backoffMs(this.#failures, FIRST_WAIT_MS, LONGEST_WAIT_MS);
+      const wait = backoffMs(this.#failures, MIN_BACKOFF_MS, MAX_BACKOFF_MS);
       const asked = error instanceof NoAnswer ? (error.retryAfterMs ?? 0) : 0;
       this.#retryAtMs = nowMs + Math.max(asked, wait * (0.5 + this.#deps.random()));
       if (this.#failures++ === 0) this.#deps.say(error.message);
       this.#error = error;
       if (asked > 0) this.#save({ peace: { untilMs: this.#retryAtMs, what: error.what, remedy: error.remedy } });
-      return this.#orOlder(nowMs);
+      return this.#staleOrThrow(nowMs);
     }
   }
 
-  #orOlder(nowMs: number): Fed<T> {
-    const kept = this.#kept;
+  #staleOrThrow(nowMs: number): Fed<T> {
+    const kept = this.#cached;
     if (kept === undefined || nowMs - kept.fetchedMs > STALE_MS) throw this.#error!;
     const minutes = Math.round((nowMs - kept.fetchedMs) / 60_000);
     return {
@@ -147,9 +147,9 @@ export class Feed<T> {
         this.#retryAtMs = peace.untilMs;
       }
       if (kept !== undefined) this.#options.parse(kept.answer);
-      this.#kept = kept;
+      this.#cached = kept;
     } catch {
-      // Whatever is wrong with it: it can be asked for again.
+      // Ignore a corrupt cache file; the data is fetched again.
     }
   }
 
@@ -157,9 +157,9 @@ export class Feed<T> {
     const file = this.#file;
     if (file === undefined) return;
     try {
-      writeWhole(file, JSON.stringify({ about: this.#options.about, kept: this.#kept, peace }));
+      writeWhole(file, JSON.stringify({ about: this.#options.about, kept: this.#cached, peace }));
     } catch (error) {
-      this.#deps.say(`The answer of ${this.#options.name} could not be kept: ${(error as Error).message}`);
+      this.#deps.say(`The response of ${this.#options.name} could not be cached: ${(error as Error).message}`);
     }
   }
 }

@@ -21,58 +21,58 @@ import {
 } from './openadr.ts';
 import { Vtn } from './vtn.ts';
 
-/** How the operator stands with the home. */
+/** Status of the connection to the grid operator. */
 export interface OperatorStanding {
   readonly isHeard: boolean;
-  /** When it was last heard, Unix ms; null when never. */
+  /** Time of the last successful poll, Unix ms; null if none. */
   readonly heardMs: number | null;
-  /** Why it is not heard. */
+  /** The error of the last poll, if it failed. */
   readonly problem: string | null;
 }
 
 const MAX_EVENTS = 500;
-/** What is further away is heard again in time. */
+/** Events further ahead are picked up by a later poll. */
 const AHEAD_MS = 31 * 86_400_000;
 const MAX_WINDOWS = 5_000;
 /** The program's units and the home's targets are read again this often. */
 const PROGRAM_REFRESH_MS = 5 * 60_000;
-const LONGEST_WAIT_MS = 60_000;
-const LONGEST_PEACE_MS = 5 * 60_000;
-const MAX_TOLD = 200;
+const MAX_BACKOFF_MS = 60_000;
+const MAX_RETRY_AFTER_MS = 5 * 60_000;
+const MAX_WARNINGS = 200;
 const MAX_NAME = 60;
 
-const keptSchema = z.object({
-  /** Whose events: another VTN's or program's are never obeyed. */
+const cacheSchema = z.object({
+  /** Identifies the VTN and program, so that cached events of another one are ignored. */
   about: z.string(),
   heardMs: z.number().min(0).max(8.64e15),
   events: z.array(eventSchema).max(MAX_EVENTS),
 });
 
 /**
- * A grid operator's events, as a home obeys them. It is asked again and again; while it cannot be reached what is known of it holds, over a restart as well, and
- * of what is new nobody hears.
+ * Polls a grid operator's demand response events and turns them into power limits. While the VTN is unreachable, known
+ * events stay in force, even across a restart.
  */
 export class GridOperator {
   readonly #config: GridOperatorConfig;
   readonly #deps: SourceDeps;
   readonly #vtn: Vtn;
-  readonly #told = new Set<string>();
+  readonly #warned = new Set<string>();
   #program: { readonly id: string; readonly readMs: number } | undefined;
-  /** The events for this home that are not over. */
+  /** Current and future events for this site. */
   #events: readonly AdrEvent[] = [];
   #timeline: readonly TimelineEntry[] = [];
   /** When each event without a creation time was first received, by its id. */
   #firstSeen: ReadonlyMap<string, string> = new Map();
-  /** Of each event that is on: what the machine drew when it began. */
-  #drewW: ReadonlyMap<string, number> = new Map();
-  #kept = '';
+  /** The machine's power draw at the start of each active event. */
+  #baselineW: ReadonlyMap<string, number> = new Map();
+  #savedJson = '';
   #heardMs: number | null = null;
   #problem: HelioError | undefined;
   #failures = 0;
   #dueMs = Number.NEGATIVE_INFINITY;
-  #asking: Promise<void> | undefined;
+  #polling: Promise<void> | undefined;
 
-  /** @throws HelioError HELIO-6203 where client id or secret are not there */
+  /** @throws HelioError HELIO-6203 if the client id or secret is missing */
   constructor(config: GridOperatorConfig, deps: SourceDeps) {
     this.#config = config;
     this.#deps = deps;
@@ -80,41 +80,43 @@ export class GridOperator {
     const { protocol, hostname } = new URL(config.baseUrl);
     if (protocol === 'http:' && !/^(localhost|127\..*|\[::1\])$/.test(hostname))
       deps.say(
-        `the grid operator’s VTN ${hostname} is asked without encryption: anybody in between can read the client’s secret`,
+        `the connection to the grid operator’s VTN ${hostname} is not encrypted, so the client secret can be intercepted`,
       );
     this.#load();
   }
 
-  /** Cheap while it is not due; of two calls at once the second waits for the first. Never rejects for what the VTN does. */
+  /**
+   * Returns at once if no poll is due. Concurrent calls share one request. Errors of the VTN do not reject the promise.
+   */
   poll(): Promise<void> {
     if (
-      this.#asking === undefined &&
+      this.#polling === undefined &&
       this.#deps.nowMs() < this.#dueMs &&
-      this.#dueMs - this.#deps.nowMs() <= LONGEST_PEACE_MS
+      this.#dueMs - this.#deps.nowMs() <= MAX_RETRY_AFTER_MS
     )
       return Promise.resolve();
-    this.#asking ??= this.#ask().finally(() => {
-      this.#asking = undefined;
+    this.#polling ??= this.#request().finally(() => {
+      this.#polling = undefined;
     });
-    return this.#asking;
+    return this.#polling;
   }
 
   /**
-   * What is asked of this machine now.
+   * The power limits currently in force.
    *
-   * @param drawsW what it draws
+   * @param drawsW the machine's current power draw
    */
   signals(nowMs: number, machine: SiteNow['machine'], drawsW = machine.mostW): readonly Signal[] {
     const limits = inForce(this.#timeline, nowMs).flatMap(({ wish, ...entry }) =>
       wish === null ? [] : [{ ...entry, wish }],
     );
     // Consecutive intervals of one event share a baseline, so that relative reductions do not compound.
-    const drewW = new Map(limits.map(({ eventId }) => [eventId, this.#drewW.get(eventId) ?? drawsW]));
-    this.#drewW = drewW;
+    const baselineW = new Map(limits.map(({ eventId }) => [eventId, this.#baselineW.get(eventId) ?? drawsW]));
+    this.#baselineW = baselineW;
     return limits.map(({ event, eventId, endMs, wish }) => ({
       from: `The grid operator (${this.#config.program.slice(0, MAX_NAME)}: ${event})`,
       untilMs: endMs,
-      ...limitOf(wish, machine, drewW.get(eventId)!),
+      ...limitOf(wish, machine, baselineW.get(eventId)!),
     }));
   }
 
@@ -126,38 +128,38 @@ export class GridOperator {
     };
   }
 
-  async #ask(): Promise<void> {
+  async #request(): Promise<void> {
     const { nowMs, say } = this.#deps;
     try {
       if (this.#program === undefined || Math.abs(nowMs() - this.#program.readMs) > PROGRAM_REFRESH_MS)
         this.#program = { id: await this.#vtn.program(), readMs: nowMs() };
       const { events, unread } = await this.#vtn.events(this.#program.id);
       if (unread > 0)
-        this.#tell('unread', `${unread} or more events of the grid operator cannot be read, and are not obeyed`);
+        this.#warnOnce('unread', `${unread} or more events of the grid operator cannot be read and are ignored`);
       const dated = this.#dated(events);
-      this.#learn(dated);
+      this.#setEvents(dated);
       this.#heardMs = nowMs();
       // Undated events are kept after their end too, or a restart would begin them again.
       const undated = dated.filter(({ id }) => this.#firstSeen.has(id));
-      this.#keep([...new Set([...this.#events, ...undated])].slice(0, MAX_EVENTS));
-      if (this.#failures > 0) say('the grid operator is heard again');
+      this.#save([...new Set([...this.#events, ...undated])].slice(0, MAX_EVENTS));
+      if (this.#failures > 0) say('the grid operator is reachable again');
       this.#failures = 0;
       this.#problem = undefined;
       this.#dueMs = nowMs() + 1_000 * this.#config.pollS;
     } catch (error) {
       if (!(error instanceof HelioError)) throw error;
-      // Its program may have been made anew.
+      // The program may have been recreated with a new id.
       this.#program = undefined;
       // Repeating events are expanded only some way ahead.
-      this.#learn(this.#events);
+      this.#setEvents(this.#events);
       if (this.#failures++ === 0 || this.#problem?.what !== error.what)
         say(
-          `the grid operator is not heard: ${error.what} Events that are known are obeyed; of new ones nobody hears. ${error.remedy}`,
+          `the grid operator is unavailable: ${error.what} Known events stay in force, but new ones are missed. ${error.remedy}`,
         );
       this.#problem = error;
-      const waitMs = backoffMs(this.#failures - 1, 1_000 * this.#config.pollS, LONGEST_WAIT_MS);
-      const peaceMs = error instanceof NoAnswer ? Math.min(LONGEST_PEACE_MS, error.retryAfterMs ?? 0) : 0;
-      this.#dueMs = nowMs() + Math.max(waitMs, peaceMs);
+      const waitMs = backoffMs(this.#failures - 1, 1_000 * this.#config.pollS, MAX_BACKOFF_MS);
+      const retryAfterMs = error instanceof NoAnswer ? Math.min(MAX_RETRY_AFTER_MS, error.retryAfterMs ?? 0) : 0;
+      this.#dueMs = nowMs() + Math.max(waitMs, retryAfterMs);
     }
   }
 
@@ -172,16 +174,16 @@ export class GridOperator {
     }));
   }
 
-  #learn(events: readonly AdrEvent[]): void {
+  #setEvents(events: readonly AdrEvent[]): void {
     const nowMs = this.#deps.nowMs();
     const current = events
       .filter((event) => isFor(event, this.#config.targets))
       .map((event) => {
-        const name = plain(event.eventName ?? event.id);
+        const name = sanitized(event.eventName ?? event.id);
         const unsupported = (what: string): void =>
-          this.#tell(
+          this.#warnOnce(
             `${name} ${what}`,
-            `the event ${name} of the grid operator asks for ${plain(what)}, which is unknown here: it is not obeyed`,
+            `the event ${name} of the grid operator uses ${sanitized(what)}, which is not supported and is ignored`,
           );
         const range = { startMs: nowMs, endMs: nowMs + AHEAD_MS };
         return { event, entries: timelineOf({ ...event, eventName: name }, this.#share(event.id), unsupported, range) };
@@ -190,29 +192,29 @@ export class GridOperator {
       .sort((a, b) => a.entries[0]!.startMs - b.entries[0]!.startMs);
     const timeline = current.flatMap(({ entries }) => entries).sort((a, b) => a.startMs - b.startMs);
     // Entries that start after the next poll are expanded again in time.
-    if ((timeline[MAX_WINDOWS]?.startMs ?? Number.POSITIVE_INFINITY) < nowMs + LONGEST_PEACE_MS)
-      this.#tell(
+    if ((timeline[MAX_WINDOWS]?.startMs ?? Number.POSITIVE_INFINITY) < nowMs + MAX_RETRY_AFTER_MS)
+      this.#warnOnce(
         'many',
-        `the grid operator has ${timeline.length} limits at once; the first ${MAX_WINDOWS} are obeyed`,
+        `the grid operator has ${timeline.length} limits at once; only the first ${MAX_WINDOWS} are applied`,
       );
     this.#events = current.slice(0, MAX_EVENTS).map(({ event }) => event);
     this.#timeline = timeline.slice(0, MAX_WINDOWS);
   }
 
-  /** 0 to 1, the same for each of its polls, and another for each home: `randomizeStart` spreads them. */
+  /** A stable value in [0, 1) per site and event, which spreads start times under `randomizeStart`. */
   #share(eventId: string): number {
     const bytes = createHash('sha256').update(`${this.#vtn.clientId} ${eventId}`).digest();
     return bytes.readUInt32BE(0) / 2 ** 32;
   }
 
-  /** Once, as it is heard again with every poll. */
-  #tell(key: string, sentence: string): void {
-    if (this.#told.has(key) || this.#told.size >= MAX_TOLD) return;
-    this.#told.add(key);
+  /** Logs each warning once, although it recurs on every poll. */
+  #warnOnce(key: string, sentence: string): void {
+    if (this.#warned.has(key) || this.#warned.size >= MAX_WARNINGS) return;
+    this.#warned.add(key);
     this.#deps.say(sentence);
   }
 
-  get #about(): string {
+  get #cacheKey(): string {
     return `${this.#config.baseUrl} ${this.#config.program}`;
   }
 
@@ -226,38 +228,38 @@ export class GridOperator {
     if (file === undefined || !existsSync(file)) return;
     try {
       if (statSync(file).size > 2 * MOST_BYTES) return;
-      const { about, heardMs, events } = keptSchema.parse(JSON.parse(readFileSync(file, 'utf8')));
-      if (about !== this.#about) return;
+      const { about, heardMs, events } = cacheSchema.parse(JSON.parse(readFileSync(file, 'utf8')));
+      if (about !== this.#cacheKey) return;
       this.#heardMs = heardMs;
       this.#firstSeen = new Map(events.map(({ id, createdDateTime }) => [id, createdDateTime ?? '']));
-      this.#learn(events);
+      this.#setEvents(events);
     } catch {
-      // Whatever is wrong with it: the operator says it again.
+      // Ignore a corrupt cache file; the next poll replaces it.
     }
   }
 
-  #keep(events: readonly AdrEvent[]): void {
+  #save(events: readonly AdrEvent[]): void {
     const [file, kept] = [this.#file, JSON.stringify(events)];
-    if (file === undefined || kept === this.#kept) return;
+    if (file === undefined || kept === this.#savedJson) return;
     try {
-      writeWhole(file, JSON.stringify({ about: this.#about, heardMs: this.#heardMs, events }));
-      this.#kept = kept;
+      writeWhole(file, JSON.stringify({ about: this.#cacheKey, heardMs: this.#heardMs, events }));
+      this.#savedJson = kept;
     } catch (error) {
-      this.#tell(
+      this.#warnOnce(
         'disk',
-        `the events of the grid operator could not be kept for a restart: ${(error as Error).message}`,
+        `the events of the grid operator could not be saved for a restart: ${(error as Error).message}`,
       );
     }
   }
 }
 
-/** @param drewW what the machine drew when the event began */
-function limitOf(wish: Wish, { leastW, mostW }: SiteNow['machine'], drewW: number): Pick<Signal, 'limitW' | 'of'> {
+/** @param baselineW the machine's power draw at the start of the event */
+function limitOf(wish: Wish, { leastW, mostW }: SiteNow['machine'], baselineW: number): Pick<Signal, 'limitW' | 'of'> {
   switch (wish.kind) {
     case 'machine':
       return { limitW: wish.unit === '%' ? (wish.most / 100) * mostW : wish.most };
     case 'less':
-      return { limitW: Math.max(0, drewW - (wish.unit === '%' ? (wish.by / 100) * drewW : wish.by)) };
+      return { limitW: Math.max(0, baselineW - (wish.unit === '%' ? (wish.by / 100) * baselineW : wish.by)) };
     case 'home':
       return { limitW: wish.limitW, of: 'home' };
     case 'moderate':
@@ -267,8 +269,8 @@ function limitOf(wish: Wish, { leastW, mostW }: SiteNow['machine'], drewW: numbe
   }
 }
 
-/** A name that somebody else has chosen, for a sentence. */
-const plain = (text: string): string =>
+/** Sanitizes an untrusted name for use in a message. */
+const sanitized = (text: string): string =>
   text
     .replaceAll(/[\p{C}\p{Zl}\p{Zp}]/gu, ' ')
     .trim()

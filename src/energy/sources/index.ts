@@ -1,7 +1,7 @@
 import type { RawTable } from '../../formats/raw-table.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Origin } from '../figure.ts';
-import { priceSeries, syntheticGrid, syntheticSky, weatherUnder, type Zone, zoneOf } from '../grid/index.ts';
+import { priceSeries, syntheticGrid, syntheticSky, weatherUnder, ZONES, type Zone, zoneOf } from '../grid/index.ts';
 import { HOUR_MS, type Series } from '../series.ts';
 import type { IntensityConfig, TariffConfig, WeatherConfig } from '../site/sources-schema.ts';
 import { clearSkyWeather, type Place, type Weather } from '../sun/index.ts';
@@ -27,7 +27,7 @@ export interface SourcesConfig {
   readonly workbooks?: SeriesContext['workbooks'];
 }
 
-/** Two kinds that are never added: average for reports, marginal for decisions. */
+/** Average intensity is for reports, marginal intensity for decisions. They are never summed. */
 export interface IntensityFigures {
   readonly averageG?: Series;
   readonly marginalG?: Series;
@@ -37,13 +37,13 @@ export interface TariffFigures {
   readonly currency: string;
 }
 export interface WeatherFigures {
-  /** Undefined where nobody knows it. */
+  /** Returns undefined if the weather is unknown. */
   readonly at: (atMs: number) => Weather | undefined;
   readonly origin: Origin;
 }
 
 export interface Sources {
-  /** Empty when neither the source nor a fallback has anything. */
+  /** Empty if neither the source nor a fallback has data. */
   intensity(fromMs: number, toMs: number): Promise<IntensityFigures>;
   /** Undefined without a tariff. */
   tariff(fromMs: number, toMs: number): Promise<TariffFigures | undefined>;
@@ -51,7 +51,7 @@ export interface Sources {
 }
 
 /** Two years. */
-const MOST_HOURS = 17_544;
+const MAX_HOURS = 17_544;
 
 type Get<T> = (fromMs: number, toMs: number) => Promise<T>;
 interface Link<T> {
@@ -102,7 +102,7 @@ export function openSources(config: SourcesConfig, deps: SourceDeps): Sources {
       })).then((found) => found ?? {}),
     tariff: async (fromMs, toMs) =>
       prices?.(fromMs, toMs).catch((error: unknown) => {
-        // A price that nobody knows is none; the feed has said why.
+        // Treat the price as unknown. The feed has already logged the error.
         if (error instanceof HelioError) return undefined;
         throw error;
       }),
@@ -114,13 +114,15 @@ export function openSources(config: SourcesConfig, deps: SourceDeps): Sources {
   };
 }
 
-/** The first of a chain that has something; whoever stands in says for what, and why. */
+/**
+ * The result of the first source in the chain that has data. A fallback's result records why the primary source failed.
+ */
 async function firstOf<T>(
   chain: readonly Link<T>[],
   fromMs: number,
   toMs: number,
   has: (value: T) => boolean,
-  standIn: (value: T, insteadOf: string) => T,
+  markFallback: (value: T, insteadOf: string) => T,
 ): Promise<T | undefined> {
   let insteadOf: string | undefined;
   for (const { kind, get } of chain) {
@@ -132,8 +134,8 @@ async function firstOf<T>(
       insteadOf ??= error.what;
       continue;
     }
-    if (has(value)) return insteadOf === undefined ? value : standIn(value, insteadOf);
-    insteadOf ??= `${kind} has nothing for these hours`;
+    if (has(value)) return insteadOf === undefined ? value : markFallback(value, insteadOf);
+    insteadOf ??= `${kind} has no data for these hours`;
   }
   return undefined;
 }
@@ -141,11 +143,11 @@ async function firstOf<T>(
 const hasIntensity = ({ averageG, marginalG }: IntensityFigures): boolean =>
   [averageG, marginalG].some((series) => series?.values.some((value) => !Number.isNaN(value)));
 
-/** Whether it is known at the beginning of any hour. */
+/** Whether the weather is known at the start of at least one hour in the range. */
 const isWeather =
   (fromMs: number, toMs: number) =>
   ({ at }: WeatherFigures): boolean => {
-    const hours = Math.min(MOST_HOURS, Math.ceil((toMs - fromMs) / HOUR_MS));
+    const hours = Math.min(MAX_HOURS, Math.ceil((toMs - fromMs) / HOUR_MS));
     for (let i = 0; i < hours; i++) if (at(fromMs + i * HOUR_MS) !== undefined) return true;
     return hours <= 0;
   };
@@ -165,7 +167,7 @@ function zoneNamed(name: string | undefined): Zone {
   throw new HelioError(
     'HELIO-6203',
     `There is no synthetic zone ${name ?? '(none is named)'}.`,
-    'docs/energy-sources.md has those that there are.',
+    `Set \`zone\` to one of ${ZONES.map((each) => each.name).join(', ')}.`,
   );
 }
 
@@ -200,51 +202,51 @@ function intensityOf(config: IntensityConfig, site: SourcesConfig, deps: SourceD
       if (site.zone !== undefined && !/^(GB|UK)(?!-NIR)(-|$)/i.test(site.zone))
         throw new HelioError(
           'HELIO-6203',
-          `gb-carbon-intensity is of Great Britain alone, and grid.zone is ${site.zone}.`,
+          `gb-carbon-intensity covers only Great Britain, but grid.zone is ${site.zone}.`,
           'Use another kind of intensity, or set zone: GB.',
         );
-      return served(gbFeed(config, deps), deps, 'GB Carbon Intensity API, average', (averageG) => ({ averageG }));
+      return fromFeed(gbFeed(config, deps), deps, 'GB Carbon Intensity API, average', (averageG) => ({ averageG }));
     case 'electricity-maps': {
       const zone = realZone(config.zone ?? site.zone, config.kind);
       const method = `Electricity Maps ${zone}, average`;
-      return served(electricityMapsFeed(config, zone, deps), deps, method, (averageG) => ({ averageG }));
+      return fromFeed(electricityMapsFeed(config, zone, deps), deps, method, (averageG) => ({ averageG }));
     }
     case 'watttime': {
       const zone = realZone(config.zone ?? site.zone, config.kind);
-      return served(wattTimeFeed(config, zone, deps), deps, `WattTime ${zone}, marginal`, (marginalG) => ({
+      return fromFeed(wattTimeFeed(config, zone, deps), deps, `WattTime ${zone}, marginal`, (marginalG) => ({
         marginalG,
       }));
     }
   }
 }
 
-/** @param factor from the file's unit to ours */
+/** @param factor conversion from the file's unit */
 const pointsOf = (file: TableFile & { readonly value: string }, factor: number, context: SeriesContext): Points => ({
   stepMs: file.stepMinutes * 60_000,
   points: readTable(file, [file.value], context).map(([atMs, value]) => [atMs, value! * factor]),
 });
 
-/** Less is no grid's largest of a day. */
-const LEAST_PEAK_G = 2;
+/** No grid's daily maximum is below this, g/kWh. */
+const MIN_PEAK_G = 2;
 const DAY_VALUES = 24;
 
-/** kg where g was said, or g where kg was said. */
+/** Detects values in kg declared as g, and the reverse. */
 function checkUnit({ points }: Points, { path, unit }: { readonly path: string; readonly unit: string }): void {
   const values = points.map(([, value]) => value).filter((value) => value > 0);
   if (values.length < DAY_VALUES) return;
   const least = values.reduce((a, b) => Math.min(a, b));
   const most = values.reduce((a, b) => Math.max(a, b));
-  if (most < LEAST_PEAK_G)
+  if (most < MIN_PEAK_G)
     throw new HelioError(
       'HELIO-6203',
       `${path}: the largest of ${values.length} values is ${most} g/kWh, as its unit is ${unit}.`,
-      'No grid has so little. If they are kilograms, write unit: kg/kWh.',
+      'That is implausibly low. If the values are in kilograms, set unit: kg/kWh.',
     );
   if (least > INTENSITY.most)
     throw new HelioError(
       'HELIO-6203',
       `${path}: all ${values.length} values are ${least} g/kWh or more, as its unit is ${unit}.`,
-      'No grid has so much. If they are grams, write unit: g/kWh.',
+      'That is implausibly high. If the values are in grams, set unit: g/kWh.',
     );
 }
 
@@ -252,7 +254,7 @@ function checkUnit({ points }: Points, { path, unit }: { readonly path: string; 
 const LARGE_UNIT_CURRENCIES = ['EUR', 'USD', 'GBP', 'CHF', 'CAD', 'AUD', 'NZD', 'SGD'];
 const MAX_TYPICAL_PRICE = 5;
 
-/** Prices in cents, per MWh, or in another currency than the site file says. */
+/** Warns of prices that seem to be in cents, per MWh, or in a currency other than the declared one. */
 function warnOfPriceUnit(
   { points }: Points,
   { path, currency }: { readonly path: string; readonly currency: string },
@@ -266,8 +268,8 @@ function warnOfPriceUnit(
     );
 }
 
-/** Outward to the hour, so that what was kept answers for the whole hour. */
-const served =
+/** Rounds the range outward to whole hours, so that one cached response serves the whole hour. */
+const fromFeed =
   (
     feed: Feed<Points>,
     { nowMs }: SourceDeps,

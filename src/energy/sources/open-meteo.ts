@@ -36,7 +36,7 @@ const SCHEMAS = {
 
 const NAME = 'Open-Meteo';
 
-/** Weather of a place: yesterday, today and three days ahead. */
+/** Weather feed for a location: yesterday, today and three days ahead. */
 export function openMeteoFeed(
   { baseUrl, stepMinutes, token }: Extract<WeatherConfig, { kind: 'open-meteo' }>,
   place: Place,
@@ -69,8 +69,8 @@ export function openMeteoFeed(
         if (lastS * 1000 <= fromMs)
           throw new NoAnswer(
             'HELIO-6202',
-            `${NAME}: its answer is stale: it ends at ${new Date(lastS * 1000).toISOString()}, and the clock here says ${new Date(nowMs()).toISOString()}.`,
-            'If that clock is wrong, set it. The service is asked again later.',
+            `${NAME}: the response is stale: it ends at ${new Date(lastS * 1000).toISOString()}, but the local time is ${new Date(nowMs()).toISOString()}.`,
+            'Check the system clock. The request is retried later.',
           );
         return answer;
       },
@@ -89,8 +89,8 @@ function tableOf(answer: unknown, stepMinutes: 15 | 60): WeatherTable {
     if (unit === undefined || unit === wanted || isEmpty) continue;
     throw new NoAnswer(
       'HELIO-6202',
-      `${NAME} answered with ${name} in ${unit}, and was asked for ${wanted}.`,
-      'Check the base URL: the service there does not heed units.',
+      `${NAME} returned ${name} in ${unit}, but ${wanted} was requested.`,
+      'Check the base URL: the service ignores the requested units.',
     );
   }
   const stepMs = stepMinutes * 60_000;

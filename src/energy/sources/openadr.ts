@@ -67,12 +67,12 @@ export interface TimelineEntry extends Omit<EventWindow, 'wish'> {
 /** Power units of the specification's enumeration. A payload without a descriptor is in kW. */
 const WATTS: Readonly<Record<string, number>> = { W: 1, KW: 1_000, MW: 1e6 };
 
-/** Standard payload types that inform, or that address batteries and inverters: none of them limits a load. */
+/** Standard payload types that do not limit a load: informational ones, and those for batteries and inverters. */
 const NOT_FOR_LOADS =
   /^(PRICE(_ALTERNATE)?|GHG|CURVE|CHARGE_STATE_SETPOINT|EXPORT_\w+|IMPORT_CAPACITY_(RESERVATION_FEE|AVAILABLE(_PRICE)?))$/;
 
 /** @returns null for normal operation; a description of the payload when it is not supported */
-function wishOf(type: string, value: unknown, units: string): Wish | string | null {
+function loadLimitOf(type: string, value: unknown, units: string): Wish | string | null {
   switch (type) {
     case 'SIMPLE':
       // The specification's example mapping: normal operation, then moderate, high and emergency load shed.
@@ -211,7 +211,7 @@ function timedIntervals(event: AdrEvent, share: number, unsupported: Report): re
   return intervals;
 }
 
-/** When the event ends, by `event.duration` where it has one. */
+/** End of the event, from `event.duration` if it is set. */
 function eventEnd(event: AdrEvent, firstMs: number, cycleMs: number, unsupported: Report): number {
   const endMs = event.duration == null ? Number.NaN : addDuration(firstMs, event.duration, unsupported);
   if (endMs > firstMs) return endMs;
@@ -222,7 +222,7 @@ function eventEnd(event: AdrEvent, firstMs: number, cycleMs: number, unsupported
   return isCancelled ? firstMs : firstMs + cycleMs;
 }
 
-/** Several values in one payload divide its interval evenly. The values of an alert are text for people. */
+/** Several values in one payload divide its interval evenly. The values of an alert are human-readable text. */
 function valuesOf(event: AdrEvent, { startMs, endMs, shiftMs, payloads }: TimedInterval) {
   return payloads.flatMap(({ type, values }) => {
     if (NOT_FOR_LOADS.test(type)) return [];
@@ -233,7 +233,7 @@ function valuesOf(event: AdrEvent, { startMs, endMs, shiftMs, payloads }: TimedI
     const boundary = (i: number): number => (i === 0 ? startMs : startMs + ((endMs - startMs) * i) / parts.length);
     return parts.map((value, i) => ({
       payloadType: type === 'LOAD_DISPATCH' ? 'DISPATCH_SETPOINT' : type,
-      wish: wishOf(type, value, units),
+      wish: loadLimitOf(type, value, units),
       startMs: boundary(i),
       endMs: boundary(i + 1),
       shiftMs,

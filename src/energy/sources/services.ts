@@ -7,7 +7,7 @@ import { fetchJson, NoAnswer, under } from './answer.ts';
 import { Feed, type SourceDeps } from './feed.ts';
 import { HOLD_MS, type Points } from './points.ts';
 
-/** Services that know the carbon intensity of a grid, by the shape of their answers. */
+/** Clients for carbon intensity services: GB Carbon Intensity, Electricity Maps and WattTime. */
 
 type ConfigOf<K> = Extract<IntensityConfig, { kind: K }>;
 const TIMEOUT_MS = 10_000;
@@ -17,19 +17,27 @@ const MAX_ROWS = 20_000;
 const moment = z.iso.datetime({ offset: true }).or(z.string().regex(/^\d{4}-\d\d-\d\dT\d\d:\d\d(Z|[+-]\d\d:\d\d)$/));
 const iso = (ms: number): string => `${new Date(ms).toISOString().slice(0, 16)}Z`;
 
-/** @throws NoAnswer naming the place in the answer that is of another shape */
+/**
+ * Validates a response against a schema.
+ *
+ * @throws NoAnswer naming the first invalid field
+ */
 export function shaped<T>(name: string, schema: z.ZodType<T>, answer: unknown): T {
   const parsed = schema.safeParse(answer);
   if (parsed.success) return parsed.data;
   const { path, message } = parsed.error.issues[0]!;
   throw new NoAnswer(
     'HELIO-6202',
-    `${name} answered JSON of another shape: ${path.join('.') || 'the whole'}: ${message.slice(0, 200)}.`,
-    'Check base URL and zone; the service may have another version.',
+    `${name} returned unexpected JSON: ${path.join('.') || 'top level'}: ${message.slice(0, 200)}.`,
+    'Check the base URL and the zone; the service may use another API version.',
   );
 }
 
-/** @throws HelioError HELIO-6203 where the variable or file is not there */
+/**
+ * Reads a secret from an environment variable or a file.
+ *
+ * @throws HelioError HELIO-6203 if it is missing
+ */
 export function secret(
   from: { env?: string | undefined; file?: string | undefined },
   deps: SourceDeps,
@@ -52,8 +60,8 @@ export function secret(
   );
 }
 
-/** What a service says must reach the hours that were asked for: old hours alone are no answer. */
-function notOld(name: string, points: Points, fromMs: number, nowMs: number): void {
+/** Rejects a response that ends before the requested range. */
+function checkNotStale(name: string, points: Points, fromMs: number, nowMs: number): void {
   const last = points.points.reduce(
     (most, [atMs, value]) => (Number.isNaN(value) ? most : Math.max(most, atMs + points.stepMs)),
     Number.NEGATIVE_INFINITY,
@@ -62,16 +70,16 @@ function notOld(name: string, points: Points, fromMs: number, nowMs: number): vo
   const until = Number.isFinite(last) ? `ends at ${iso(last)}` : 'is empty';
   throw new NoAnswer(
     'HELIO-6202',
-    `${name}: its answer is stale: it ${until}, and the clock here says ${iso(nowMs)}.`,
-    'If that clock is wrong, set it. The service is asked again later.',
+    `${name}: the response is stale: it ${until}, but the local time is ${iso(nowMs)}.`,
+    'Check the system clock. The request is retried later.',
   );
 }
 
-function aboutZone(name: string, said: string | undefined, asked: string): void {
-  if (said === undefined || said.toUpperCase() === asked.toUpperCase()) return;
+function checkZone(name: string, returned: string | undefined, requested: string): void {
+  if (returned === undefined || returned.toUpperCase() === requested.toUpperCase()) return;
   throw new NoAnswer(
     'HELIO-6202',
-    `${name} answered for ${said.slice(0, 60)}, and was asked for ${asked}.`,
+    `${name} returned data for ${returned.slice(0, 60)}, but ${requested} was requested.`,
     'Check `zone` and the base URL.',
   );
 }
@@ -94,12 +102,12 @@ export function gbFeed({ baseUrl }: ConfigOf<'gb-carbon-intensity'>, deps: Sourc
     {
       name: 'gb-carbon-intensity',
       about: baseUrl,
-      // What the service gives at once.
+      // The API's maximum range per request.
       mostMs: 14 * 24 * HOUR_MS,
       async ask(fromMs, toMs) {
         const url = under(baseUrl, `/intensity/${iso(fromMs)}/${iso(toMs)}`);
         const answer = await fetchJson(name, url, { timeoutMs, nowMs: deps.nowMs });
-        notOld(name, this.parse(answer), fromMs, deps.nowMs());
+        checkNotStale(name, this.parse(answer), fromMs, deps.nowMs());
         return answer;
       },
       parse: (answer) => ({
@@ -147,7 +155,7 @@ export function electricityMapsFeed(
     const url = under(baseUrl, `${path}?${new URLSearchParams({ zone, ...query })}`);
     return fetchJson(name, url, { headers: { 'auth-token': secret(token, deps) }, timeoutMs, nowMs: deps.nowMs });
   };
-  /** In the shape of `latest`. */
+  /** Converts the response to the format of `latest`. */
   const freeLatest = async (): Promise<unknown> => {
     const { countryCode, data } = shaped(name, emFreeSchema, await get('/v3/home-assistant', {}));
     const thisHour = iso(Math.floor(deps.nowMs() / HOUR_MS) * HOUR_MS);
@@ -178,14 +186,14 @@ export function electricityMapsFeed(
       async ask(fromMs) {
         const answers: unknown[] = [];
         for (const product of products) answers.push(await askFor(product));
-        notOld(name, this.parse(answers), fromMs, deps.nowMs());
+        checkNotStale(name, this.parse(answers), fromMs, deps.nowMs());
         return answers;
       },
       parse(answer) {
         const parts = shaped(name, emSchema, answer);
-        for (const part of parts) aboutZone(name, part.zone, zone);
+        for (const part of parts) checkZone(name, part.zone, zone);
         const observed = parts.flatMap((each) => ('forecast' in each ? [] : 'history' in each ? each.history : [each]));
-        // Of two values for one hour the later counts: an observation replaces a forecast.
+        // The later of two values for an hour is used, so an observation replaces a forecast.
         const all = [...parts.flatMap((each) => ('forecast' in each ? each.forecast : [])), ...observed];
         const pointOf = ({ datetime, carbonIntensity }: z.output<typeof emPoint>) =>
           [Date.parse(datetime), carbonIntensity ?? Number.NaN] as const;
@@ -206,7 +214,9 @@ export function electricityMapsFeed(
   );
 }
 
-const wtLogin = z.object({ token: z.string().regex(/^[\x21-\x7e]{1,8192}$/, 'no token that a header can carry') });
+const wtLogin = z.object({
+  token: z.string().regex(/^[\x21-\x7e]{1,8192}$/, 'the token is not a valid HTTP header value'),
+});
 const wtSchema = z.object({
   data: z.array(z.object({ point_time: moment, value: z.number().nullable() })).max(MAX_ROWS),
   meta: z.object({
@@ -219,7 +229,7 @@ const wtSchema = z.object({
 });
 
 const wtWarning = z.object({ type: z.string().optional(), message: z.string().optional() });
-/** Short, and on one line: it becomes part of the origin of a figure. */
+/** Shortened to one line, because it becomes part of the data's provenance. */
 const warningOf = (warning: unknown): string => {
   const { type, message } = wtWarning.safeParse(warning).data ?? {};
   return (message ?? type ?? JSON.stringify(warning)).replaceAll(/\p{C}/gu, ' ').slice(0, 120);
@@ -246,7 +256,7 @@ export function wattTimeFeed(
     {
       name: 'watttime',
       about: `${baseUrl} ${region}`,
-      // What it forecasts.
+      // The API's forecast horizon.
       mostMs: 72 * HOUR_MS,
       async ask(fromMs, toMs) {
         const url = under(baseUrl, '/v3/forecast');
@@ -261,17 +271,17 @@ export function wattTimeFeed(
         try {
           answer = await ask();
         } catch (error) {
-          // A token lives half an hour.
+          // Tokens expire after 30 minutes.
           if (isNew || !(error instanceof HelioError) || error.code !== 'HELIO-6204') throw error;
           token = await logIn();
           answer = await ask();
         }
-        notOld(name, this.parse(answer), fromMs, deps.nowMs());
+        checkNotStale(name, this.parse(answer), fromMs, deps.nowMs());
         return answer;
       },
       parse(answer) {
         const { data, meta } = shaped(name, wtSchema, answer);
-        aboutZone(name, meta.region, region);
+        checkZone(name, meta.region, region);
         return {
           stepMs: meta.data_point_period_seconds * 1000,
           points: data.map(({ point_time, value }) => [

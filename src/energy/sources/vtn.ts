@@ -19,11 +19,11 @@ const MAX_TARGETS = 20;
 const MAX_WARNINGS = 100;
 /** A token is renewed this long before it expires. */
 const EARLY_MS = 30_000;
-const LONGEST_TOKEN_S = 86_400;
-const AGAIN = 'It is asked again by itself.';
+const MAX_TOKEN_LIFETIME_S = 86_400;
+const RETRY_NOTE = 'The request is retried automatically.';
 
 const tokenSchema = z.object({
-  access_token: z.string().regex(/^[\x21-\x7e]{1,8192}$/, 'no token that a header can carry'),
+  access_token: z.string().regex(/^[\x21-\x7e]{1,8192}$/, 'the token is not a valid HTTP header value'),
   // Some identity providers send the number as a string.
   expires_in: z.coerce.number().positive().nullish().catch(undefined),
 });
@@ -55,7 +55,7 @@ interface Listing {
 
 export interface Heard {
   readonly events: readonly AdrEvent[];
-  /** Events that are of another shape, and those beyond what is read: they are not obeyed. */
+  /** Number of events that are ignored because they are malformed or beyond the page limit. */
   readonly unread: number;
 }
 
@@ -68,12 +68,12 @@ export class Vtn {
   #targets: readonly string[];
   /** The program's payload descriptors: the defaults of its events. */
   #descriptors: readonly z.output<typeof descriptorSchema>[] = [];
-  /** Set once the VTN has listed more events than are read: from then on it is asked to leave out past ones. */
+  /** Set once the event list exceeds the page limit. From then on, only active events are requested. */
   #activeOnly = false;
   readonly #acceptedQueries = new Set<string>();
   readonly #warnings = new Set<string>();
 
-  /** @throws HelioError HELIO-6203 where client id or secret are not there */
+  /** @throws HelioError HELIO-6203 if the client id or secret is missing */
   constructor(config: GridOperatorConfig, deps: SourceDeps) {
     this.#config = config;
     this.#deps = deps;
@@ -107,7 +107,11 @@ export class Vtn {
     return wanted.id;
   }
 
-  /** The events of a program. A malformed event is counted, and hides no other. @throws NoAnswer */
+  /**
+   * The events of a program. Malformed events are counted and skipped.
+   *
+   * @throws NoAnswer
+   */
   async events(programID: string): Promise<Heard> {
     const list = async (query: Query): Promise<Listing> =>
       this.#withTargeted(await this.#list('/events', query), '/events', query);
@@ -226,14 +230,14 @@ export class Vtn {
   }
 
   get #options() {
-    return { timeoutMs: this.#deps.timeoutMs ?? TIMEOUT_MS, nowMs: this.#deps.nowMs, again: AGAIN };
+    return { timeoutMs: this.#deps.timeoutMs ?? TIMEOUT_MS, nowMs: this.#deps.nowMs, again: RETRY_NOTE };
   }
 
   async #bearer(): Promise<string> {
     const nowMs = this.#deps.nowMs();
     if (this.#token !== undefined && nowMs < this.#token.untilMs) return this.#token.text;
     const { access_token: text, expires_in: forS } = await this.#newToken();
-    const lastsMs = 1_000 * Math.min(LONGEST_TOKEN_S, forS ?? 3_600);
+    const lastsMs = 1_000 * Math.min(MAX_TOKEN_LIFETIME_S, forS ?? 3_600);
     this.#token = { text, untilMs: nowMs + Math.max(lastsMs / 2, lastsMs - EARLY_MS) };
     return text;
   }
@@ -270,7 +274,7 @@ export class Vtn {
 
   async #requestToken(url: URL): Promise<z.output<typeof tokenSchema>> {
     const { scope } = this.#config;
-    const name = `${NAME} (its tokens)`;
+    const name = `${NAME} (token endpoint)`;
     const form = new URLSearchParams({
       grant_type: 'client_credentials',
       client_id: this.clientId,

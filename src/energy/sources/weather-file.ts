@@ -3,16 +3,16 @@ import type { WeatherConfig } from '../site/sources-schema.ts';
 import { readTable, type SeriesContext } from './table-file.ts';
 import { type WeatherTable, weatherTable } from './weather-table.ts';
 
-/** What is assumed where a file has no such column. */
+/** Defaults for missing temperature and wind columns. */
 export const AIR_C = 15;
 export const WIND_M_PER_S = 2;
 
-/** A day without a cloud reaches hundreds; less than this at its brightest is no W/m². */
-const LEAST_PEAK_W_PER_M2 = 2;
-/** So many rows of sunlight before it is said. */
-const LEAST_ROWS = 12;
+/** A clear day reaches hundreds of W/m², so a lower peak than this indicates a wrong unit. */
+const MIN_PEAK_W_PER_M2 = 2;
+/** Minimum number of daylight rows for the unit check. */
+const MIN_ROWS = 12;
 
-/** @throws HelioError HELIO-6203 for a file that is wrong */
+/** @throws HelioError HELIO-6203 for an invalid file */
 export function weatherFile(config: Extract<WeatherConfig, { kind: 'file' }>, context?: SeriesContext): WeatherTable {
   const { columns, path } = config;
   const named = Object.entries(columns).filter((entry): entry is [keyof typeof columns, string] => !!entry[1]);
@@ -34,11 +34,11 @@ export function weatherFile(config: Extract<WeatherConfig, { kind: 'file' }>, co
     };
   });
   const bright = rows.filter(({ ghiWPerM2 }) => ghiWPerM2 > 0).map(({ ghiWPerM2 }) => ghiWPerM2);
-  const peak = bright.reduce((most, value) => Math.max(most, value), 0);
-  if (bright.length >= LEAST_ROWS && peak < LEAST_PEAK_W_PER_M2)
+  const peak = bright.reduce((max, value) => Math.max(max, value), 0);
+  if (bright.length >= MIN_ROWS && peak < MIN_PEAK_W_PER_M2)
     throw new HelioError(
       'HELIO-6203',
-      `${path}: the brightest of ${bright.length} rows with sun has ${peak} W/m².`,
+      `${path}: the highest irradiance in ${bright.length} daylight rows is only ${peak} W/m².`,
       'If the file has kW/m², multiply its irradiance by 1000.',
     );
   const { remarks, ...read } = weatherTable(rows, config.stepMinutes * 60_000);

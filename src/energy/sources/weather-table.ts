@@ -1,28 +1,31 @@
 import type { Weather } from '../sun/index.ts';
 
-/** Weather by the step, as a service or a file gives it. */
+/** Weather in fixed time steps, from a service or a file. */
 export interface WeatherTable {
   readonly stepMs: number;
-  /** Unix ms of the beginning of a step to its weather; a step with a gap is not in it. */
+  /** Weather by step start, Unix ms. Steps with missing data are absent. */
   readonly steps: ReadonlyMap<number, Weather>;
-  /** What was done to them, for whoever reads them. */
+  /** Notes on corrections applied to the data. */
   readonly remarks: readonly string[];
 }
 
 export interface WeatherRow {
   readonly startMs: number;
   readonly ghiWPerM2: number;
-  /** Left out where there is no such column: it is derived then. */
+  /** Derived from global irradiance if omitted. */
   readonly dniWPerM2?: number;
   readonly dhiWPerM2?: number;
   readonly airC: number;
   readonly windMPerS: number;
 }
 
-/** Above the atmosphere it is 1,412 at most; edges of clouds reflect some. */
-const MOST_W_PER_M2 = 1_500;
+/** Extraterrestrial irradiance is at most 1,412 W/m²; reflection from cloud edges can add to it. */
+const MAX_W_PER_M2 = 1_500;
 
-/** Negative irradiance is 0 and counted; a row with a gap is one; a row with what cannot be is one, and is counted. */
+/**
+ * Builds a table from rows. Negative irradiance is clamped to 0, and incomplete or implausible rows become gaps.
+ * Clamped and implausible rows are counted in `remarks`.
+ */
 export function weatherTable(rows: Iterable<WeatherRow>, stepMs: number): WeatherTable {
   const steps = new Map<number, Weather>();
   let clamped = 0;
@@ -30,7 +33,7 @@ export function weatherTable(rows: Iterable<WeatherRow>, stepMs: number): Weathe
   for (const { startMs, airC, windMPerS, ...irradiance } of rows) {
     const sun = Object.values(irradiance);
     if ([airC, windMPerS, ...sun].some(Number.isNaN)) continue;
-    if (Math.max(...sun) > MOST_W_PER_M2 || airC < -90 || airC > 60 || windMPerS < 0 || windMPerS > 120) {
+    if (Math.max(...sun) > MAX_W_PER_M2 || airC < -90 || airC > 60 || windMPerS < 0 || windMPerS > 120) {
       refused++;
       continue;
     }
@@ -51,7 +54,7 @@ export function weatherTable(rows: Iterable<WeatherRow>, stepMs: number): Weathe
   return { stepMs, steps, remarks };
 }
 
-/** Undefined where nobody knows it. */
+/** Weather at `atMs`; undefined in a gap. */
 export function weatherIn({ stepMs, steps }: WeatherTable, atMs: number): Weather | undefined {
   const [first] = steps.keys();
   const phaseMs = (first ?? 0) % stepMs;

@@ -1,6 +1,6 @@
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
 
-/** What a number from outside must be, in words for the person who typed it or whose meter said it. */
+/** Valid range of an input, with text for the error message. */
 export interface Bounds {
   readonly min: number;
   readonly max: number;
@@ -15,22 +15,22 @@ export function checkNumber(code: ErrorCode, name: string, value: unknown, { min
   throw new HelioError(code, `${name} is ${String(value)}, which is not from ${min} to ${max} ${unit}.`, remedy);
 }
 
-/** A rated power of less than this was meant in kW. */
-const LEAST_W = 50;
-const MOST_W = 1e9;
+/** A lower rated power was probably given in kW. */
+const MIN_W = 50;
+const MAX_W = 1e9;
 
-/** @throws HelioError unless `value` is a power that something with a solar panel can have; says so where kW was meant */
+/** @throws HelioError unless `value` is a plausible rated power in W; the message points out a likely kW value */
 export function checkRatedPower(name: string, value: unknown, example: string): void {
-  if (typeof value === 'number' && value > 0 && value < LEAST_W)
+  if (typeof value === 'number' && value > 0 && value < MIN_W)
     throw new HelioError(
       'HELIO-1008',
-      `${name} is ${value} W, less than the ${LEAST_W} W of the smallest solar system: kW was probably meant.`,
+      `${name} is ${value} W, less than the ${MIN_W} W of the smallest solar system: kW was probably meant.`,
       `Write it in watts: ${value * 1000} for ${value} ${example}.`,
     );
   checkNumber('HELIO-1008', name, value, {
-    min: LEAST_W,
-    max: MOST_W,
+    min: MIN_W,
+    max: MAX_W,
     unit: 'W',
-    remedy: 'Write it in watts, as its plate or data sheet says.',
+    remedy: 'Use the value in watts from the nameplate or data sheet.',
   });
 }

@@ -7,10 +7,10 @@ import { checkMoment, checkPlace } from './system.ts';
 import { checkWeather, type Weather } from './weather.ts';
 
 /**
- * Weather where nobody knows it: Ineichen–Perez at Linke turbidity 3, times a factor that is stated. The fewer light, the more of it is
- * diffuse: from a clear sky's share at 1 towards that of Erbs.
+ * Fallback weather: Ineichen–Perez clear-sky irradiance at Linke turbidity 3, scaled by `cloudFactor`. As the factor
+ * falls, the diffuse fraction moves from its clear-sky value toward that of the Erbs model.
  *
- * @param cloudFactor global irradiance over that of a clear sky, 0 to 1; 0.7 is a year's mean in Central Europe
+ * @param cloudFactor global irradiance ÷ clear-sky irradiance, 0 to 1; 0.7 is the annual mean in Central Europe
  */
 export function clearSkyWeather(
   place: Place,
@@ -25,7 +25,7 @@ export function clearSkyWeather(
     min: 0,
     max: 1,
     unit: '(a share)',
-    remedy: 'Give the share of a clear sky: 1 without clouds, 0.7 in the mean of a year, 0.2 under rain.',
+    remedy: 'Give a share of clear-sky irradiance: 1 without clouds, 0.7 as an annual mean, 0.2 in rain.',
   });
   const { apparentZenithDeg } = sunPosition(place, atMs);
   const extra = extraterrestrialWPerM2(atMs);

@@ -1,6 +1,6 @@
 import { atan2Deg, cosDeg, sinDeg, turned } from './angles.ts';
 
-/** How high the horizon stands in a direction. */
+/** Horizon elevation at an azimuth, degrees. */
 export function horizonAtDeg(horizonDeg: readonly number[], azimuthDeg: number): number {
   const sector = Math.floor((turned(azimuthDeg) / 360) * horizonDeg.length);
   return horizonDeg[Math.min(sector, horizonDeg.length - 1)]!;
@@ -9,8 +9,8 @@ export function horizonAtDeg(horizonDeg: readonly number[], azimuthDeg: number):
 const DIRECTIONS = 720;
 
 /**
- * Share of an evenly bright sky's light that reaches a plane; (1 + cos tilt) / 2 where the horizon is free. What stands before the sky
- * counts as dark. Dozier and Frew (1990, equation 7b).
+ * Sky view factor of a tilted plane under an isotropic sky; (1 + cos tilt) / 2 for an unobstructed horizon.
+ * Obstructions count as dark. Dozier and Frew (1990, equation 7b).
  */
 export function skyViewShare(tiltDeg: number, azimuthDeg: number, horizonDeg: readonly number[]): number {
   const [sinTilt, cosTilt] = [sinDeg(tiltDeg), cosDeg(tiltDeg)];
@@ -18,7 +18,7 @@ export function skyViewShare(tiltDeg: number, azimuthDeg: number, horizonDeg: re
   for (let i = 0; i < DIRECTIONS; i++) {
     const direction = ((i + 0.5) * 360) / DIRECTIONS;
     const facing = sinTilt * cosDeg(direction - azimuthDeg);
-    // The plane itself hides what is behind it: seen from there, its edge stands above the horizon.
+    // The plane blocks the sky behind it, acting as a raised horizon.
     const ownDeg = facing >= 0 ? 90 : atan2Deg(cosTilt, -facing);
     const downToDeg = Math.min(ownDeg, 90 - horizonAtDeg(horizonDeg, direction));
     const sin = sinDeg(downToDeg);

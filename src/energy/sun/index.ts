@@ -1,4 +1,4 @@
-/** The sun and solar panels: `heliotrope/sun`. Pure, without a dependency. docs/sun.md. */
+/** `heliotrope/sun`: solar position, irradiance and PV power models. Pure, with no dependencies. */
 export { HelioError } from '../../util/errors.ts';
 export { pressurePa, relativeAirMass } from './air.ts';
 export { CELL_MODELS, type CellModel, cellTemperatureC, FAIMAN } from './cell-temperature.ts';

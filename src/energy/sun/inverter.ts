@@ -1,16 +1,16 @@
-/** Of an inverter at its rated power, as PVWatts v5 has it by default. */
+/** Inverter efficiency at rated power (the PVWatts v5 default). */
 const NOMINAL_EFFICIENCY = 0.96;
 
 const REFERENCE_EFFICIENCY = 0.9637;
 
 export interface InverterPower {
   readonly acW: number;
-  /** What the panels could have given, after conversion, and the inverter's rating throws away. */
+  /** AC power lost to inverter clipping. */
   readonly clippedW: number;
 }
 
 /**
- * From DC to AC. PVWatts v5, equations 11 to 13. What the inverter itself needs at night is not counted.
+ * DC to AC conversion: PVWatts v5, equations 11 to 13. Night-time self-consumption is ignored.
  *
  * @param inverterW rated AC power
  */
@@ -18,17 +18,17 @@ export function inverterPower(dcW: number, inverterW: number): InverterPower {
   if (dcW <= 0) return { acW: 0, clippedW: 0 };
   const load = (dcW * NOMINAL_EFFICIENCY) / inverterW;
   const efficiency = (NOMINAL_EFFICIENCY / REFERENCE_EFFICIENCY) * (-0.0162 * load - 0.0059 / load + 0.9858);
-  // Past its rating the curve is that of the rating: it was measured no further.
+  // The efficiency curve is not fitted above rated power, so use the nominal value.
   const convertedW = dcW * (load > 1 ? NOMINAL_EFFICIENCY : Math.max(0, efficiency));
   const acW = Math.min(convertedW, inverterW);
   return { acW, clippedW: convertedW - acW };
 }
 
 /**
- * What may go to the grid under an export limit, and what is thrown away for it.
+ * Splits the surplus into feed-in and curtailed power under a feed-in limit.
  *
- * @param usedW of the power, in the house and into its battery
- * @param exportLimitW none when undefined
+ * @param usedW power used on site, including battery charging
+ * @param exportLimitW undefined for no limit
  */
 export function exportWithin(
   acW: number,

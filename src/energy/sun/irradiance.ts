@@ -3,7 +3,7 @@ import { DARK, type Irradiance } from './clear-sky.ts';
 import { DAY_MS, type SunPosition } from './position.ts';
 import type { Weather } from './weather.ts';
 
-/** Outside of the atmosphere on a surface that faces the sun, W/m². Spencer (1971), 1366.1 W/m² in the mean. */
+/** Extraterrestrial normal irradiance, W/m². Spencer (1971), with a solar constant of 1366.1 W/m². */
 export function extraterrestrialWPerM2(atMs: number): number {
   const at = new Date(atMs);
   const day = Math.floor((atMs - Date.UTC(at.getUTCFullYear(), 0, 1)) / DAY_MS);
@@ -14,31 +14,31 @@ export function extraterrestrialWPerM2(atMs: number): number {
   );
 }
 
-/** So low, what is said of direct light on a horizontal surface no longer tells its strength: all of it counts as diffuse. */
-const LOWEST_FOR_DIRECT_DEG = 87;
-const LEAST_COS_ZENITH = 0.065;
+/** Above this zenith angle, direct normal irradiance cannot be derived reliably, so all light counts as diffuse. */
+const MAX_DIRECT_ZENITH_DEG = 87;
+const MIN_COS_ZENITH = 0.065;
 
 /**
- * Which share of the global irradiance is diffuse, from how clear the sky is. Erbs, Klein and Duffie (1982).
+ * Diffuse fraction of global irradiance, from the clearness index. Erbs, Klein and Duffie (1982).
  *
  * @param extraWPerM2 see {@link extraterrestrialWPerM2}
  */
 export function erbsDiffuseShare(ghiWPerM2: number, apparentZenithDeg: number, extraWPerM2: number): number {
-  const cosZenith = Math.max(LEAST_COS_ZENITH, cosDeg(apparentZenithDeg));
+  const cosZenith = Math.max(MIN_COS_ZENITH, cosDeg(apparentZenithDeg));
   const kt = Math.min(1, ghiWPerM2 / (extraWPerM2 * cosZenith));
   if (kt <= 0.22) return 1 - 0.09 * kt;
   if (kt > 0.8) return 0.165;
   return 0.9511 + kt * (-0.1604 + kt * (4.388 + kt * (-16.638 + kt * 12.336)));
 }
 
-/** Civil twilight ends here. What a sensor says of light in the night is its own offset, or a lamp. */
+/** End of civil twilight. Irradiance measured at night is sensor offset or artificial light. */
 const NIGHT_ZENITH_DEG = 96;
 
 /**
- * All three from what is known. Two give the third; global alone is split by Erbs. Direct light that a sensor saw while the sun
- * was down is left out.
+ * Completes global, direct and diffuse irradiance. Any two determine the third; global alone is split with the Erbs
+ * model. Direct irradiance is ignored while the sun is down.
  *
- * @param weather checked, see `checkWeather`
+ * @param weather already validated by `checkWeather`
  */
 export function completeIrradiance(weather: Weather, sun: SunPosition, extraWPerM2: number): Irradiance {
   const { ghiWPerM2: ghi, dniWPerM2: dni, dhiWPerM2: dhi } = weather;
@@ -52,7 +52,7 @@ export function completeIrradiance(weather: Weather, sun: SunPosition, extraWPer
     const direct = cosZenith === 0 ? 0 : dni;
     return { ghiWPerM2: ghi ?? direct * cosZenith + diffuse, dniWPerM2: direct, dhiWPerM2: diffuse };
   }
-  if (zenithDeg > LOWEST_FOR_DIRECT_DEG) return { ghiWPerM2: ghi!, dniWPerM2: 0, dhiWPerM2: ghi! };
+  if (zenithDeg > MAX_DIRECT_ZENITH_DEG) return { ghiWPerM2: ghi!, dniWPerM2: 0, dhiWPerM2: ghi! };
   const direct = Math.min(extraWPerM2, Math.max(0, ghi! - diffuse) / cosZenith);
   return { ghiWPerM2: ghi!, dniWPerM2: direct, dhiWPerM2: Math.max(0, ghi! - direct * cosZenith) };
 }

@@ -1,6 +1,9 @@
 import type { Module } from './system.ts';
 
-/** What a degree above 25 °C does to the power. Dobos, PVWatts Version 5 Manual (NREL/TP-6A20-62641, 2014), table 2. */
+/**
+ * Temperature coefficient of power, per °C above 25 °C. Dobos, PVWatts Version 5 Manual (NREL/TP-6A20-62641, 2014),
+ * table 2.
+ */
 export const PER_DEGREE: Readonly<Record<Module, number>> = {
   standard: -0.0047,
   premium: -0.0035,
@@ -8,15 +11,15 @@ export const PER_DEGREE: Readonly<Record<Module, number>> = {
 };
 
 /**
- * Of an array, before losses, W. PVWatts v5, equation 8.
+ * DC power of an array before system losses, W. PVWatts v5, equation 8.
  *
- * @param effectiveWPerM2 what gets to the cells
+ * @param effectiveWPerM2 irradiance that reaches the cells
  */
 export function dcPowerW(peakW: number, effectiveWPerM2: number, cellC: number, perDegree: number): number {
   return Math.max(0, ((peakW * effectiveWPerM2) / 1000) * (1 + perDegree * (cellC - 25)));
 }
 
-/** In %: PVWatts' list, in its order. */
+/** PVWatts' default system losses, %. */
 export const LOSSES_PERCENT = {
   soiling: 2,
   shading: 3,
@@ -30,12 +33,12 @@ export const LOSSES_PERCENT = {
   availability: 3,
 } as const;
 
-/** Losses one after the other, %: each takes its part of what the ones before have left. PVWatts v5, equation 9. */
+/** Combines losses multiplicatively, %. PVWatts v5, equation 9. */
 export const combinedLossPercent = (percents: Iterable<number>): number => {
   let left = 1;
   for (const percent of percents) left *= 1 - percent / 100;
   return 100 * (1 - left);
 };
 
-/** As PVWatts writes it: {@link LOSSES_PERCENT} combined are 14.0757. */
+/** The PVWatts default: {@link LOSSES_PERCENT} combined (14.0757), rounded. */
 export const DEFAULT_LOSS_PERCENT = 14.08;

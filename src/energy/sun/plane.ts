@@ -3,14 +3,14 @@ import type { Irradiance } from './clear-sky.ts';
 import { horizonAtDeg, skyViewShare } from './horizon.ts';
 import type { SunPosition } from './position.ts';
 
-/** What a plane's place in the sky never changes: computed once. */
+/** Precomputed geometry of a tilted plane. */
 export interface Plane {
   readonly tiltDeg: number;
   readonly azimuthDeg: number;
   readonly horizonDeg: readonly number[] | undefined;
-  /** See `skyViewShare`. */
+  /** Sky view factor; see `skyViewShare`. */
   readonly skyShare: number;
-  /** Of the ground, seen from the plane. */
+  /** Ground view factor. */
   readonly groundShare: number;
 }
 
@@ -22,26 +22,29 @@ export const planeOf = (tiltDeg: number, azimuthDeg: number, horizonDeg?: readon
   groundShare: (1 - cosDeg(tiltDeg)) / 2,
 });
 
-/** Light that falls on a plane, by where it comes from, W/m². */
+/** Plane-of-array irradiance by component, W/m². */
 export interface PlaneIrradiance {
-  /** Of the sun's disc. */
+  /** Direct beam. */
   readonly beamWPerM2: number;
-  /** Of the bright sky around it, which a horizon hides together with the sun. */
+  /** Circumsolar diffuse light, which the horizon blocks together with the beam. */
   readonly circumsolarWPerM2: number;
-  /** Of the rest of the sky. */
+  /** Isotropic sky diffuse light. */
   readonly skyWPerM2: number;
   readonly groundWPerM2: number;
-  /** Cosine of the angle between the sun and what the plane faces; 0 where the sun is behind it. */
+  /** Cosine of the angle of incidence; 0 if the sun is behind the plane. */
   readonly cosIncidence: number;
 }
 
-/** Of grass and of what usually lies around houses: as PVWatts has it. */
+/** Ground albedo (the PVWatts default, typical of grass). */
 export const ALBEDO = 0.2;
 
-/** Sine of 1°: so low a sun would make the share of bright sky grow without bound. */
-const LEAST_COS_ZENITH = 0.01745;
+/** sin 1°. Bounds the circumsolar term near the horizon. */
+const MIN_COS_ZENITH = 0.01745;
 
-/** From the horizontal to a plane. Hay and Davies (1980); beam and the sky around it are blocked by the horizon, the rest is by the share of sky. */
+/**
+ * Transposes irradiance onto a tilted plane. Hay and Davies (1980). The horizon blocks beam and circumsolar light;
+ * isotropic light is scaled by the sky view factor.
+ */
 export function onPlane(plane: Plane, sun: SunPosition, light: Irradiance, extraWPerM2: number): PlaneIrradiance {
   const cosZenith = cosDeg(sun.apparentZenithDeg);
   const cosIncidence = Math.max(
@@ -54,7 +57,7 @@ export function onPlane(plane: Plane, sun: SunPosition, light: Irradiance, extra
     plane.horizonDeg === undefined || 90 - sun.apparentZenithDeg > horizonAtDeg(plane.horizonDeg, sun.azimuthDeg);
   return {
     beamWPerM2: seen ? light.dniWPerM2 * cosIncidence : 0,
-    circumsolarWPerM2: seen ? (light.dhiWPerM2 * anisotropy * cosIncidence) / Math.max(cosZenith, LEAST_COS_ZENITH) : 0,
+    circumsolarWPerM2: seen ? (light.dhiWPerM2 * anisotropy * cosIncidence) / Math.max(cosZenith, MIN_COS_ZENITH) : 0,
     skyWPerM2: light.dhiWPerM2 * (1 - anisotropy) * plane.skyShare,
     groundWPerM2: light.ghiWPerM2 * ALBEDO * plane.groundShare,
     cosIncidence,
@@ -64,12 +67,12 @@ export function onPlane(plane: Plane, sun: SunPosition, light: Irradiance, extra
 export const totalWPerM2 = (light: PlaneIrradiance): number =>
   light.beamWPerM2 + light.circumsolarWPerM2 + light.skyWPerM2 + light.groundWPerM2;
 
-/** Index of refraction, extinction (1/m) and thickness (m) of a panel's glass, without a coating. */
+/** Refractive index, extinction coefficient (1/m) and thickness (m) of uncoated module glass. */
 const GLASS = { refraction: 1.526, extinctionPerM: 4, thicknessM: 0.002 };
 
 /**
- * How much of the light passes the glass at an angle, over that which passes straight on: Snell, Fresnel and Bouguer, as De Soto et al. (2006)
- * have it. This is the one that {@link effectiveWPerM2} uses.
+ * Physical incidence angle modifier: transmittance relative to normal incidence, by the laws of Snell, Fresnel and
+ * Bouguer (De Soto et al. 2006). Used by {@link effectiveWPerM2}.
  */
 export function glassIncidenceFactor(cosIncidence: number): number {
   if (cosIncidence <= 0) return 0;
@@ -82,13 +85,13 @@ export function glassIncidenceFactor(cosIncidence: number): number {
   return passed / straight;
 }
 
-/** The same by ASHRAE's formula of one parameter, for comparison with tools that use it. Souka and Safwat (1966). */
+/** ASHRAE incidence angle modifier, for comparison with tools that use it. Souka and Safwat (1966). */
 export const ashraeIncidenceFactor = (cosIncidence: number, b = 0.05): number =>
   cosIncidence <= 0 ? 0 : Math.max(0, 1 - b * (1 / cosIncidence - 1));
 
 /**
- * What gets through the glass to the cells. Losses by the angle are of the beam alone, as in PVWatts: what comes from all over the sky
- * loses nearly the same all year, which a panel's rating by flash does not show and its loss factor holds.
+ * Irradiance that reaches the cells. As in PVWatts, the incidence angle modifier applies only to the beam. Reflection
+ * of diffuse light is nearly constant and is covered by the system loss factor.
  */
 export const effectiveWPerM2 = (light: PlaneIrradiance): number =>
   light.beamWPerM2 * glassIncidenceFactor(light.cosIncidence) +

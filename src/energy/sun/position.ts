@@ -1,38 +1,44 @@
 import { pressurePa } from './air.ts';
 import { atan2Deg, cosDeg, sinDeg, tanDeg, turned } from './angles.ts';
 
-/** A point on the earth. */
+/** A geographic location. */
 export interface Place {
   /** North is +, −90 to 90. */
   readonly latitudeDeg: number;
   /** East is +, −180 to 180. */
   readonly longitudeDeg: number;
-  /** Above the sea. */
+  /** Above sea level. */
   readonly altitudeM: number;
 }
 
 export interface SunPosition {
-  /** From straight up, without refraction. */
+  /** Zenith angle without atmospheric refraction. */
   readonly zenithDeg: number;
-  /** As it is seen: with refraction. The one that light follows. */
+  /** Zenith angle with refraction, as used by the irradiance models. */
   readonly apparentZenithDeg: number;
-  /** Clockwise from north: 90 is east, 180 south. At the poles every direction is south (or north): the longitude decides. */
+  /** Clockwise from north: 90 is east, 180 south. At the poles it is relative to the given longitude. */
   readonly azimuthDeg: number;
-  /** How long since the sun stood highest, as an angle from −180 to 180: 15° an hour. */
+  /** Angle since solar noon, −180 to 180, at 15° per hour. */
   readonly hourAngleDeg: number;
-  /** Of the earth's centre from the sun's, in astronomical units. */
+  /** Earth–sun distance, astronomical units. */
   readonly distanceAu: number;
 }
 
 export const DAY_MS = 86_400_000;
 
-/** Terrestrial time − universal time, s: 57 in 1990, 69 in 2026. Ten seconds more or less are 0.0001°. */
+/** Terrestrial time − universal time, s: 57 in 1990, 69 in 2026. An error of 10 s shifts the sun by 0.0001°. */
 const DELTA_T_S = 69;
 
-/** Of the air for the refraction, °C, where the weather is not known: ten degrees are 0.02° at the horizon, less than 0.001° above 20°. */
+/**
+ * Default air temperature for refraction, °C. An error of 10 °C is 0.02° at the horizon, and below 0.001° above 20°
+ * elevation.
+ */
 const MEAN_AIR_C = 12;
 
-/** The sun among the stars: Meeus, Astronomical Algorithms (1998), chapter 25 (0.01°), sidereal time chapter 12. */
+/**
+ * Equatorial coordinates of the sun: Meeus, Astronomical Algorithms (1998), chapter 25 (0.01° accuracy); sidereal time
+ * from chapter 12.
+ */
 function celestial(atMs: number) {
   const daysUt = atMs / DAY_MS + 2_440_587.5 - 2_451_545;
   const t = (daysUt + DELTA_T_S / 86_400) / 36_525;
@@ -61,10 +67,10 @@ function celestial(atMs: number) {
 }
 
 /**
- * Where the sun is. Within 0.01° of NREL's SPA from 1990 to 2060 (`npm run bench energy -- --only sun`).
+ * Solar position, within 0.01° of NREL's SPA from 1990 to 2060 (`npm run bench energy -- --only sun`).
  *
  * @param atMs Unix time, ms
- * @param air of the refraction; by default that of the altitude in the standard atmosphere
+ * @param air conditions for refraction; default: the standard atmosphere at the location's altitude
  */
 export function sunPosition(
   place: Place,
@@ -79,7 +85,7 @@ export function sunPosition(
   const north = cosLatitude * sinDeclination - sinLatitude * cosDeclination * cosHour;
   const east = -cosDeclination * sinDeg(hourAngleDeg);
   const level = Math.hypot(north, east);
-  // Seen from the ground and not from the earth's centre the sun is a little lower: the horizontal parallax is 8.794″.
+  // Topocentric correction; the horizontal parallax is 8.794″.
   const elevationDeg = atan2Deg(up, level) - (8.794 / 3600 / distanceAu) * level;
   return {
     zenithDeg: 90 - elevationDeg,
@@ -93,10 +99,10 @@ export function sunPosition(
   };
 }
 
-/** The centre is this low, without refraction, when the upper edge comes and goes: 34′ of refraction, 16′ of radius. */
+/** True elevation of the sun's center at sunrise and sunset: 34′ of refraction plus 16′ of radius. */
 export const RISE_ELEVATION_DEG = -0.8333;
 
-/** Sæmundsson (1986), as Reda and Andreas (2004, equation 42) have it; nothing once the sun has set. */
+/** Refraction correction of Sæmundsson (1986), as in Reda and Andreas (2004, equation 42); 0 after sunset. */
 function refractionDeg(elevationDeg: number, pressure: number, airC: number): number {
   if (elevationDeg < RISE_ELEVATION_DEG) return 0;
   const standard = 1.02 / (60 * tanDeg(elevationDeg + 10.3 / (elevationDeg + 5.11)));

@@ -9,16 +9,16 @@ import { checkWeather, type Weather } from './weather.ts';
 
 /** Power of a solar system at one moment. */
 export interface SolarPower {
-  /** Of all arrays, after losses. */
+  /** DC power of all arrays, after system losses. */
   readonly dcW: number;
   readonly acW: number;
-  /** What the inverter's rating throws away, as AC power. A load cannot have it; a battery on the DC side could. */
+  /** AC-equivalent power lost to inverter clipping. Only a DC-coupled battery could use it. */
   readonly clippedW: number;
-  /** Irradiance on each array, before its glass. */
+  /** Plane-of-array irradiance of each array, before reflection losses. */
   readonly poaWPerM2: readonly number[];
 }
 
-/** A place and a system that were checked, and what of them never changes. */
+/** A validated PV system at a location, with precomputed constants. */
 export interface SolarPlant {
   readonly place: Place;
   readonly inverterW: number;
@@ -32,20 +32,20 @@ export interface SolarPlant {
 }
 
 /**
- * For many moments of one system: checks it once.
+ * Validates and prepares a system for repeated calls of {@link plantPower}.
  *
- * @throws HelioError HELIO-1008 for coordinates, sizes and angles that cannot be, and where kW was meant
+ * @throws HelioError HELIO-1008 for invalid coordinates, sizes or angles, or a power that seems to be in kW
  */
 export function solarPlant(place: Place, system: SolarSystem): SolarPlant {
   checkPlace(place);
   checkSystem(system);
-  const kept = 1 - (system.lossPercent ?? DEFAULT_LOSS_PERCENT) / 100;
+  const lossFactor = 1 - (system.lossPercent ?? DEFAULT_LOSS_PERCENT) / 100;
   return {
     place,
     inverterW: system.inverterW,
     arrays: system.arrays.map(({ peakW, tiltDeg, azimuthDeg, horizonDeg, mounting, module }) => ({
       plane: planeOf(tiltDeg, azimuthDeg, horizonDeg),
-      peakW: peakW * kept,
+      peakW: peakW * lossFactor,
       perDegree: PER_DEGREE[module ?? 'standard'],
       cell: CELL_MODELS[mounting],
     })),
@@ -53,8 +53,10 @@ export function solarPlant(place: Place, system: SolarSystem): SolarPlant {
 }
 
 /**
- * @param sun that of the plant's place and moment; homes of one town may share it
- * @throws HelioError HELIO-1008 for a time, HELIO-1009 for weather that cannot be
+ * Power of a prepared system at one moment.
+ *
+ * @param sun solar position at the plant's location and `atMs`; nearby plants can share it
+ * @throws HelioError HELIO-1008 for an invalid time, HELIO-1009 for invalid weather
  */
 export function plantPower(
   plant: SolarPlant,
@@ -79,10 +81,11 @@ export function plantPower(
 }
 
 /**
- * What a solar system gives at one moment. Sun, Hay–Davies, glass, SAPM or Faiman, PVWatts v5: docs/sun.md.
+ * Power of a PV system at one moment. The model chain is solar position, Hay–Davies transposition, incidence angle
+ * losses, SAPM or Faiman cell temperature, and PVWatts v5.
  *
- * @param atMs Unix time, ms; for an hour's mean its middle
- * @throws HelioError HELIO-1008 for a place, time or system, HELIO-1009 for weather that cannot be
+ * @param atMs Unix time, ms; use the midpoint for an hourly mean
+ * @throws HelioError HELIO-1008 for an invalid location, time or system, HELIO-1009 for invalid weather
  */
 export const pvPower = (place: Place, system: SolarSystem, atMs: number, weather: Weather): SolarPower =>
   plantPower(solarPlant(place, system), atMs, weather);

@@ -1,21 +1,21 @@
 import { DAY_MS, type Place, RISE_ELEVATION_DEG, sunPosition } from './position.ts';
 import { checkMoment, checkPlace } from './system.ts';
 
-/** One day of the sun, from twelve hours before it stands highest to twelve hours after. */
+/** Events of one solar day, from twelve hours before solar noon to twelve hours after. */
 export interface SunTimes {
-  /** When its upper edge comes over a flat horizon; null when it does not that day. */
+  /** Sunrise over a flat horizon; null if there is none that day. */
   readonly riseMs: number | null;
-  /** When it stands highest. */
+  /** Solar noon. */
   readonly noonMs: number;
   readonly setMs: number | null;
-  /** Where it neither rises nor sets. */
+  /** Polar day (`up`) or polar night (`down`). */
   readonly always: 'up' | 'down' | null;
 }
 
 /**
- * Sunrise, noon and sunset of the day whose solar noon is nearest. A day of the sun, not of a clock: it needs no time zone.
+ * Sunrise, solar noon and sunset of the solar day nearest to `atMs`. Needs no time zone.
  *
- * @throws HelioError HELIO-1008 for a place or time that cannot be
+ * @throws HelioError HELIO-1008 for an invalid location or time
  */
 export function sunTimes(place: Place, atMs: number): SunTimes {
   checkPlace(place);
@@ -32,7 +32,7 @@ export function sunTimes(place: Place, atMs: number): SunTimes {
   return { riseMs, noonMs, setMs, always: upAtNoon ? (riseMs === null && setMs === null ? 'up' : null) : 'down' };
 }
 
-/** Where it goes from down to up, by halving, to 50 ms. */
+/** Finds the horizon crossing by bisection, to 50 ms. */
 function between(downMs: number, upMs: number, isUp: (ms: number) => boolean): number {
   let [down, up] = [downMs, upMs];
   for (let i = 0; i < 20; i++) {

@@ -2,9 +2,9 @@ import { sysfsDevices } from './sysfs.ts';
 
 /**
  * Power of discrete AMD GPUs, from the hwmon files of Linux's amdgpu driver (kernel documentation, gpu/amdgpu/thermal).
- * An APU is left out: its figure includes the CPU, which RAPL counts already. Only APUs have a northbridge voltage.
+ * APUs, recognized by their northbridge voltage sensor, are skipped: their power includes the CPU, which RAPL counts.
  *
- * @returns W for each GPU; undefined for one that reports none
+ * @returns W for each GPU; undefined for one that reports no power
  */
 export function amdGpuPowers(root: string): readonly (number | undefined)[] {
   return sysfsDevices(root, 'hwmon')

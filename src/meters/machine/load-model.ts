@@ -1,6 +1,6 @@
 /**
- * Power of a processor from its load, where nothing measures it: CodeCarbon 3.3's machine mode, TDP · (0.1 + 0.9 · load³), with the TDP of its table
- * (data/meters/cpu-tdp.csv is an excerpt), and 4 W a thread for a processor that is not in it.
+ * Estimates CPU power from utilization when there is no measurement. Uses CodeCarbon 3.3's machine mode, TDP · (0.1 +
+ * 0.9 · load³), with an excerpt of its TDP table (data/meters/cpu-tdp.csv) and 4 W per thread for unlisted CPUs.
  */
 
 /** @param load 0 to 1 */
@@ -11,29 +11,29 @@ const UNKNOWN_W_PER_THREAD = 4;
 
 export interface RatedPower {
   readonly tdpW: number;
-  /** For the reader of a report. */
+  /** Source of the value, for reports. */
   readonly from: string;
 }
 
 /**
- * @param table lines `name,TDP`, with a header
- * @param model as the system names it: `Intel(R) Core(TM) i7-8700K CPU @ 3.70GHz`
+ * @param table CSV with a header and the columns name and TDP
+ * @param model CPU name as the OS reports it: `Intel(R) Core(TM) i7-8700K CPU @ 3.70GHz`
  */
 export function ratedPower(table: string, model: string, threads: number): RatedPower {
-  const wanted = bare(model);
+  const wanted = normalizeName(model);
   for (const line of table.split('\n')) {
     const comma = line.lastIndexOf(',');
-    if (comma > 0 && bare(line.slice(0, comma)) === wanted) {
+    if (comma > 0 && normalizeName(line.slice(0, comma)) === wanted) {
       const tdpW = Number(line.slice(comma + 1));
       return { tdpW, from: `TDP ${tdpW} W` };
     }
   }
   const tdpW = UNKNOWN_W_PER_THREAD * threads;
-  return { tdpW, from: `unknown processor, ${UNKNOWN_W_PER_THREAD} W × ${threads} threads` };
+  return { tdpW, from: `unknown CPU, ${UNKNOWN_W_PER_THREAD} W × ${threads} threads` };
 }
 
-/** A processor's name without its trade marks, clock and count of cores. */
-const bare = (model: string): string =>
+/** Normalizes a CPU name by removing trademarks, clock speed and core count. */
+const normalizeName = (model: string): string =>
   model
     .replace(/\((?:R|TM|C)\)/gi, ' ')
     .replace(/@.*$/, ' ')

@@ -14,9 +14,9 @@ import { type System, thisSystem } from './system.ts';
 
 const NAME = 'this machine';
 const STALE_MS = 60_000;
-/** The first poll has nothing before it: it waits this long for a second sample. */
+/** The first poll has no previous sample, so it takes two, this far apart. */
 const FIRST_SAMPLE_MS = 500;
-/** A program that has never answered is tried again this often: a driver may load late, and sudo logs each refusal. */
+/** Retry interval for a command that has never succeeded: a driver may load late, and sudo logs every refusal. */
 const RETRY_MS = 60_000;
 
 interface Power {
@@ -29,28 +29,28 @@ interface Load {
 }
 
 /**
- * What the machine says of its own power, without any device: RAPL on Linux, powermetrics on a Mac, the battery while a laptop runs on it; else its load
- * times its rated power, which is labelled as modelled. GPUs that say theirs are added. Mainboard, disks, fans and power supply are in none of them but the battery's.
- * A processor's figure is the mean since the poll before.
+ * The machine's built-in power meter. CPU power comes from RAPL on Linux or powermetrics on macOS; otherwise from
+ * battery discharge on a laptop, or from a utilization model. GPU power is added if available. Only battery discharge
+ * includes the mainboard, disks, fans and power supply. CPU power is the mean since the previous poll.
  */
 export function machineMeter(system: System = thisSystem): Meter {
   const zones = findZones(system.root);
   let sample: RaplSample | undefined;
   let load: Load | undefined;
   let rated: RatedPower | undefined;
-  /** The most GPUs that nvidia-smi has listed. */
+  /** The highest number of GPUs that nvidia-smi has listed. */
   let nvidiaGpus = 0;
   const nvidiaSmi = retriedRarely(system, 'nvidia-smi', NVIDIA_QUERY);
   const powermetrics = retriedRarely(system, 'sudo', POWERMETRICS);
 
-  /** @returns the reason, when the counters give no figure */
+  /** @returns the reason as a string if the counters are unusable */
   const byRapl = async (): Promise<Power | string> => {
     const before = sample ?? sampleZones(zones, system.monotonicMs());
     if (sample === undefined) await sleep(FIRST_SAMPLE_MS);
     sample = sampleZones(zones, system.monotonicMs());
     const watts = powerBetween(zones, before, sample);
     const names = zones.map(({ name }) => name).join(', ');
-    if (watts === undefined) return 'RAPL, which was reset, or asked too rarely to be sure';
+    if (watts === undefined) return 'RAPL, which was reset or polled too rarely';
     // Some virtual machines show counters that never move.
     if (watts === 0) return 'RAPL, whose counters do not advance';
     return { watts, origin: { quality: 'measured', method: `RAPL ${names}` } };
@@ -73,7 +73,7 @@ export function machineMeter(system: System = thisSystem): Meter {
     };
   };
 
-  const processorPower = async (dischargeW: number | undefined): Promise<Power & { readonly whole?: true }> => {
+  const cpuPower = async (dischargeW: number | undefined): Promise<Power & { readonly whole?: true }> => {
     let insteadOf: string | undefined;
     if (zones.length > 0) {
       try {
@@ -91,7 +91,7 @@ export function machineMeter(system: System = thisSystem): Meter {
       if (watts !== undefined && watts > 0) return { watts, origin: { quality: 'measured', method: 'powermetrics' } };
       insteadOf =
         output === undefined
-          ? `powermetrics, which may be run by root alone. ${POWERMETRICS_REMEDY}`
+          ? `powermetrics, which requires root. ${POWERMETRICS_REMEDY}`
           : 'powermetrics, whose output has no power in a known format';
     }
     if (dischargeW !== undefined)
@@ -100,22 +100,22 @@ export function machineMeter(system: System = thisSystem): Meter {
   };
 
   const computePower = async (dischargeW: number | undefined): Promise<Power> => {
-    const processor = await processorPower(dischargeW);
+    const processor = await cpuPower(dischargeW);
     if (processor.whole === true) return processor;
     const all = parseNvidia((await nvidiaSmi()) ?? '');
     nvidiaGpus = Math.max(nvidiaGpus, all.length);
     if (nvidiaGpus > 0 && all.length === 0)
       throw new HelioError(
         'HELIO-6101',
-        'nvidia-smi does not answer any more.',
-        'Run it by hand and see what it says.',
+        'nvidia-smi has stopped responding.',
+        'Run nvidia-smi manually to see the error.',
       );
     const silent = all.filter(({ powerW }) => powerW === undefined);
     const { quality, method, insteadOf } = processor.origin;
     const methods = all.map(({ index, name, powerW, limitW }) => {
       if (powerW !== undefined) return `nvidia-smi GPU ${index} (${name})`;
       return limitW === undefined
-        ? `without GPU ${index} (${name}), which tells no power`
+        ? `without GPU ${index} (${name}), which reports no power`
         : `limit of GPU ${index} (${name})`;
     });
     const unlisted = Math.max(nvidiaGpus, nvidiaDriverGpus(system.root)) - all.length;
@@ -166,7 +166,11 @@ export function machineMeter(system: System = thisSystem): Meter {
       const gone = (quantity: Quantity): Outcome => ({
         ok: false,
         quantity,
-        problem: new HelioError('HELIO-6101', `${NAME} tells no ${quantity} any more.`, 'Was its battery taken out?'),
+        problem: new HelioError(
+          'HELIO-6101',
+          `${NAME} no longer reports ${quantity}.`,
+          'Check whether its battery was removed.',
+        ),
       });
       if (quantities.includes('backup-charge')) {
         if (chargePercent === undefined) outcomes.push(gone('backup-charge'));
@@ -182,7 +186,7 @@ export function machineMeter(system: System = thisSystem): Meter {
   };
 }
 
-/** Runs a program on every call once it has answered; before that, at most once in {@link RETRY_MS}. */
+/** Runs a command on every call once it has succeeded; until then, at most once per {@link RETRY_MS}. */
 function retriedRarely(system: System, command: string, args: readonly string[]): () => Promise<string | undefined> {
   let hasAnswered = false;
   let triedMs = Number.NEGATIVE_INFINITY;

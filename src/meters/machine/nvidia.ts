@@ -1,13 +1,13 @@
 import { readdirSync } from 'node:fs';
 import path from 'node:path';
 
-/** Power of NVIDIA GPUs as `nvidia-smi` tells it. */
+/** An NVIDIA GPU as reported by `nvidia-smi`. */
 export interface Gpu {
   readonly index: number;
   readonly name: string;
   /** W; undefined where this GPU does not report it, or reports an impossible value. */
   readonly powerW: number | undefined;
-  /** What it may take at most now, W. */
+  /** Current power limit, W. */
   readonly limitW: number | undefined;
 }
 
@@ -16,13 +16,15 @@ export const NVIDIA_QUERY = [
   '--format=csv,noheader,nounits',
 ] as const;
 
-const MOST_GPUS = 64;
+const MAX_GPUS = 64;
 const MAX_LAPTOP_GPU_W = 300;
 
-/** Lines as `0, NVIDIA GeForce RTX 3090, 118.43, 350.00`; what it does not know is `[N/A]` or `[Not Supported]`. */
+/**
+ * Parses lines such as `0, NVIDIA GeForce RTX 3090, 118.43, 350.00`. Unknown values are `[N/A]` or `[Not Supported]`.
+ */
 export function parseNvidia(output: string): readonly Gpu[] {
   const gpus: Gpu[] = [];
-  for (const line of output.split('\n').slice(0, MOST_GPUS)) {
+  for (const line of output.split('\n').slice(0, MAX_GPUS)) {
     const match = /^\s*(\d+)\s*,\s*(.+?)\s*,\s*([^,]+?)\s*,\s*([^,]+?)\s*$/.exec(line);
     if (match === null) continue;
     const [, index, name, power, limit] = match;

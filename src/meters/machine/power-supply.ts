@@ -1,12 +1,12 @@
 import { type SysfsDevice, sysfsDevices } from './sysfs.ts';
 
-/** What Linux says of a machine's mains and battery (kernel documentation, ABI/testing/sysfs-class-power). */
+/** AC power and battery status from Linux's sysfs (kernel documentation, ABI/testing/sysfs-class-power). */
 export interface PowerSupply {
-  /** undefined where nothing says it, as on most desktops. */
+  /** Undefined if not reported, as on most desktops. */
   readonly mains: boolean | undefined;
-  /** Of all its batteries together, %. */
+  /** Combined state of charge of all batteries, %. */
   readonly chargePercent: number | undefined;
-  /** What the whole machine takes from its batteries while it runs on them, W. */
+  /** Power draw of the whole machine while it runs on battery, W. */
   readonly dischargeW: number | undefined;
 }
 
@@ -21,7 +21,7 @@ export function readPowerSupply(root: string): PowerSupply {
 
   let mains: boolean | undefined;
   if (chargers.some((online) => online > 0)) mains = true;
-  // A desktop lists its unused USB-C ports as chargers that are offline. Without a battery that says nothing.
+  // A desktop lists unused USB-C ports as offline chargers, so offline chargers matter only if there is a battery.
   else if (chargers.length > 0 && batteries.length > 0)
     mains = discharging.length === 0 && batteries.some(({ text }) => text('status') === 'Charging');
 

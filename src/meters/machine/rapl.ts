@@ -3,14 +3,14 @@ import path from 'node:path';
 import { HelioError } from '../../util/errors.ts';
 
 /**
- * RAPL: energy counters of the processor's packages, in microjoules, which Linux shows under /sys/class/powercap (kernel documentation,
- * power/powercap). AMD's are there by the same name.
+ * A RAPL zone: a CPU energy counter in microjoules under /sys/class/powercap (kernel documentation, power/powercap).
+ * AMD CPUs use the same paths.
  */
 export interface RaplZone {
   /** `package-0`, `dram`, `psys`. */
   readonly name: string;
   readonly file: string;
-  /** At which the counter begins again, µJ. */
+  /** Value at which the counter wraps around, µJ. */
   readonly rangeUj: number;
 }
 
@@ -20,14 +20,14 @@ export interface RaplSample {
   readonly energyUj: readonly number[];
 }
 
-/** More than a package takes: a counter that could have begun again twice at this power says nothing. (Zeus assumes the same.) */
-const MOST_PACKAGE_W = 1_000;
+/** Upper bound on package power, used to detect ambiguous counter wraparound. Zeus uses the same bound. */
+const MAX_PACKAGE_W = 1_000;
 
 /**
- * Zones whose energies add up: packages, and the memory beside them. Cores and graphics are parts of a package, `psys` is the whole board and contains
- * them all, and what `intel-rapl-mmio` shows is a package a second time.
+ * Finds the zones that can be summed: packages and DRAM. Cores and graphics are part of a package, `psys` includes all
+ * other zones, and `intel-rapl-mmio` duplicates a package.
  *
- * @returns none where the machine has no RAPL, or hides it, as containers and virtual machines do
+ * @returns an empty list if RAPL is missing or hidden, as in containers and virtual machines
  */
 export function findZones(root: string): readonly RaplZone[] {
   const folder = path.join(root, 'sys/class/powercap');
@@ -47,13 +47,16 @@ export function findZones(root: string): readonly RaplZone[] {
       const rangeUj = Number(readFileSync(file('max_energy_range_uj'), 'utf8'));
       if (rangeUj > 0) zones.push({ name, file: file('energy_uj'), rangeUj });
     } catch {
-      // A zone that cannot even be named is none.
+      // Skip unreadable zones.
     }
   }
   return zones.some(({ name }) => name.startsWith('package')) ? zones : [];
 }
 
-/** @throws HelioError HELIO-6104 with the command that lets us read, HELIO-6102 */
+/**
+ * @throws HelioError HELIO-6104 if permission is denied, with the command that grants it; HELIO-6102 for an invalid
+ * value
+ */
 export function sampleZones(zones: readonly RaplZone[], atMs: number): RaplSample {
   const energyUj = zones.map(({ name, file }) => {
     let text: string;
@@ -64,7 +67,11 @@ export function sampleZones(zones: readonly RaplZone[], atMs: number): RaplSampl
     }
     const value = Number(text);
     if (text.trim() === '' || !(value >= 0))
-      throw new HelioError('HELIO-6102', `RAPL ${name} says ${JSON.stringify(text.slice(0, 40))}.`, 'It is not used.');
+      throw new HelioError(
+        'HELIO-6102',
+        `RAPL ${name} contains the invalid value ${JSON.stringify(text.slice(0, 40))}.`,
+        'Another measurement method is used instead.',
+      );
     return value;
   });
   return { atMs, energyUj };
@@ -77,38 +84,46 @@ function explained(name: string, error: unknown): HelioError {
   if (code === 'EACCES' || code === 'EPERM')
     return new HelioError(
       'HELIO-6104',
-      `RAPL ${name} may be read by root alone (${code}).`,
-      `Until the next start of the machine: ${RAPL_COMMAND}. For good, as a udev rule: docs/meters.md.`,
+      `Reading RAPL ${name} requires root (${code}).`,
+      `To allow it until the next reboot: ${RAPL_COMMAND}. For a permanent udev rule, see docs/meters.md.`,
       { cause: error },
     );
-  return new HelioError('HELIO-6101', `RAPL ${name} cannot be read (${code}).`, 'It is not used.', { cause: error });
+  return new HelioError(
+    'HELIO-6101',
+    `RAPL ${name} cannot be read (${code}).`,
+    'Another measurement method is used instead.',
+    { cause: error },
+  );
 }
 
 /**
- * Mean power between two samples, each counter by itself over its end.
+ * Mean power between two samples, handling each counter's wraparound.
  *
- * @returns undefined when so much time has passed that a counter may have wrapped more than once, or when one was reset
+ * @returns undefined if a counter was reset or may have wrapped more than once
  */
 export function powerBetween(zones: readonly RaplZone[], before: RaplSample, after: RaplSample): number | undefined {
   const seconds = (after.atMs - before.atMs) / 1_000;
   if (!(seconds > 0)) return undefined;
   let joules = 0;
   for (const [i, { rangeUj }] of zones.entries()) {
-    if (rangeUj / 1e6 < MOST_PACKAGE_W * seconds) return undefined;
+    if (rangeUj / 1e6 < MAX_PACKAGE_W * seconds) return undefined;
     const rise = after.energyUj[i]! - before.energyUj[i]!;
     const zoneJoules = (rise < 0 ? rise + rangeUj : rise) / 1e6;
     // A counter that was reset, as by a suspend, looks like one that has wrapped.
-    if (zoneJoules > MOST_PACKAGE_W * seconds) return undefined;
+    if (zoneJoules > MAX_PACKAGE_W * seconds) return undefined;
     joules += zoneJoules;
   }
   return joules / seconds;
 }
 
-/** Whether this machine's counters can be read, in words. `fix`: the command that lets them be. @param root where /sys is */
+/**
+ * Describes whether RAPL is readable. `fix` is a command that grants access.
+ *
+ * @param root directory that contains /sys
+ */
 export function raplFinding(root: string): { readonly found: string; readonly fix?: string } {
   const zones = findZones(root);
-  if (zones.length === 0)
-    return { found: 'no counters (RAPL) that this system shows: its power is modelled by its load' };
+  if (zones.length === 0) return { found: 'no RAPL energy counters: power is modelled from CPU load' };
   try {
     sampleZones(zones, 0);
   } catch (error) {

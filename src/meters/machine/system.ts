@@ -1,22 +1,22 @@
 import { execFile } from 'node:child_process';
 import { cpus } from 'node:os';
 
-/** What the machine's own meters need of it; a test gives another root, or other programs. */
+/** Operating system access for the built-in meter. Tests substitute their own. */
 export interface System {
-  /** In which `sys/class/…` is: `/`. */
+  /** The directory that contains `sys/class/…`, normally `/`. */
   readonly root: string;
   readonly platform: NodeJS.Platform;
-  /** What a program prints; undefined where there is none, or it fails or does not end in time. */
+  /** A command's stdout; undefined if it is missing, fails or times out. */
   run(command: string, args: readonly string[]): Promise<string | undefined>;
-  /** Model, threads, and time of all threads so far: spent, and in all, ms. */
+  /** CPU model, thread count, and cumulative busy and total time of all threads, ms. */
   processor(): { readonly model: string; readonly threads: number; readonly busyMs: number; readonly totalMs: number };
-  /** A clock that is never set, ms. */
+  /** Monotonic clock, ms. */
   monotonicMs(): number;
   clock(): number;
 }
 
 const TIMEOUT_MS = 5_000;
-const MOST_OUTPUT_BYTES = 2 ** 20;
+const MAX_OUTPUT_BYTES = 2 ** 20;
 
 export const thisSystem: System = {
   root: '/',
@@ -26,7 +26,7 @@ export const thisSystem: System = {
       execFile(
         command,
         [...args],
-        { timeout: TIMEOUT_MS, killSignal: 'SIGKILL', maxBuffer: MOST_OUTPUT_BYTES, windowsHide: true },
+        { timeout: TIMEOUT_MS, killSignal: 'SIGKILL', maxBuffer: MAX_OUTPUT_BYTES, windowsHide: true },
         (error, stdout) => resolve(error === null ? stdout : undefined),
       );
     }),

@@ -1,19 +1,19 @@
 import { createHash } from 'node:crypto';
 
 /**
- * The answer to a digest challenge (RFC 7616 §3.4, `qop=auth`), as Shelly devices ask for: the password itself is never sent.
+ * Responds to an HTTP digest challenge (RFC 7616 §3.4, `qop=auth`), as used by Shelly devices.
  *
- * @param challenge header `WWW-Authenticate`
- * @param nonceOfClient any text that was not used before
- * @param nonceCount how many requests have used the server's nonce, this one included
- * @returns header `Authorization`; undefined when the challenge is of another kind
+ * @param challenge the `WWW-Authenticate` header
+ * @param clientNonce a unique string
+ * @param nonceCount number of requests that have used the server's nonce, including this one
+ * @returns the `Authorization` header; undefined for an unsupported challenge
  */
 export function digestAnswer(
   challenge: string,
   credentials: { readonly user: string; readonly password: string },
   method: string,
   path: string,
-  nonceOfClient: string,
+  clientNonce: string,
   nonceCount = 1,
 ): string | undefined {
   if (!/^digest /i.test(challenge)) return undefined;
@@ -29,7 +29,7 @@ export function digestAnswer(
   const hash = (text: string): string => createHash(name).update(text).digest('hex');
   const count = nonceCount.toString(16).padStart(8, '0');
   const secret = hash(`${credentials.user}:${realm}:${credentials.password}`);
-  const response = hash(`${secret}:${nonce}:${count}:${nonceOfClient}:auth:${hash(`${method}:${path}`)}`);
+  const response = hash(`${secret}:${nonce}:${count}:${clientNonce}:auth:${hash(`${method}:${path}`)}`);
   const opaque = field('opaque');
   return [
     `Digest username="${credentials.user}"`,
@@ -40,7 +40,7 @@ export function digestAnswer(
     `response="${response}"`,
     'qop=auth',
     `nc=${count}`,
-    `cnonce="${nonceOfClient}"`,
+    `cnonce="${clientNonce}"`,
     ...(opaque === undefined ? [] : [`opaque="${opaque}"`]),
   ].join(', ');
 }

@@ -4,20 +4,20 @@ import { HelioError } from '../../util/errors.ts';
 import { late, refused, unreachable, unusable, within } from '../fault.ts';
 import { webSocketUrls } from './home-assistant-address.ts';
 
-/** As Home Assistant keeps it: text, whatever it means. */
+/** An entity's state, which Home Assistant always stores as a string. */
 export interface EntityState {
   readonly state: string;
   readonly unit: string | undefined;
 }
 
-/** Where the home is, from Home Assistant's general settings. */
+/** The home's location from Home Assistant's general settings. */
 export interface HomeLocation {
   readonly latitudeDeg: number;
   readonly longitudeDeg: number;
   readonly timeZone: string;
 }
 
-const MOST_BYTES = 16 * 2 ** 20;
+const MAX_MESSAGE_BYTES = 16 * 2 ** 20;
 const CERTIFICATE_ERROR = /SELF_SIGNED|UNABLE_TO_VERIFY|UNABLE_TO_GET_ISSUER|CERT_|ALTNAME/;
 
 const configuration = z.object({
@@ -36,14 +36,14 @@ const message = z.looseObject({
   event: z.unknown().optional(),
 });
 
-/** A state as `subscribe_entities` shortens it: s = state, a = attributes. */
-const shortened = z.looseObject({ s: z.string().optional(), a: z.record(z.string(), z.unknown()).optional() });
+/** Compressed state format of `subscribe_entities`: s = state, a = attributes. */
+const compressedState = z.looseObject({ s: z.string().optional(), a: z.record(z.string(), z.unknown()).optional() });
 const entityEvent = z.object({
-  a: z.record(z.string(), shortened).optional(),
+  a: z.record(z.string(), compressedState).optional(),
   c: z
     .record(
       z.string(),
-      z.looseObject({ '+': shortened.optional(), '-': z.looseObject({ a: z.array(z.string()) }).optional() }),
+      z.looseObject({ '+': compressedState.optional(), '-': z.looseObject({ a: z.array(z.string()) }).optional() }),
     )
     .optional(),
   r: z.array(z.string()).optional(),
@@ -55,8 +55,8 @@ interface Pending {
 }
 
 /**
- * Home Assistant's WebSocket API (developers.home-assistant.io/docs/api/websocket): sign in with a long-lived token, ask for what its Energy settings
- * name, and follow the states of a few entities.
+ * Client for Home Assistant's WebSocket API (developers.home-assistant.io/docs/api/websocket): authenticates with a
+ * long-lived token, reads the Energy settings and subscribes to entity states.
  */
 export class HomeAssistantClient {
   readonly #device: string;
@@ -66,20 +66,20 @@ export class HomeAssistantClient {
   readonly #pending = new Map<number, Pending>();
   readonly #states = new Map<string, EntityState>();
   #id = 0;
-  #following: number | undefined;
-  #lost: Error | undefined;
+  #subscriptionId: number | undefined;
+  #failure: Error | undefined;
 
   private constructor(device: string, url: URL, selfSigned: boolean, timeoutMs: number) {
     this.#device = device;
     this.#host = url.host;
     this.#timeoutMs = timeoutMs;
     this.#socket = new WebSocket(url, {
-      maxPayload: MOST_BYTES,
+      maxPayload: MAX_MESSAGE_BYTES,
       handshakeTimeout: timeoutMs,
       ...(selfSigned ? { rejectUnauthorized: false } : {}),
     });
-    this.#socket.on('error', (error) => this.#lose(error));
-    this.#socket.on('close', () => this.#lose(new Error('it closed the connection')));
+    this.#socket.on('error', (error) => this.#fail(error));
+    this.#socket.on('close', () => this.#fail(new Error('it closed the connection')));
   }
 
   /**
@@ -121,13 +121,13 @@ export class HomeAssistantClient {
   }
 
   get open(): boolean {
-    return this.#lost === undefined;
+    return this.#failure === undefined;
   }
 
-  /** @returns undefined where it has no Energy settings */
+  /** @returns undefined if there are no Energy settings */
   async energyPreferences(): Promise<unknown> {
     try {
-      return await this.#ask({ type: 'energy/get_prefs' });
+      return await this.#request({ type: 'energy/get_prefs' });
     } catch (error) {
       if (error instanceof NotFound) return undefined;
       throw error;
@@ -136,26 +136,26 @@ export class HomeAssistantClient {
 
   /** @returns undefined if its owner has set no location, which Home Assistant reports as 0° N, 0° E */
   async location(): Promise<HomeLocation | undefined> {
-    const { data } = configuration.safeParse(await this.#ask({ type: 'get_config' }));
+    const { data } = configuration.safeParse(await this.#request({ type: 'get_config' }));
     if (data === undefined || (data.latitude === 0 && data.longitude === 0)) return undefined;
     return { latitudeDeg: data.latitude, longitudeDeg: data.longitude, timeZone: data.time_zone };
   }
 
-  /** Follows the states of these entities, from now on. */
+  /** Subscribes to the states of these entities. */
   async follow(entities: readonly string[]): Promise<void> {
     const id = this.#id + 1;
-    this.#following = id;
-    await this.#ask({ type: 'subscribe_entities', entity_ids: entities });
+    this.#subscriptionId = id;
+    await this.#request({ type: 'subscribe_entities', entity_ids: entities });
     // The first event with all states comes right after the answer, and before the pong.
     await this.ping();
   }
 
-  /** Only who answers is alive: a connection that is cut says nothing. */
+  /** Detects a silently dropped connection. */
   async ping(): Promise<void> {
-    await this.#ask({ type: 'ping' });
+    await this.#request({ type: 'ping' });
   }
 
-  /** @returns undefined for an entity that it does not have */
+  /** @returns undefined for an unknown entity */
   stateOf(entity: string): EntityState | undefined {
     return this.#states.get(entity);
   }
@@ -170,7 +170,9 @@ export class HomeAssistantClient {
     this.#socket.on('message', (data) => {
       const parsed = message.safeParse(jsonOf(String(data)));
       if (!parsed.success) {
-        this.#lose(unusable(this.#device, 'it sent what is no message of Home Assistant', 'Check the address.'));
+        this.#fail(
+          unusable(this.#device, 'the server does not speak the Home Assistant protocol', 'Check the address.'),
+        );
         this.close();
         return;
       }
@@ -187,14 +189,14 @@ export class HomeAssistantClient {
             'Create a long-lived access token on the Security tab of your Home Assistant profile, and save it in the token file.',
           ),
         );
-      else this.#take(parsed.data);
+      else this.#onMessage(parsed.data);
     });
-    if (this.#lost !== undefined) reject(this.#lost);
+    if (this.#failure !== undefined) reject(this.#failure);
     return promise;
   }
 
-  #take({ type, id, success, result, error, event }: z.output<typeof message>): void {
-    if (type === 'event' && id === this.#following) this.#note(event);
+  #onMessage({ type, id, success, result, error, event }: z.output<typeof message>): void {
+    if (type === 'event' && id === this.#subscriptionId) this.#onEvent(event);
     else if (type === 'pong' && id !== undefined) this.#settle(id, undefined);
     else if (type === 'result' && id !== undefined) {
       const what = String(error?.message ?? 'no reason given').slice(0, 200);
@@ -207,7 +209,7 @@ export class HomeAssistantClient {
     }
   }
 
-  #note(event: unknown): void {
+  #onEvent(event: unknown): void {
     const parsed = entityEvent.safeParse(event);
     if (!parsed.success) return;
     const { a = {}, c = {}, r = [] } = parsed.data;
@@ -222,15 +224,15 @@ export class HomeAssistantClient {
     for (const entity of r) this.#states.delete(entity);
   }
 
-  #ask(command: { readonly type: string; readonly [key: string]: unknown }): Promise<unknown> {
-    if (this.#lost !== undefined) return Promise.reject(unreachable(this.#device, this.#host, this.#lost));
+  #request(command: { readonly type: string; readonly [key: string]: unknown }): Promise<unknown> {
+    if (this.#failure !== undefined) return Promise.reject(unreachable(this.#device, this.#host, this.#failure));
     const id = ++this.#id;
     const { promise, resolve, reject } = Promise.withResolvers<unknown>();
     this.#pending.set(id, { resolve, reject });
     this.#socket.send(JSON.stringify({ id, ...command }));
     return within(promise, this.#timeoutMs, () => {
       const error = late(this.#device, this.#host, `answer ${command.type}`, this.#timeoutMs);
-      this.#lose(error);
+      this.#fail(error);
       this.close();
       return error;
     }).finally(() => this.#pending.delete(id));
@@ -243,8 +245,8 @@ export class HomeAssistantClient {
     else pending?.reject(error);
   }
 
-  #lose(error: Error): void {
-    this.#lost ??= error;
+  #fail(error: Error): void {
+    this.#failure ??= error;
     for (const { reject } of this.#pending.values()) reject(unreachable(this.#device, this.#host, error));
     this.#pending.clear();
   }

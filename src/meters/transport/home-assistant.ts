@@ -24,12 +24,16 @@ function inUnit(unit: 'W' | 'Wh', factors: Readonly<Record<string, number>>) {
 }
 
 export interface HomeAssistantTransport extends Transport<TermOf<'home-assistant'>> {
-  /** What its Energy settings name. @throws HelioError HELIO-6102 where it has none */
+  /**
+   * The sensors in Home Assistant's Energy settings.
+   *
+   * @throws HelioError HELIO-6102 if there are none
+   */
   dashboard(): Promise<Dashboard>;
   follow(entities: readonly string[]): void;
 }
 
-/** Entities of Home Assistant. It says each one's unit itself: W or kW, whatever the integration chose. */
+/** Reads Home Assistant entities, converting each from the unit that it reports. */
 export function openHomeAssistant(template: Template): HomeAssistantTransport {
   const { name, url, token } = template;
   let entities: readonly string[] = [];
@@ -57,10 +61,8 @@ export function openHomeAssistant(template: Template): HomeAssistantTransport {
       if (dashboard === undefined || dashboard.values.length === 0)
         throw unusable(
           name,
-          ['its Energy settings name nothing that can be read', ...(dashboard?.notes ?? [])]
-            .join('. ')
-            .replace(/\.$/, ''),
-          'Set grid, panels and battery up under Settings → Dashboards → Energy, or use the template home-assistant-entities.',
+          ['its Energy settings contain no usable sensor', ...(dashboard?.notes ?? [])].join('. ').replace(/\.$/, ''),
+          'Configure grid, solar and battery under Settings → Dashboards → Energy, or use the template home-assistant-entities.',
         );
       return dashboard;
     },
@@ -83,7 +85,7 @@ export function openHomeAssistant(template: Template): HomeAssistantTransport {
           throw unusable(
             name,
             `${entity} is in ${known.unit ?? 'no unit'}, and ${quantity} is in ${QUANTITY_UNITS[quantity]}`,
-            'Choose the sensor that measures this, or name its unit in a template of your own.',
+            'Choose a sensor for this quantity, or set the unit in a custom template.',
           );
         return converted(value, own);
       };

@@ -10,14 +10,14 @@ import type { Transport } from './transport.ts';
 
 type Template = TemplateOf<'http'>;
 
-const REMEDY = 'Check user, password or token of this device.';
+const REMEDY = 'Check the user, password or token for this device.';
 
-/** A device that answers HTTP with JSON or plain numbers. */
+/** Reads JSON or plain numbers from a device over HTTP. */
 export function openHttp(template: Template): Transport<TermOf<'http'>> {
   const { name, authorization, login } = template;
   const base = baseOf(template);
   const options = { timeoutMs: template.timeoutS * 1_000, selfSigned: String(template.selfSigned) === 'true' };
-  /** Headers that a login has brought; undefined before it, and when they are no longer taken. */
+  /** Session headers from the login; undefined before login and after they are rejected. */
   let session: Readonly<Record<string, string>> | undefined;
   /** The last digest challenge is reused: Shelly firmware 2.0 keeps 32 nonces, and answers 429 when none is free. */
   let digest: { readonly challenge: string; uses: number } | undefined;
@@ -30,11 +30,11 @@ export function openHttp(template: Template): Transport<TermOf<'http'>> {
       headers: { 'content-type': 'application/json', accept: 'application/json' },
       body: JSON.stringify(body),
     });
-    if (answer.status >= 400) throw refused(name, base.host, `its login says ${answer.status}`, REMEDY);
+    if (answer.status >= 400) throw refused(name, base.host, `login returned HTTP ${answer.status}`, REMEDY);
     const headers: Record<string, string> = {};
     if (token !== undefined) {
       const found = at(jsonOf(answer.body), parsePath(token)!);
-      if (typeof found !== 'string') throw unusable(name, `there is no ${token} in the answer of its login`);
+      if (typeof found !== 'string') throw unusable(name, `the login response has no ${token}`);
       headers.authorization = `Bearer ${found}`;
     }
     const set = answer.headers['set-cookie'] ?? [];
@@ -48,7 +48,7 @@ export function openHttp(template: Template): Transport<TermOf<'http'>> {
 
   const get = async (path: string): Promise<Answer> => {
     const url = new URL(path, base);
-    const headers: Record<string, string> = { accept: 'application/json', ...fixed(authorization) };
+    const headers: Record<string, string> = { accept: 'application/json', ...staticAuthHeaders(authorization) };
     if (login !== undefined) {
       session ??= await logIn();
       Object.assign(headers, session);
@@ -73,26 +73,26 @@ export function openHttp(template: Template): Transport<TermOf<'http'>> {
   const fetchBody = async (path: string): Promise<string> => {
     let answer = await get(path);
     const denied = (): boolean => answer.status === 401 || answer.status === 403;
-    // What a login brought may have expired since.
+    // The session may have expired.
     if (denied() && session !== undefined) {
       session = undefined;
       answer = await get(path);
     }
-    if (denied()) throw refused(name, base.host, `${shown(path)} says ${answer.status}`, REMEDY);
+    if (denied()) throw refused(name, base.host, `${shown(path)} returned HTTP ${answer.status}`, REMEDY);
     if (answer.status >= 300 && answer.status < 400)
       throw unusable(
         name,
-        `${shown(path)} leads elsewhere (${answer.status} to ${String(answer.headers.location).slice(0, 200)})`,
-        'Name that address: perhaps https instead of http.',
+        `${shown(path)} redirects (${answer.status} to ${String(answer.headers.location).slice(0, 200)})`,
+        'Configure that address instead; it may need https.',
       );
     if (answer.status === 429 || answer.status >= 500)
       throw new HelioError(
         'HELIO-6101',
-        `${name} at ${base.host} says ${answer.status} to ${shown(path)}.`,
-        'It may be busy: it is asked again, ever more rarely.',
+        `${name} at ${base.host} returned HTTP ${answer.status} for ${shown(path)}.`,
+        'The device may be busy. The request is retried with backoff.',
       );
-    if (answer.status === 404) throw new MissingValue(name, `${shown(path)} says 404`);
-    if (answer.status !== 200) throw unusable(name, `${shown(path)} says ${answer.status}`);
+    if (answer.status === 404) throw new MissingValue(name, `${shown(path)} returned HTTP 404`);
+    if (answer.status !== 200) throw unusable(name, `${shown(path)} returned HTTP ${answer.status}`);
     return answer.body;
   };
 
@@ -109,17 +109,21 @@ export function openHttp(template: Template): Transport<TermOf<'http'>> {
   };
 }
 
-/** Without the query, where a password may be. */
+/** Strips the query, which may contain a password. */
 const shown = (path: string): string => path.split('?')[0]!;
 
 function baseOf({ name, url }: Template): URL {
   const base = URL.canParse(url) ? new URL(url) : undefined;
   if (base === undefined || !/^https?:$/.test(base.protocol))
-    throw new HelioError('HELIO-6103', `${name}: ${url} is no http address.`, 'Give a host as 192.168.1.20 or a name.');
+    throw new HelioError(
+      'HELIO-6103',
+      `${name}: ${url} is not an HTTP address.`,
+      'Give a host name or an IP address such as 192.168.1.20.',
+    );
   return base;
 }
 
-function fixed(authorization: Template['authorization']): Record<string, string> {
+function staticAuthHeaders(authorization: Template['authorization']): Record<string, string> {
   if (authorization?.kind === 'basic') {
     const pair = Buffer.from(`${authorization.user}:${authorization.password}`).toString('base64');
     return { authorization: `Basic ${pair}` };

@@ -4,21 +4,21 @@ import { HelioError } from '../../util/errors.ts';
 import { late, MissingValue, unreachable, unusable } from '../fault.ts';
 
 const HEADER_BYTES = 7;
-const MOST_FRAME_BYTES = 260;
+const MAX_FRAME_BYTES = 260;
 const FUNCTIONS = { holding: 3, input: 4 } as const;
 
-/** What a device's refusal means (§7). */
+/** Modbus exception codes (§7). */
 const EXCEPTIONS: Readonly<Record<number, string>> = {
-  1: 'it does not know this kind of request',
-  2: 'it has no such register',
-  3: 'it does not take so many registers at once',
-  4: 'it failed',
-  6: 'it is busy',
+  1: 'illegal function',
+  2: 'no such register',
+  3: 'too many registers requested',
+  4: 'device failure',
+  6: 'device busy',
   10: 'the gateway has no path to this unit id',
   11: 'no device answers at this unit id',
 };
-/** Those that say that the device is not there, or cannot just now. */
-const AWAY = new Set([4, 6, 10, 11]);
+/** Exception codes that mean the device is unreachable or temporarily unavailable. */
+const UNAVAILABLE = new Set([4, 6, 10, 11]);
 
 const ILLEGAL_DATA_ADDRESS = 2;
 
@@ -31,8 +31,9 @@ export interface Pacing {
 }
 
 /**
- * Reads registers by Modbus TCP (Messaging Implementation Guide 1.0b). One connection, which is opened when it is needed, and one request at a
- * time, as many inverters take no more. Whatever goes wrong with a frame ends the connection: the next request begins anew.
+ * Reads registers over Modbus TCP (Messaging Implementation Guide 1.0b). Uses one lazily opened connection and one
+ * request at a time, because many inverters support no more. A framing error closes the connection; the next request
+ * reconnects.
  */
 export class ModbusClient {
   readonly #device: string;
@@ -42,7 +43,7 @@ export class ModbusClient {
   readonly #pacing: Pacing;
   #socket: Socket | undefined;
   #transaction = 0;
-  #last: Promise<unknown> = Promise.resolve();
+  #queue: Promise<unknown> = Promise.resolve();
 
   constructor(device: string, host: string, port: number, timeoutMs: number, pacing: Pacing = {}) {
     this.#pacing = pacing;
@@ -61,8 +62,8 @@ export class ModbusClient {
    * @throws HelioError HELIO-6101, 6105; HELIO-6102 for registers that the device does not have
    */
   read(unit: number, kind: RegisterKind, address: number, count: number): Promise<readonly number[]> {
-    const answer = this.#last.then(() => this.#ask(unit, kind, address, count));
-    this.#last = answer.catch(() => undefined);
+    const answer = this.#queue.then(() => this.#request(unit, kind, address, count));
+    this.#queue = answer.catch(() => undefined);
     return answer;
   }
 
@@ -71,7 +72,7 @@ export class ModbusClient {
     this.#socket = undefined;
   }
 
-  async #ask(unit: number, kind: RegisterKind, address: number, count: number): Promise<readonly number[]> {
+  async #request(unit: number, kind: RegisterKind, address: number, count: number): Promise<readonly number[]> {
     const what = `${kind} register ${address} of unit ${unit}`;
     const { connectDelayMs = 0, requestDelayMs = 0 } = this.#pacing;
     const delayMs = this.#socket === undefined ? connectDelayMs : requestDelayMs;
@@ -93,15 +94,15 @@ export class ModbusClient {
     frame.writeUInt16BE(count, 10);
     const expected = { transaction: this.#transaction, unit, code: FUNCTIONS[kind], count };
     try {
-      return await this.#answer(socket, frame, expected, what);
+      return await this.#exchange(socket, frame, expected, what);
     } catch (error) {
-      // An exception is an answer in good order; after anything else nobody knows where the next frame begins.
+      // A Modbus exception is a valid frame. After any other error the stream may be out of sync.
       if (!(error instanceof ModbusException)) {
         this.close();
         throw error;
       }
       const refusal = `refused ${what}: ${error.message}`;
-      if (AWAY.has(error.exception))
+      if (UNAVAILABLE.has(error.exception))
         throw new HelioError(
           'HELIO-6101',
           `${this.#device} at ${this.#address} ${refusal}.`,
@@ -136,13 +137,13 @@ export class ModbusClient {
     return promise;
   }
 
-  #answer(socket: Socket, frame: Buffer, expected: Expected, what: string): Promise<readonly number[]> {
+  #exchange(socket: Socket, frame: Buffer, expected: Expected, what: string): Promise<readonly number[]> {
     const { promise, resolve, reject } = Promise.withResolvers<readonly number[]>();
     let received = Buffer.alloc(0);
     const timer = setTimeout(
       () =>
         reject(
-          late(this.#device, this.#address, `answer ${what} (a wrong unit id is met with silence)`, this.#timeoutMs),
+          late(this.#device, this.#address, `answer ${what} (a wrong unit id also causes a timeout)`, this.#timeoutMs),
         ),
       this.#timeoutMs,
     );
@@ -187,12 +188,12 @@ class ModbusException extends Error {
   }
 }
 
-/** @returns undefined while the frame is not whole */
+/** @returns undefined while the frame is incomplete */
 function parse(received: Buffer, { transaction, unit, code, count }: Expected): readonly number[] | undefined {
   if (received.length < HEADER_BYTES + 2) return undefined;
   const length = received.readUInt16BE(4);
-  if (received.readUInt16BE(2) !== 0 || length < 3 || length > MOST_FRAME_BYTES - 6)
-    throw new Error('what is no Modbus frame');
+  if (received.readUInt16BE(2) !== 0 || length < 3 || length > MAX_FRAME_BYTES - 6)
+    throw new Error('an invalid Modbus frame');
   if (received.length < 6 + length) return undefined;
   if (received.length > 6 + length) throw new Error(`${received.length - 6 - length} bytes too many`);
   if (received.readUInt16BE(0) !== transaction) throw new Error('the answer to another request');

@@ -6,7 +6,7 @@ import type { TemplateOf, TermOf } from '../template.ts';
 import { termsOf } from '../terms.ts';
 import type { Transport } from './transport.ts';
 
-const MOST_PAYLOAD_BYTES = 100_000;
+const MAX_PAYLOAD_BYTES = 100_000;
 /** Bad user name or password; not authorized (MQTT 3.1.1 §3.2.2.3, and their numbers in MQTT 5). */
 const DENIED = new Set([4, 5, 134, 135]);
 
@@ -19,9 +19,9 @@ interface Message {
 }
 
 /**
- * A device that publishes by an MQTT broker. The connection stays; a poll looks at the last message of each topic, and waits for the first one. A
- * message older than `staleAfterS` says nothing: the broker is there, and the device may be gone. One that the broker has kept (retained) counts
- * as of the moment when it came.
+ * Reads a device's topics from an MQTT broker over a persistent connection. A poll uses the latest message of each
+ * topic, waiting for the first if necessary. Messages older than `staleAfterS` are rejected, because the device may be
+ * offline while the broker is up. A retained message is timestamped on arrival.
  */
 export function openMqtt(template: TemplateOf<'mqtt'>, clock: () => number): Transport<TermOf<'mqtt'>> {
   const { name, url, user, password, keepAlive } = template;
@@ -30,12 +30,12 @@ export function openMqtt(template: TemplateOf<'mqtt'>, clock: () => number): Tra
   const last = new Map<string, Message>();
   const waiting = new Map<string, Set<() => void>>();
   let client: MqttClient | undefined;
-  /** Monotonic time at which a topic last had its first message. */
+  /** Monotonic time at which the latest new topic arrived. */
   let newTopicMs = 0;
-  let alive: NodeJS.Timeout | undefined;
+  let keepAliveTimer: NodeJS.Timeout | undefined;
 
   const drop = (): void => {
-    clearInterval(alive);
+    clearInterval(keepAliveTimer);
     client?.end(true);
     client = undefined;
     last.clear();
@@ -45,11 +45,11 @@ export function openMqtt(template: TemplateOf<'mqtt'>, clock: () => number): Tra
     if (!URL.canParse(url) || !/^(mqtts?|wss?):$/.test(new URL(url).protocol))
       throw new HelioError(
         'HELIO-6103',
-        `${name}: ${url} is no address of an MQTT broker.`,
-        'It is like mqtt://HOST:1883.',
+        `${name}: ${url} is not an MQTT broker address.`,
+        'Use the form mqtt://HOST:1883.',
       );
     const { connect } = (await import('mqtt')).default;
-    // Who asks decides when to try again: see MeterSet.
+    // No automatic reconnect: MeterSet controls retries.
     const opening = connect(url, {
       reconnectPeriod: 0,
       connectTimeout: timeoutMs,
@@ -66,7 +66,7 @@ export function openMqtt(template: TemplateOf<'mqtt'>, clock: () => number): Tra
       if (client === opening) drop();
     });
     opening.on('message', (topic, payload) => {
-      if (payload.length > MOST_PAYLOAD_BYTES || !topics.has(topic)) return;
+      if (payload.length > MAX_PAYLOAD_BYTES || !topics.has(topic)) return;
       if (!last.has(topic)) newTopicMs = performance.now();
       last.set(topic, { text: payload.toString('utf8'), atMs: clock() });
       for (const wake of waiting.get(topic) ?? []) wake();
@@ -84,10 +84,10 @@ export function openMqtt(template: TemplateOf<'mqtt'>, clock: () => number): Tra
         : unreachable(name, hostOf(url), error);
     }
     if (keepAlive !== undefined) {
-      const say = (): void => void opening.publish(keepAlive.topic, keepAlive.payload);
-      say();
-      alive = setInterval(say, keepAlive.everyS * 1_000);
-      alive.unref();
+      const publish = (): void => void opening.publish(keepAlive.topic, keepAlive.payload);
+      publish();
+      keepAliveTimer = setInterval(publish, keepAlive.everyS * 1_000);
+      keepAliveTimer.unref();
     }
     return opening;
   };
@@ -105,8 +105,8 @@ export function openMqtt(template: TemplateOf<'mqtt'>, clock: () => number): Tra
         () =>
           new MissingValue(
             name,
-            `nothing came on ${topic} within ${template.timeoutS} s`,
-            'Check the topic (mosquitto_sub -v -t "#" shows what there is), and that the device publishes it.',
+            `no message arrived on ${topic} within ${template.timeoutS} s`,
+            'Check the topic (mosquitto_sub -v -t "#" lists all), and that the device publishes it.',
           ),
       );
     } finally {
@@ -115,7 +115,7 @@ export function openMqtt(template: TemplateOf<'mqtt'>, clock: () => number): Tra
     return last.get(topic)!;
   };
 
-  /** Like `firstOf`, and it waits only for the end of the burst. */
+  /** Like `firstOf`, but waits only until the initial burst ends. */
   const ifPublished = async (topic: string, until: number): Promise<Message> => {
     const settledMs = (): number => (last.size === 0 ? performance.now() : newTopicMs) + SETTLE_MS;
     while (!last.has(topic) && performance.now() < Math.min(until, settledMs()))
@@ -126,7 +126,7 @@ export function openMqtt(template: TemplateOf<'mqtt'>, clock: () => number): Tra
   return {
     async poll() {
       if (client?.connected !== true) await open();
-      // All topics have one deadline together.
+      // All topics share one deadline.
       const until = performance.now() + timeoutMs;
       return async ({ topic, path, ...words }, { aged, isCondition }) => {
         const { text, atMs } = await (words.optional === true ? ifPublished : firstOf)(topic, until);
@@ -139,7 +139,7 @@ export function openMqtt(template: TemplateOf<'mqtt'>, clock: () => number): Tra
           throw unusable(
             name,
             `the last message on ${topic} is ${ageS} s old`,
-            'The broker is there; see whether the device is.',
+            'The broker is reachable; check that the device is online.',
           );
         return inText(text, path, words, name, topic);
       };
@@ -156,6 +156,10 @@ function topicsOf({ name, values }: TemplateOf<'mqtt'>): ReadonlySet<string> {
   const topics = new Set(values.flatMap(({ from }) => termsOf(from).map(({ topic }) => topic)));
   for (const topic of topics)
     if (/[+#]/.test(topic))
-      throw new HelioError('HELIO-6103', `${name}: the topic ${topic} stands for many.`, 'Name one, without + and #.');
+      throw new HelioError(
+        'HELIO-6103',
+        `${name}: the topic ${topic} contains a wildcard.`,
+        'Use a single topic, without + or #.',
+      );
   return topics;
 }

@@ -2,11 +2,11 @@ import { connect, type Socket } from 'node:net';
 import { HelioError } from '../../util/errors.ts';
 import { late, refused, unreachable, unusable } from '../fault.ts';
 
-const MOST_LINE = 2_000;
+const MAX_LINE_LENGTH = 2_000;
 
 /**
- * A client of Network UPS Tools' protocol (networkupstools.org, Developer Guide, "Network protocol information"): lines of text, one question at a
- * time.
+ * Client for the line-based protocol of Network UPS Tools (networkupstools.org, Developer Guide, "Network protocol
+ * information"). One request at a time.
  */
 export class NutClient {
   readonly #device: string;
@@ -15,7 +15,7 @@ export class NutClient {
   readonly #timeoutMs: number;
   #received = '';
   #waiting: { resolve(line: string): void; reject(error: Error): void } | undefined;
-  #lost: Error | undefined;
+  #failure: Error | undefined;
 
   private constructor(device: string, address: string, socket: Socket, timeoutMs: number) {
     this.#device = device;
@@ -23,9 +23,9 @@ export class NutClient {
     this.#socket = socket;
     this.#timeoutMs = timeoutMs;
     socket.setEncoding('utf8');
-    socket.on('data', (piece: string) => this.#take(piece));
-    socket.on('error', (error) => this.#lose(error));
-    socket.on('close', () => this.#lose(new Error('it closed the connection')));
+    socket.on('data', (piece: string) => this.#onData(piece));
+    socket.on('error', (error) => this.#fail(error));
+    socket.on('close', () => this.#fail(new Error('it closed the connection')));
   }
 
   /** @throws HelioError HELIO-6101 or HELIO-6105 */
@@ -49,24 +49,24 @@ export class NutClient {
   }
 
   get open(): boolean {
-    return this.#lost === undefined;
+    return this.#failure === undefined;
   }
 
-  /** @throws HelioError HELIO-6104 when they are not taken */
+  /** @throws HelioError HELIO-6104 if the credentials are rejected */
   async logIn(user: string, password: string): Promise<void> {
     for (const line of [`USERNAME ${quoted(user)}`, `PASSWORD ${quoted(password)}`]) {
-      const answer = await this.#ask(line);
+      const answer = await this.#request(line);
       if (answer.startsWith('ERR'))
         throw refused(this.#device, this.#address, answer, 'Check user and password in upsd.users of that machine.');
     }
   }
 
   /**
-   * @returns undefined where this UPS has no such variable
-   * @throws HelioError HELIO-6101 while its driver is away, HELIO-6102 for a name that no UPS there has
+   * @returns undefined if the UPS does not support the variable
+   * @throws HelioError HELIO-6101 if its driver is disconnected, HELIO-6102 for an unknown UPS name
    */
   async get(ups: string, variable: string): Promise<string | undefined> {
-    const answer = await this.#ask(`GET VAR ${ups} ${variable}`);
+    const answer = await this.#request(`GET VAR ${ups} ${variable}`);
     const [, value] = /^VAR \S+ \S+ "((?:[^"\\]|\\.)*)"$/.exec(answer) ?? [];
     if (value !== undefined) return value.replace(/\\(.)/g, '$1');
     const code = /^ERR ([A-Z-]+)/.exec(answer)?.[1];
@@ -77,13 +77,13 @@ export class NutClient {
         throw unusable(
           this.#device,
           `there is no UPS ${ups} at ${this.#address}`,
-          'Its name stands in [brackets] in ups.conf; `upsc -l` lists them: --set ups=NAME.',
+          'UPS names are the [sections] of ups.conf, and `upsc -l` lists them. Choose one with --set ups=NAME.',
         );
       case 'DATA-STALE':
       case 'DRIVER-NOT-CONNECTED':
         throw new HelioError(
           'HELIO-6101',
-          `${this.#device} at ${this.#address}: its server has lost ${ups} (${code}).`,
+          `${this.#device} at ${this.#address}: the NUT server has lost contact with ${ups} (${code}).`,
           'Check its cable, and its driver: systemctl status nut-driver.',
         );
       case 'ACCESS-DENIED':
@@ -91,10 +91,14 @@ export class NutClient {
           this.#device,
           this.#address,
           answer,
-          'Let this machine in: LISTEN in upsd.conf, users in upsd.users.',
+          'Allow this machine access: LISTEN in upsd.conf, users in upsd.users.',
         );
       default:
-        throw unusable(this.#device, `it answered ${JSON.stringify(answer.slice(0, 100))}`, 'Is this a server of NUT?');
+        throw unusable(
+          this.#device,
+          `it answered ${JSON.stringify(answer.slice(0, 100))}`,
+          'Check that this is a NUT server.',
+        );
     }
   }
 
@@ -102,24 +106,24 @@ export class NutClient {
     this.#socket.destroy();
   }
 
-  #ask(line: string): Promise<string> {
-    if (this.#lost !== undefined) return Promise.reject(unreachable(this.#device, this.#address, this.#lost));
+  #request(line: string): Promise<string> {
+    if (this.#failure !== undefined) return Promise.reject(unreachable(this.#device, this.#address, this.#failure));
     const { promise, resolve, reject } = Promise.withResolvers<string>();
     this.#waiting = { resolve, reject };
     const timer = setTimeout(() => {
-      this.#lose(late(this.#device, this.#address, `answer ${line.split(' ').slice(0, 2).join(' ')}`, this.#timeoutMs));
+      this.#fail(late(this.#device, this.#address, `answer ${line.split(' ').slice(0, 2).join(' ')}`, this.#timeoutMs));
       this.close();
     }, this.#timeoutMs);
     this.#socket.write(`${line}\n`);
     return promise.finally(() => clearTimeout(timer));
   }
 
-  #take(piece: string): void {
+  #onData(piece: string): void {
     this.#received += piece;
     const end = this.#received.indexOf('\n');
     if (end < 0) {
-      if (this.#received.length > MOST_LINE) {
-        this.#lose(unusable(this.#device, `it sent ${this.#received.length} characters without an end of line`));
+      if (this.#received.length > MAX_LINE_LENGTH) {
+        this.#fail(unusable(this.#device, `it sent ${this.#received.length} characters without an end of line`));
         this.close();
       }
       return;
@@ -130,8 +134,8 @@ export class NutClient {
     this.#waiting = undefined;
   }
 
-  #lose(error: Error): void {
-    this.#lost ??= error;
+  #fail(error: Error): void {
+    this.#failure ??= error;
     this.#waiting?.reject(unreachable(this.#device, this.#address, error));
     this.#waiting = undefined;
   }

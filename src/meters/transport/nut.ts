@@ -3,7 +3,7 @@ import type { TemplateOf, TermOf } from '../template.ts';
 import { NutClient } from './nut-client.ts';
 import type { Transport } from './transport.ts';
 
-/** A UPS behind a server of Network UPS Tools. */
+/** Reads a UPS through a Network UPS Tools server. */
 export function openNut(template: TemplateOf<'nut'>): Transport<TermOf<'nut'>> {
   const { name, host, ups, user, password } = template;
   let client: NutClient | undefined;

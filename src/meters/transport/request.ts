@@ -16,11 +16,11 @@ export interface Request {
   readonly selfSigned: boolean;
 }
 
-/** Longest answer of a device. */
-const MOST_BYTES = 2 ** 20;
+/** Maximum response size. */
+const MAX_RESPONSE_BYTES = 2 ** 20;
 
 /**
- * One request to a device of the home. It follows no redirect, and goes through no proxy.
+ * Sends one HTTP request to a local device, without following redirects or using a proxy.
  *
  * @throws HelioError HELIO-6101 or HELIO-6105
  */
@@ -36,7 +36,8 @@ export function request(device: string, url: URL, options: Request): Promise<Ans
       let bytes = 0;
       response.on('data', (piece: Buffer) => {
         bytes += piece.length;
-        if (bytes > MOST_BYTES) sent.destroy(new Error(`its answer is longer than ${MOST_BYTES} bytes`));
+        if (bytes > MAX_RESPONSE_BYTES)
+          sent.destroy(new Error(`its answer is longer than ${MAX_RESPONSE_BYTES} bytes`));
         else pieces.push(piece);
       });
       response.on('end', () =>
@@ -49,7 +50,7 @@ export function request(device: string, url: URL, options: Request): Promise<Ans
       response.on('error', (error) => reject(unreachable(device, url.host, error)));
     },
   );
-  // Of the whole, not of a pause: a device that sends a byte a second would never end.
+  // A total timeout, not an idle timeout, so that a slow trickle of bytes cannot block forever.
   const timer = setTimeout(() => {
     reject(late(device, url.host, `answer ${url.pathname}`, timeoutMs));
     sent.destroy();

@@ -51,7 +51,7 @@ export class SunSpecDevice {
       throw new MissingValue(
         this.#name,
         `it has no SunSpec model ${term.sunspec.join(' or ')}; it has ${this.#models!.map(({ id }) => id).join(', ') || 'none'}`,
-        'Use the template of what it is: inverter, battery or meter.',
+        'Use the SunSpec template for this device type: inverter, battery or meter.',
       );
     if (term.unlessHybrid === true && (await this.#hybridModules()).length > 0) return null;
     const words = await this.#words(model);
@@ -99,6 +99,6 @@ export class SunSpecDevice {
     if (words[0] === model.id) return words;
     this.forgetModels();
     this.#blocks.clear();
-    throw unusable(this.#name, `its SunSpec models have changed: ${words[0]} stands where ${model.id} was`);
+    throw unusable(this.#name, `its SunSpec models have changed: found ${words[0]} at the address of ${model.id}`);
   }
 }

@@ -2,22 +2,22 @@ import { HelioError } from '../../util/errors.ts';
 import { decodeRegisters, REGISTER_TYPES, type RegisterType } from '../decode.ts';
 import { MissingValue, unusable } from '../fault.ts';
 
-/** Where a SunSpec map may begin (SunSpec Device Information Model Specification 1.1, §6.1). */
+/** Possible base addresses of a SunSpec map (SunSpec Device Information Model Specification 1.1, §6.1). */
 const BASES = [40_000, 50_000, 0] as const;
 /** `SunS`. */
 const MARKER = [0x5375, 0x6e53] as const;
 const END = 0xffff;
-const MOST_MODELS = 100;
+const MAX_MODELS = 100;
 const HEADER = 2;
-/** Registers of one request: a few less than Modbus allows, as some devices count wrongly. */
+/** Registers per request: slightly below the Modbus limit, which some devices get wrong. */
 const CHUNK = 120;
 
-/** A model that the device has. */
+/** Location of a SunSpec model in the register map. */
 export interface ModelPlace {
   readonly id: number;
-  /** Of its id; its length follows, then its points. */
+  /** Address of the model id, which is followed by the length and the points. */
   readonly address: number;
-  /** Registers with id and length. */
+  /** Number of registers, including id and length. */
   readonly size: number;
 }
 
@@ -25,15 +25,15 @@ export interface ModelPlace {
 export type ReadHolding = (address: number, count: number) => Promise<readonly number[]>;
 
 /**
- * Walks the chain of models: id, length, points, next id …, until the end marker.
+ * Walks the chain of models (id, length, points) up to the end marker.
  *
- * @throws HelioError HELIO-6102 where there is no SunSpec map, or its chain has no end
+ * @throws HelioError HELIO-6102 if there is no SunSpec map or the chain does not end
  */
 export async function findModels(device: string, read: ReadHolding): Promise<readonly ModelPlace[]> {
   const base = await findBase(device, read);
   const models: ModelPlace[] = [];
   let address = base + MARKER.length;
-  while (models.length < MOST_MODELS && address + HEADER <= 0x1_0000) {
+  while (models.length < MAX_MODELS && address + HEADER <= 0x1_0000) {
     // Some devices end the chain without the marker.
     const [id, length] = (await read(address, HEADER).catch((error: unknown) => {
       if (error instanceof MissingValue && models.length > 0) return [END, 0];
@@ -43,7 +43,7 @@ export async function findModels(device: string, read: ReadHolding): Promise<rea
     models.push({ id, address, size: HEADER + length });
     address += HEADER + length;
   }
-  throw unusable(device, `its SunSpec models have no end after ${models.length}`);
+  throw unusable(device, `its SunSpec model chain has no end marker after ${models.length} models`);
 }
 
 async function findBase(device: string, read: ReadHolding): Promise<number> {
@@ -58,11 +58,11 @@ async function findBase(device: string, read: ReadHolding): Promise<number> {
   throw unusable(
     device,
     `there is no SunSpec map at ${BASES.join(', ')}`,
-    'Switch SunSpec (not only Modbus) on in its settings, and check the unit id.',
+    'Enable SunSpec (not only Modbus) in the device settings, and check the unit id.',
   );
 }
 
-/** All registers of a model, id and length counted. */
+/** Reads all registers of a model, including id and length. */
 export async function readModel({ address, size }: ModelPlace, read: ReadHolding): Promise<readonly number[]> {
   const words: number[] = [];
   while (words.length < size) words.push(...(await read(address + words.length, Math.min(CHUNK, size - words.length))));
@@ -78,8 +78,8 @@ export interface SunSpecPoint {
 /**
  * The value of a point: raw × 10^scale factor.
  *
- * @returns null where the device says that it does not implement it
- * @throws HelioError HELIO-6102 where the model is too short, or its scale factor is none
+ * @returns null if the device does not implement the point
+ * @throws HelioError HELIO-6102 if the model is too short or the scale factor is invalid
  */
 export function pointOf(
   device: string,
@@ -106,7 +106,7 @@ const MODULE_SIZE = 20;
 const LABEL = { from: 1, to: 9 } as const;
 
 export interface MpptModule {
-  /** Of the module within the model. */
+  /** Offset of the module within the model. */
   readonly offset: number;
   /** `battery`: a battery port whose direction the model does not report. */
   readonly role: 'pv' | 'charge' | 'discharge' | 'battery';

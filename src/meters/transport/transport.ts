@@ -1,28 +1,28 @@
 import type { DeviceUnit, Quantity } from '../reading.ts';
 
-/** What a term is read for. */
+/** Context for reading a term. */
 export interface Wanted {
   readonly quantity: Quantity;
-  /** Of the device; undefined where it says so itself: then the number comes in the quantity's own unit. */
+  /** The device's unit. If undefined, the device reports its unit and the transport converts the value. */
   readonly unit?: DeviceUnit | undefined;
-  /** The term is a condition: a state that is published once, and does not age. */
+  /** Conditions are states that are published once, so they never become stale. */
   readonly isCondition?: boolean;
-  /** Called where a value was published earlier: how long ago. */
+  /** Called with the age of a value that was pushed earlier. */
   readonly aged?: (ageMs: number) => void;
 }
 
-/** One term of one poll: a number, or null where the device says that it has none. It throws where it failed. */
-export type ReadWanted<T> = (term: T, wanted: Wanted) => Promise<number | null>;
+/** Reads one term. Returns null if the device reports "not available"; throws on failure. */
+export type ReadWanted<T> = (term: T, context: Wanted) => Promise<number | null>;
 
 /** A connection to one device. */
 export interface Transport<T> {
   /**
-   * Begins a poll: what is asked for twice within it is fetched once, so that its values are of one moment.
+   * Starts a poll. Each resource is fetched at most once per poll, so that its values are consistent.
    *
-   * @throws HelioError HELIO-6101, 6104 or 6105 when the device cannot be asked at all
+   * @throws HelioError HELIO-6101, 6104 or 6105 if the device is unreachable, refuses access or times out
    */
   poll(): Promise<ReadWanted<T>>;
-  /** What the owner should know about this device; complete after the first poll. */
+  /** Warnings for the owner; complete after the first poll. */
   readonly notes?: readonly string[];
   close(): Promise<void>;
 }

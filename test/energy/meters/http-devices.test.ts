@@ -132,7 +132,7 @@ describe('Enphase (pyenphase, evcc issue 9478)', () => {
     expect(await battery('enabled')).toEqual({ 'battery-power': -3_000, 'battery-charge': 90 });
     const unknown = expect.stringMatching(/^HELIO-6102/);
     expect(await battery('disabled')).toEqual({ 'battery-power': unknown, 'battery-charge': unknown });
-    expect((await battery('paused'))['battery-charge']).toMatch(/"paused", which is none of enabled, disabled/);
+    expect((await battery('paused'))['battery-charge']).toMatch(/"paused", which is not one of enabled, disabled/);
   });
 
   it('otherwise combines all batteries of the ensemble pages', async () => {
@@ -176,7 +176,7 @@ describe('Shelly (Gen2 API, evcc meter/shelly.go)', () => {
   });
 
   it('inverts a consumer only when it is told to', async () => {
-    expect((await plug(-420, {}))['compute-power']).toMatch(/-420, and it is never negative/);
+    expect((await plug(-420, {}))['compute-power']).toMatch(/-420, but it is never negative/);
     expect(await plug(-420, { sign: -1 })).toEqual({ 'compute-power': 420 });
   });
 
@@ -255,5 +255,5 @@ it('a Powerwall may lack solar, and an unknown grid state is named (tesla-powerw
       { password: 'ABCDE' },
     );
   expect(await powerwall('SystemWaitForUser')).toMatchObject({ 'pv-power': 'absent', mains: 0 });
-  expect((await powerwall('SystemOnVacation')).mains).toMatch(/"SystemOnVacation", which is none of/);
+  expect((await powerwall('SystemOnVacation')).mains).toMatch(/"SystemOnVacation", which is not one of/);
 });

@@ -98,7 +98,7 @@ describe('RAPL', () => {
     machine.pass(263_000);
     zone('intel-rapl:0', 'package-0', 50_000_000);
     const { origin } = readingOf(await meter.read());
-    expect(origin).toMatchObject({ quality: 'modelled', insteadOf: /asked too rarely/ });
+    expect(origin).toMatchObject({ quality: 'modelled', insteadOf: /polled too rarely/ });
   });
 
   it('no wrap loses or adds energy, whatever the counters do', () => {
@@ -138,7 +138,7 @@ describe('RAPL', () => {
       machine.pass(1_000);
       const { origin } = readingOf(await reading);
       expect(origin.quality).toBe('modelled');
-      expect(origin.insteadOf).toContain('RAPL package-0 may be read by root alone (EACCES)');
+      expect(origin.insteadOf).toContain('Reading RAPL package-0 requires root (EACCES)');
       expect(origin.insteadOf).toContain(RAPL_COMMAND);
       expect(RAPL_COMMAND).toBe('sudo chmod -R a+r /sys/class/powercap/intel-rapl*');
     } finally {
@@ -173,12 +173,12 @@ describe('a GPU', () => {
     expect(value).toBeCloseTo(30 + 100.5 + 75, 6);
     expect(origin).toEqual({
       quality: 'assumed',
-      method: 'RAPL package-0 + nvidia-smi GPU 0 (A) + limit of GPU 1 (B) + without GPU 2 (C), which tells no power',
+      method: 'RAPL package-0 + nvidia-smi GPU 0 (A) + limit of GPU 1 (B) + without GPU 2 (C), which reports no power',
     });
     output = undefined;
     machine.pass(2_000);
     expect(await meter.read()).toMatchObject([
-      { ok: false, problem: { code: 'HELIO-6101', what: /nvidia-smi does not answer/ } },
+      { ok: false, problem: { code: 'HELIO-6101', what: /nvidia-smi has stopped responding/ } },
     ]);
   });
 });

@@ -184,7 +184,7 @@ describe('Huawei SUN2000 (huawei-solar registers.py)', () => {
   it('does not take the invalid marker for a power, and names an unknown state', async () => {
     const values = await huawei({ ...battery, 37000: [2], 37001: [0, 0], 32064: wordsOf(0x7fff_ffff, 2), 37762: [9] });
     expect(values['pv-power']).toMatch(/has no pv-power/);
-    expect(values['battery-power']).toMatch(/register 37762 is "9", which is none of 1, 2, 3, 4, 0/);
+    expect(values['battery-power']).toMatch(/register 37762 is "9", which is not one of 1, 2, 3, 4, 0/);
   });
 });
 

@@ -48,15 +48,15 @@ describe('a template file that is wrong is told with line and column', () => {
     [
       'a unit of something else',
       changed('unit: kW', 'unit: "%"'),
-      /values\.1\.unit is "%": % is no unit of grid-power/,
+      /values\.1\.unit is "%": % is not a unit of grid-power/,
     ],
-    ['no unit', changed('unit: kW, ', ''), /values\.1\.unit.*is missing: say in which unit/],
+    ['no unit', changed('unit: kW, ', ''), /values\.1\.unit.*is missing: give the unit/],
     [
       'a sign where there is no direction',
       changed('quantity: grid-power, unit: kW', 'quantity: load-power, unit: kW'),
       /load-power has no direction/,
     ],
-    ['no path', changed('path: b', 'path: "b..c"'), /path is "b\.\.c": no path; one is like/],
+    ['no path', changed('path: b', 'path: "b..c"'), /path is "b\.\.c": invalid JSON path; use a form such as/],
     ['a request that leaves the device', changed('get: /v,', 'get: //evil.example/v,'), /must begin with one slash/],
     [
       'a sum of far too many',
@@ -117,7 +117,7 @@ describe('settings', () => {
   it('a name that no template declares is a mistake in the template', () => {
     expect(() =>
       filledIn(parseTemplate(changed('"http://{host}"', '"http://{hots}"'), 'box.yaml'), { host: 'h' }),
-    ).toThrow(/box names \{hots\}, which is none of its settings/);
+    ).toThrow(/box refers to \{hots\}, which is not one of its settings/);
   });
 });
 

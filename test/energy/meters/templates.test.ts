@@ -230,7 +230,7 @@ describe('HTTP templates', () => {
       gridStatus = 'SystemTransitionToGrid';
       expect(said(await meter.read()).mains).toMatch(/^HELIO-6102/);
       expect((await read('powerwall-2', { host: device.host, password: 'wrong' }))['pv-power']).toMatch(
-        /^HELIO-6104 .*its login says 401/,
+        /^HELIO-6104 .*login returned HTTP 401/,
       );
     } finally {
       await meter.close();

@@ -173,7 +173,7 @@ values:
     );
     expect(said(await meter.read())).toEqual({
       'pv-power': 'HELIO-6102 two: nothing came on nothing within 2 s.',
-      'grid-power': 'HELIO-6102 two: a in t is "twelve", which is no number.',
+      'grid-power': 'HELIO-6102 two: a in t is "twelve", which is not a number.',
     });
   });
 });
@@ -202,7 +202,7 @@ describe.skipIf(findNut() === undefined)('NUT, against upsd with its dummy drive
   it('a UPS of which nothing is known yet has no outage', async () => {
     const { port } = kept(await nut({ ...UPS, 'ups.status': 'WAIT' }));
     expect(await read('nut', { port, ups: 'attic' })).toMatchObject({
-      mains: 'HELIO-6102 UPS (Network UPS Tools): variable ups.status is "WAIT", which is none of OL, OB.',
+      mains: 'HELIO-6102 UPS (Network UPS Tools): variable ups.status is "WAIT", which is not one of OL, OB.',
     });
   });
 
@@ -217,7 +217,7 @@ describe.skipIf(findNut() === undefined)('NUT, against upsd with its dummy drive
     await server.pullCable();
     await expect
       .poll(async () => said(await meter.read()).mains, { timeout: 30_000, interval: 500 })
-      .toMatch(/^HELIO-6101 .*its server has lost attic/);
+      .toMatch(/^HELIO-6101 .*the NUT server has lost contact with attic/);
     await server.stop();
     expect(said(await meter.read()).mains).toMatch(/^HELIO-6101/);
   });
@@ -283,7 +283,7 @@ describe('Home Assistant', () => {
     home.set('sensor.pv_power', '3.9', 'kW');
     expect(said(await meter.read())['pv-power']).toBe(3900);
     home.set('sensor.pv_power', 'unavailable');
-    expect(said(await meter.read())['pv-power']).toBe('HELIO-6102 Home Assistant: it says that it has no pv-power.');
+    expect(said(await meter.read())['pv-power']).toBe('HELIO-6102 Home Assistant: the device reports no pv-power.');
   });
 
   it('is there again after its connection was cut, and says when it hangs', async () => {
@@ -315,11 +315,11 @@ describe('Home Assistant', () => {
     const meter = await meterOf('home-assistant', settings(port));
     expect(said(await meter.read())).toEqual({ 'battery-power': 900 });
     expect(meter.notes.join('\n')).toMatch(
-      /solar has no power sensor.*tibber:solar is a statistic.*no sensor of its charge.*no grid under Settings/s,
+      /solar source has no power sensor.*tibber:solar is a statistic.*no state of charge sensor.*no grid under Settings/s,
     );
     const { port: none } = kept(await homeAssistant(TOKEN, STATES));
     expect((await read('home-assistant', settings(none)))['grid-power']).toMatch(
-      /^HELIO-6102 .*Energy settings name nothing/,
+      /^HELIO-6102 .*Energy settings contain no usable sensor/,
     );
   });
 
@@ -385,23 +385,27 @@ values:
     expect(said(await meter.read())).toEqual({ 'pv-power': 100, 'grid-power': -5 });
   });
 
-  it('a wrong unit id is met with silence, and said to be', async () => {
+  it('explains that a wrong unit id can cause a timeout', async () => {
     const device = kept(await modbusDevice(registers({ 10: [1], 11: [1] }), 7));
     expect(said(await (await meterOf(MODBUS, { port: device.port })).read())['pv-power']).toMatch(
-      /^HELIO-6105 .*a wrong unit id is met with silence/,
+      /^HELIO-6105 .*a wrong unit id also causes a timeout/,
     );
   });
 
   it('a register that is not there concerns that value alone', async () => {
     const device = kept(await modbusDevice(registers({ 11: wordsOf(-5, 1) }), 3));
     expect(said(await (await meterOf(MODBUS, { port: device.port })).read())).toEqual({
-      'pv-power': expect.stringMatching(/^HELIO-6102 .*it has no such register \(exception 2\)/),
+      'pv-power': expect.stringMatching(/^HELIO-6102 .*no such register \(exception 2\)/),
       'grid-power': -5,
     });
   });
 
   it.each([
-    ['garbage', (socket: Socket) => socket.write('HTTP/1.1 400 Bad Request\r\n\r\n'), /HELIO-6102 .*no Modbus frame/],
+    [
+      'garbage',
+      (socket: Socket) => socket.write('HTTP/1.1 400 Bad Request\r\n\r\n'),
+      /HELIO-6102 .*an invalid Modbus frame/,
+    ],
     [
       'the answer to another request',
       (socket: Socket, data: Buffer) => socket.write(Buffer.from([0xff, 0xff, 0, 0, 0, 5, 3, 3, 2, 0, data[7]!])),
@@ -445,9 +449,9 @@ values:
     ['nothing, ever', { body: undefined }, /HELIO-6105 .*within 2 s/],
     ['no such field', { body: { q: 1 } }, /HELIO-6102 .*there is no p in \/v/],
     ['null', { body: { p: null } }, /HELIO-6102 .*has no pv-power/],
-    ['text', { body: { p: 'much' } }, /HELIO-6102 .*"much", which is no number/],
+    ['text', { body: { p: 'much' } }, /HELIO-6102 .*"much", which is not a number/],
     ['NaN as text', { body: { p: 'NaN' } }, /HELIO-6102 .*has no pv-power/],
-    ['far too much', { body: { p: 5_000 } }, /HELIO-6102 .*no home has more/],
+    ['far too much', { body: { p: 5_000 } }, /HELIO-6102 .*exceeds the plausible maximum/],
     ['a negative plant', { body: { p: -3.2 } }, /HELIO-6102 .*never negative/],
     ['two megabytes', { body: 'x'.repeat(2 ** 21) }, /HELIO-6101 .*longer than/],
   ] as const)('HTTP: %s', async (_, answer, message) => {

@@ -296,9 +296,7 @@ describe('in an outage', () => {
 
   it('what the battery has is the home’s, and it says for how long', () => {
     const { standing } = new Controller({ mode: 'always' }).decide(surplus(1_000, outage)(0));
-    expect(standing.next!.what).toBe(
-      'The grid is down: the battery’s 63 % are for the home, about 14 h.'.replace('’', "'"),
-    );
+    expect(standing.next!.what).toBe('The grid is down: the battery (63 %) is reserved for the home, about 14 h.');
   });
 
   it('whoever always trains trains on the sun alone, where the owner lets it', () => {
@@ -389,7 +387,7 @@ describe('the rule that wins is named, by rank', () => {
     const home = new Controller({ idleOnly: true, quietHours: [{ from: '00:00', to: '24:00' }] });
     expect(home.decide(surplus(-500, { ...resumed, idleSinceMs: NOON })(0))).toMatchObject({
       powerW: 250,
-      standing: { state: 'training', reason: 'resumed-by-owner', next: { what: 'You told it to train until 13:00.' } },
+      standing: { state: 'training', reason: 'resumed-by-owner', next: { what: 'Resumed by you until 13:00.' } },
     });
     const signals = [{ from: 'The grid', limitW: 0, untilMs: null }];
     expect(home.decide(surplus(0, { ...resumed, signals })(0)).powerW).toBe(0);

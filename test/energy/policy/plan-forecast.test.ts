@@ -124,7 +124,10 @@ describe('a plan of the run', () => {
     expect(standing).toEqual({
       state: 'away',
       reason: 'planned-later',
-      next: { what: 'The run plans power from its grid for 14:00, when it is cleaner.', atS: FULL / 1000 + 7200 },
+      next: {
+        what: "The run's schedule defers training to 14:00, when grid power is cleaner.",
+        atS: FULL / 1000 + 7200,
+      },
       fix: 'heliotrope resume',
     });
     expect(decided({ plan: plan([200, 0]) }).powerW).toBe(250);
@@ -133,7 +136,7 @@ describe('a plan of the run', () => {
 
   it('that needs none of it says until when', () => {
     expect(decided({ plan: plan([0, 0]) }).standing.next).toEqual({
-      what: 'The run needs no power from its grid until 14:00.',
+      what: "The run's schedule needs no grid power from this site until 14:00.",
       atS: FULL / 1000 + 7200,
     });
   });

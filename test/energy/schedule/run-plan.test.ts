@@ -106,7 +106,7 @@ describe('a plan of a run', () => {
 
   it('names a deadline that is over', () => {
     const plan = planRun(goalOf(1_000, -24), [expectedOf('a', forecastOf([100]))], START_MS);
-    expect(plan).toMatchObject({ rule: 'deadline', message: expect.stringMatching(/^The deadline is over/) });
+    expect(plan).toMatchObject({ rule: 'deadline', message: expect.stringMatching(/^The deadline has passed/) });
   });
 
   it('counts of a sun without end what the machine draws', () => {

@@ -54,12 +54,12 @@ describe('meters that do not', () => {
     [
       'the grid is turned: it imports most when the sun is highest',
       { readings: { 'pv-power': 4_000, 'grid-power': 3_200 }, sunElevationDeg: NOON },
-      /^doubtful grid-power: the sun is at 55°: PV should be positive.*grid-power is \+3,200 W, pv-power 4,000 W.*household of 7,200 W; turned, it is one of 800 W.*is the sign of grid-power turned\?$/,
+      /^doubtful grid-power: the sun is at 55°: PV should be positive.*grid-power is \+3,200 W, pv-power 4,000 W.*household load of 7,200 W, or 800 W if inverted.*is the sign of grid-power inverted\?$/,
     ],
     [
       'the grid is turned: at night it exports',
       { readings: { 'pv-power': 0, 'grid-power': -600 }, sunElevationDeg: -20 },
-      /^wrong grid-power: grid-power is −600 W, pv-power 0 W: that leaves −600 W for a household.*turned\?$/,
+      /^wrong grid-power: grid-power is −600 W, pv-power 0 W: that leaves −600 W for a household.*inverted\?$/,
     ],
     [
       'the battery is turned',
@@ -67,24 +67,28 @@ describe('meters that do not', () => {
         readings: { 'pv-power': 3_000, 'grid-power': -50, 'battery-power': 2_500, 'load-power': 450 },
         sunElevationDeg: NOON,
       },
-      /^wrong battery-power: .*with battery-power turned it fits: is the sign of battery-power turned\?$/,
+      /^wrong battery-power: .*with battery-power turned it fits: is the sign of battery-power inverted\?$/,
     ],
     [
       'a full battery that charges',
       { readings: { 'battery-power': -2_000, 'battery-charge': 100 } },
-      /^wrong battery-power: the battery is full \(100 %\).*turned\?$/,
+      /^wrong battery-power: the battery is full \(100 %\).*inverted\?$/,
     ],
     [
       'PV in kW',
       { readings: { 'pv-power': 4.2, 'grid-power': -3_400 }, sunElevationDeg: NOON, peakW: 8_000 },
-      /^doubtful pv-power: pv-power is 4.2 W with the sun at 55° and 8,000 W of panels: does the device say kW\?$/,
+      /^doubtful pv-power: pv-power is 4.2 W with the sun at 55° and 8,000 W of panels: does the device report kW\?$/,
     ],
     [
       'the grid in kW',
       { readings: { 'pv-power': 4_200, 'grid-power': -3.4 }, sunElevationDeg: NOON },
-      /^doubtful grid-power: grid-power is −3.4 W, while others are above 1,000 W: does the device say kW\?$/,
+      /^doubtful grid-power: grid-power is −3.4 W, while others are above 1,000 W: does the device report kW\?$/,
     ],
-    ['PV in mW', { readings: { 'pv-power': 4_200_000 }, peakW: 8_000 }, /^wrong pv-power: .*does the device say mW\?$/],
+    [
+      'PV in mW',
+      { readings: { 'pv-power': 4_200_000 }, peakW: 8_000 },
+      /^wrong pv-power: .*does the device report mW\?$/,
+    ],
     ['a charge from 0 to 1', { readings: { 'battery-charge': 0.71 } }, /^doubtful battery-charge: .*share of 1\?$/],
     [
       'PV at night',
@@ -110,7 +114,7 @@ describe('meters that do not', () => {
     [
       'a source that no meter tells of',
       { readings: { 'pv-power': 100, 'grid-power': -4_500 } },
-      /^wrong grid-power: .*which cannot give.$/,
+      /^wrong grid-power: .*which is impossible.$/,
     ],
     [
       'a household that does not fit',

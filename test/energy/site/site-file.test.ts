@@ -45,10 +45,10 @@ describe('says where it is wrong, and what to do', () => {
     [
       'a password in an address',
       `${HOME}gridOperator: { kind: openadr-3, baseUrl: "https://me:pw@vtn.example", program: p, clientId: { text: a }, clientSecret: { env: A } }`,
-      /gridOperator\.baseUrl.*no user, password/s,
+      /gridOperator\.baseUrl.*must not contain a user, password/s,
     ],
     [
-      'an operator that is asked too rarely',
+      'an operator that is polled too rarely',
       `${HOME}gridOperator: { kind: openadr-3, baseUrl: "https://vtn.example", program: p, clientId: { text: a }, clientSecret: { env: A }, pollS: 60 }`,
       /gridOperator\.pollS is 60: too big/,
     ],
@@ -78,12 +78,12 @@ describe('says where it is wrong, and what to do', () => {
     [
       'a reserve that leaves the battery nothing to give',
       HOME.replace('dischargeW: 5000', 'dischargeW: 5000, reservePercent: 100'),
-      /reservePercent is 100: none of it is left to training/,
+      /reservePercent is 100, so training can never use the battery/,
     ],
     [
       'outages that need all of the battery',
       HOME.replace('dischargeW: 5000', 'dischargeW: 5000, outageHours: 100'),
-      /outageHours 100 need all of the battery/,
+      /outageHours 100 reserves the whole battery/,
     ],
     ['a price without a tariff', HOME.replace('mode: sun-and-battery', 'mode: sun, maxPricePerKWh: 0.1'), /no tariff/],
     [
@@ -94,7 +94,7 @@ describe('says where it is wrong, and what to do', () => {
     [
       'a machine that draws less when it trains',
       `${HOME}machine: { idleW: 90, trainW: 60 }`,
-      /draws no more when it trains/,
+      /training power must exceed idle power/,
     ],
   ])('%s', (_, source, message) => {
     expect(errorOf(source)).toMatch(message);

@@ -113,10 +113,12 @@ describe('evcc over time', () => {
     answers['/api/state'] = { status: 500, body: '' };
     for (let i = 0; i < 8; i++, nowMs += 10_000) await watch.poll();
     expect([watch.state(nowMs), watch.heardMs]).toEqual([undefined, NOW]);
-    expect(said).toEqual([expect.stringMatching(/^what evcc leaves nobody knows: .*says 500/)]);
+    expect(said).toEqual([
+      expect.stringMatching(/^evcc is unavailable, so the vehicles' demand is unknown: .*returned HTTP 500/),
+    ]);
     answers['/api/state'] = { body: { loadpoints: [] } };
     await watch.poll();
-    expect([watch.state(nowMs)?.vehicles, said.at(-1)]).toEqual([[], 'evcc is heard again']);
+    expect([watch.state(nowMs)?.vehicles, said.at(-1)]).toEqual([[], 'evcc is reachable again']);
   });
 
   it.each([

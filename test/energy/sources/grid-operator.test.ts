@@ -104,7 +104,7 @@ describe('what an event asks for', () => {
     for (let i = 0; i < 3; i++, nowMs += MINUTE) await made.poll();
     expect(made.signals(NOON, MACHINE)).toEqual([]);
     expect(said).toEqual([
-      'the event evening peak of the grid operator asks for DISPATCH_SETPOINT in VOLTS, which is unknown here: it is not obeyed',
+      'the event evening peak of the grid operator uses DISPATCH_SETPOINT in VOLTS, which is not supported and is ignored',
     ]);
   });
 
@@ -188,7 +188,7 @@ describe('an operator over time', () => {
     expect(made.standing).toEqual({ isHeard: false, heardMs: NOON, problem: expect.stringContaining('says 503') });
     expect(said).toEqual([
       expect.stringMatching(
-        /^the grid operator is not heard: .* says 503\. Events that are known are obeyed; of new ones nobody hears\./,
+        /^the grid operator is unavailable: .* returned HTTP 503\. Known events stay in force, but new ones are missed\./,
       ),
     ]);
     const again = operator();
@@ -199,7 +199,7 @@ describe('an operator over time', () => {
     vtn.instead = undefined;
     nowMs += MINUTE;
     await made.poll();
-    expect([said.at(-1), made.standing.isHeard]).toEqual(['the grid operator is heard again', true]);
+    expect([said.at(-1), made.standing.isHeard]).toEqual(['the grid operator is reachable again', true]);
   });
 
   it('a token that was taken back is asked for again', async () => {
@@ -266,7 +266,7 @@ describe('an operator that is wrong', () => {
       expect.stringMatching(/^The grid operator \(Flex: x \[2J y+\)$/),
     ]);
     expect(signals[1]!.from.length).toBeLessThan(120);
-    expect(said).toEqual(['2 or more events of the grid operator cannot be read, and are not obeyed']);
+    expect(said).toEqual(['2 or more events of the grid operator cannot be read and are ignored']);
   });
 
   it('a file of events that is damaged is passed over', async () => {

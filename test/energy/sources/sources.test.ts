@@ -62,11 +62,11 @@ describe('GB Carbon Intensity', () => {
   });
 
   const bad: [string, Reply, RegExp][] = [
-    ['429', (_, r) => r.writeHead(429, { 'retry-after': '7200' }).end(), /429: asked too often/],
+    ['429', (_, r) => r.writeHead(429, { 'retry-after': '7200' }).end(), /429: too many requests/],
     ['500', (_, r) => r.writeHead(500).end('oh'), /says 500/],
     ['HTML', (_, r) => r.end('<!doctype html><p>Sorry'), /HTML instead of JSON/],
     ['nothing', (_, r) => r.end(), /nothing instead of JSON/],
-    ['something cut short', (_, r) => r.end(JSON.stringify(gbAnswer).slice(0, 60)), /cut short/],
+    ['something cut short', (_, r) => r.end(JSON.stringify(gbAnswer).slice(0, 60)), /truncated/],
     ['another shape', json({ data: [{ from: 'yesterday' }] }), /another shape: data\.0\.from/],
     ['nothing new', json({ data: [{ ...gbAnswer.data[0], from: '2026-03-09T12:00Z' }] }), /stale/],
     ['too late', (_, r) => r.write('{'), /within 1.5 s/],

@@ -41,7 +41,7 @@ describe('Open-Meteo', () => {
     const { at, origin } = await open().weather(NOW, NOW + 2 * HOUR_MS);
     expect(at(NOW)!.ghiWPerM2).toBeGreaterThan(100);
     expect(origin.method).toContain('clear sky × 0.7');
-    expect(origin.insteadOf).toContain('open-meteo has nothing for these hours');
+    expect(origin.insteadOf).toContain('open-meteo has no data for these hours');
   });
 
   it('counts what cannot be: it stays unknown', async () => {

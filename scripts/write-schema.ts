@@ -4,7 +4,7 @@ import path from 'node:path';
 import { z } from 'zod';
 import { runFileSchema } from '../src/config/run-file.ts';
 import { siteSchema } from '../src/energy/site/site-schema.ts';
-import { templateSchema } from '../src/meters/template.ts';
+import { templateSchema } from '../src/meters/template/schema.ts';
 import { islandsSchema } from '../src/plan/islands-file.ts';
 import { homesSchema } from '../src/simulate/homes-file.ts';
 import { worldSchema } from '../src/simulate/world-file.ts';

@@ -9,8 +9,8 @@ import type * as api from './api/types.ts';
 import { HelioError } from './util/errors.ts';
 
 export type * from './api/types.ts';
+export type { Quantity } from './meters/core/reading.ts';
 export type { CustomMeter, MeterFactory } from './meters/plugin-meter.ts';
-export type { Quantity } from './meters/reading.ts';
 export type { HandedIn as AveragingInput, Rule as AveragingRule } from './outer/averaging/rule.ts';
 export type { Codec } from './outer/codecs/codec.ts';
 export type { Optimizer as OuterOptimizer } from './outer/optimizers/optimizer.ts';

@@ -1,9 +1,10 @@
-import { FORECAST_ERRORS, forecastFrom, syntheticGrid, zoneOf } from '../../src/energy/grid/index.ts';
+import { syntheticGrid, zoneOf } from '../../src/energy/grid/index.ts';
 import { type Expected, planRun } from '../../src/energy/schedule/index.ts';
 import { HOUR_MS, type Series, valueAt } from '../../src/energy/series.ts';
 import type { Figure } from '../figures.ts';
 import { type Losses, lossesOf } from './curtail-training.ts';
 import type { Section } from './section.ts';
+import { FORECAST_ERRORS, forecastFrom } from './simulation/forecast.ts';
 
 /** As curtail-llm has it (Wiesner et al. 2026, arXiv 2602.22760): three sites, of which each trains while its marginal intensity is below a threshold. */
 const ZONES = ['US-CAL-CISO', 'US-TEX-ERCO', 'AU-VIC'];

@@ -1,12 +1,13 @@
-import { drawFleet, type Fleet, type RealTraces, YEAR_HOURS } from '../../src/energy/simulate/fleet.ts';
-import { leastPossibleG } from '../../src/energy/simulate/foresight.ts';
-import { leastCaused } from '../../src/energy/simulate/least-caused.ts';
-import { type FleetJob, type FleetOutcome, runFleet } from '../../src/energy/simulate/run-fleet.ts';
-import { alwaysOn, fedZeroLike, greedyGreen, sunOnly } from '../../src/energy/simulate/strategies.ts';
+import { type Fleet, YEAR_HOURS } from '../../src/energy/simulate/fleet.ts';
 import { seeded } from '../../test/energy/schedule/islands.ts';
 import type { Figure } from '../figures.ts';
 import { readRealTraces } from './real-traces.ts';
 import type { Options, Section } from './section.ts';
+import { drawFleet, type RealTraces } from './simulation/draw-fleet.ts';
+import { leastPossibleG } from './simulation/foresight.ts';
+import { leastCaused } from './simulation/least-caused.ts';
+import { type FleetJob, type FleetOutcome, runFleet } from './simulation/run-fleet.ts';
+import { alwaysOn, fedZeroLike, greedyGreen, sunOnly } from './simulation/strategies.ts';
 
 /** Homes and skies that our policy was not chosen by: that was done with the seeds 7 and 101, and of real households with every other one. */
 const SEED = 2026;

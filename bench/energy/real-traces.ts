@@ -1,7 +1,8 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { type RealTraces, YEAR_HOURS } from '../../src/energy/simulate/fleet.ts';
+import { YEAR_HOURS } from '../../src/energy/simulate/fleet.ts';
 import { readCity } from '../../test/energy/home/citylearn.ts';
+import type { RealTraces } from './simulation/draw-fleet.ts';
 
 /** Real traces of `--data`: what a zone's grid emitted in 2024, and what fifteen homes drew. Undefined where the folder has neither. */
 export function readRealTraces(folder: string): RealTraces | undefined {

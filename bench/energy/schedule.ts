@@ -1,10 +1,11 @@
 import { batteryOf } from '../../src/energy/home/index.ts';
-import { type LpSolver, type PlanJob, planBattery, planGreedy, planMilp } from '../../src/energy/schedule/index.ts';
-import { loadHighs } from '../../src/energy/schedule/load-highs.ts';
+import { type LpSolver, type PlanJob, planGreedy } from '../../src/energy/schedule/index.ts';
 import { HOUR_MS } from '../../src/energy/series.ts';
 import { randomIslands, reachOf, seeded } from '../../test/energy/schedule/islands.ts';
 import { type Figure, median } from '../figures.ts';
 import type { Section } from './section.ts';
+import { planBattery } from './solvers/battery.ts';
+import { loadHighs, planMilp } from './solvers/milp.ts';
 
 const HOURS = 24;
 const TRIES = 9;

@@ -1,4 +1,3 @@
-import { loadHighs } from '../../src/energy/schedule/load-highs.ts';
 import { carryOut } from '../../src/market/core/market.ts';
 import { bidsOn } from '../../src/market/core/matching/bidding.ts';
 import { missingOf, takenOf } from '../../src/market/core/matching/capacity.ts';
@@ -7,6 +6,7 @@ import { reliabilityOf } from '../../src/market/core/matching/reputation.ts';
 import { type Market, newMarket } from '../../src/market/core/model/state.ts';
 import { type OfferTerms, perMTokensMicro, speedFor, type Wants } from '../../src/market/core/model/terms.ts';
 import { type Random, seededRandom } from '../../src/util/random.ts';
+import { loadHighs } from '../energy/solvers/milp.ts';
 import { keyOf, offerOf } from './people.ts';
 
 /**

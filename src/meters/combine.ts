@@ -1,6 +1,6 @@
 import { worstQuality } from '../energy/figure.ts';
 import type { HelioError } from '../util/errors.ts';
-import { QUANTITY_UNITS, type Quantity, type Reading } from './reading.ts';
+import { QUANTITY_UNITS, type Quantity, type Reading } from './core/reading.ts';
 import type { Doubt } from './watch.ts';
 
 /** Combines the values of several meters into one value per quantity. */

@@ -1,10 +1,4 @@
 export { combined, countedParts, NEEDED_QUANTITIES, overlapNotes, silentParts } from './combine.ts';
-export { type Discovered, discoverHomeAssistant } from './discover.ts';
-export { machineMeter } from './machine/machine.ts';
-export { raplFinding } from './machine/rapl.ts';
-export { openMeter, type TemplateMeter } from './meter.ts';
-export { type Held, MeterSet, type MeterSetOptions } from './meter-set.ts';
-export { MACHINE, openNamedMeter } from './named.ts';
 export {
   type Meter,
   type Outcome,
@@ -13,8 +7,13 @@ export {
   type Quantity,
   type Reading,
   type Unit,
-} from './reading.ts';
-export type { Setting, Settings } from './settings.ts';
-export { type MeterTemplate, templateSchema } from './template.ts';
-export { readTemplate, templateNames } from './templates.ts';
+} from './core/reading.ts';
+export { machineMeter } from './machine/machine.ts';
+export { raplFinding } from './machine/rapl.ts';
+export { openMeter, type TemplateMeter } from './meter.ts';
+export { type Held, MeterSet, type MeterSetOptions } from './meter-set.ts';
+export { MACHINE, openNamedMeter } from './named.ts';
+export { readTemplate, templateNames } from './template/load.ts';
+export { type MeterTemplate, templateSchema } from './template/schema.ts';
+export type { Setting, Settings } from './template/settings.ts';
 export type { Doubt, DoubtKind } from './watch.ts';

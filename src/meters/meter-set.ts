@@ -1,7 +1,7 @@
 import { backoffMs } from '../util/backoff.ts';
 import type { HelioError } from '../util/errors.ts';
 import { combined, type Held, overlapNotes } from './combine.ts';
-import type { Meter, Outcome, Quantity, Reading } from './reading.ts';
+import type { Meter, Outcome, Quantity, Reading } from './core/reading.ts';
 import { type Doubt, stuck, type Trace, weigh } from './watch.ts';
 
 export type { Held };

@@ -1,11 +1,10 @@
 import type { Origin } from '../energy/figure.ts';
 import { HelioError } from '../util/errors.ts';
-import { type AnyTerm, type Evaluated, evaluate } from './evaluate.ts';
-import { unusable } from './fault.ts';
-import { converted, type Meter, type Outcome, QUANTITY_UNITS, type Quantity, type Reading } from './reading.ts';
-import { type Filled, filledIn, type Settings } from './settings.ts';
-import type { MeterTemplate, TemplateOf, TermOf, ValueOf } from './template.ts';
-import { termsOf } from './terms.ts';
+import { unusable } from './core/fault.ts';
+import { converted, type Meter, type Outcome, QUANTITY_UNITS, type Quantity, type Reading } from './core/reading.ts';
+import { type AnyTerm, type Evaluated, evaluate, termsOf } from './template/evaluate.ts';
+import type { MeterTemplate, TemplateOf, TermOf, ValueOf } from './template/schema.ts';
+import { type Filled, filledIn, type Settings } from './template/settings.ts';
 import type { ReadWanted, Transport } from './transport/transport.ts';
 
 /** A meter defined by a template. It connects on the first read. */

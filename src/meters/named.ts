@@ -3,10 +3,10 @@ import { loadPlugins } from '../util/plugins.ts';
 import { machineMeter } from './machine/machine.ts';
 import { openMeter, type TemplateMeter } from './meter.ts';
 import { type MeterFactory, openPluginMeter } from './plugin-meter.ts';
-import { isSecretFile, readSecretFile } from './secret-file.ts';
-import type { Settings } from './settings.ts';
-import type { MeterTemplate } from './template.ts';
-import { readTemplate, templateNames } from './templates.ts';
+import { isSecretFile, readSecretFile } from './setting-files.ts';
+import { readTemplate, templateNames } from './template/load.ts';
+import type { MeterTemplate } from './template/schema.ts';
+import type { Settings } from './template/settings.ts';
 
 /** Template name of the machine's built-in meter. */
 export const MACHINE = 'machine';

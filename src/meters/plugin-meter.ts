@@ -1,9 +1,9 @@
 /** Adapts a meter from a plug-in (`util/plugins.ts`), applying the same range checks as for templates. */
 import { HelioError } from '../util/errors.ts';
-import { unusable, within } from './fault.ts';
+import { unusable, within } from './core/fault.ts';
+import { type Outcome, QUANTITIES, QUANTITY_UNITS, type Quantity } from './core/reading.ts';
 import { bounded, type TemplateMeter } from './meter.ts';
-import { type Outcome, QUANTITIES, QUANTITY_UNITS, type Quantity } from './reading.ts';
-import type { Settings } from './settings.ts';
+import type { Settings } from './template/settings.ts';
 
 /** A meter that a plug-in implements. */
 export interface CustomMeter {

@@ -1,4 +1,4 @@
-import type { Quantity } from './reading.ts';
+import type { Quantity } from './core/reading.ts';
 
 /**
  * Plausibility checks across a home's meters, run during setup. They detect three common mistakes: an inverted sign, kW

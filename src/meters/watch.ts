@@ -1,4 +1,4 @@
-import { COUNTERS, QUANTITY_UNITS, type Reading } from './reading.ts';
+import { COUNTERS, QUANTITY_UNITS, type Reading } from './core/reading.ts';
 
 /**
  * Detects implausible changes over time. A suspect reading is withheld and counts as unknown. A jump or a counter reset

@@ -8,7 +8,7 @@ import { parseSite } from '../energy/site/site-file.ts';
 import type { Site } from '../energy/site/site-schema.ts';
 import type { Source } from '../formats/problems.ts';
 import { decodeYaml, editYamlBytes } from '../formats/yaml-text.ts';
-import { withAbsolutePaths } from '../meters/paths.ts';
+import { withAbsolutePaths } from '../meters/setting-files.ts';
 import { HelioError } from '../util/errors.ts';
 import { writeWhole } from '../util/files.ts';
 

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
 import { savingsOf } from '../../bench/energy/fleet.ts';
+import type { FleetOutcome } from '../../bench/energy/simulation/run-fleet.ts';
 import { defaultRuleSections } from '../../bench/quality/default-rule.ts';
 import { byteFigures } from '../../bench/quality/report.ts';
-import type { FleetOutcome } from '../../src/energy/simulate/run-fleet.ts';
 
 it('carbon savings are against the same homes always on', () => {
   const outcome = (

@@ -82,12 +82,12 @@ gridOperator:
 
   // While the operator cannot be reached, what is known of it holds.
   vtn.instead = { status: 503, body: '' };
-  await home.said('the grid operator is not heard: The grid operator’s VTN at');
+  await home.said('the grid operator is unavailable: The grid operator’s VTN at');
   expect((await attic()).tokens).toBe(tokens);
   await expect
     .poll(async () => (await run(['status'], folder)).stdout, soon)
     .toMatch(
-      /^home: away · grid-signal\n.*allows 0 W until.*\n {2}the grid operator is unavailable: .* returned HTTP 503/,
+      /^home: away · grid-signal\n.*allows 0 W until.*\n {2}the grid operator is not heard: .* returned HTTP 503/,
     );
 
   // It takes the event back.
@@ -98,7 +98,7 @@ gridOperator:
 
   vtn.events = [adrEvent({ type: 'DISPATCH_SETPOINT', value: 0.15, start: new Date().toISOString() })];
   await home.said(
-    /training: It always trains\. The grid operator \(Flex: evening peak\) allows 150 W until \d\d:\d\d\./,
+    /training: The energy mode is "always"\. The grid operator \(Flex: evening peak\) allows 150 W until \d\d:\d\d\./,
   );
   expect((await attic()).status).toBe('training');
   for (const each of [home, serving]) each.child.kill('SIGINT');

@@ -49,7 +49,7 @@ describe('heliotrope meters', () => {
     expect(stdout).toMatch(/pv-power +4,200 W {3}measured\n/);
     expect(stdout).toMatch(/grid-power +3,600 W {3}measured\n/);
     expect(stdout).toMatch(/temperature +41\.3 °C {3}measured\n/);
-    expect(stdout).toMatch(/doubtful: .*is the sign of grid-power turned\?\n.*sign\.grid-power: -1/);
+    expect(stdout).toMatch(/doubtful: .*is the sign of grid-power inverted\?\n.*sign\.grid-power: -1/);
     expect(stdout).not.toContain('secret');
     expect(status).toBe(0);
     const turned = await meters(
@@ -89,7 +89,7 @@ describe('heliotrope meters', () => {
   it('exit statuses are those of other commands', async () => {
     expect(await meters('check', 'own.yaml', '--host', device.host, '--set', 'token=wrong')).toMatchObject({
       status: 4,
-      stdout: /HELIO-6104 .*says 403/,
+      stdout: /HELIO-6104 .*returned HTTP 403/,
     });
     expect(await meters('check', 'opendtu', '--host', '127.0.0.1:9')).toMatchObject({
       status: 3,

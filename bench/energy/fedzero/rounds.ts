@@ -1,4 +1,4 @@
-import { exclusionAfterRound, type Participation } from '../../../src/energy/schedule/index.ts';
+import { exclusionAfterRound, type Participation } from './exclusion.ts';
 import { forecastOf, MINUTES, MOST_MINUTES, spareAt, type World } from './world.ts';
 
 /** Who takes part in a round, how long it lasts, and what each trains in it: energy alone, without learning. */

@@ -1,10 +1,11 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { FORECAST_ERRORS, forecastFrom, syntheticSky, weatherUnder, ZONES } from '../../../src/energy/grid/index.ts';
+import { syntheticSky, weatherUnder, ZONES } from '../../../src/energy/grid/index.ts';
 import { hash, noise } from '../../../src/energy/grid/noise.ts';
 import { type Series, seriesOf } from '../../../src/energy/series.ts';
-import { CLIMATE_OF } from '../../../src/energy/simulate/climates.ts';
 import { plantPower, solarPlant } from '../../../src/energy/sun/index.ts';
+import { CLIMATE_OF } from '../simulation/draw-fleet.ts';
+import { FORECAST_ERRORS, forecastFrom } from '../simulation/forecast.ts';
 
 /**
  * The world of FedZero (Wiesner et al. 2024, arXiv 2305.15092; its config.py and scenarios.py): 100 clients in ten power domains of 800 W of panels each,

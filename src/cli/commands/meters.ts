@@ -9,7 +9,7 @@ import {
   templateNames,
 } from '../../meters/index.ts';
 import { type Finding, sanityFindings } from '../../meters/sanity.ts';
-import { readSecretFile, withAbsoluteSecretPath } from '../../meters/secret-file.ts';
+import { readSecretFile, withAbsoluteSecretPath } from '../../meters/setting-files.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { collect, coordinates, number, whole } from '../common/arguments.ts';

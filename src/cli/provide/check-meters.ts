@@ -1,7 +1,7 @@
 /** Reads a home's meters during `provide`, while the owner is there to correct them. */
 
-import { metersOf } from '../../energy/site/meters-of.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
+import { metersOf } from '../../energy/site/site-schema.ts';
 import { sunPosition } from '../../energy/sun/index.ts';
 import {
   type Meter,
@@ -13,9 +13,9 @@ import {
   type Quantity,
   type Settings,
 } from '../../meters/index.ts';
-import type { MeterEntry } from '../../meters/paths.ts';
 import { sanityFindings } from '../../meters/sanity.ts';
-import { readSecretFile } from '../../meters/secret-file.ts';
+import type { MeterEntry } from '../../meters/setting-files.ts';
+import { readSecretFile } from '../../meters/setting-files.ts';
 import { HomeAssistantClient, type HomeLocation } from '../../meters/transport/home-assistant-client.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';

@@ -1,7 +1,6 @@
 /** Turns `--home-assistant`, `--token-file` and `--meter` into entries of `meters` in site.yaml. */
 import path from 'node:path';
-import { type MeterEntry, withAbsolutePaths } from '../../meters/paths.ts';
-import { readSecretFile } from '../../meters/secret-file.ts';
+import { type MeterEntry, readSecretFile, withAbsolutePaths } from '../../meters/setting-files.ts';
 import { HelioError } from '../../util/errors.ts';
 
 export interface MeterOptions {

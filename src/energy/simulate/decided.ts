@@ -1,12 +1,18 @@
 import { balance } from '../home/index.ts';
 import { decide, newMemory, type Policy, type SiteNow } from '../policy/index.ts';
 import { HOUR_MS } from '../series.ts';
-import type { Fleet, FleetHome } from './fleet.ts';
-import type { FleetNow } from './run-fleet.ts';
+import type { FleetHome } from './fleet.ts';
 
 /** The data of a simulated home that the hourly decision needs. */
 export type HourlyHome = Pick<FleetHome, 'home' | 'pvW' | 'loadW' | 'leastW' | 'machineW'>;
-export type Hour = Pick<FleetNow, 'hour' | 'ofYear'> & { readonly fleet: Pick<Fleet, 'startMs'> };
+
+export interface Hour {
+  /** Hours since `fleet.startMs`. */
+  readonly hour: number;
+  /** Hour of the year, wrapping around. */
+  readonly ofYear: number;
+  readonly fleet: { readonly startMs: number };
+}
 
 /** Grid conditions and the home's time zone. */
 export interface HourAround {

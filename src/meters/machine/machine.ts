@@ -3,7 +3,7 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Origin } from '../../energy/figure.ts';
 import { HelioError } from '../../util/errors.ts';
-import { type Meter, type Outcome, QUANTITY_UNITS, type Quantity } from '../reading.ts';
+import { type Meter, type Outcome, QUANTITY_UNITS, type Quantity } from '../core/reading.ts';
 import { amdGpuPowers } from './amdgpu.ts';
 import { modelledPower, type RatedPower, ratedPower } from './load-model.ts';
 import { NVIDIA_QUERY, nvidiaDriverGpus, parseNvidia } from './nvidia.ts';

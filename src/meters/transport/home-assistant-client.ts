@@ -1,7 +1,7 @@
 import { WebSocket } from 'ws';
 import { z } from 'zod';
 import { HelioError } from '../../util/errors.ts';
-import { late, refused, unreachable, unusable, within } from '../fault.ts';
+import { late, refused, unreachable, unusable, within } from '../core/fault.ts';
 import { webSocketUrls } from './home-assistant-address.ts';
 
 /** An entity's state, which Home Assistant always stores as a string. */

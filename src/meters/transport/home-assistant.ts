@@ -1,8 +1,8 @@
-import { type Dashboard, readDashboard } from '../energy-dashboard.ts';
-import { numberOf } from '../evaluate.ts';
-import { MissingValue, unusable } from '../fault.ts';
-import { converted, deviceUnit, QUANTITY_UNITS, unitFits } from '../reading.ts';
-import type { TemplateOf, TermOf } from '../template.ts';
+import { MissingValue, unusable } from '../core/fault.ts';
+import { converted, deviceUnit, QUANTITY_UNITS, unitFits } from '../core/reading.ts';
+import { numberOf } from '../template/evaluate.ts';
+import type { TemplateOf, TermOf } from '../template/schema.ts';
+import { type Dashboard, readDashboard } from './energy-dashboard.ts';
 import { HomeAssistantClient } from './home-assistant-client.ts';
 import type { Transport } from './transport.ts';
 

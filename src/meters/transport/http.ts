@@ -1,9 +1,9 @@
 import { randomBytes } from 'node:crypto';
 import { HelioError } from '../../util/errors.ts';
-import { inText } from '../evaluate.ts';
-import { MissingValue, refused, unusable } from '../fault.ts';
-import { at, parsePath } from '../json-path.ts';
-import type { TemplateOf, TermOf } from '../template.ts';
+import { MissingValue, refused, unusable } from '../core/fault.ts';
+import { inText } from '../template/evaluate.ts';
+import { at, parsePath } from '../template/json-path.ts';
+import type { TemplateOf, TermOf } from '../template/schema.ts';
 import { digestAnswer } from './digest.ts';
 import { type Answer, request } from './request.ts';
 import type { Transport } from './transport.ts';

@@ -1,7 +1,7 @@
 import { connect, type Socket } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { HelioError } from '../../util/errors.ts';
-import { late, MissingValue, unreachable, unusable } from '../fault.ts';
+import { late, MissingValue, unreachable, unusable } from '../core/fault.ts';
 
 const HEADER_BYTES = 7;
 const MAX_FRAME_BYTES = 260;

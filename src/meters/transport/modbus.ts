@@ -1,7 +1,7 @@
 import { HelioError } from '../../util/errors.ts';
-import { decodeRegisters, REGISTER_TYPES } from '../decode.ts';
-import { numberOf } from '../evaluate.ts';
-import type { TemplateOf, TermOf } from '../template.ts';
+import { numberOf } from '../template/evaluate.ts';
+import { decodeRegisters, REGISTER_TYPES } from '../template/registers.ts';
+import type { TemplateOf, TermOf } from '../template/schema.ts';
 import { ModbusClient } from './modbus-client.ts';
 import { SunSpecDevice } from './sunspec-device.ts';
 import type { Transport } from './transport.ts';

@@ -1,9 +1,8 @@
 import type { MqttClient } from 'mqtt';
 import { HelioError } from '../../util/errors.ts';
-import { inText } from '../evaluate.ts';
-import { late, MissingValue, refused, unreachable, unusable, within } from '../fault.ts';
-import type { TemplateOf, TermOf } from '../template.ts';
-import { termsOf } from '../terms.ts';
+import { late, MissingValue, refused, unreachable, unusable, within } from '../core/fault.ts';
+import { inText, termsOf } from '../template/evaluate.ts';
+import type { TemplateOf, TermOf } from '../template/schema.ts';
 import type { Transport } from './transport.ts';
 
 const MAX_PAYLOAD_BYTES = 100_000;

@@ -1,6 +1,6 @@
 import { connect, type Socket } from 'node:net';
 import { HelioError } from '../../util/errors.ts';
-import { late, refused, unreachable, unusable } from '../fault.ts';
+import { late, refused, unreachable, unusable } from '../core/fault.ts';
 
 const MAX_LINE_LENGTH = 2_000;
 

@@ -1,5 +1,5 @@
-import { numberOf } from '../evaluate.ts';
-import type { TemplateOf, TermOf } from '../template.ts';
+import { numberOf } from '../template/evaluate.ts';
+import type { TemplateOf, TermOf } from '../template/schema.ts';
 import { NutClient } from './nut-client.ts';
 import type { Transport } from './transport.ts';
 

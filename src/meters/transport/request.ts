@@ -1,6 +1,6 @@
 import http from 'node:http';
 import https from 'node:https';
-import { late, unreachable } from '../fault.ts';
+import { late, unreachable } from '../core/fault.ts';
 
 export interface Answer {
   readonly status: number;

@@ -1,6 +1,6 @@
-import { numberOf } from '../evaluate.ts';
-import { MissingValue, unusable } from '../fault.ts';
-import type { TermOf } from '../template.ts';
+import { MissingValue, unusable } from '../core/fault.ts';
+import { numberOf } from '../template/evaluate.ts';
+import type { TermOf } from '../template/schema.ts';
 import {
   findModels,
   type ModelPlace,

@@ -1,6 +1,6 @@
 import { HelioError } from '../../util/errors.ts';
-import { decodeRegisters, REGISTER_TYPES, type RegisterType } from '../decode.ts';
-import { MissingValue, unusable } from '../fault.ts';
+import { MissingValue, unusable } from '../core/fault.ts';
+import { decodeRegisters, REGISTER_TYPES, type RegisterType } from '../template/registers.ts';
 
 /** Possible base addresses of a SunSpec map (SunSpec Device Information Model Specification 1.1, §6.1). */
 const BASES = [40_000, 50_000, 0] as const;

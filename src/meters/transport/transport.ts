@@ -1,4 +1,4 @@
-import type { DeviceUnit, Quantity } from '../reading.ts';
+import type { DeviceUnit, Quantity } from '../core/reading.ts';
 
 /** Context for reading a term. */
 export interface Wanted {

@@ -43,7 +43,7 @@ test('an average does not go where a marginal belongs', () => {
 });
 
 test.each([
-  ['no JSON', '{', 'no JSON'],
+  ['no JSON', '{', 'invalid JSON'],
   ['another version', JSON.stringify({ ...FIRST, version: 2 }), 'version'],
   ['an unknown key', JSON.stringify({ ...FIRST, green: true }), 'green'],
   ['negative energy', JSON.stringify({ ...FIRST, computeWh: { ...FIRST!.computeWh, pv: -1 } }), 'computeWh.pv'],
@@ -64,7 +64,7 @@ test.each([
     'average',
   ],
   ['a day', JSON.stringify({ ...FIRST, endMs: FIRST!.startMs + 86_400_000 }), 'endMs'],
-  ['a very long line', `${' '.repeat(20_000)}{}`, 'letters'],
+  ['a very long line', `${' '.repeat(20_000)}{}`, 'characters'],
 ])('a line with %s is refused', (_, line, what) => {
   const error = refusal(() => readInterval(line, 'energy.jsonl line 3'));
   expect(error.code).toBe('HELIO-1012');
@@ -115,7 +115,7 @@ test('a counter gives what lies between two readings', () => {
 test.each([
   ['backwards', { atMs: 900_000, wh: 99 }, 'went backwards, from 100 to 99'],
   ['with a jump', { atMs: 900_000, wh: 100_000 }, 'jumped by 99900 Wh'],
-  ['that is unknown', { atMs: 900_000, wh: Number.NaN }, 'says 100 Wh and then NaN'],
+  ['that is unknown', { atMs: 900_000, wh: Number.NaN }, 'reported 100 Wh and then NaN'],
   ['in no time', { atMs: 0, wh: 120 }, '0 ms after'],
 ])('a counter %s is refused', (_, later, what) => {
   const error = refusal(() => energyBetween({ atMs: 0, wh: 100 }, later, 400));

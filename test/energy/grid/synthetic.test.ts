@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { FORECAST_ERRORS, forecastFrom, syntheticGrid, ZONES, zoneOf } from '../../../src/energy/grid/index.ts';
+import { FORECAST_ERRORS, forecastFrom } from '../../../bench/energy/simulation/forecast.ts';
+import { syntheticGrid, ZONES, zoneOf } from '../../../src/energy/grid/index.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';
 
 const FROM = Date.UTC(2024, 0, 1);

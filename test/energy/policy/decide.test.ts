@@ -224,7 +224,7 @@ describe('a signal from outside', () => {
     expect([powerW, standing.reason, standing.next!.what]).toEqual([
       200,
       'grid-signal',
-      'It always trains. The grid operator allows 200 W until 13:00.',
+      'The energy mode is "always". The grid operator allows 200 W until 13:00.',
     ]);
     // One that leaves it all that it draws is none of its business.
     expect(always().decide(siteOf({}, { signals: signal(900) })).standing.reason).toBe('at-work');
@@ -239,7 +239,7 @@ describe('a signal from outside', () => {
     const stopped = home.decide(taking(2_500, 200));
     expect([stopped.powerW, stopped.standing.next!.what]).toEqual([
       0,
-      'The grid operator allows the home 2000 W of the grid until 13:00, which leaves 0 W, and training needs 150 W.',
+      'The grid operator allows the home to import 2000 W until 13:00, which leaves 0 W, and training needs 150 W.',
     ]);
     // It begins again only with something to spare.
     expect(home.decide(taking(1_860, 40)).powerW).toBe(0);
@@ -405,7 +405,7 @@ describe('with limits on what comes from the grid', () => {
     expect(home.decide(siteOf({ gridW: 40 }, { intensityGPerKWh: 400 })).standing).toMatchObject({
       reason: 'dirty-power',
       next: {
-        what: 'The grid has 400 g/kWh; it trains below 200 g/kWh, expected at 14:00.',
+        what: "The grid's carbon intensity is 400 g/kWh; training starts below 200 g/kWh, expected at 14:00.",
         atS: (NOON + 2 * HOUR) / 1000,
       },
     });

@@ -131,7 +131,7 @@ describe('a plan of the run', () => {
       fix: 'heliotrope resume',
     });
     expect(decided({ plan: plan([200, 0]) }).powerW).toBe(250);
-    expect(decided({ plan: plan([0, 0, 9], 'cost') }).standing.next!.what).toContain('when it is cheaper');
+    expect(decided({ plan: plan([0, 0, 9], 'cost') }).standing.next!.what).toContain('when grid power is cheaper');
   });
 
   it('that needs none of it says until when', () => {

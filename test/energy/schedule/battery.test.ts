@@ -1,5 +1,7 @@
 import fc from 'fast-check';
 import { beforeAll, describe, expect, it } from 'vitest';
+import { type BatteryPlan, planBattery } from '../../../bench/energy/solvers/battery.ts';
+import { loadHighs } from '../../../bench/energy/solvers/milp.ts';
 import {
   batteryOf,
   type FlowsBuffer,
@@ -8,8 +10,7 @@ import {
   NO_BATTERY,
   runHome,
 } from '../../../src/energy/home/index.ts';
-import { type BatteryPlan, type LpSolver, planBattery } from '../../../src/energy/schedule/index.ts';
-import { loadHighs } from '../../../src/energy/schedule/load-highs.ts';
+import type { LpSolver } from '../../../src/energy/schedule/index.ts';
 
 let solve: LpSolver;
 beforeAll(async () => {

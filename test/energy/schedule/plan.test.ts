@@ -1,15 +1,14 @@
 import { beforeAll, describe, expect, it } from 'vitest';
+import { loadHighs, planMilp } from '../../../bench/energy/solvers/milp.ts';
+import { budgetCurves } from '../../../deprecated/budget-curves.ts';
 import {
-  budgetCurves,
   type LpSolver,
   type PlanIsland,
   type PlanJob,
   type Planned,
   type PlanResult,
   planGreedy,
-  planMilp,
 } from '../../../src/energy/schedule/index.ts';
-import { loadHighs } from '../../../src/energy/schedule/load-highs.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';
 import { islandOf, randomIslands, reachOf } from './islands.ts';
 

@@ -147,7 +147,7 @@ describe('a plan of a run', () => {
   ] as const)('that cannot be names the rule: %s', (rule, goal, islands) => {
     const plan = planRun(goal, islands, START_MS);
     expect(plan.rule).toBe(rule);
-    expect(plan.message).toMatch(/own rules\.$/);
+    expect(plan.message).toMatch(/own policy\.$/);
     // Then everybody does what its owner allows.
     for (const budget of plan.islands) expect(gridPlanOf(plan, budget, 'carbon')).toBeNull();
   });

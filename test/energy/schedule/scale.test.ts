@@ -1,5 +1,7 @@
 import { expect, it } from 'vitest';
-import { exclusionAfterRound, participationBalance, scaleByCarbon } from '../../../src/energy/schedule/index.ts';
+import { exclusionAfterRound } from '../../../bench/energy/fedzero/exclusion.ts';
+import { scaleByCarbon } from '../../../deprecated/scale-by-carbon.ts';
+import { participationBalance } from '../../../src/energy/schedule/index.ts';
 import { seeded } from './islands.ts';
 
 const RETURNS = [0, 1, 1.7, 2.1];

@@ -123,11 +123,11 @@ describe('evcc over time', () => {
 
   it.each([
     ['HTML', { body: '<!DOCTYPE html>' }, /HTML instead of JSON/],
-    ['another program', { body: { power: 5 } }, /another shape: loadpoints/],
+    ['another program', { body: { power: 5 } }, /unexpected JSON: loadpoints/],
     [
       'a thousand chargers',
       { body: { loadpoints: Array.from({ length: 1_000 }, () => garage()) } },
-      /another shape: loadpoints/,
+      /unexpected JSON: loadpoints/,
     ],
     [
       'a power that is none',

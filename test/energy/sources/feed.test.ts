@@ -108,5 +108,5 @@ it('a base URL may have a path, and no password or query', async () => {
 it('a clock that is wrong is named beside an answer of other hours', async () => {
   service.reply = json({ data: [{ from: iso(NOW - 30 * HOUR_MS), intensity: { forecast: 7 } }] });
   await gb().intensity(NOW, NOW + HOUR_MS);
-  expect(service.said.join()).toMatch(/ends at 2026-03-09T06:30Z.*clock here says 2026-03-10T12:00Z/);
+  expect(service.said.join()).toMatch(/ends at 2026-03-09T06:30Z.*local time is 2026-03-10T12:00Z/);
 });

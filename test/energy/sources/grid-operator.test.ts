@@ -185,7 +185,11 @@ describe('an operator over time', () => {
       await made.poll();
     }
     expect(made.signals(nowMs, MACHINE)).toHaveLength(1);
-    expect(made.standing).toEqual({ isHeard: false, heardMs: NOON, problem: expect.stringContaining('says 503') });
+    expect(made.standing).toEqual({
+      isHeard: false,
+      heardMs: NOON,
+      problem: expect.stringContaining('returned HTTP 503'),
+    });
     expect(said).toEqual([
       expect.stringMatching(
         /^the grid operator is unavailable: .* returned HTTP 503\. Known events stay in force, but new ones are missed\./,
@@ -238,7 +242,7 @@ describe('an operator that is wrong', () => {
     return made.standing.problem;
   };
   it('a secret that is refused, a program that is not there, a variable that is not set', async () => {
-    expect(await problem({ clientSecret: { env: 'WRONG' } })).toMatch(/its tokens\) at .* refused \(401\)/);
+    expect(await problem({ clientSecret: { env: 'WRONG' } })).toMatch(/token endpoint\) at .* refused \(401\)/);
     expect(await problem({ program: 'Summer' })).toBe(
       'The grid operator’s VTN has no program Summer; it has ResTOU, Flex.',
     );
@@ -249,9 +253,9 @@ describe('an operator that is wrong', () => {
 
   it.each([
     ['HTML', { body: '<html>' }, /HTML instead of JSON/],
-    ['another shape', { body: { access_token: 'a\nb' } }, /another shape: access_token/],
+    ['another shape', { body: { access_token: 'a\nb' } }, /unexpected JSON: access_token/],
     ['far too much', { body: 'x'.repeat(3_000_000) }, /more than 2097152 bytes/],
-    ['a way elsewhere', { status: 302, headers: { location: 'http://127.0.0.1:1/' }, body: '' }, /says 302/],
+    ['a way elsewhere', { status: 302, headers: { location: 'http://127.0.0.1:1/' }, body: '' }, /returned HTTP 302/],
   ])('%s', async (_, instead, message) => {
     vtn.instead = instead;
     expect(await problem()).toMatch(message);

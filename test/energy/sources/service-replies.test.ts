@@ -83,7 +83,7 @@ describe('Electricity Maps', () => {
     countryCode = 'FR';
     service.nowMs += 20 * MINUTE;
     await read(sources);
-    expect(service.said).toEqual([expect.stringContaining('answered for FR')]);
+    expect(service.said).toEqual([expect.stringContaining('returned data for FR')]);
     expect(service.asked).toHaveLength(3);
   });
 });

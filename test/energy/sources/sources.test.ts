@@ -63,16 +63,16 @@ describe('GB Carbon Intensity', () => {
 
   const bad: [string, Reply, RegExp][] = [
     ['429', (_, r) => r.writeHead(429, { 'retry-after': '7200' }).end(), /429: too many requests/],
-    ['500', (_, r) => r.writeHead(500).end('oh'), /says 500/],
+    ['500', (_, r) => r.writeHead(500).end('oh'), /returned HTTP 500/],
     ['HTML', (_, r) => r.end('<!doctype html><p>Sorry'), /HTML instead of JSON/],
     ['nothing', (_, r) => r.end(), /nothing instead of JSON/],
     ['something cut short', (_, r) => r.end(JSON.stringify(gbAnswer).slice(0, 60)), /truncated/],
-    ['another shape', json({ data: [{ from: 'yesterday' }] }), /another shape: data\.0\.from/],
+    ['another shape', json({ data: [{ from: 'yesterday' }] }), /unexpected JSON: data\.0\.from/],
     ['nothing new', json({ data: [{ ...gbAnswer.data[0], from: '2026-03-09T12:00Z' }] }), /stale/],
     ['too late', (_, r) => r.write('{'), /within 1.5 s/],
     ['too much', (_, r) => r.end('1'.repeat(3_000_000)), /more than 2097152 bytes/],
     ['a broken connection', (q) => q.socket.destroy(), /cannot be reached/],
-    ['a redirect', (_, r) => r.writeHead(302, { location: 'http://127.0.0.1:1/' }).end(), /says 302/],
+    ['a redirect', (_, r) => r.writeHead(302, { location: 'http://127.0.0.1:1/' }).end(), /returned HTTP 302/],
   ];
   it.each(bad)('answers %s: the fallback says that it is one, and why', async (_, how, words) => {
     service.reply = how;

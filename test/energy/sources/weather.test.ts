@@ -71,7 +71,7 @@ describe('Open-Meteo', () => {
     service.reply = (_, response) => response.writeHead(400).end();
     service.nowMs += HOUR_MS;
     await open({ token: { env: 'TOKEN' } }).weather(NOW, NOW + HOUR_MS);
-    expect(service.said.join()).toMatch(/says 400/);
+    expect(service.said.join()).toMatch(/returned HTTP 400/);
     expect(service.said.join()).not.toContain('secret');
   });
 });

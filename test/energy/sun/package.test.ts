@@ -90,7 +90,9 @@ console.log(JSON.stringify({ acW }));
       path.relative(pathToFileURL(installed).pathname, new URL(url).pathname),
     );
     expect(files).toContain('dist/energy/sun/index.js');
-    expect(files.filter((file) => !/^dist\/(energy\/sun\/[\w-]+|errors)\.js$/.test(file))).toEqual(['../../index.ts']);
+    expect(files.filter((file) => !/^dist\/(energy\/sun\/[\w-]+|util\/errors)\.js$/.test(file))).toEqual([
+      '../../index.ts',
+    ]);
   });
 
   it('still lets its command and its files be reached', () => {
@@ -98,7 +100,7 @@ console.log(JSON.stringify({ acW }));
       process.execPath,
       [
         '--print',
-        "const r = require('node:module').createRequire(process.cwd() + '/x.js'); [r.resolve('heliotrope/package.json'), r.resolve('heliotrope/dist/errors.js'), r.resolve('heliotrope/bin/heliotrope.mjs')].join('\\n')",
+        "const r = require('node:module').createRequire(process.cwd() + '/x.js'); [r.resolve('heliotrope/package.json'), r.resolve('heliotrope/dist/util/errors.js'), r.resolve('heliotrope/bin/heliotrope.mjs')].join('\\n')",
       ],
       { cwd: consumer, encoding: 'utf8' },
     );
@@ -107,6 +109,6 @@ console.log(JSON.stringify({ acW }));
         .trim()
         .split('\n')
         .map((file) => path.relative(installed, file)),
-    ).toEqual(['package.json', 'dist/errors.js', 'bin/heliotrope.mjs']);
+    ).toEqual(['package.json', 'dist/util/errors.js', 'bin/heliotrope.mjs']);
   });
 });

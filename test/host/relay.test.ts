@@ -18,7 +18,7 @@ import { Relay, type RelayOptions } from '../../src/relay/relay.ts';
 import { ADMIN, FRAGMENT, type Hosted, hosted, Puppet, RUN } from '../coordinator/hosted.ts';
 import { relayOptions } from './relay-options.ts';
 
-/** A real relay between a real coordinator and islands that say what the test wants. */
+/** A real relay between a real coordinator and scripted islands. */
 
 const ends: (() => unknown)[] = [];
 afterEach(async () => {
@@ -56,7 +56,7 @@ async function transfers({ frames }: Puppet): Promise<readonly Transfer[]> {
   return Promise.all(frames.flatMap((frame) => assembler.accept(frame) ?? []));
 }
 
-/** Parameters that an island was sent, the last ones last. */
+/** The parameters that an island received, oldest first. */
 async function received(puppet: Puppet): Promise<readonly (readonly number[])[]> {
   return (await transfers(puppet)).flatMap(({ content, payload }) =>
     content.kind === 'merged' || content.kind === 'global' ? [[...decodeFloats(payload)]] : [],
@@ -69,7 +69,7 @@ const island = (port: number, name: string, identity = newIdentity()): Puppet =>
   return puppet;
 };
 
-/** A relay that says what the test wants. */
+/** A scripted relay. */
 async function scripted(
   run: Hosted,
   name: string,
@@ -86,7 +86,7 @@ async function scripted(
 }
 
 describe('a relay', () => {
-  it('hands in one average, and all get the model that they would have without it', async () => {
+  it('uploads one average, and all islands get the same model as without a relay', async () => {
     const run = await coordinator(3);
     const { port } = await ready(run);
     expect((await fetch(`http://127.0.0.1:${port}/readyz`)).status).toBe(200);
@@ -111,7 +111,7 @@ describe('a relay', () => {
     expect([receipt.island, receipt.share]).toEqual(['porto', 1 / 3]);
   });
 
-  it('tells of an island’s thin link: it is asked for less, and that is added up', async () => {
+  it('reports an island’s slow link, and sums its update in the fallback codec', async () => {
     const elements = 50_000;
     const upCodecs = [
       { codec: 'f32', bytes: [4 * elements] },
@@ -159,7 +159,7 @@ describe('a relay', () => {
     await expect.poll(async () => (await received(porto)).map((parameters) => parameters.at(-1))).toEqual([0, 1, 2.5]);
   });
 
-  it('that reads nothing is not kept every merge for ever, and hears why', async () => {
+  it('that stops reading is disconnected with a reason, instead of buffering merges forever', async () => {
     const elements = 2 ** 20;
     const rest = { steps: 1_000, evaluation: { everyMerges: 999, parts: 0 }, checkpointEveryMerges: 999 };
     const run = await hosted({}, { elements, leaseMs: 600_000, rest });
@@ -178,7 +178,7 @@ describe('a relay', () => {
     await expect.poll(() => said.join()).toContain('Merges arrive faster than the relay lisbon can download');
   });
 
-  it('gives who comes later the model as such, where it has it as what was merged', async () => {
+  it('serves a late joiner the full model, rebuilt from merged fragments', async () => {
     const run = await coordinator(1);
     const { port } = await ready(run);
     const oslo = island(run.server.port, 'oslo');
@@ -193,7 +193,7 @@ describe('a relay', () => {
     expect(await received(porto)).toEqual(await received(oslo).then((all) => all.slice(-1)));
   });
 
-  it('that is gone before its sum was asked for loses no work: its islands hand it in themselves', async () => {
+  it('that dies before the sum loses no work, because its islands upload directly', async () => {
     const run = await coordinator(2);
     const { relay, port } = await ready(run);
     const key = newIdentity();
@@ -214,7 +214,7 @@ describe('a relay', () => {
     expect((await received(back)).at(-1)).toEqual([1, 1, 0, 0, 0, 0]);
   });
 
-  it('that comes back calls its islands back, which begin again with the first address of their link', async () => {
+  it('that returns gets its islands back on their first route', async () => {
     const run = await coordinator(1);
     const identity = await newIdentity();
     const first = await ready(run, { identity });
@@ -231,7 +231,7 @@ describe('a relay', () => {
     expect(await code).toBe(RELAY_IS_BACK);
   });
 
-  it('calls an island back that finds another way although it is there, and not for ever', async () => {
+  it('gets back an island that bypassed it, a limited number of times', async () => {
     let lateMs = 0;
     const run = await hosted({ nowMs: () => performance.now() + lateMs }, { leaseMs: 1e9, rest: { gatherMs: 1e9 } });
     ends.push(() => run.close());
@@ -255,7 +255,7 @@ describe('a relay', () => {
     expect(last.closed).toBe(false);
   });
 
-  it('that has fallen silent calls nobody back before it is heard again', async () => {
+  it('that is silent gets no islands back until it responds again', async () => {
     let lateMs = 0;
     const run = await hosted({ nowMs: () => performance.now() + lateMs }, { leaseMs: 1e6, rest: { gatherMs: 1e9 } });
     ends.push(() => run.close());
@@ -268,7 +268,7 @@ describe('a relay', () => {
     await porto.hello(await run.invite());
     await porto.hears('welcome');
     porto.close();
-    // What it has said until now is noted at the next tick.
+    // Its earlier messages are recorded at the next tick.
     await sleep(600);
     lateMs = 6e5;
     const direct = island(run.server.port, 'porto', key);
@@ -281,7 +281,7 @@ describe('a relay', () => {
     expect(await code).toBe(RELAY_IS_BACK);
   });
 
-  it('is sent away when the host takes its invitation back with all who came by it', async () => {
+  it('is disconnected when the host revokes its invitation and its members', async () => {
     const run = await coordinator(1);
     const { over } = await ready(run);
     const sentAway = expect(over).rejects.toThrow('The host has revoked this invitation.');
@@ -293,7 +293,7 @@ describe('a relay', () => {
     await sentAway;
   });
 
-  it('may say as much as an island, as it asks for what many islands need', async () => {
+  it('has the same message rate limit as an island', async () => {
     const run = await coordinator(1);
     const { puppet } = await scripted(run, 'busy');
     for (let i = 0; i < 200; i++) puppet.say({ kind: 'alive' });
@@ -301,7 +301,7 @@ describe('a relay', () => {
     expect(puppet.closed).toBe(false);
   });
 
-  it('that lies about its sum, or hands in none, is left out with its islands, and the others are merged', async () => {
+  it('that sends a false sum or none is excluded with its islands, and the others are merged', async () => {
     const run = await coordinator(2);
     const { puppet: liar, token } = await scripted(run, 'liar');
     const [porto, oslo] = [island(run.server.port, 'porto'), island(run.server.port, 'oslo')];
@@ -320,7 +320,7 @@ describe('a relay', () => {
     expect([merge.contributions.map(({ island }) => island), merge.missing]).toEqual([['oslo'], ['porto']]);
   });
 
-  it('averages its islands within a round, waits for those who train, and keeps that from the coordinator', async () => {
+  it('averages its training islands within a round, without involving the coordinator', async () => {
     const run = await coordinator(2);
     const { port } = await ready(run, { merges: 3 });
     const both = [island(port, 'porto'), island(port, 'faro')];
@@ -350,13 +350,13 @@ describe('a relay', () => {
       expect(decodeAll(codecFor('int8', FRAGMENT), payload)[0]).toBeCloseTo(7, 1);
     }
     expect(run.server.state.merges).toBe(0);
-    // What cannot be read ends the connection of whoever sent it, and nothing else.
+    // A malformed update closes only its sender's connection.
     await both[0]!.transfer({ ...at, part: 2, tokens: 1 }, new Uint8Array(3));
     await both[0]!.until(() => both[0]!.closed);
     expect(both[1]!.closed).toBe(false);
   });
 
-  it('comes back to a coordinator that was started again, also when its invitation is over by then', async () => {
+  it('rejoins a restarted coordinator, even after its invitation has expired', async () => {
     const identity = await newIdentity();
     const first = await coordinator(1);
     await ready(first, { identity });
@@ -369,7 +369,7 @@ describe('a relay', () => {
     await expect(stranger.over).rejects.toThrow(/HELIO-4003/);
   });
 
-  it('is refused where it could not do its work, with the reason', async () => {
+  it('is refused with a reason if the run cannot use it', async () => {
     const median = await coordinator(1, { averaging: 'median' });
     const refused = await relayTo(median.server.port, await median.invite());
     await expect(refused.over).rejects.toThrow(/rule median, which needs each island's update.*outer.averaging/s);

@@ -8,7 +8,7 @@ const merged = (version: number): Packed => {
   return { content, hash: `hash ${version}`, payload: new Uint8Array([version]) };
 };
 
-it('an island that was told of a merge long after its relay had it is not waited for in vain: it connects anew', async () => {
+it('a request for an evicted merge fails immediately, so that the island reconnects', async () => {
   let newest = 0;
   const region = { version: () => newest } as unknown as Region;
   const shelf = new Shelf(region, () => {});

@@ -13,7 +13,7 @@ import {
 
 const answer = (epsilon: number | null): Answered => ({ atS: 1_800_000_000, run: 'ages-1', columns: ['age'], epsilon });
 
-it('a site remembers what it has answered, and says no more than its owner allows', () => {
+it('a site logs its answers and stays within its privacy budget', () => {
   const file = answeredIn(path.join(mkdtempSync(path.join(tmpdir(), 'heliotrope-')), 'site'));
   expect(readAnswered(file)).toEqual([]);
   for (const epsilon of [0.5, null, 1]) addAnswered(file, answer(epsilon));
@@ -30,7 +30,7 @@ it('a site remembers what it has answered, and says no more than its owner allow
   expect(() => requireEpsilon(answered, null, undefined)).not.toThrow();
 });
 
-it('a site whose memory is damaged answers nothing', () => {
+it('a site with a corrupt answer log refuses to answer', () => {
   const file = answeredIn(mkdtempSync(path.join(tmpdir(), 'heliotrope-')));
   writeFileSync(file, '{"atS":1800');
   expect(() => readAnswered(file)).toThrow(/HELIO-3001|cannot be read/);

@@ -24,7 +24,7 @@ const files = (): BaseFiles => {
   return one;
 };
 
-/** A base that is read from its arrays as it goes, and its frames. */
+/** A base model streamed from its arrays, and its frames. */
 async function travelling(elements: number) {
   const data = Float32Array.from({ length: elements }, (_, i) => Math.sin(i));
   const layout = layOutSafetensors(new Map([['w', inMemory([elements], data)]]));
@@ -35,8 +35,8 @@ async function travelling(elements: number) {
 
 const assembler = (bases: BaseFiles) => new FrameAssembler({ most: 2 ** 30, sink: (_, bytes) => bases.make(bytes) });
 
-describe('a base on its way', () => {
-  it('is hashed and sent from where it lies, and put together in a file, with the bytes of the whole', async () => {
+describe('base model transfer', () => {
+  it('is hashed and sent by streaming, and reassembled in a file byte for byte', async () => {
     const { frames, whole, data } = await travelling(3 * 2 ** 18 + 1000);
     const into = assembler(files());
     const transfer = await frames()
@@ -49,7 +49,7 @@ describe('a base on its way', () => {
     opened.close();
   });
 
-  it('goes on in its file where the connection before broke off, at any piece, and need not come again when it is there', async () => {
+  it('resumes after a disconnect at any piece, and is not downloaded again once complete', async () => {
     const { frames, whole } = await travelling(2 * 2 ** 18);
     const bases = files();
     for (let cut = 1; cut <= frames().length; cut++) {
@@ -66,7 +66,7 @@ describe('a base on its way', () => {
     }
   });
 
-  it('is refused when a byte of it is another', async () => {
+  it('is rejected if one byte is corrupt', async () => {
     const { frames } = await travelling(2 ** 18);
     const [first, ...rest] = frames();
     first![first!.length - 1]! ^= 1;
@@ -76,7 +76,7 @@ describe('a base on its way', () => {
     );
   });
 
-  it('leaves no more than two files, and none at the end', () => {
+  it('retains at most two files, and none after closing', () => {
     const bases = files();
     const all = Array.from({ length: 5 }, () => bases.make(10));
     expect(all.map(({ file }) => existsSync(file))).toEqual([false, false, false, true, true]);
@@ -88,7 +88,7 @@ describe('a base on its way', () => {
     expect(existsSync(folder)).toBe(false);
   });
 
-  it('has in any part what was put there, as an array has', () => {
+  it('reads back any range like an array', () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-sink-'));
     fc.assert(
       fc.property(fc.uint8Array({ minLength: 1, maxLength: 50 }), fc.nat(), fc.nat(), (bytes, a, b) => {
@@ -104,11 +104,11 @@ describe('a base on its way', () => {
   });
 });
 
-describe('what a coordinator may send', () => {
+describe('download size limits', () => {
   const manifest = { tensors: [{ name: 'w', shape: [1000, 10], role: 'other' as const, fragment: 0, offset: 0 }] };
   const of = (content: object) => mostBytesOf(content as Content, manifest);
 
-  it('follows from the manifest: every codec fits, and what it does not name is not expected', () => {
+  it('follow from the manifest, and are zero for unknown content', () => {
     expect(of({ kind: 'global', fragment: 0 })).toBeGreaterThanOrEqual(4 * 10_000);
     expect(of({ kind: 'merged', fragment: 0 })).toBeLessThan(8 * 10_000 + 2 ** 21);
     expect(of({ kind: 'merged', fragment: 1 })).toBe(0);
@@ -117,14 +117,14 @@ describe('what a coordinator may send', () => {
   });
 
   it.each([...NUMBER_CODECS, 'top-1/2+f32', 'top-1/64+int4', 'low-rank-1+sign', 'low-rank-256+f32'] as const)(
-    'has room for every payload of %s',
+    'fit every payload of %s',
     (name) => {
       const [fragment] = fragmentsIn(manifest);
       expect(codecFor(name, fragment!).mostBytes).toBeLessThanOrEqual(of({ kind: 'merged', fragment: 0 }) - 2 ** 20);
     },
   );
 
-  it('has stated bounds for what comes before the model', () => {
+  it('are fixed for the preprocessing and the base model', () => {
     expect([of({ kind: 'base' }), of({ kind: 'preparation' })]).toEqual([MOST_BASE_BYTES, MOST_PREPARATION_BYTES]);
     const into = new FrameAssembler({ most: (content) => mostBytesOf(content, undefined) });
     const [frame] = encodeFrames({

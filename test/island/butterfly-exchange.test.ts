@@ -56,7 +56,7 @@ const question = (
   return { kind: 'reduce', fragment: 0, version: 0, chunk, elements: end - begin, codec, parts };
 };
 
-test('islands add up each other’s chunks: the same numbers as where one adds up all', async () => {
+test('reduce-scatter gives the same sums as a central reduction', async () => {
   const islands = await Promise.all([island(), island(), island()]);
   const own = islands.map((_, i) => numbers(i));
   const offers = await Promise.all(islands.map(({ exchange }, i) => offerOf(exchange, 'f32', own[i]!, 3)));
@@ -76,10 +76,10 @@ test('islands add up each other’s chunks: the same numbers as where one adds u
   expect(sum).toEqual(expected);
 });
 
-test('a part that is another than was offered is left out, and so is one of an island that is gone', async () => {
+test('drops a chunk that differs from its offer, and the chunk of an unreachable island', async () => {
   const islands = await Promise.all([island(), island(), island()]);
   const offers = await Promise.all(islands.map(({ exchange }, i) => offerOf(exchange, 'int4', numbers(i), 3)));
-  // Longer than was said: its length decides what an update may weigh.
+  // The chunk's norm exceeds the declared one, which the norm bound relied on.
   const short = { ...offers[1]!, chunks: offers[1]!.chunks.map(({ hash }) => ({ hash, squares: 0.1 })) };
   islands[2]!.exchange.close();
 
@@ -94,7 +94,7 @@ test('a part that is another than was offered is left out, and so is one of an i
   expect(content).toMatchObject({ missing: [1, 2] });
 });
 
-test('a piece is gone on with where its connection broke, and other bytes than those of its hash are no piece', async () => {
+test('a piece download resumes after a disconnect, and is rejected if its hash differs', async () => {
   const piece = Uint8Array.from({ length: 100_000 }, (_, i) => i % 251);
   const hash = await contentHash(piece);
   const key = Buffer.alloc(32, 7).toString('base64url');
@@ -105,7 +105,7 @@ test('a piece is gone on with where its connection broke, and other bytes than t
     const from = Number(/\d+/.exec(range ?? '0')![0]);
     const body = await crypted(key, hash, isFalse ? piece.map((x) => x ^ 1) : piece);
     response.writeHead(200, { 'content-length': piece.length - from });
-    // Connections break again and again, and each brings something.
+    // Each connection delivers some bytes and then breaks.
     if (from < 80_000 && !isFalse) response.write(body.subarray(from, from + 20_001), () => response.destroy());
     else response.end(body.subarray(from));
   });
@@ -122,7 +122,7 @@ test('a piece is gone on with where its connection broke, and other bytes than t
   server.close();
 });
 
-test('a piece that another still waits for is asked for until it is there, as long as that may be', async () => {
+test('retries a piece while the peer may still be waiting for it', async () => {
   const piece = new Uint8Array(100).fill(7);
   const hash = await contentHash(piece);
   const key = Buffer.alloc(32, 7).toString('base64url');
@@ -142,7 +142,7 @@ test('a piece that another still waits for is asked for until it is there, as lo
   server.close();
 });
 
-test('a piece that is waited for comes late, or not at all', async () => {
+test('waiting for a piece times out or is cancelled', async () => {
   const server = new PieceServer(0);
   expect(await server.awaited('a', 5)).toBe('late');
   const waiting = server.awaited('a', 5_000);
@@ -151,13 +151,13 @@ test('a piece that is waited for comes late, or not at all', async () => {
   server.close();
 });
 
-test('islands that all ask one another at once wait for as long as a home’s uplink takes for all', () => {
+test('the piece timeout allows for all-to-all transfers over a home uplink', () => {
   const [islands, updateBytes, uplinkBytesPerS] = [50, 100e6, 5e6 / 8];
   const others = (updateBytes * (islands - 1)) / islands;
   expect(longestMs(others)).toBeGreaterThan((1000 * others) / uplinkBytesPerS);
 });
 
-test('strangers are answered nothing', async () => {
+test('rejects unauthenticated requests', async () => {
   const { exchange, holder } = await island();
   const { chunks } = await offerOf(exchange, 'int4', numbers(1), 2);
   const url = `http://127.0.0.1:${holder.port}/v1/pieces/${chunks[0]!.hash}`;

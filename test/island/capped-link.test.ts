@@ -8,12 +8,12 @@ import { ON_WIRE } from '../../src/protocol/link-share.ts';
 import { type Hosted, hosted } from '../coordinator/hosted.ts';
 import { fakeHost, fakeTrainer, realExchange } from './fakes.ts';
 
-/** A model of 1 MiB over a link with a cap, at which one whole piece takes longer than the lease. */
+/** A 1 MiB model over a capped link, on which one full piece takes longer than the lease. */
 
 const ELEMENTS = 2 ** 18;
 const BITS_PER_S = 6e6;
 const LEASE_MS = 1_000;
-/** What a cap lets through at once after a pause, and one piece that is under way. */
+/** The limiter's burst allowance, plus one piece in flight. */
 const AT_ONCE_S = 0.25 + 0.1;
 const LEAST_MS = 1000 * ((8 * ON_WIRE * 4 * ELEMENTS) / BITS_PER_S - AT_ONCE_S);
 
@@ -30,7 +30,7 @@ afterEach(async () => {
   await run.close();
 });
 
-/** Trains until the first merge. @returns when things happened, and what islands were said to do */
+/** Trains until the first merge. @returns event times, and the islands that were dropped */
 async function untilMerged(caps: { readonly up?: LinkTurns; readonly down?: LinkTurns; readonly host?: LinkTurns }) {
   const records: RunRecord[] = [];
   const atMs = { admitted: 0, sent: 0, merged: 0 };
@@ -71,20 +71,20 @@ async function untilMerged(caps: { readonly up?: LinkTurns; readonly down?: Link
   return { atMs, gone };
 }
 
-it('an island sends no more than its cap, and keeps its lease meanwhile', async () => {
+it('an island respects its upload cap and keeps its lease', async () => {
   const { atMs, gone } = await untilMerged({ up: capped() });
   expect(atMs.merged - atMs.sent).toBeGreaterThan(LEAST_MS);
   expect(gone).toEqual([]);
 });
 
-it('nor does it take more than that', async () => {
+it('an island respects its download cap', async () => {
   const { atMs, gone } = await untilMerged({ down: capped() });
-  // Trained on is what has come; the system keeps some of it before it is read.
+  // Training starts once the model has arrived. The operating system buffers part of it early.
   expect(atMs.sent - atMs.admitted).toBeGreaterThan(LEAST_MS / 2);
   expect(gone).toEqual([]);
 });
 
-it('a coordinator keeps to a cap of its own', async () => {
+it('a coordinator respects its own upload cap', async () => {
   const { atMs, gone } = await untilMerged({ host: capped() });
   expect(atMs.sent - atMs.admitted).toBeGreaterThan(LEAST_MS);
   expect(gone).toEqual([]);

@@ -37,7 +37,7 @@ function scripted(inbox: Incoming[]): CoordinatorConnection {
 const alive: Incoming = { kind: 'told', message: { kind: 'alive' } };
 const start: Incoming = { kind: 'told', message: { kind: 'start' } };
 
-it('greetings are heeded while there is long work; what is about the model waits, and keeps its order', async () => {
+it('handles the handshake during a long task, and queues other messages in order', async () => {
   const inbox = new ConnectionInbox(scripted([alive, { kind: 'lost' }, start, alive]));
   const heeded: string[] = [];
   const result = await inbox.during(
@@ -48,7 +48,7 @@ it('greetings are heeded while there is long work; what is about the model waits
   expect([await inbox.next(0), await inbox.next(0), await inbox.next(0)]).toEqual([start, alive, 'timeout']);
 });
 
-it('short work is waited for as it is, and is over when it is over', async () => {
+it('returns as soon as a short task finishes', async () => {
   const inbox = new ConnectionInbox(scripted([alive]));
   const startMs = performance.now();
   expect(
@@ -65,14 +65,14 @@ it('short work is waited for as it is, and is over when it is over', async () =>
 it.each([
   ['nothing else is to be done', []],
   ['something waits that has to come after it', [start]],
-])('whoever leaves does not wait for data that do not come: %s', async (_, items) => {
+])('leaving abandons a task that is blocked on data: %s', async (_, items) => {
   const inbox = new ConnectionInbox(scripted([...items]));
   const work = inbox.during(new Promise<never>(() => {}), async () => {});
   setTimeout(() => inbox.leave(), 600);
   await expect(work).rejects.toThrow(LeftAtWork);
 });
 
-it('a trainer that still waits for its data is ended, and not asked to end', async () => {
+it('terminates a trainer that is still waiting for data, without calling release', async () => {
   const called: string[] = [];
   let isOver = false;
   const trainer = new RemoteTrainer({
@@ -89,7 +89,7 @@ it('a trainer that still waits for its data is ended, and not asked to end', asy
   expect([called, isOver]).toEqual([['prepare'], true]);
 });
 
-it('an island whose steps take longer than a coordinator waits for a hello comes back in the middle of one', async () => {
+it('an island reconnects during a step that outlasts the handshake timeout', async () => {
   const run = await hosted({}, { leaseMs: 60_000 });
   const way = await CuttableProxy.open(run.server.port);
   const route = { url: `ws://127.0.0.1:${way.port}/v1/run`, fingerprint: undefined, localAddress: undefined };

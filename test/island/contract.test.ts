@@ -17,7 +17,7 @@ const terms: Terms = {
 };
 
 describe('a contract', () => {
-  it('holds for the site that has signed it, as it was then', async () => {
+  it('is valid only for the site that signed it, and only unchanged', async () => {
     const site = await newIdentity();
     const approval = { key: site.publicKey, atS: 5, signature: await site.sign(contractText(terms, 5)) };
     expect(await requireApproved({ terms, approval }, site.publicKey)).toBe(terms);
@@ -29,27 +29,27 @@ describe('a contract', () => {
     await refused({ terms, approval }, (await newIdentity()).publicKey);
   });
 
-  it('is broken by any change of the run, which is named', () => {
+  it('rejects any change to the run and names it', () => {
     const offered = (outer: object) => () => requireSameTerms(terms, { run: 'ward-1', job: { islands: 4, outer } });
     const { secureAggregation } = terms.job.outer as { readonly secureAggregation: object };
     expect(offered({ strategy: 'fedavg', secureAggregation, proximal: undefined })).not.toThrow();
     expect(offered({ strategy: 'fedavg', secureAggregation: { minSites: 2, range: 8 } })).toThrow(
       /job\.outer\.secureAggregation\.minSites is 2, but was 3/,
     );
-    expect(offered({ strategy: 'fedavg' })).toThrow(/job\.outer\.secureAggregation is left out, and was \{/);
+    expect(offered({ strategy: 'fedavg' })).toThrow(/job\.outer\.secureAggregation is not set, but was \{/);
     expect(() => requireSameTerms(terms, { hostKey: 'X'.repeat(43) })).toThrow(/hostKey is "X/);
     expect(() => requireSameTerms(terms, { preparation: 'b'.repeat(64) })).toThrow(/preparation is "b/);
   });
 });
 
-describe('the log of what a site has sent', () => {
+describe('the audit log', () => {
   const written = async (file: string) => {
     const entries = [];
     for await (const entry of readAudit(file)) entries.push(entry);
     return entries;
   };
 
-  it('has every message and transfer before it leaves, over restarts', async () => {
+  it('records every message and transfer before it is sent, across restarts', async () => {
     const file = path.join(mkdtempSync(path.join(tmpdir(), 'heliotrope-audit-')), 'ward', 'audit.jsonl');
     const sent: unknown[] = [];
     const inner = {
@@ -66,7 +66,7 @@ describe('the log of what a site has sent', () => {
     ]);
   });
 
-  it('shows from where on it was changed, or where something was taken out', async () => {
+  it('detects the first changed or removed entry', async () => {
     const file = path.join(mkdtempSync(path.join(tmpdir(), 'heliotrope-audit-')), 'audit.jsonl');
     const log = new AuditFile(file, () => 7);
     for (const reason of ['a', 'b', 'c']) log.add({ kind: 'leaving', reason }, 1);

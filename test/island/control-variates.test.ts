@@ -10,14 +10,14 @@ import { contributionOf, mergeFragment } from '../../src/outer/merge.ts';
 import { freshFragment } from '../../src/outer/outer-optimizer.ts';
 import { STRATEGIES } from '../../src/outer/settings.ts';
 
-/** y = w x + b, and one number for each. */
+/** y = w x + b, with scalar w and b. */
 const model: MlpConfig = { architecture: 'mlp', inputs: 1, hidden: [], outputs: 1, task: 'regression' };
 const RATE = 0.05;
 const STEPS = 20;
 const settings = STRATEGIES.scaffold({ islands: 2, steps: 1, inner: 'sgd' });
 const [fragment] = fragmentsOf(model, settings);
 
-/** A site whose rows (x, t) and (−x, −t) are fitted best by w = t / x, the more sharply the larger x is; b is 0. */
+/** A site with rows (x, t) and (−x, −t). Its optimum is w = t / x, b = 0, and its curvature grows with x. */
 interface Site {
   readonly x: number;
   readonly t: number;
@@ -26,7 +26,7 @@ const SITES: readonly Site[] = [
   { x: 1, t: 1 },
   { x: 2, t: -4 },
 ];
-/** Of the mean of (w x − t)². */
+/** Gradient of the mean of (w x − t)². */
 const gradient = ({ x, t }: Site, w: number): number => 2 * x * (w * x - t);
 const batchOf = ({ x, t }: Site): Batch => ({
   input: Float32Array.of(x, -x),
@@ -108,9 +108,9 @@ function scaffold(count: number): readonly number[] {
 }
 
 describe('SCAFFOLD', () => {
-  it('goes the way of the paper’s algorithm, though nobody sends a control variate', async () => {
+  it('follows the paper’s algorithm without transmitting control variates', async () => {
     const expected = scaffold(6);
-    // A device with memory of its own is given each correction anew.
+    // A device with separate memory needs each correction copied to it.
     for (const sharedMemory of [true, false]) {
       const found = await rounds(6, true, { ...nodeRuntime(), sharedMemory });
       found.forEach((w, i) => {
@@ -120,10 +120,10 @@ describe('SCAFFOLD', () => {
     expect(Math.abs(expected[5]! - expected[0]!)).toBeGreaterThan(0.1);
   });
 
-  it('finds the joint optimum of islands that disagree, which federated averaging misses by a known amount', async () => {
+  it('converges to the joint optimum on non-IID data, which FedAvg misses by a known amount', async () => {
     // Curvatures 2 x² weigh the islands' own optima, 1 and −2.
     const joint = (2 * 1 + 8 * -2) / (2 + 8);
-    // Of its way to its own optimum an island goes 1 − (1 − ηa)ᴷ in a round, whatever the curvature weighs.
+    // In one round, an island covers 1 − (1 − ηa)ᴷ of the distance to its own optimum.
     const [mild, sharp] = [1 - (1 - 2 * RATE) ** STEPS, 1 - (1 - 8 * RATE) ** STEPS] as const;
     const averaged = (mild * 1 + sharp * -2) / (mild + sharp);
     expect((await rounds(60, true)).at(-1)).toBeCloseTo(joint, 3);
@@ -132,7 +132,7 @@ describe('SCAFFOLD', () => {
   });
 });
 
-/** Sites whose loss is a/2 (w − b)², without an engine: for who is there and who is not. */
+/** Sites with the loss a/2 (w − b)² and no engine, for testing membership changes. */
 class Sites {
   global = Float32Array.of(0);
   step = 0;
@@ -153,7 +153,7 @@ class Sites {
     this.#sites.pop();
   }
 
-  /** @param merged those whose update is in the merge @param steps of the round */
+  /** @param merged selects the sites whose updates are merged @param steps the round length */
   round(merged: (site: number) => boolean = () => true, steps = STEPS): void {
     const handedIn = this.#sites.flatMap(({ a, b, variates }, site) => {
       if (!merged(site)) return [];
@@ -173,14 +173,14 @@ class Sites {
   }
 }
 
-describe('an island that is not always there', () => {
+describe('SCAFFOLD with changing membership', () => {
   const three = (share = 1): Sites => {
     const sites = new Sites(share);
     for (const [a, b] of [[0.5, 0] as const, [1.5, 1] as const, [2.5, 4] as const]) sites.join(a, b);
     return sites;
   };
 
-  it('joins late, and is part of the optimum then', () => {
+  it('includes a late joiner in the optimum', () => {
     const sites = three();
     for (let i = 0; i < 5; i++) sites.round();
     sites.join(1, -5);
@@ -188,16 +188,16 @@ describe('an island that is not always there', () => {
     expect(sites.global[0]).toBeCloseTo(sites.optimum, 3);
   });
 
-  it('leaves for good, and pulls at the model no longer', () => {
+  it('removes the influence of an island that has left', () => {
     const sites = three();
-    // Its gradient is large then; with the paper's rule the others would correct for it for ever.
+    // Its gradient is large at this point. With the paper's rule, the others would correct for it forever.
     for (let i = 0; i < 3; i++) sites.round();
     sites.leave();
     for (let i = 0; i < 60; i++) sites.round();
     expect(sites.global[0]).toBeCloseTo(sites.optimum, 3);
   });
 
-  it('misses a merge, or has a round that was cut short', () => {
+  it('converges after a missed merge or a shortened round', () => {
     const sites = three();
     for (let i = 0; i < 4; i++) sites.round();
     sites.round((site) => site !== 1);
@@ -206,7 +206,7 @@ describe('an island that is not always there', () => {
     expect(sites.global[0]).toBeCloseTo(sites.optimum, 3);
   });
 
-  it('is drawn for a round now and then: the noise of who is drawn stays small', () => {
+  it('keeps the noise from client sampling small', () => {
     const spread = (share: number): number => {
       const sites = three(share);
       const found = Array.from({ length: 400 }, (_, round) => {

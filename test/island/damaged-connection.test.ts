@@ -16,7 +16,7 @@ afterEach(() => {
   server?.close();
 });
 
-it('of what comes after a damaged transfer nothing is heeded: it was meant for whoever has that one', async () => {
+it('drops everything after a corrupt transfer, because later items depend on it', async () => {
   const good = new Uint8Array(Float32Array.of(1, 2).buffer);
   const hash = await contentHash(good);
   const wrong = 'ab'.repeat(32);
@@ -76,7 +76,7 @@ it('of what comes after a damaged transfer nothing is heeded: it was meant for w
   expect(heard).toEqual(['connected', 'challenge', 'welcome', 'place 1', 'merged 1', 'place 2', 'lost']);
 });
 
-it('a welcome may name more tensors than a frame has room for', async () => {
+it('accepts a welcome message that is larger than a frame', async () => {
   const tensors = Array.from({ length: 30_000 }, (_, i) => ({
     name: `layers.${i}.weight`,
     shape: [1],

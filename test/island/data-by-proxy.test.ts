@@ -14,7 +14,7 @@ async function portOf(server: Server): Promise<number> {
   return (server.address() as AddressInfo).port;
 }
 
-it('data come through a proxy from the certificate that the invitation names, and from no other', async () => {
+it('data requests through a proxy accept only the pinned certificate', async () => {
   const { cert, private: key } = await generate([{ name: 'commonName', value: 'x' }]);
   const seen = { tunnels: 0, requests: 0 };
   const port = await portOf(createSecure({ cert, key }, (_, answer) => answer.end(`${++seen.requests}`)));

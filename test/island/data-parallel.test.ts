@@ -24,7 +24,7 @@ const batch = (island: number, step: number) => {
   };
 };
 
-it('data-parallel is one step on the batches of all, with SGD inside', async () => {
+it('data-parallel with inner SGD equals one step on the combined batch', async () => {
   const initial = initializeParameters(parametersOf(model), 1);
   const trainer = (microBatches: number): Promise<Trainer> =>
     Trainer.create(

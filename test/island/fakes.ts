@@ -5,7 +5,7 @@ import { newIdentity } from '../../src/protocol/identity.ts';
 
 const IDENTITY = await newIdentity();
 
-/** The world of an island that does nothing of its own. */
+/** A platform that does nothing. */
 export const fakeHost = (change: Partial<IslandHost> = {}): IslandHost => ({
   name: 'island-1',
   identity: IDENTITY,
@@ -40,7 +40,7 @@ export const fakeTrainer = (change: Partial<IslandTrainer> = {}): IslandTrainer 
   ...change,
 });
 
-/** An exchange in this thread. */
+/** An exchange that runs in this thread. */
 export function realExchange(): IslandExchange {
   let inner: FragmentExchange | undefined;
   return {
@@ -61,7 +61,7 @@ export function realExchange(): IslandExchange {
   };
 }
 
-/** An exchange that packs and opens nothing. */
+/** An exchange that skips encoding and decoding. */
 export const idleExchange: IslandExchange = {
   prepare: async () => {},
   contribute: async () => ({ form: 'update', codec: 'f32', payload: new Uint8Array(4) }),

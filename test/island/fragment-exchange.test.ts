@@ -13,7 +13,7 @@ const fragment: Fragment = {
 const at = (seed: number): Float32Array => Float32Array.from({ length: 600 }, (_, i) => Math.sin(seed * (i + 1)));
 const exchangeOf = (upCodec: CodecName, maxStaleness = 0) =>
   new FragmentExchange([fragment], { upCodec, maxStaleness }, [at(1)]);
-/** A merged fragment as the coordinator sends it: the way from where islands are to `next`. */
+/** A merged fragment as the coordinator sends it: the delta from `base` to `next`. */
 const merged = (base: Float32Array, next: Float32Array) => {
   const codec = codecFor('int8', fragment);
   const nothing = new Float32Array(600);
@@ -21,8 +21,8 @@ const merged = (base: Float32Array, next: Float32Array) => {
   return packUpdate(codec, { parameters: next, base, residual: nothing, sign: 1, memory });
 };
 
-describe("an island's side of the exchange", () => {
-  it('goes on from its checkpoint to the same bytes, with every kind of codec', () => {
+describe('FragmentExchange', () => {
+  it('produces the same bytes after restoring a checkpoint, with every kind of codec', () => {
     for (const codec of ['int4', 'top-1/8+int4', 'low-rank-3+int4'] as const) {
       const straight = exchangeOf(codec);
       let base = at(1);
@@ -44,12 +44,12 @@ describe("an island's side of the exchange", () => {
     }
   });
 
-  it('loses nothing where its codec changes with its link, be the usual one exact or not', () => {
+  it('carries the residual across codec changes, with a lossless or lossy default codec', () => {
     for (const usual of ['f32', 'int4'] as const) {
       const exchange = exchangeOf(usual);
       const codecs = ['int2', undefined, 'sign', 'int8', undefined] as const;
       const own = at(2);
-      // What arrives of the same way again and again is on average that way.
+      // Repeated encodings of the same delta average to that delta.
       const sum = new Float32Array(600);
       for (const [i, thrifty] of codecs.entries()) {
         const { form, codec, payload } = exchange.contribute(0, own, i + 1, thrifty);
@@ -65,7 +65,7 @@ describe("an island's side of the exchange", () => {
     }
   });
 
-  it('starts from the same residual when it is asked again, or its contribution was lost', () => {
+  it('reuses the residual when an update is requested again or was lost', () => {
     const exchange = exchangeOf('int4');
     const once = exchange.contribute(0, at(2), 1);
     expect(exchange.contribute(0, at(2), 1).payload).toEqual(once.payload);
@@ -75,7 +75,7 @@ describe("an island's side of the exchange", () => {
     expect(exchange.contribute(0, at(2), 2).payload).not.toEqual(once.payload);
   });
 
-  it('knows after a reconnection, too, whether its contribution was merged', () => {
+  it('knows after a reconnection whether its update was merged', () => {
     for (const [round, same] of [
       [0, true],
       [1, false],
@@ -88,14 +88,14 @@ describe("an island's side of the exchange", () => {
     expect(() => exchangeOf('int4').reset(0, new Float32Array(3), 0)).toThrow(/3 values instead of 600/);
   });
 
-  it('contributes the parameters themselves in full precision, and a difference where bases may lie behind', () => {
+  it('sends parameters in f32, and a delta if bases may be stale', () => {
     expect(exchangeOf('f32').contribute(0, at(2), 1)).toEqual(packWhole(at(2)));
     const { form, payload } = exchangeOf('f32', 1).contribute(0, at(2), 1);
     expect(form).toBe('update');
     expect(decodeAll(codecFor('f32', fragment), payload)).toEqual(at(1).map((x, i) => x - at(2)[i]!));
   });
 
-  it('goes on from the version that it is told, also when a newer one has come meanwhile', () => {
+  it('rebases to the given version, even if a newer one has arrived', () => {
     const exchange = exchangeOf('f32', 4);
     const first = merged(at(1), at(3));
     exchange.receive(0, 1, first.encoded, 0);
@@ -104,7 +104,7 @@ describe("an island's side of the exchange", () => {
     const codec = codecFor('f32', fragment);
     const { payload } = exchange.contribute(0, at(2), 1);
     expect(decodeAll(codec, payload)).toEqual(first.arrives.map((x, i) => x - at(2)[i]!));
-    // One that came whole takes the place of what came before, and is gone on from when that is said.
+    // A full fragment replaces the earlier versions, and becomes the base only on rebase.
     exchange.show(0, 5, at(6), 0);
     expect(exchange.contribute(0, at(2), 1).payload).toEqual(payload);
     exchange.rebase(0, 2);
@@ -113,7 +113,7 @@ describe("an island's side of the exchange", () => {
     expect(decodeAll(codec, exchange.contribute(0, at(2), 1).payload)).toEqual(at(6).map((x, i) => x - at(2)[i]!));
   });
 
-  it('differs from its base, and not from what has come since, until it takes that', () => {
+  it('encodes relative to its base, not a newer version, until it rebases', () => {
     const exchange = exchangeOf('f32', 1);
     const { encoded, arrives } = merged(at(1), at(3));
     exchange.receive(0, 1, encoded, 0);

@@ -51,7 +51,7 @@ const read = async (place: string, run = 'a-run'): Promise<IslandCheckpoint> => 
 };
 
 describe('an island’s checkpoint', () => {
-  it('is read tensor by tensor as it was written, and is one safetensors file that was written whole', async () => {
+  it('round-trips tensor by tensor, as one valid safetensors file', async () => {
     await fc.assert(
       fc.asyncProperty(checkpoint, async (saved) => {
         const place = folder();
@@ -67,7 +67,7 @@ describe('an island’s checkpoint', () => {
     );
   });
 
-  it('is refused when it was cut off, and says what to do', async () => {
+  it('is rejected with a remedy if truncated', async () => {
     const [saved] = fc.sample(checkpoint, 1);
     const place = folder();
     await saveIslandCheckpoint(checkpointFolder(place), saved!);
@@ -80,7 +80,7 @@ describe('an island’s checkpoint', () => {
     await expect(read(place)).rejects.toThrow(/not a whole safetensors file/);
   });
 
-  it('is refused when it is another run’s', async () => {
+  it('is rejected if it belongs to another run', async () => {
     const [saved] = fc.sample(checkpoint, 1);
     const place = folder();
     await saveIslandCheckpoint(checkpointFolder(place), saved!);

@@ -22,7 +22,7 @@ function table(name: string, lines: readonly string[]): string {
 }
 const ROWS = table('rows.csv', ['x,y', ...Array.from({ length: 40 }, (_, i) => `${i * i},${i % 3}`)]);
 
-/** A site's trainers, one after the other, with the global parameters that they are given. */
+/** Starts successive trainers for one site from given global parameters. */
 async function site(name: string, more: object, rows = ROWS) {
   const run = {
     data: { table: rows, target: 'y', private: true },
@@ -57,10 +57,10 @@ const EXCHANGE = { residuals: [], memories: [] };
 const steps = async (trainer: LocalTrainer, count: number): Promise<void> => {
   for (let i = 0; i < count; i++) await trainer.step();
 };
-/** Where the others have pulled the model. */
+/** Global parameters that other islands have moved. */
 const pulled = (own: Float32Array): Float32Array => own.map((x, i) => x + 0.01 * Math.sin(i));
 
-it('an island that is started again goes on with its control variates, in the middle of a round', async () => {
+it('a restarted island restores its control variates in mid-round', async () => {
   const { start, initial } = await site('corrected', {
     model: { architecture: 'mlp', hidden: [8] },
     outer: { strategy: 'scaffold', innerSteps: 4 },
@@ -83,7 +83,7 @@ it('an island that is started again goes on with its control variates, in the mi
   expect(await second.snapshot(0)).toEqual(expected);
   await second.release();
 
-  // Without them it would be somewhere else.
+  // Without the variates, the result differs.
   const forgetful = await start(global);
   await forgetful.skipTo(4);
   await steps(forgetful, 4);
@@ -92,7 +92,7 @@ it('an island that is started again goes on with its control variates, in the mi
   await forgetful.release();
 });
 
-it('a last layer that stays at home is there again after a restart, though the run has gone on without its site', async () => {
+it('a personalized head is restored after a restart, even if the run has advanced', async () => {
   const { start, initial } = await site('personal', {
     model: { architecture: 'mlp', hidden: [8], personal: 'head' },
     inner: { optimizer: 'adamw', rate: 0.05 },
@@ -102,7 +102,7 @@ it('a last layer that stays at home is there again after a restart, though the r
   const fresh = (await first.evaluate(0, 1)).lossSum;
   await steps(first, 30);
   const global = await first.snapshot(0);
-  // One input and 8 hidden units; the 9 × 3 numbers behind them are not handed in.
+  // One input and 8 hidden units. The head's 9 × 3 parameters are not uploaded.
   expect(global).toHaveLength(2 * 8);
   await first.take(0, global, NOTHING, 30);
   const trained = (await first.evaluate(0, 1)).lossSum;
@@ -112,7 +112,7 @@ it('a last layer that stays at home is there again after a restart, though the r
   await first.release();
 
   const second = await start(global);
-  // Version 5 is not the one that its checkpoint is about.
+  // The checkpoint is of a version other than 5.
   expect((await second.restore(null, [5]))!.clocks).toBeNull();
   await second.skipTo(150);
   expect((await second.evaluate(0, 1)).lossSum).toBeCloseTo(trained, 5);
@@ -121,7 +121,7 @@ it('a last layer that stays at home is there again after a restart, though the r
   await second.release();
 });
 
-it('a last layer that was to stay at home is not handed to a host that says no more of it', async () => {
+it('a personalized head is not restored into a run that would upload it', async () => {
   const model = { architecture: 'mlp', hidden: [8] };
   const before = await site('promised', { model: { ...model, personal: 'head' } });
   const first = await before.start(before.initial);
@@ -134,7 +134,7 @@ it('a last layer that was to stay at home is not handed to a host that says no m
   await second.release();
 });
 
-it('two sites that call the same by opposite names learn together where each has a last layer of its own', async () => {
+it('two sites with opposite labels both learn when each has a personalized head', async () => {
   const opposite = (swapped: boolean): string => {
     const row = (_: unknown, i: number): string => {
       const [x, y] = [((i * 37) % 100) / 50 - 1, ((i * 61) % 100) / 50 - 1];
@@ -165,12 +165,12 @@ it('two sites that call the same by opposite names learn together where each has
       found.reduce((all, each) => all + of(each), 0);
     return sum(({ correct = 0 }) => correct) / sum(({ tokens }) => tokens);
   };
-  // Of what one is right about, the other is wrong.
+  // A shared head is right for one site exactly when it is wrong for the other.
   expect(await accuracy({})).toBeCloseTo(0.5, 1);
   expect(await accuracy({ personal: 'head' })).toBeGreaterThan(0.9);
 });
 
-it('an island that is new, or returns to a run that went on, begins with the momentum of the others', async () => {
+it('a new or returning island starts from the shared momentum', async () => {
   const { start, fragments, initial } = await site('warm', {
     model: { architecture: 'mlp', hidden: [8, 8] },
     outer: { shareMomentumEvery: 3 },

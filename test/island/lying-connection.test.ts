@@ -12,7 +12,10 @@ import { settingsFor } from '../coordinator/world.ts';
 import { fakeHost, fakeTrainer, realExchange } from './fakes.ts';
 import { LyingConnection } from './lying-connection.ts';
 
-/** Real sessions and sockets, a coordinator with all its parts, and four islands of which the last one lies: what the seeded worlds assert, once each. */
+/**
+ * Real sessions, sockets and coordinator with four islands, the last malicious. Repeats the simulator's checks once
+ * each.
+ */
 
 const ISLANDS = 4;
 
@@ -58,7 +61,7 @@ async function runWith(lie: LieName) {
 }
 
 it.concurrent.each(Object.keys(LIES) as LieName[])(
-  'one that %s stops nobody, and gets nobody honest banned',
+  'an island that %s neither stops the run nor gets an honest island banned',
   async (lie) => {
     const { ending, state, records } = await runWith(lie);
     expect(ending.status).toBe('finished');

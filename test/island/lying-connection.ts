@@ -10,13 +10,16 @@ import type { Known, Lie } from '../coordinator/liars.ts';
 export interface LyingOptions {
   readonly identity: Identity;
   readonly random: Random;
-  /** What it lies about now. */
+  /** The current misbehavior. */
   readonly lie: () => Lie;
 }
 
 const VOLUNTEERS_MS = 250;
 
-/** A real island's way to the coordinator on which a lie stands: it signs what it says instead with the island's own key. Only whole float32 parameters are scaled. */
+/**
+ * A connection that tampers with a real island's messages and re-signs them with its key. It scales only full float32
+ * parameters.
+ */
 export class LyingConnection implements CoordinatorConnection {
   readonly #inner: CoordinatorConnection;
   readonly #options: LyingOptions;

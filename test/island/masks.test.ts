@@ -14,7 +14,7 @@ import { prepareData } from '../../src/run/data/prepare-data.ts';
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-masks-'));
 afterAll(() => rmSync(home, { recursive: true }));
 
-/** The losses of an island's first steps, each on all rows: their order is nothing then. */
+/** The losses of an island's first steps. Each uses all rows, so the data order has no effect. */
 async function losses(island: string, dropout: number): Promise<readonly number[]> {
   const file = path.join(home, 'rows.csv');
   writeFileSync(file, `x,y\n${Array.from({ length: 40 }, (_, i) => `${i * i},${i % 3}`).join('\n')}\n`);
@@ -59,7 +59,7 @@ async function losses(island: string, dropout: number): Promise<readonly number[
 }
 const apart = (a: readonly number[], b: readonly number[]): number => Math.max(...a.map((x, i) => Math.abs(x - b[i]!)));
 
-it('islands with the same shard drop units of their own, the same each time', async () => {
+it('islands that share a shard have different but reproducible dropout masks', async () => {
   expect(apart(await losses('island-1', 0), await losses('island-2', 0))).toBeLessThan(1e-5);
   const [one, again, other] = [
     await losses('island-1', 0.5),

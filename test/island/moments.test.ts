@@ -14,7 +14,7 @@ const withMoment = (name: string, ...values: number[]) => ({
   moments: new Map(MOMENTS).set(name, Float32Array.from(values)),
 });
 
-it('what an optimizer remembers comes back as it was, whatever the order of its parameters', () => {
+it('optimizer state round-trips, regardless of parameter order', () => {
   const other = new Map([...MOMENTS].reverse());
   expect(packMoments({ ...STATE, moments: other })).toEqual(packMoments(STATE));
   const { moments, ...head } = open({});
@@ -22,17 +22,17 @@ it('what an optimizer remembers comes back as it was, whatever the order of its 
   expect(new Map([...moments].sort())).toEqual(new Map([...MOMENTS].sort()));
 });
 
-/** With such moments an island could know where its steps lead without computing them. */
+/** With such state, an island could predict its update without training. */
 it.each([
   ['longer than clipped gradients add up to', withMoment('w:momentum', 1e6, 0)],
   ['squares that outweigh every gradient', withMoment('b:square', 1e6)],
   ['a square below zero', withMoment('b:square', -1)],
   ['no numbers', withMoment('b:mean', Number.NaN)],
   ['an age that is none', { age: -1 }],
-])('moments that no training leads to are refused: %s', (_, change) => {
+])('rejects optimizer state that cannot result from training: %s', (_, change) => {
   expect(() => open(change)).toThrowError(expect.objectContaining({ code: 'HELIO-4004' }));
 });
 
-it('moments of another model are refused', () => {
+it('rejects the optimizer state of another model', () => {
   expect(() => unpackMoments(new Uint8Array(5), MOMENTS, INNER)).toThrow(/5 bytes instead of 48/);
 });

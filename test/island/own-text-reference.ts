@@ -8,12 +8,12 @@ import { tokenize } from '../../src/data/text/tokenized-text.ts';
 import { loadTokenizer } from '../../src/data/tokenizer.ts';
 import { filesBeside } from '../../src/ml/models/tokenizer-files.ts';
 
-/** Token ids of an owner's text, which islands in other languages have to find too, by version 1 of the text reader. */
+/** Reference token ids for an owner's text (text reader version 1), which islands in other languages must reproduce. */
 
 const TOKENIZERS = path.resolve(import.meta.dirname, '../fixtures/tokenizers');
 const NAMES = ['bert', 'gpt2', 'llama2', 'llama3', 't5'];
 
-/** A file is a text, so many times. */
+/** Each file is a text and its repeat count. */
 const FILES: Readonly<Record<string, readonly [text: string, times: number]>> = {
   'b/long.txt': ['It was the best of times, it was the worst of times:\n  naïve cafés,\tand 1,859 pages. 你好\n', 700],
   'a.txt': ['\ufeffOne line.\r\nAnother one.', 1],
@@ -40,7 +40,7 @@ export function ownTextReference() {
       documents: [...documents],
       length: all.length,
       first: [...all.subarray(0, 24)],
-      // Of all of them, four bytes each, the lowest first.
+      // Hash of all ids as little-endian uint32.
       sha256: createHash('sha256').update(all).digest('hex'),
     };
   });

@@ -19,7 +19,7 @@ const STEPS = 150;
 const BATCH = 20;
 const CLASSES = 8;
 
-/** Points without any pattern: what a model knows of their classes, it knows by heart. */
+/** Random points with random labels, which a model can only memorize. */
 function points(seed: number): ExampleReader {
   const random = seededRandom(seed);
   const set = {
@@ -77,8 +77,8 @@ async function opened(privacy: string, place = memory()) {
   return { examples, said };
 }
 
-describe('an island that protects its examples', () => {
-  it('finds the noise with which its ε lasts for the run, and says both before it trains', async () => {
+describe('DP-SGD on an island', () => {
+  it('calibrates the noise to the run’s ε, and logs both before training', async () => {
     const { examples, said } = await opened('{ epsilon: 3 }');
     for (let step = 0; step < STEPS; step++) expect(await examples.draw(step)).not.toBeNull();
     expect(examples.epsilon).toBeLessThanOrEqual(3);
@@ -89,7 +89,7 @@ describe('an island that protects its examples', () => {
     );
   });
 
-  it('takes no step that would say more', async () => {
+  it('takes no step beyond the privacy budget', async () => {
     const { examples, said } = await opened('{ epsilon: 3, noise: 2 }');
     let steps = 0;
     while ((await examples.draw(steps)) !== null) steps++;
@@ -99,7 +99,7 @@ describe('an island that protects its examples', () => {
     expect(said.at(-1)).toMatch(/will not train on its data/);
   });
 
-  it('remembers after a restart what it has said, and after a crash rather more', async () => {
+  it('restores the spent budget after a restart, and overestimates it after a crash', async () => {
     const place = memory();
     const said = (steps: number) => nearlyExactEpsilon([{ noise: 4, rate: BATCH / EXAMPLES, steps }], 1e-5);
     const before = await opened('{ epsilon: 3, noise: 4 }', place);
@@ -108,7 +108,7 @@ describe('an island that protects its examples', () => {
     await before.examples.close();
     const { examples } = await opened('{ epsilon: 3 }', place);
     expect(examples.epsilon).toBeCloseTo(said(41), 6);
-    // What is left lasts for the rest of the run.
+    // The remaining budget lasts for the rest of the run.
     for (let step = 41; step < STEPS; step++) expect(await examples.draw(step)).not.toBeNull();
     expect(examples.epsilon).toBeGreaterThan(2.9);
     expect(examples.epsilon).toBeLessThanOrEqual(3);
@@ -138,10 +138,10 @@ const training = {
   threads: 1,
 } as const;
 
-describe('whoever asks a model which examples it was trained on', () => {
+describe('membership inference', () => {
   const fresh = initializeParameters(parametersOf(model), 1);
 
-  it('learns it from one that knows them by heart', async () => {
+  it('succeeds against a model that memorized its data', async () => {
     const trainer = await Trainer.create(training, fresh);
     for (let step = 0; step < STEPS; step++) {
       const rows = Array.from({ length: BATCH }, (_, i) => (step * BATCH + i) % EXAMPLES);
@@ -151,7 +151,7 @@ describe('whoever asks a model which examples it was trained on', () => {
     await trainer.release();
   });
 
-  it('can hardly do better than guess with a small ε', async () => {
+  it('is close to chance with a small ε', async () => {
     const { examples } = await opened('{ epsilon: 1 }');
     const trainer = await Trainer.create({ ...training, privacy: examples.gradients }, fresh);
     for (let step = 0; step < STEPS; step++) await trainer.step(...(await examples.draw(step))!);

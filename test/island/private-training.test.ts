@@ -25,7 +25,7 @@ writeFileSync(
   ),
 );
 
-/** An island's trainer before its first step. @param run of the run file, beside its privacy */
+/** An island's trainer before its first step. @param run the run file, without the privacy settings */
 async function trainerOf(name: string, run: object, privacy: object) {
   const text = JSON.stringify({ ...run, islands: 1, inner: { differentialPrivacy: privacy } });
   const job = resolveJob(parseRunFile(text, `${name}.yaml`), name);
@@ -64,8 +64,8 @@ async function trainerOf(name: string, run: object, privacy: object) {
   return { trainer, said, stateFolder };
 }
 
-describe('an island that trains with noise', () => {
-  it('tells neither a loss nor how many rows it drew, and trains no more once its ε is reached', async () => {
+describe('a trainer with DP-SGD', () => {
+  it('reveals neither loss nor sample size, and stops when its budget is spent', async () => {
     const run = { model: { architecture: 'mlp', hidden: [8] }, data: { table, target: 'y' }, batch: 16 };
     const wanted = { ...run, stop: { steps: 6 } };
     const { trainer, said, stateFolder } = await trainerOf('table', wanted, { epsilon: 5 });
@@ -87,7 +87,7 @@ describe('an island that trains with noise', () => {
     expect(readdirSync(stateFolder)).toContain('example-privacy.safetensors');
   });
 
-  it('takes documents for examples', async () => {
+  it('treats each document as an example', async () => {
     const run = {
       model: { architecture: 'gpt2', width: 8, layers: 1, heads: 2 },
       data: { paths: texts, packing: false },

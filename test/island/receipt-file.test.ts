@@ -8,7 +8,7 @@ import { keptIdentity } from '../../src/config/identity-file.ts';
 import { ReceiptFile } from '../../src/island/node/storage/receipt-file.ts';
 import { type Receipt, receiptText } from '../../src/protocol/receipts.ts';
 
-it('a receipt that was cut off when its process was killed spoils none of the others', async () => {
+it('a receipt truncated by a crash does not corrupt the others', async () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-receipts-'));
   const file = path.join(folder, 'receipts.jsonl');
   const identity = await keptIdentity(path.join(folder, 'run.key'));

@@ -8,7 +8,7 @@ import { newIdentity } from '../../src/protocol/identity.ts';
 import { FRESH, type Hosted, helloOf, hosted } from '../coordinator/hosted.ts';
 import { fakeHost, fakeTrainer, realExchange } from './fakes.ts';
 
-/** A model of 16 MiB, and a way to its coordinator that breaks once, after 5 MiB in one direction. */
+/** A 16 MiB model, and a connection that breaks once after 5 MiB in one direction. */
 
 const MIB = 2 ** 20;
 const ELEMENTS = 4 * MIB;
@@ -23,7 +23,7 @@ afterEach(async () => {
   await open?.coordinator.close();
 });
 
-/** @returns bytes that passed in that direction: by connection, and in all at each merge */
+/** @returns the bytes sent in that direction: per connection, and in total at each merge */
 async function breaking(direction: 'up' | 'down') {
   const passed: number[] = [];
   const untilMerge: number[] = [];
@@ -54,7 +54,7 @@ async function breaking(direction: 'up' | 'down') {
   return { coordinator, connection, passed, untilMerge };
 }
 
-it('what an island is sent goes on where it broke off', async () => {
+it('an interrupted download resumes', async () => {
   const { coordinator, connection, passed } = await breaking('down');
   const identity = await newIdentity();
   const beginnings: (number | undefined)[] = [];
@@ -77,13 +77,13 @@ it('what an island is sent goes on where it broke off', async () => {
   }
   const [first, second] = beginnings;
   expect(first).toBeUndefined();
-  // Whole pieces came before the cut; after it only the rest, and little beside it.
+  // Complete pieces arrived before the cut. Only the remainder and a small overhead follow it.
   expect(second! / MIB).toBeOneOf([1, 2, 3, 4]);
   expect(passed[1]).toBeGreaterThan(4 * ELEMENTS - second!);
   expect(passed[1]).toBeLessThan(4 * ELEMENTS - second! + MIB / 10);
 });
 
-it('so does what it hands in', async () => {
+it('an interrupted upload resumes', async () => {
   const { coordinator, connection, passed, untilMerge } = await breaking('up');
   const host = fakeHost({ name: 'attic', invitation: await coordinator.invite() });
   const trainer = fakeTrainer({
@@ -91,7 +91,7 @@ it('so does what it hands in', async () => {
   });
   void new IslandSession(host, connection, trainer, realExchange()).run().catch(() => {});
   await expect.poll(() => untilMerge.length, { timeout: 20_000 }).toBeGreaterThan(0);
-  // Once to the cut, and then the rest: had it begun again, there would be 5 MiB more.
+  // Restarting the upload would have sent 5 MiB more.
   expect(passed.length).toBeGreaterThanOrEqual(2);
   expect(untilMerge[0]).toBeGreaterThan(4 * ELEMENTS);
   expect(untilMerge[0]).toBeLessThan(4 * ELEMENTS + 3 * MIB);

@@ -11,8 +11,8 @@ const routes = (count: number): readonly Route[] =>
 const failed: Ended = { why: 'ECONNREFUSED', heardMs: null, joinedMs: null, silent: false, retryAfterS: null };
 const hostOf = ({ url }: Route): string => new URL(url).hostname;
 
-describe('the search for a coordinator', () => {
-  it('tries every route, waits after each round, and says what came of each', () => {
+describe('RouteSearch', () => {
+  it('tries every route, backs off after each round, and reports each failure', () => {
     const search = new RouteSearch(routes(3), 60, 0, () => 1);
     const tried: [string, number][] = [];
     let nowMs = 0;
@@ -44,7 +44,7 @@ describe('the search for a coordinator', () => {
   it.each([
     ['at once', 10_500],
     ['after a while', 20_000],
-  ])('begins again with the first route when the coordinator says %s that it is good again', (_, atMs) => {
+  ])('returns to the first route when the coordinator signals %s that it works again', (_, atMs) => {
     const search = new RouteSearch(routes(3), 60, 0, () => 1);
     const joined = { ...failed, joinedMs: 0, heardMs: 10_000 };
     search.after(failed, 0);
@@ -54,7 +54,7 @@ describe('the search for a coordinator', () => {
     expect(hostOf(search.route)).toBe('10.0.0.1');
   });
 
-  it('goes at once to a first route that is good again, however long it has looked for one before', () => {
+  it('returns to a recovered first route without the accumulated backoff', () => {
     const search = new RouteSearch(routes(2), 60, 0, () => 1);
     for (let i = 0; i < 11; i++) search.after(failed, 1_000 * i);
     const called = { ...failed, joinedMs: 11_000, heardMs: 11_500, toFirst: true };
@@ -62,7 +62,7 @@ describe('the search for a coordinator', () => {
     expect(hostOf(search.route)).toBe('10.0.0.1');
   });
 
-  it('waits between half and all of twice the wait before, five seconds at first and never more than thirty', () => {
+  it('doubles its jittered delay, capped at five seconds initially and thirty overall', () => {
     fc.assert(
       fc.property(fc.array(fc.double({ min: 0, max: 1, noNaN: true }), { minLength: 1, maxLength: 60 }), (draws) => {
         let draw = 0;
@@ -79,20 +79,20 @@ describe('the search for a coordinator', () => {
     );
   });
 
-  it('counts patience from when the coordinator was last heard', () => {
+  it('counts the timeout from the coordinator’s last message', () => {
     const search = new RouteSearch(routes(1), 60, 0, () => 1);
     expect(search.after({ ...failed, joinedMs: 1_000, heardMs: 3_600_000 }, 3_615_000)).toBe(200);
     expect(search.after(failed, 3_659_000)).not.toBeNull();
     expect(search.after(failed, 3_661_000)).toBeNull();
   });
 
-  it('gives no route up that was not tried since', () => {
+  it('tries every route before giving up', () => {
     const search = new RouteSearch(routes(2), 0, 0, () => 1);
     expect(search.after(failed, 100_000)).toBe(0);
     expect(search.after(failed, 100_001)).toBeNull();
   });
 
-  it('stays on a good route, leaves one that fell silent, and asks none at once that ended at once', () => {
+  it('stays on a working route, leaves a silent one, and backs off after short connections', () => {
     const search = new RouteSearch(routes(2), 60, 0, () => 1);
     const joined: Ended = { ...failed, why: 'closed: 1012', joinedMs: 0, heardMs: 20_000 };
     expect([search.after(joined, 20_000), hostOf(search.route)]).toEqual([200, '10.0.0.1']);
@@ -102,7 +102,7 @@ describe('the search for a coordinator', () => {
     expect(waits).toEqual([0, 200, 0, 400, 0, 800, 0, 1_600]);
   });
 
-  it('waits as long as the coordinator says, on the same route, and with patience: it is there', () => {
+  it('follows the coordinator’s retry delay on the same route, without timing out', () => {
     const search = new RouteSearch(routes(2), 10, 0, () => 0);
     const full: Ended = { ...failed, why: 'refused: The run is full.', retryAfterS: 30 };
     for (let nowMs = 0; nowMs < 1e6; nowMs += 30_000)
@@ -111,7 +111,7 @@ describe('the search for a coordinator', () => {
     expect(search.after({ ...full, retryAfterS: 0 }, 1e6)).toBeGreaterThan(0);
   });
 
-  it('waits as long as a proxy asks, where all routes ask for it, and a minute at most; patience counts on', () => {
+  it('follows a proxy’s Retry-After for up to a minute if all routes send one, and still times out', () => {
     const search = new RouteSearch(routes(2), 1_000, 0, () => 0);
     const busy: Ended = { ...failed, why: 'HTTP 429', routeAfterS: 7 };
     expect([search.after({ ...busy, routeAfterS: 9 }, 0), search.after(busy, 0)]).toEqual([0, 7_000]);
@@ -123,7 +123,7 @@ describe('the search for a coordinator', () => {
     expect(search.after(busy, 1_001_000)).toBeNull();
   });
 
-  it('gives a slow coordinator more time each round', () => {
+  it('raises the connect timeout each round', () => {
     const search = new RouteSearch(routes(2), 60, 0, () => 0);
     const times: number[] = [];
     for (let i = 0; i < 10; i++) {

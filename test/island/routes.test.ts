@@ -16,7 +16,7 @@ import type { Route } from '../../src/island/transport/route-search.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { FRESH, type Hosted, helloOf, hosted, Puppet } from '../coordinator/hosted.ts';
 
-/** Ways to a coordinator that fail, over real sockets: only its own word ends an island. */
+/** Route failures over real sockets. Only the coordinator itself can refuse an island for good. */
 
 const ends: (() => unknown)[] = [];
 afterEach(async () => {
@@ -50,7 +50,7 @@ async function coordinator(change: Parameters<typeof hosted>[0] = {}, leaseMs = 
   return each;
 }
 
-/** Passes bytes on to that port, until `flows` says no. */
+/** A TCP proxy to a port, which forwards while `flows` returns true. */
 const passing = (port: () => number, flows: () => boolean = () => true): Promise<Server> =>
   listening(
     createServer((island) => {
@@ -59,14 +59,14 @@ const passing = (port: () => number, flows: () => boolean = () => true): Promise
         [island, server],
         [server, island],
       ] as const) {
-        // One that is half open passes on neither bytes nor ends.
+        // A half-open connection forwards neither data nor closes.
         from.on('error', () => {}).on('close', () => flows() && to.destroy());
         from.on('data', (data) => flows() && to.write(data));
       }
     }),
   );
 
-/** An island that joins, and remembers what it heard. */
+/** An island that joins and records the messages it receives. */
 async function island(routes: readonly Route[], invitation: string | null, patienceS = 20) {
   const sentences: string[] = [];
   const heard: string[] = [];
@@ -98,8 +98,8 @@ async function island(routes: readonly Route[], invitation: string | null, patie
   return { connection, sentences, heard, hears, ended };
 }
 
-describe('an island comes by another route', () => {
-  it('when the first accepts it and never speaks', async () => {
+describe('an island fails over to another route', () => {
+  it('when the first accepts the WebSocket but stays silent', async () => {
     const silent = await listening(createHttp());
     const sockets = new WebSocketServer({ server: silent });
     const { server, invite } = await coordinator();
@@ -107,19 +107,19 @@ describe('an island comes by another route', () => {
     await attic.hears('welcome');
     expect(sockets.clients.size).toBe(0);
     expect(attic.sentences).toEqual([
-      expect.stringMatching(/no answer within 5 s; trying on/),
+      expect.stringMatching(/no answer within 5 s; retrying/),
       `connected via 127.0.0.1:${server.port}`,
     ]);
   });
 
-  it('when the first accepts its connection and does not even answer the request', async () => {
+  it('when the first accepts the TCP connection but never responds', async () => {
     const silent = await listening(createServer());
     const { server, invite } = await coordinator();
     const attic = await island([at(portOf(silent)), at(server.port)], await invite());
     await attic.hears('welcome');
   });
 
-  it('when an uplink is half open, before the coordinator counts it as gone', async () => {
+  it('when an uplink is half open, before its lease expires', async () => {
     let flows = true;
     const { server, invite, records } = await coordinator({}, 8_000);
     const uplink = await passing(
@@ -135,7 +135,7 @@ describe('an island comes by another route', () => {
     expect(reasons).toEqual(['the island reconnected']);
   });
 
-  it('when nobody knows the name of the first, nobody listens at the second, and the third is of no form', async () => {
+  it('past a DNS failure, a refused connection and an invalid URL', async () => {
     const { server, invite } = await coordinator();
     const closed = await listening(createServer());
     const closedPort = portOf(closed);
@@ -151,7 +151,7 @@ describe('an island comes by another route', () => {
     expect(attic.sentences.join('\n')).toMatch(/nobody\.invalid.*\n.*ECONNREFUSED.*\n.*nonsense.*\nconnected via/s);
   });
 
-  it('when the first has another certificate, to which it says nothing', async () => {
+  it('when the first has the wrong certificate, without sending it anything', async () => {
     const [theirs, ours] = await Promise.all([0, 1].map(() => generate([{ name: 'commonName', value: 'x' }])));
     const fingerprint = createHash('sha256').update(new X509Certificate(ours!.cert).raw).digest('hex');
     let messages = 0;
@@ -169,7 +169,7 @@ describe('an island comes by another route', () => {
     expect([messages, attic.sentences[0]]).toEqual([0, expect.stringContaining('does not match the fingerprint')]);
   });
 
-  it('is looked at over several streams, too', async () => {
+  it('when the certificate is wrong with parallel streams', async () => {
     const { cert, private: key } = await generate([{ name: 'commonName', value: 'x' }]);
     const own = createHash('sha256').update(new X509Certificate(cert).raw).digest('hex');
     const { server, invite } = await coordinator({ tls: { cert, key } });
@@ -181,8 +181,8 @@ describe('an island comes by another route', () => {
   });
 });
 
-describe('an island comes again', () => {
-  it('after a 502 of a proxy, and whatever else is no word of the coordinator', async () => {
+describe('an island reconnects', () => {
+  it('after a proxy’s 502 and other HTTP errors', async () => {
     const { server, invite } = await coordinator();
     const statuses = [502, 503, 404, 429, 500, 403];
     const proxy = await listening(createHttp());
@@ -209,7 +209,7 @@ describe('an island comes again', () => {
 
   it('when the coordinator is killed at any point of the handshake', async () => {
     const { server, invite } = await coordinator();
-    // After so many bytes of its answer; of the upgrade first, and then of its challenge, its admission, and its welcome.
+    // Cut after this many response bytes: within the upgrade, the challenge, the admission and the welcome.
     const cuts = [0, 60, 130, 250, 500, 2_000];
     const link = await listening(
       createServer((client) => {
@@ -230,7 +230,7 @@ describe('an island comes again', () => {
     expect(cuts).toEqual([]);
   });
 
-  it('when the coordinator closes before its welcome, with whatever code', async () => {
+  it('when the coordinator closes before its welcome, with any code', async () => {
     const { server, invite } = await coordinator();
     const codes = [1000, 1001, 1008, 1011, 1012, 1013];
     const http = await listening(createHttp());
@@ -252,7 +252,7 @@ describe('an island comes again', () => {
     expect([codes, error?.code]).toEqual([[], 'HELIO-4002']);
   });
 
-  it('when the coordinator says that there is no place now, after as long as it says', async () => {
+  it('after the delay that a full coordinator requests', async () => {
     const { server, invite } = await coordinator();
     const full = await listening(createHttp());
     const sockets = new WebSocketServer({ noServer: true });
@@ -274,7 +274,7 @@ describe('an island comes again', () => {
         });
       });
     });
-    // It is there, so that patience has no say.
+    // The coordinator responds, so the reconnect timeout does not apply.
     const attic = await island([at(portOf(full))], await invite(), 1);
     await attic.hears('welcome');
     expect(atMs[1]! - atMs[0]!).toBeGreaterThan(1_990);
@@ -283,7 +283,7 @@ describe('an island comes again', () => {
     expect(attic.sentences[0]).toMatch(/The run is full\. Retrying in [23] s/);
   });
 
-  it('when its own connection of before, that nobody knows to be gone, still asks to join', async () => {
+  it('when its own stale connection is still waiting for admission', async () => {
     const { server } = await coordinator();
     const identity = await newIdentity();
     const [before, now] = [0, 1].map(() => new Puppet(server.port, 'attic', identity));
@@ -293,7 +293,7 @@ describe('an island comes again', () => {
     await now!.hello(null);
     expect(await now!.hears('refused')).toMatchObject({ code: 'HELIO-4003', retryAfterS: 15 });
     before!.close();
-    // Once the coordinator has seen it go.
+    // This succeeds once the coordinator notices the disconnect.
     const asksAgain = async (): Promise<boolean> => {
       const later = new Puppet(server.port, 'attic', identity);
       ends.push(() => later.close());
@@ -306,7 +306,7 @@ describe('an island comes again', () => {
     await expect.poll(asksAgain, { timeout: 20_000, interval: 500 }).toBe(true);
   });
 
-  it('not when the coordinator says its last word', async () => {
+  it('except after a final refusal', async () => {
     const { server, invite } = await coordinator();
     let connections = 0;
     const counted = await passing(
@@ -321,8 +321,8 @@ describe('an island comes again', () => {
   });
 });
 
-describe('an island ends', () => {
-  it('when its patience is over, and says what it tried', async () => {
+describe('an island exits', () => {
+  it('after the reconnect timeout, listing the routes tried', async () => {
     const silent = await listening(createServer());
     const bad = await listening(createHttp());
     bad.on('upgrade', (_, socket: Socket) => socket.end('HTTP/1.1 502 Bad Gateway\r\nConnection: close\r\n\r\n'));
@@ -361,7 +361,7 @@ describe('an island ends', () => {
       /does not use TLS/,
       /may begin with http:/,
     ],
-  ])('with what is to be done, when it finds %s', async (_, secure, change, why, remedy) => {
+  ])('with a remedy when it finds %s', async (_, secure, change, why, remedy) => {
     const [pair] = await Promise.all([generate([{ name: 'commonName', value: 'x' }])]);
     const tls = secure ? { cert: pair.cert, key: pair.private } : undefined;
     const { server, invite } = await coordinator({ tls });
@@ -374,7 +374,7 @@ describe('an island ends', () => {
     expect(attic.sentences[0]).toMatch(remedy);
   });
 
-  it('when a coordinator falls silent and stays so; no sooner', async () => {
+  it('only when a coordinator stays silent', async () => {
     let flows = true;
     const { server, invite } = await coordinator({}, 2_000);
     const link = await passing(
@@ -383,7 +383,7 @@ describe('an island ends', () => {
     );
     const attic = await island([at(portOf(link))], await invite(), 3);
     await attic.hears('welcome');
-    // Nothing but heartbeats for longer than lease and patience.
+    // Only heartbeats, for longer than the lease and the reconnect timeout.
     await sleep(6_000);
     expect(attic.heard).not.toContain('lost');
     flows = false;
@@ -391,7 +391,7 @@ describe('an island ends', () => {
     expect(attic.sentences[0]).toMatch(/connection lost \(silent for \d s\)/);
   });
 
-  it('when what answers makes no sense again and again', async () => {
+  it('after repeated malformed responses', async () => {
     const http = await listening(createHttp());
     let connections = 0;
     new WebSocketServer({ server: http }).on('connection', (socket) => {
@@ -403,7 +403,7 @@ describe('an island ends', () => {
   });
 });
 
-it('a coordinator that is stopped and continued has its island back', async () => {
+it('an island rejoins a coordinator that was suspended and resumed', async () => {
   const script = path.join(import.meta.dirname, '../coordinator/hosting.ts');
   const child = spawn(process.execPath, ['--disable-warning=ExperimentalWarning', script, '2000'], {
     stdio: ['pipe', 'pipe', 'inherit'],
@@ -421,7 +421,7 @@ it('a coordinator that is stopped and continued has its island back', async () =
   await attic.hears('welcome', 2);
 });
 
-it('an answer goes on the connection that the question came from', async () => {
+it('a reply is sent on the connection that carried the request', async () => {
   const http = await listening(createHttp());
   const heard: string[][] = [];
   let send = (): void => {};
@@ -442,7 +442,7 @@ it('an answer goes on the connection that the question came from', async () => {
   ends.push(() => connection.close());
   await expect.poll(() => heard.length).toBe(1);
   await sleep(300);
-  // Busy with a long step, it reads nothing, while one connection ends and the next begins.
+  // During a long step, the island reads nothing while one connection ends and the next opens.
   send();
   await expect.poll(() => heard.length).toBe(2);
   await sleep(300);

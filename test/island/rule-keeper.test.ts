@@ -13,7 +13,7 @@ import { hosted } from '../coordinator/hosted.ts';
 import { settingsFor } from '../coordinator/world.ts';
 import { fakeHost, fakeTrainer, realExchange } from './fakes.ts';
 
-/** Real sessions, sockets and a coordinator with all its parts; one island has an owner. */
+/** Real sessions, sockets and coordinator. One island follows this owner's rules. */
 
 class Owner implements OwnerRules {
   rest: Standing | null = null;
@@ -85,7 +85,7 @@ async function running(steps = 100_000) {
   };
 }
 
-it('takes no step more once its owner stops it, hands in what it has, and sleeps without a connection', async () => {
+it('a paused island stops stepping, uploads its work and disconnects', async () => {
   const run = await running();
   try {
     run.owner.stops();
@@ -95,7 +95,7 @@ it('takes no step more once its owner stops it, hands in what it has, and sleeps
     await expect.poll(() => run.island()?.rest?.connected, { timeout: 10_000 }).toBe(false);
     expect(run.steps()).toBe(stoppedAt);
     expect(run.mergedOf('island-2')).toBeGreaterThan(mergedBefore);
-    // Its lease is long over, and it is still what it was; the other trains on.
+    // Its lease has long expired but it is still a member, and the other island trains on.
     const others = run.mergedOf('island-1');
     await sleep(3_000);
     expect(run.island()).toMatchObject({ status: 'away', told: { reason: 'policy' } });
@@ -108,7 +108,7 @@ it('takes no step more once its owner stops it, hands in what it has, and sleeps
   }
 }, 60_000);
 
-it('computes no more than the share of the time that its owner gives', async () => {
+it('respects the owner’s duty cycle', async () => {
   const run = await running();
   try {
     const stepsIn = async (ms: number): Promise<number> => {
@@ -127,7 +127,7 @@ it('computes no more than the share of the time that its owner gives', async () 
   }
 }, 60_000);
 
-it('pauses after a step by its share of power, and not for one during which it was stopped', () => {
+it('delays the next step by the duty cycle, except after a step during which it was paused', () => {
   const owner = new Owner();
   const connection = new ReconnectingConnection({ openWire: openWebSocket, routes: [], patienceS: 10, log: () => {} });
   const keeper = new RuleKeeper(owner, connection, () => 5_000);
@@ -137,7 +137,7 @@ it('pauses after a step by its share of power, and not for one during which it w
   owner.allows(1);
   keeper.stepped(10, 1_000);
   owner.stops();
-  // What a governor says of a machine that draws nothing.
+  // The duty cycle that a governor reports while paused.
   owner.dutyShare = 0.05;
   keeper.stepped(10, 1_000);
   owner.allows();

@@ -11,11 +11,11 @@ import { type CoordinatorMessage, islandMessageSchema, parseMessage } from '../.
 import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/protocol/versions.ts';
 import { fakeHost, fakeTrainer, idleExchange } from './fakes.ts';
 
-/** An island between a scripted coordinator and a trainer that computes nothing: only the order of things is looked at. */
+/** A session between a scripted coordinator and a no-op trainer, to test the order of events. */
 
 const host = fakeHost();
 const trainer = fakeTrainer();
-/** Opening takes longer than the coordinator's next word. */
+/** Decoding takes longer than the coordinator's next message. */
 const exchange: IslandExchange = {
   ...idleExchange,
   receive: async () => {
@@ -35,7 +35,7 @@ const received = (content: Content): Incoming => ({
 const place = (version: number): Incoming =>
   told({ kind: 'place', fragment: 0, version, stepsUntilDue: 20, round: version });
 
-/** What an island hears until it has what it trains with. */
+/** The messages that an island receives while joining. */
 const joining = (outer: string): Incoming[] => [
   { kind: 'connected' },
   told({ kind: 'challenge', protocol: PROTOCOL_VERSION, oldest: OLDEST_PROTOCOL, nonce: 'a'.repeat(32), run: 'r' }),
@@ -70,7 +70,7 @@ const connectionOf = (change: Partial<CoordinatorConnection>): CoordinatorConnec
 });
 
 it.each(['', 'oneStepDelay: true, maxStaleness: 1, overlapSteps: 5'])(
-  'a pull that comes after a merged fragment finds it taken, also while it is still being opened (%s)',
+  'a pull waits until the preceding merged fragment is decoded and applied (%s)',
   async (outer) => {
     const merged = (version: number): Incoming[] => [
       place(version),
@@ -92,16 +92,16 @@ it.each(['', 'oneStepDelay: true, maxStaleness: 1, overlapSteps: 5'])(
       },
       next: async () => {
         const item = script.shift();
-        // A wait lets other things happen.
+        // Yield to other tasks.
         if (item === undefined) await sleep(1);
         return item ?? 'timeout';
       },
     });
     expect(await new IslandSession(host, connection, trainer, exchange).run()).toBe('finished');
-    // Hashed and signed beside training.
+    // Hashing and signing run in the background.
     await expect.poll(() => sent.length).toBe(2);
     const bases = sent.map((content) => (content.kind === 'contribution' ? content.version : -1));
-    // With one step of delay a fragment is taken after the contribution, so each base lies one behind, and never two.
+    // With one-step delay, a merge is applied after the upload, so each base is exactly one version behind.
     expect(bases).toEqual(outer === '' ? [1, 2] : [0, 1]);
   },
 );
@@ -124,7 +124,7 @@ it('an island that leaves while it waits for its data ends at once', async () =>
   expect(await session.run()).toBe('interrupted');
 });
 
-it('what it says is a message, also of a model that has diverged and by a clock that stands still', async () => {
+it('sends valid messages even with a diverged model and a stopped clock', async () => {
   const script: Incoming[] = [
     ...joining(''),
     told({ kind: 'evaluate', evaluation: 1, parts: [0, 1], of: 2 }),
@@ -152,7 +152,7 @@ it('what it says is a message, also of a model that has diverged and by a clock 
   expect(messages.some(({ kind }) => kind === 'progress')).toBe(true);
 });
 
-it('what it has for its region goes to no other connection than that of the relay that asked for it', async () => {
+it('sends regional updates only to the relay that requested them', async () => {
   const script: Incoming[] = [...joining(''), told({ kind: 'start' }), told({ kind: 'region', merges: 20 })];
   let sent = 0;
   let isGone = false;
@@ -167,7 +167,7 @@ it('what it has for its region goes to no other connection than that of the rela
   const slow: IslandExchange = {
     ...exchange,
     meet: async (...args) => {
-      // The relay dies while this is packed, and the island finds the coordinator itself.
+      // The relay dies during encoding, and the island fails over to the coordinator.
       if (sent > 0 && !isGone) {
         isGone = true;
         script.push({ kind: 'lost' }, { kind: 'connected' }, told({ kind: 'stop', reason: 'finished' }));
@@ -181,7 +181,7 @@ it('what it has for its region goes to no other connection than that of the rela
   expect([isGone, sentLater]).toEqual([true, 0]);
 });
 
-it('what is on its way already is not sent again when the coordinator asks again, and is once it has left', async () => {
+it('ignores a repeated pull while the upload is in flight, but not afterwards', async () => {
   const pull = told({ kind: 'pull', fragment: 0, version: 0 });
   const script: Incoming[] = [...joining(''), told({ kind: 'start' }), pull, pull, pull];
   const link = Promise.withResolvers<void>();

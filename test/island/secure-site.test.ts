@@ -5,7 +5,7 @@ import { contextOf } from '../../src/privacy/secure-sum/committee.ts';
 import { type Identity, newIdentity, updateText } from '../../src/protocol/identity.ts';
 import { type Contributor, maskingKeyText, type Sum, unmaskText, type Witness } from '../../src/protocol/secure-sum.ts';
 
-/** A coordinator that would like to see single updates, and what an island says to it. */
+/** An island's responses to a coordinator that tries to see individual updates. */
 
 const RUN = 'ward-1';
 const { outer } = resolveJob(
@@ -46,21 +46,21 @@ async function begin(count = 4): Promise<void> {
 const mask = (change: Partial<Sum> = {}, round = 1) =>
   wards[0]!.site.mask(RUN, outer, 0, { ...sum, ...change }, { ...WORK, round });
 
-describe('an island that is asked for an update under masks', () => {
+describe('an island that is asked for a masked update', () => {
   beforeAll(() => begin());
 
-  it('weighs by its share of a whole round', async () => {
+  it('is weighted by its fraction of a full round', async () => {
     expect((await mask()).hiding).toMatchObject({ weight: 0.5, sites: 4 });
   });
-  it('leaves where fewer take part than the run says', async () => {
+  it('leaves if there are fewer sites than the run requires', async () => {
     await expect(mask({ sites: sum.sites.slice(0, 2) })).rejects.toThrow(/for a sum with 1 other islands.*at least 2/);
   });
-  it('leaves where one island is counted several times', async () => {
+  it('leaves if one island is listed twice', async () => {
     await expect(mask({ sites: [sum.sites[0]!, sum.sites[1]!, sum.sites[1]!] })).rejects.toMatchObject({
       code: 'HELIO-4011',
     });
   });
-  it('leaves where a masking key is not signed by its island, as one that the coordinator made up', async () => {
+  it('leaves if a masking key is forged', async () => {
     const made = {
       ...sum.sites[1]!,
       masking: (await new SecureSite('x', host).maskingKey(RUN)).masking,
@@ -68,7 +68,7 @@ describe('an island that is asked for an update under masks', () => {
     };
     await expect(mask({ sites: [sum.sites[0]!, made, sum.sites[2]!] })).rejects.toThrow(/ward-1 has not signed/);
   });
-  it('leaves where a key that was signed before is replaced by another', async () => {
+  it('leaves if a previously verified key is replaced', async () => {
     await mask();
     const { masking } = await new SecureSite('x', host).maskingKey(RUN);
     const [own, ...others] = sum.sites;
@@ -76,42 +76,42 @@ describe('an island that is asked for an update under masks', () => {
       /ward-1 has not signed/,
     );
   });
-  it('leaves where two islands have one masking key, as masks with them would cancel out too soon', async () => {
+  it('leaves if two islands share a masking key', async () => {
     const { masking } = sum.sites[1]!;
     const signature = await host.sign(maskingKeyText(RUN, 'twin', masking));
     const twin = { island: 'twin', key: host.publicKey, masking, signature };
     await expect(mask({ sites: [...sum.sites, twin] })).rejects.toMatchObject({ code: 'HELIO-4011' });
   });
-  it('leaves where it would weigh so little that only a larger one is left', async () => {
+  it('leaves if its weight would be negligible', async () => {
     await expect(mask({ wholeWeight: 1e9 })).rejects.toThrow(/a full round to 1000000000, which makes .* negligible/);
   });
-  it('has another masking key for each sum, and forgets the one of before', async () => {
+  it('rotates its masking key after each sum, and discards the old one', async () => {
     await begin();
     const { site, identity } = wards[0]!;
     const before = sum;
     const renewed = { island: 'ward-0', key: identity.publicKey, ...(await site.renewMaskingKey(RUN)) };
-    // The coordinator may not have heard of it when it asks.
+    // The coordinator may not have received the new key yet.
     await expect(mask()).resolves.toBeDefined();
     sum = { ...sum, sites: [renewed, ...sum.sites.slice(1)] };
     await expect(mask()).resolves.toBeDefined();
     await expect(mask(before)).rejects.toThrow(/does not include this island/);
     await begin();
   });
-  it('leaves where it is not among the sites', async () => {
+  it('leaves if it is not among the sites', async () => {
     await expect(mask({ sites: sum.sites.slice(1) })).rejects.toThrow(/does not include this island/);
   });
 });
 
-it('leaves before more than its ε is spent, also where its coordinator counts otherwise', async () => {
+it('leaves before exceeding its privacy budget, whatever the coordinator counts', async () => {
   await begin();
-  // Four sums of noise 2 are ε 4.73; a round that is asked for again is the same one.
+  // Four sums with noise 2 cost ε 4.73. A repeated round is counted once.
   const noisy = { ...outer, differentialPrivacy: { epsilon: 5, delta: 1e-5, clip: 1, noise: 2 } };
   const handIn = (round: number) => wards[0]!.site.mask(RUN, noisy, 0, sum, { ...WORK, round });
   for (const round of [1, 2, 2, 3, 4]) await handIn(round);
   await expect(handIn(5)).rejects.toThrow(/update 5, which would exceed the privacy budget of ε 5/);
 });
 
-/** What everybody is asked with whose updates these are. */
+/** The signed unmask request for these contributors. */
 const question = async (contributors: readonly Contributor[], signer = host, { session } = sum) => ({
   fragment: 0,
   session,
@@ -119,7 +119,7 @@ const question = async (contributors: readonly Contributor[], signer = host, { s
   signature: await signer.sign(unmaskText(RUN, 0, session, contributors)),
 });
 
-/** What these hand in for ward 0, as a member of the committee. */
+/** The shares that these contributors send to ward 0 as a committee member. */
 function handedInBy(contributors: readonly Contributor[], steps = [5, 5, 5, 5], rule = outer) {
   const place = contextOf(RUN, 0, 0, sum).committee.indexOf(0);
   return Promise.all(
@@ -135,7 +135,7 @@ function handedInBy(contributors: readonly Contributor[], steps = [5, 5, 5, 5], 
   );
 }
 
-/** What ward 0 says when it is asked for the masks of these. */
+/** Ward 0's response to an unmask request for these contributors. */
 async function asked(
   contributors: readonly Contributor[],
   { signer = host, session = sum.session, steps = [5, 5, 5, 5], witnesses = [] as Witness[], rule = outer } = {},
@@ -149,7 +149,7 @@ const joined = () => ({ run: RUN, hostKey: host.publicKey, outer });
 describe('a member of the committee', () => {
   const all = [0, 1, 2].map((site) => ({ site, round: 1 }));
 
-  it('answers once, and never helps to open the same work in another sum', async () => {
+  it('responds once, and never unmasks the same round in another sum', async () => {
     await begin();
     expect(await asked(all)).toMatchObject([{ kind: 'unmasked', session: '0-1' }]);
     // The difference of the two sums would be the update of ward 0.
@@ -159,7 +159,7 @@ describe('a member of the committee', () => {
     expect(await asked([1, 2, 3].map((site) => ({ site, round: 1 })))).toEqual([]);
     expect(await asked([0, 1, 2].map((site) => ({ site, round: 2 })))).toHaveLength(1);
   });
-  it('opens the same numbers again for the same sites alone: they do not change from one sum to the next', async () => {
+  it('unmasks analytics values again only for the same set of sites', async () => {
     await begin();
     const question = { ...outer, secureAggregation: { ...outer.secureAggregation!, whole: true as const } };
     await asked(all, { rule: question });
@@ -173,13 +173,13 @@ describe('a member of the committee', () => {
     expect(await again([0, 1, 2], 2)).toHaveLength(1);
     await expect(again([0, 1, 2, 3], 3)).rejects.toThrow(/second sum of the same values over a different set/);
   });
-  it('leaves where the masks of too few are asked for, or of one twice', async () => {
+  it('leaves if asked to unmask too few updates, or one twice', async () => {
     await begin();
     await mask();
     await expect(asked(all.slice(1))).rejects.toThrow(/unmasking of 2 updates, but the run requires at least 3/);
     await expect(asked([all[0]!, all[1]!, all[1]!])).rejects.toMatchObject({ code: 'HELIO-4011' });
   });
-  it('leaves where its host signs two lists for one sum', async () => {
+  it('leaves if the host signs two lists for one sum', async () => {
     await begin();
     await mask();
     await wards[0]!.site.witness(joined(), { kind: 'witness', ...(await question(all)) });
@@ -187,25 +187,25 @@ describe('a member of the committee', () => {
       /signed two different contributor lists/,
     );
   });
-  it('says nothing where the others have trained next to nothing', async () => {
+  it('does not respond if the other sites trained too little', async () => {
     await begin();
     expect(await asked(all, { steps: [80, 9, 80] })).toEqual([]);
     await begin();
     expect(await asked(all, { steps: [80, 10, 80] })).toHaveLength(1);
   });
-  it('answers the host alone', async () => {
+  it('requires the host’s signature', async () => {
     await begin();
     await mask();
     await expect(asked(all, { signer: wards[3]!.identity })).rejects.toThrow(/without the host's signature/);
   });
-  it('does not know sums that it was not asked for', async () => {
+  it('ignores sums that it did not contribute to', async () => {
     await begin();
     await mask();
     expect(await asked(all, { session: 'another' })).toEqual([]);
   });
 });
 
-describe('where only ten of eleven hold shares', () => {
+describe('a committee of ten among eleven sites', () => {
   const all = Array.from({ length: 11 }, (_, site) => ({ site, round: 1 }));
   const witnessed = async ({ site }: Ward) => {
     await site.mask(RUN, outer, 0, sum, WORK);
@@ -217,13 +217,13 @@ describe('where only ten of eleven hold shares', () => {
       answer?.kind === 'witnessed' ? [{ site, signature: answer.signature }] : [],
     );
   };
-  /** Ward 0 is to be a member: another session has other members. */
+  /** Finds a session in which ward 0 is a committee member. */
   const beginWithMember = async (): Promise<void> => {
     await begin(11);
     for (let i = 1; !contextOf(RUN, 0, 0, sum).committee.includes(0); i++) sum = { ...sum, session: `0-${i}` };
   };
 
-  it('a member answers when more than three fifths of all know what is opened', async () => {
+  it('a member responds when more than three fifths of the sites have witnessed the list', async () => {
     await beginWithMember();
     const handedIn = handedInBy(all);
     await handedIn;
@@ -231,7 +231,7 @@ describe('where only ten of eleven hold shares', () => {
     expect(witnesses).toHaveLength(11);
     expect(await asked(all, { witnesses: witnesses.slice(0, 7) }, handedIn)).toHaveLength(1);
   });
-  it('a member leaves when fewer do, or one counts several times', async () => {
+  it('a member leaves if there are too few distinct witnesses', async () => {
     await beginWithMember();
     const handedIn = handedInBy(all);
     await handedIn;
@@ -243,7 +243,7 @@ describe('where only ten of eleven hold shares', () => {
     const more = [...six, six[0]!, forged];
     await expect(asked(all, { witnesses: more }, handedIn)).rejects.toThrow(/with 6 witness signatures/);
   });
-  it('nobody is witness to the same work twice, whoever the members are', async () => {
+  it('a site never witnesses the same round twice, even with another committee', async () => {
     await begin(11);
     expect(await witnessed(wards[5]!)).toBeDefined();
     sum = { ...sum, session: '0-2' };
@@ -252,7 +252,7 @@ describe('where only ten of eleven hold shares', () => {
   });
 });
 
-it('masks of islands that were given another run file, step or model do not fit together', async () => {
+it('the mask context differs with the run file, step, preprocessing and model', async () => {
   const given = { job: '{"inner":{"rate":0.1}}', runStep: 5, preparation: 'p', base: '', fragment: new Uint8Array(4) };
   const others = [
     {},

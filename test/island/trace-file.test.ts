@@ -12,8 +12,8 @@ afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
 const span = { lane: 'training', name: 'step', startMs: 1, endMs: 2 } as const;
 
-describe("islands' timelines", () => {
-  it('become one file that is JSON, piece by piece', () => {
+describe('island traces', () => {
+  it('are joined into one valid JSON file', () => {
     const files = ['a', 'b'].map((island) => path.join(folder, `${island}.json`));
     for (const file of files) {
       const trace = new TraceFile(file, path.basename(file, '.json'));
@@ -29,7 +29,7 @@ describe("islands' timelines", () => {
     expect(existsSync(path.join(folder, 'nothing.json'))).toBe(false);
   });
 
-  it('have an end: a file that is long gets no more spans', () => {
+  it('stop growing at the size limit', () => {
     const file = path.join(folder, 'long.json');
     writeFileSync(file, '[\n');
     truncateSync(file, 64 * 2 ** 20);

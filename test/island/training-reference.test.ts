@@ -10,18 +10,18 @@ type Reference = Awaited<ReturnType<typeof trainingReference>> & {
 };
 const written = JSON.parse(readFileSync(file, 'utf8')) as Reference;
 
-/** If one fails on purpose: node scripts/write-training-reference.ts, and then the tests in python/. */
-it('computes what PyTorch islands are compared with', { timeout: 60_000 }, async () => {
+/** After an intended change, run node scripts/write-training-reference.ts and then the tests in python/. */
+it('reproduces the reference losses for PyTorch islands', { timeout: 60_000 }, async () => {
   const { runs } = await trainingReference();
   expect(runs.map(({ name }) => name)).toEqual(written.runs.map(({ name }) => name));
   for (const [i, { job, parameters, losses }] of runs.entries()) {
     const before = written.runs[i]!;
     expect(JSON.parse(JSON.stringify({ job, parameters }))).toEqual({ job: before.job, parameters: before.parameters });
-    // Another processor rounds otherwise.
+    // Rounding differs between CPUs.
     expect(Math.max(...losses.map((loss, step) => Math.abs(loss - before.losses[step]!)))).toBeLessThan(1e-4);
   }
 });
 
-it('finds the token ids that PyTorch islands are compared with', () => {
+it('reproduces the reference token ids for PyTorch islands', () => {
   expect(JSON.parse(JSON.stringify(ownTextReference()))).toEqual(written.ownText);
 });

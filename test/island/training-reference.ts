@@ -11,7 +11,7 @@ import { Trainer } from '../../src/ml/training/trainer.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { seededRandom } from '../../src/util/random.ts';
 
-/** What islands of other engines are compared with: the losses of small runs, on data and from parameters that are a formula. */
+/** Reference losses for other engines: small runs whose data and initial parameters follow from a formula. */
 
 const VOCABULARY = 64;
 const ISLAND = 'attic';
@@ -50,7 +50,7 @@ const BASE = {
   max_position_embeddings: 32,
 };
 const TINY = { layers: 2, width: 32, heads: 4 } as const;
-/** What is set in each run, and how many steps are recorded. */
+/** The settings of each run, and the number of steps recorded. */
 const RUNS: readonly { readonly name: string; readonly steps: number; readonly run: object }[] = [
   { name: 'llama, 200 steps', steps: 200, run: { model: { ...TINY, keyValueHeads: 2 }, stop: { steps: 200 } } },
   { name: 'llama, adamw, wsd', steps: 6, run: { model: TINY, inner: { optimizer: 'adamw', schedule: 'wsd' } } },
@@ -139,7 +139,7 @@ function dataOf(job: Job, seed: number) {
   };
 }
 
-/** Adapters begin with zeros in B, which would leave A without a gradient: here what is zero is random. */
+/** Adapters start with B = 0, which gives A no gradient, so zero initializers are replaced with random ones. */
 const specsOf = (model: ModelConfig): readonly ParameterSpec[] =>
   parametersOf(model).map((spec) => (spec.initial === 'zeros' ? { ...spec, initial: { normal: 0.1 } } : spec));
 

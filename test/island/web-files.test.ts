@@ -9,7 +9,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { isPublic } from '../../src/island/node/data/public-address.ts';
 import { fetchWebFiles, placeOf, webFileOf } from '../../src/island/node/data/web-files.ts';
 
-/** Data that a run file names by URL: whoever wrote it chooses where an island's machine asks. */
+/** Data that a run file references by URL. The URL is untrusted. */
 
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-web-files-'));
 const bytes = Buffer.from('the text of the run\n'.repeat(5_000));
@@ -74,8 +74,8 @@ const fetched = (what: string, change: object = {}, hash = sha256) => {
   return fetchWebFiles([file], options);
 };
 
-describe('a file of the web', () => {
-  it.each(['/text.txt', '/moved.txt'])('is fetched once, and is what its hash says: %s', async (what) => {
+describe('a web download', () => {
+  it.each(['/text.txt', '/moved.txt'])('is fetched once and verified by hash: %s', async (what) => {
     const [place] = await fetched(what);
     expect(readFileSync(place!)).toEqual(bytes);
     expect(path.basename(place!)).toBe(what.slice(1));
@@ -84,7 +84,7 @@ describe('a file of the web', () => {
     expect(asked).toHaveLength(before);
   });
 
-  it('that breaks off goes on from there', async () => {
+  it('resumes after a broken connection', async () => {
     const [place] = await fetched('/cut.txt');
     expect(readFileSync(place!)).toEqual(bytes);
     expect(asked).toEqual(['/cut.txt', expect.stringMatching(/^\/cut.txt bytes=\d+-$/), '/cut.txt bytes=60000-']);
@@ -94,7 +94,7 @@ describe('a file of the web', () => {
     ['whole, and was not looked at yet', bytes, ['/text.txt bytes=100000-']],
     ['the beginning of another version', Buffer.from('old'), ['/text.txt bytes=3-', '/text.txt']],
     ['another version that is longer', Buffer.alloc(200_000), ['/text.txt bytes=200000-', '/text.txt']],
-  ])('of which a part is there that is %s', async (_, part, requests) => {
+  ])('recovers from a partial file that is %s', async (_, part, requests) => {
     const folder = path.join(home, `part-${number++}`);
     mkdirSync(path.join(folder, sha256), { recursive: true });
     writeFileSync(path.join(folder, sha256, 'text.txt.part'), part);
@@ -103,7 +103,7 @@ describe('a file of the web', () => {
     expect(asked).toEqual(requests);
   });
 
-  it('that breaks off often comes as long as there is progress', async () => {
+  it('survives many disconnects while it makes progress', async () => {
     const [place] = await fetched('/brittle.txt', { mostBytes: 1e8, tries: 1 }, sha256OfLarge);
     expect(readFileSync(place!)).toEqual(large);
   });
@@ -117,12 +117,12 @@ describe('a file of the web', () => {
     ['that leads into the own network', '/home', {}, /not on the public internet/],
     ['that leads to http', '/plain', {}, /does not begin with https/],
     ['at an address of the own network', '/text.txt', { mayReach: isPublic }, /not on the public internet/],
-  ])('%s is refused, and nothing is kept', async (what, url, change, message) => {
+  ])('%s is rejected and not cached', async (what, url, change, message) => {
     await expect(fetched(url, change, what.includes('another') ? 'a'.repeat(64) : sha256)).rejects.toThrow(message);
     expect(existsSync(path.join(home, String(number - 1), sha256, 'text.txt'))).toBe(false);
   });
 
-  it('is named with its hash, by https or as an object of a public bucket', () => {
+  it('needs a hash, and an https or public S3 URL', () => {
     expect(webFileOf(`s3://texts/a/b.jsonl.gz#sha256=${sha256}`)).toEqual({
       url: 'https://texts.s3.amazonaws.com/a/b.jsonl.gz',
       sha256,
@@ -133,7 +133,7 @@ describe('a file of the web', () => {
   });
 });
 
-it('only addresses of the internet are public', () => {
+it('only internet addresses are public', () => {
   const own = ['127.0.0.1', '10.1.2.3', '172.20.0.1', '192.168.1.1', '169.254.169.254', '100.64.0.1', '0.0.0.0'];
   const own6 = ['::1', '::', 'fe80::1', 'fd00::1', '::ffff:10.0.0.1', '64:ff9b::a00:1', '2002:a00:1::1', 'ff02::1'];
   for (const address of [...own, ...own6, '224.0.0.1', 'localhost', ''])

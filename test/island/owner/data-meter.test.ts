@@ -27,8 +27,8 @@ class Clock {
   }
 }
 
-describe("a month's data", () => {
-  it('are counted over restarts', () => {
+describe('monthly data usage', () => {
+  it('is counted across restarts', () => {
     const [folder, clock] = [scratch(), new Clock()];
     const before = clock.meter(folder);
     before.add(1_000);
@@ -39,7 +39,7 @@ describe("a month's data", () => {
     expect([after.thisMonthBytes, clock.said]).toEqual([1_510, []]);
   });
 
-  it('begin anew with the month, also while it runs, and in a process that starts in it', () => {
+  it('resets each month, both while running and at startup', () => {
     const [folder, clock] = [scratch(), new Clock()];
     const meter = clock.meter(folder);
     meter.add(1_000);
@@ -52,7 +52,7 @@ describe("a month's data", () => {
     expect(clock.meter(folder).thisMonthBytes).toBe(0);
   });
 
-  it('are written down each minute, and not each time', () => {
+  it('is saved once a minute', () => {
     const [folder, clock] = [scratch(), new Clock()];
     const meter = clock.meter(folder);
     for (let second = 0; second < 59; second++) {
@@ -66,19 +66,19 @@ describe("a month's data", () => {
   });
 
   it.each(['', '{"month":"2026-06","bytes":-1}', '{"month":"June","bytes":1}', 'null', '{"bytes":1e400}'])(
-    'of a file that is damaged are counted anew, and that is said: %s',
+    'restarts from zero with a warning if the file is corrupt: %s',
     (text) => {
       const [folder, clock] = [scratch(), new Clock()];
       writeFileSync(path.join(folder, 'data.json'), text);
       expect(clock.meter(folder).thisMonthBytes).toBe(0);
-      expect(clock.said).toEqual([expect.stringContaining('data.json is damaged')]);
+      expect(clock.said).toEqual([expect.stringContaining('data.json is corrupt')]);
     },
   );
 
-  it('are counted on where nothing can be written, and that is said once', () => {
+  it('is still counted if saving fails, with one warning', () => {
     const [folder, clock] = [scratch(), new Clock()];
     const meter = clock.meter(folder);
-    // A folder in the file's place: no user may write there, whatever his rights.
+    // A folder at the file's path makes writes fail, even for root.
     mkdirSync(path.join(folder, 'data.json'));
     for (let minute = 0; minute < 5; minute++) {
       clock.nowMs += 60_000;

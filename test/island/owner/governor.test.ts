@@ -35,7 +35,7 @@ function governed(more: Partial<GovernorOptions> = {}) {
 }
 const gridWh = (hours: number, wh: number) => Array<number>(hours).fill(wh);
 
-it('pauses for what the device cannot be capped to, and for no more', () => {
+it('uses the duty cycle only for what the hardware cap cannot achieve', () => {
   const aimed: number[] = [];
   const cap = { drawsW: 200, aim: (powerW: number) => void aimed.push(powerW), trained: () => {} };
   const policy = { ...policySchema.parse({}), mode: 'always', powerCapW: 160 } as const;
@@ -43,8 +43,8 @@ it('pauses for what the device cannot be capped to, and for no more', () => {
   expect([governed({ policy, cap }).governor.dutyShare, aimed]).toEqual([0.75, [160]]);
 });
 
-describe('a plan that a governor is told', () => {
-  it('holds while it is told again, and for six hours at most where it is not', () => {
+describe('a governor’s energy plan', () => {
+  it('expires six hours after it was last sent', () => {
     const { governor, passes } = governed();
     expect(governor.rest).toBeNull();
     governor.planned({ startS: START / 1000, gridWh: gridWh(48, 0), objective: 'carbon' });
@@ -55,7 +55,7 @@ describe('a plan that a governor is told', () => {
     expect(governor.rest).toBeNull();
   });
 
-  it('ends when it is taken back, and is none after a leap of the clock', () => {
+  it('ends when it is withdrawn or the clock jumps', () => {
     const { governor, passes } = governed();
     const plan = { startS: START / 1000, gridWh: gridWh(48, 0), objective: 'cost' } as const;
     governor.planned({ ...plan, gridWh: [...plan.gridWh] });
@@ -66,7 +66,7 @@ describe('a plan that a governor is told', () => {
     expect(governor.rest).toBeNull();
   });
 
-  it('is made from what it tells: another with each hour, and none from a simulated home', () => {
+  it('is based on a forecast that is renewed hourly, and absent for a simulated home', () => {
     const { governor, passes } = governed();
     const first = governor.share!;
     expect(first).toMatchObject({ startS: START / 1000, mostW: 250 });

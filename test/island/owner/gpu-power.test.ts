@@ -8,8 +8,8 @@ import { drawnWith, limitsFor, PowerCurve } from '../../../src/provider/gpu/powe
 
 const ONE = [{ index: 0, leastW: 100, mostW: 350, usualW: 350 }];
 
-describe('the power limits of GPUs', () => {
-  it('make the machine draw what it may', () => {
+describe('GPU power limits', () => {
+  it('meet the machine’s power budget', () => {
     // 450 W of which the GPU takes 350.
     const limits = limitsFor(ONE, 450, 380);
     expect([limits, drawnWith(ONE, 450, limits)]).toEqual([[280], 380]);
@@ -17,13 +17,13 @@ describe('the power limits of GPUs', () => {
     expect(limitsFor(two, 700, 550)).toEqual([263, 188]);
   });
 
-  it('are never below the floor, where a token costs more, nor above what they were', () => {
+  it('stay between the efficiency floor and the original limit', () => {
     expect(limitsFor(ONE, 450, 150)).toEqual([210]);
     expect(limitsFor([{ ...ONE[0]!, leastW: 250 }], 450, 150)).toEqual([250]);
     expect(limitsFor(ONE, 450, 900)).toEqual([350]);
   });
 
-  it('have a floor that is measured: where a Wh trains most', () => {
+  it('use the measured floor with the most tokens per Wh', () => {
     const curve = new PowerCurve();
     const drawnW = (share: number) => 100 + 350 * share;
     expect(curve.floor(drawnW)).toBe(0.6);
@@ -37,7 +37,7 @@ describe('the power limits of GPUs', () => {
   });
 });
 
-/** An executable that takes and prints what `nvidia-smi` does. */
+/** A fake `nvidia-smi` executable. */
 describe('nvidia-smi', () => {
   let folder: string;
   let nowMs: number;
@@ -77,13 +77,13 @@ esac
       system: { ...thisSystem, monotonicMs: () => nowMs },
     });
 
-  it('is told what the machine may draw, and has its own limit back when training stops', async () => {
+  it('sets the limit for the budget, and restores it when training stops', async () => {
     program();
     const power = (await open())!;
     power.aim(380);
     await expect.poll(limit).toBe(280);
     await expect.poll(() => power.drawsW).toBe(380);
-    // A cloud: not each second another limit.
+    // A passing cloud must not change the limit every second.
     nowMs += 5_000;
     power.aim(310);
     nowMs += 30_000;
@@ -98,17 +98,17 @@ esac
     ]);
   });
 
-  it('has the limit of before back after a process that was killed', async () => {
+  it('restores the original limit after a crash', async () => {
     program();
     const killed = (await open())!;
     killed.aim(380);
-    // It reads its limit back; one that was killed does nothing more once the next is there.
+    // Wait for the read-back, so that the abandoned instance is idle like a killed process.
     await expect.poll(() => [limit(), killed.drawsW]).toEqual([280, 380]);
     const next = (await open())!;
     expect([limit(), next.drawsW]).toEqual([350, 450]);
   });
 
-  it('that changes nothing, and says that all is done, is told of once: pauses cap the machine', async () => {
+  it('falls back to pauses, with one warning, if it reports success but changes nothing', async () => {
     program('echo "Changing power management limit is not supported for GPU: 00000000:01:00.0."');
     const power = (await open())!;
     power.aim(380);
@@ -119,7 +119,7 @@ esac
     expect([power.drawsW, said]).toEqual([450, [expect.stringMatching(/needs root/)]]);
   });
 
-  it('that is not there is told of', async () => {
+  it('is reported if missing', async () => {
     process.env.PATH = folder;
     expect(await open()).toBeUndefined();
     expect(said).toEqual([expect.stringMatching(/reports no GPU/)]);

@@ -7,7 +7,7 @@ import { expect, it } from 'vitest';
 import { siteSchema } from '../../../src/energy/site/site-schema.ts';
 import { standInNotice, watchGrid } from '../../../src/provider/inputs/grid-data.ts';
 
-it('a fallback says that it stands in, once, and when it no longer does', () => {
+it('logs once when a fallback source takes over, and once when it ends', () => {
   const said: string[] = [];
   const notice = standInNotice('carbon intensity', (sentence) => said.push(sentence));
   const service = { quality: 'modelled', method: 'GB Carbon Intensity API, average' } as const;
@@ -16,7 +16,7 @@ it('a fallback says that it stands in, once, and when it no longer does', () => 
   expect(said).toEqual([]);
   notice({ ...constant, insteadOf: 'it says 500' });
   notice({ ...constant, insteadOf: 'it says 503' });
-  expect(said).toEqual(['carbon intensity: 200 g/kWh for all hours (assumed) stands in.']);
+  expect(said).toEqual(['carbon intensity: falling back to 200 g/kWh for all hours (assumed).']);
   notice(undefined);
   notice(service);
   expect(said.slice(1)).toEqual([
@@ -25,7 +25,7 @@ it('a fallback says that it stands in, once, and when it no longer does', () => 
   ]);
 });
 
-it('the owner of a site hears of it', async () => {
+it('a site logs the fallback when its source fails', async () => {
   const server = http.createServer((_, response) => response.writeHead(503).end());
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
   const folder = mkdtempSync(path.join(tmpdir(), 'grid-now-'));

@@ -35,7 +35,7 @@ const SETTINGS = settingsFor();
 const START_MS = Date.UTC(2026, 5, 30, 23);
 const MADE = { totalG: 300_000, lifeHours: 40_000 };
 
-/** A home's island with real books on a disk, and a coordinator that it is connected to by a bad line. */
+/** An island with a real energy log on disk, connected to a coordinator by an unreliable link. */
 class HomeAndHost {
   readonly folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-books-'));
   nowMs = START_MS;
@@ -51,7 +51,7 @@ class HomeAndHost {
     this.connect();
   }
 
-  /** A process of the island begins. */
+  /** Starts an island process. */
   #start(): void {
     this.#file = new BooksFile(this.folder, MADE);
     this.#books = new SiteBooks(
@@ -101,7 +101,7 @@ class HomeAndHost {
     if (this.isConnected) this.#receive(message);
   }
 
-  /** As it comes over the wire. */
+  /** Round-trips a message through the wire format. */
   #receive(message: IslandMessage): void {
     const read = parseMessage(islandMessageSchema, JSON.stringify(message));
     if (read?.kind !== 'energy') throw new Error(`${read?.kind} came`);
@@ -125,7 +125,7 @@ class HomeAndHost {
     this.#reporter.news();
   }
 
-  /** The line is cut; the island does not know yet, and sends what is lost. */
+  /** Cuts the link. The island does not notice yet, so its messages are lost. */
   cut(): void {
     this.isConnected = false;
   }
@@ -148,7 +148,7 @@ class HomeAndHost {
     this.#reporter.connected();
   }
 
-  /** Something that was sent before comes again. */
+  /** Delivers an earlier message again. */
   repeat(which: number): void {
     const message = this.#sent[which % Math.max(1, this.#sent.length)];
     if (this.isConnected && message !== undefined) this.#receive(message);
@@ -176,14 +176,14 @@ class HomeAndHost {
     this.#file.remember(this.#books.open);
   }
 
-  /** Its process is killed; `remembered`: just after it wrote down what is under way. */
+  /** Kills the island. With `remembered`, this happens just after it saved the record in progress. */
   kill(remembered: boolean): void {
     if (remembered) this.remember();
     this.cut();
     this.#start();
   }
 
-  /** The coordinator is killed, and begins again from its snapshot. */
+  /** Kills the coordinator and restarts it from its snapshot. */
   killHost(): void {
     this.cut();
     this.#state = upgradeState(JSON.parse(JSON.stringify(this.#state)) as RunState);
@@ -248,8 +248,8 @@ const step = fc.oneof(
   { weight: 2, arbitrary: fc.record({ do: fc.constant('kill' as const), remembered: fc.boolean() }) },
 );
 
-describe('what a home hands in', () => {
-  it('is what its books say, whatever is lost, sent twice, cut, killed or begun again', () => {
+describe('the energy report to the host', () => {
+  it('matches the energy log despite lost or duplicate messages, disconnects, crashes and restarts', () => {
     fc.assert(
       fc.property(fc.array(step, { minLength: 1, maxLength: 40 }), (steps) => {
         const run = new HomeAndHost();
@@ -274,20 +274,20 @@ describe('what a home hands in', () => {
     );
   }, 60_000);
 
-  it('loses nothing of a process that is killed but what it had not written down', () => {
+  it('loses only unsaved energy in a crash', () => {
     const run = new HomeAndHost();
     run.live(40, { pvW: 0, loadW: 300, computeW: 400 });
     run.kill(true);
     run.connect();
     run.leave();
-    // Two whole quarters, and ten minutes that were under way.
+    // Two complete 15-minute records, and ten minutes in progress.
     expect(run.records.map(({ startMs, endMs }) => (endMs - startMs) / 60_000)).toEqual([15, 15, 10]);
     expect(run.host).toMatchObject({ coveredS: 2400, tokens: 80_000 });
     expect(run.host.computeWh.grid + run.host.computeWh.battery).toBeCloseTo((400 * 40) / 60);
     run.remove();
   });
 
-  it('is told of the sums alone: nothing of the household, of times or of devices', () => {
+  it('contains only totals, with no household, time or device data', () => {
     const run = new HomeAndHost();
     run.live(40, { pvW: 2500, loadW: 300, computeW: 400 });
     const text = readFileSync(path.join(run.folder, 'energy/runs/run-00000000-attic.json'), 'utf8');
@@ -308,12 +308,12 @@ describe('what a home hands in', () => {
     run.remove();
   });
 
-  it('hears of it four times a day at most, before a long rest, and at the end: no day of the household can be read from it', () => {
+  it('is sent at most four times a day, before long pauses and at the end, to hide household patterns', () => {
     const run = new HomeAndHost();
     const heard: number[] = [];
     for (let quarter = 0; quarter < 2 * 96; quarter++) {
       run.live(15, { pvW: 2500, loadW: 300, computeW: quarter % 4 === 0 ? 0 : 400 });
-      // A cloud, and a process that is killed, tell no more.
+      // Neither a short pause nor a crash releases more.
       if (quarter % 4 === 1) run.rest(0.5);
       if (quarter % 7 === 3) {
         run.kill(true);
@@ -332,7 +332,7 @@ describe('what a home hands in', () => {
     run.remove();
   });
 
-  it('begins another account where its file was damaged, and the host keeps what it has', () => {
+  it('starts a new account if the file is corrupt, and the host retains the old totals', () => {
     const run = new HomeAndHost();
     run.live(30, { pvW: 0, loadW: 300, computeW: 400 });
     run.rest();
@@ -346,7 +346,7 @@ describe('what a home hands in', () => {
   });
 
   it.each(['before it was counted', 'before it was written', 'in the middle of its line', 'after it was written'])(
-    'a record whose process was killed %s is counted and written once',
+    'counts and writes a record once if the process was killed %s',
     (when) => {
       const run = new HomeAndHost();
       run.live(20, { pvW: 0, loadW: 300, computeW: 400 });
@@ -375,7 +375,7 @@ describe('what a home hands in', () => {
     },
   );
 
-  it('what cannot be read of the record under way is left out', () => {
+  it('skips an unreadable record in progress', () => {
     const run = new HomeAndHost();
     run.live(10, { pvW: 0, loadW: 300, computeW: 400 });
     run.kill(true);

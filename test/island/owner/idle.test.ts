@@ -8,11 +8,11 @@ import { IdleWatch } from '../../../src/provider/inputs/idle.ts';
 const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-idle-'));
 const NOTHING = { terminals: [], proc: undefined, desktopIdleMs: undefined, nowMs: Date.now, ownPid: process.pid };
 
-it('nobody can tell where there is nothing to look at', () => {
+it('the idle time is unknown without any source', () => {
   expect(new IdleWatch(NOTHING).idleSinceMs()).toBeUndefined();
 });
 
-it('a key at a terminal is use, and other files of its folder are none', () => {
+it('terminal input counts as use, but other files in the folder do not', () => {
   const folder = scratch();
   const touch = (name: string, ms: number): void => {
     writeFileSync(path.join(folder, name), '');
@@ -25,12 +25,12 @@ it('a key at a terminal is use, and other files of its folder are none', () => {
   expect(watch.idleSinceMs()).toBe(7_000_000);
   touch('0', 19_999_000);
   expect(watch.idleSinceMs()).toBe(19_999_000);
-  // A clock that was put back makes no use in the future.
+  // A clock that was set back does not put the last use in the future.
   touch('0', 30_000_000);
   expect(watch.idleSinceMs()).toBe(20_000_000);
 });
 
-it('another program at work is use, its own work is not', () => {
+it('CPU load from other programs counts as use, but the island’s own does not', () => {
   const proc = scratch();
   mkdirSync(path.join(proc, '7'));
   const write = (all: number, own: number, nice = 0): void => {
@@ -53,7 +53,7 @@ it('another program at work is use, its own work is not', () => {
   expect(watch.idleSinceMs()).toBe(used);
 });
 
-it('a real program at work on this machine is noticed within seconds', async () => {
+it('detects a real busy process within seconds', async () => {
   const watch = new IdleWatch({ ...NOTHING, proc: '/proc' });
   watch.idleSinceMs();
   const busy = spawn(process.execPath, ['-e', 'for (;;);']);
@@ -66,14 +66,14 @@ it('a real program at work on this machine is noticed within seconds', async () 
   }
 }, 20_000);
 
-it('the idle time of the desktop counts; until it has answered, the owner is present', async () => {
+it('uses the desktop’s idle time, and assumes use until the first response', async () => {
   const watch = new IdleWatch({ ...NOTHING, desktopIdleMs: async () => 60_000, nowMs: () => 1_000_000 });
   expect(watch.idleSinceMs()).toBe(1_000_000);
   await watch.ready();
   expect(watch.idleSinceMs()).toBe(940_000);
 });
 
-it('while the desktop does not answer, the owner is present, and that is said once', async () => {
+it('assumes use while the desktop does not respond, and logs that once', async () => {
   const said: string[] = [];
   let nowMs = 1_000_000;
   let answer = (): Promise<number> => Promise.reject(new Error('no display'));

@@ -28,9 +28,9 @@ async function opened(folder: string, said: string[]): Promise<OpenSite & { read
 }
 
 describe('a site whose files cannot be written', () => {
-  it('obeys its signals and its policy all the same, and says so once', async () => {
+  it('still applies its signals and policy, and warns once', async () => {
     const [folder, said] = [scratch(), [] as string[]];
-    // Folders in the files' places: no user may write there, whatever his rights.
+    // Folders at the files' paths make writes fail, even for root.
     for (const file of ['standing.json', 'memory.json', 'data.json']) mkdirSync(path.join(folder, file));
     const { governor, url, onBytes } = await opened(folder, said);
     expect(governor.rest).toBeNull();
@@ -44,22 +44,22 @@ describe('a site whose files cannot be written', () => {
   });
 });
 
-describe('what a policy remembers', () => {
+describe('saved policy state', () => {
   it.each(['{"isOn":true,"startsMs":[null]}', '{', '{"isOn":true,"sinceMs":-5}'])(
-    'of a file that is damaged is left out, and said: %s',
+    'is ignored with a warning if corrupt: %s',
     async (text) => {
       const [folder, said] = [scratch(), [] as string[]];
       writeFileSync(path.join(folder, 'memory.json'), text);
       await opened(folder, said);
       expect(said).toContainEqual(expect.stringContaining('memory.json is corrupt and was ignored'));
-      // It has written one that holds.
+      // A valid file has replaced it.
       expect(JSON.parse(readFileSync(path.join(folder, 'memory.json'), 'utf8'))).toMatchObject({ isOn: true });
     },
   );
 });
 
 describe('a site with evcc', () => {
-  it('is measured by evcc, and trains with what its cars leave', async () => {
+  it('reads its meters from evcc, and trains on the surplus left after vehicle charging', async () => {
     const car = {
       title: 'Garage',
       mode: 'pv',
@@ -95,7 +95,7 @@ policy: { startDelayS: 0, minOffMinutes: 0 }
     const waits = (await open()).governor.decision;
     expect(waits).toMatchObject({ powerW: 0, standing: { reason: 'no-sun' } });
     expect(waits.standing.next!.what).toContain('0 W surplus after Garage, which would take 1840 W more');
-    // It charges as fast as it can: what goes to the grid all the same is training's.
+    // The car charges at full power, so the remaining export is available for training.
     Object.assign(car, { chargePower: 3_680, offeredCurrent: 16 });
     expect((await open()).governor.decision).toMatchObject({ powerW: 200, standing: { state: 'training' } });
   });

@@ -17,7 +17,7 @@ async function switchOf(token?: string) {
   return { made, ask, changes: () => changes };
 }
 
-it('dims, stops, and takes it back; what has a term ends by itself', async () => {
+it('sets, expires and deletes a power limit', async () => {
   const { made, ask, changes } = await switchOf();
   expect((await ask('PUT', '/v1/limit', '{"limitW": 150, "from": "evcc"}')).status).toBe(200);
   expect(made.signals(0)).toEqual([{ from: 'evcc', limitW: 150, untilMs: null }]);
@@ -42,7 +42,7 @@ it.each([
   expect([made.signals(0), changes()]).toEqual([[], 0]);
 });
 
-it('obeys no web page, and with a token nobody without it', async () => {
+it('rejects web pages, and requests without the token if one is set', async () => {
   const plain = await switchOf();
   expect((await plain.ask('PUT', '/v1/limit', '{"limitW": 0}', { origin: 'http://evil.example' })).status).toBe(403);
   const guarded = await switchOf('a-token-of-16-letters');
@@ -52,7 +52,7 @@ it('obeys no web page, and with a token nobody without it', async () => {
   ).toBe(200);
 });
 
-it('says when its port is taken', async () => {
+it('reports a port that is in use', async () => {
   const other = createServer().listen(0, '127.0.0.1');
   await new Promise((resolve) => other.once('listening', resolve));
   const { port } = other.address() as AddressInfo;

@@ -15,7 +15,7 @@ const SITE = siteSchema.parse({
 const METER: Origin = { quality: 'measured', method: 'a meter' };
 const SKY: Origin = { quality: 'modelled', method: 'PVWatts v5' };
 
-/** Lives `minutes` of ten seconds each; `powers` of a moment, and whether it trains. */
+/** Simulates `minutes` in ten-second ticks, with the given power readings and training state. */
 function keep(
   minutes: number,
   powersAt: (minute: number) => Partial<SiteNow['power']> & { readonly computeW: number },
@@ -52,7 +52,7 @@ function keep(
   return records;
 }
 
-it('meters of all wires divide what the machine drew', () => {
+it('attributes energy to sources when all flows are metered', () => {
   const records = keep(30, () => ({ pvW: 2000, gridW: -700, batteryW: -500, loadW: 400, computeW: 400 }));
   expect(records).toHaveLength(2);
   expect(records[0]!.computeWh.pv).toBeCloseTo(100);
@@ -65,7 +65,7 @@ it('meters of all wires divide what the machine drew', () => {
     splitOrigin: { quality: 'measured' },
     quality: 'assumed',
   });
-  // The battery, in the model as in the home, has room: what compute took is missing there.
+  // The battery is not full, so the energy used for compute would otherwise have charged it.
   expect(reportOf(records).counterfactual.fromBatteryWh).toBeCloseTo(200);
   expect(reportOf(records).counterfactual.storedDebtWh).toBeCloseTo(200 * Math.sqrt(0.9), 0);
 });
@@ -76,7 +76,7 @@ it('grid and battery meters still split the energy while the inverter is asleep'
   expect(record!.computeWh.grid).toBeCloseTo(100);
 });
 
-it('without meters the sun is modelled, and the machine is its rating', () => {
+it('uses modelled solar output and rated machine power without meters', () => {
   const [record] = keep(15, () => ({ pvW: 1000, loadW: 300, computeW: 400 }), { metered: false });
   expect(record!.computeWh.pv).toBeCloseTo(100);
   expect(record).toMatchObject({
@@ -85,14 +85,14 @@ it('without meters the sun is modelled, and the machine is its rating', () => {
   });
 });
 
-it('what nobody knows is unallocated, and counts as if it came from the grid', () => {
+it('counts energy of unknown origin as unallocated, with grid emissions', () => {
   const [record] = keep(15, () => ({ computeW: 400 }), { metered: false });
   expect(record!.computeWh).toMatchObject({ pv: 0, battery: 0, grid: 0 });
   expect(record!.computeWh.unallocated).toBeCloseTo(100);
   expect(record!.counterfactual.averageG).toBeCloseTo(40);
 });
 
-it('a machine that does not train is its owner’s, and the home goes on', () => {
+it('counts no compute energy while not training, but keeps tracking the home', () => {
   const records = keep(30, () => ({ pvW: 0, gridW: 0, batteryW: 700, loadW: 400, computeW: 300 }), {
     trains: (minute) => minute < 15,
   });
@@ -100,7 +100,7 @@ it('a machine that does not train is its owner’s, and the home goes on', () =>
   expect(records[0]!.computeWh.battery).toBeCloseTo(75);
 });
 
-it('a machine that slept has used nothing meanwhile, and the record says its times', () => {
+it('counts no energy while the machine slept, and records the gap', () => {
   const records = keep(20, () => ({ pvW: 0, gridW: 400, batteryW: 0, loadW: 0, computeW: 400 }), { sleepAt: 10 });
   expect(records.map(({ startMs, endMs }) => [startMs / 60_000, endMs / 60_000])).toEqual([
     [0, 10],

@@ -18,7 +18,7 @@ const rules = (wishes: Partial<VisitorWishes>, device = mains, nowMs = NOON): Vi
 };
 
 describe("a visitor's rules", () => {
-  it('let a page train where nothing forbids it, and where nobody knows of a battery', () => {
+  it('allow training by default, including when the power source is unknown', () => {
     expect(rules({}).rest).toBeNull();
     expect(rules({}, { power: 'unknown', isHidden: true }).rest).toBeNull();
   });
@@ -27,11 +27,11 @@ describe("a visitor's rules", () => {
     ['paused-by-owner', { isPaused: true }, mains],
     ['on-battery', {}, { ...mains, power: 'battery' }],
     ['in-background', { inBackground: false }, { ...mains, isHidden: true }],
-  ])('name why it rests: %s', (reason, wishes, device) => {
+  ])('give the reason for a pause: %s', (reason, wishes, device) => {
     expect(rules(wishes, device).rest).toMatchObject({ state: 'away', reason, fix: expect.any(String) });
   });
 
-  it('follow the sun of the place, and say when it is expected', () => {
+  it('follow the sun at the given location, and predict its return', () => {
     expect(rules({ sunAt: FREIBURG }, mains, NOON).rest).toBeNull();
     const { rest } = rules({ sunAt: FREIBURG }, mains, MIDNIGHT);
     expect(rest).toMatchObject({ state: 'away', reason: 'no-sun' });
@@ -41,7 +41,7 @@ describe("a visitor's rules", () => {
     expect(rules({ sunAt: { latitudeDeg: -36.8, longitudeDeg: -172 } }, mains, MIDNIGHT).rest).toBeNull();
   });
 
-  it('change at once, and tell so', () => {
+  it('apply changes immediately and notify watchers', () => {
     const own = rules({});
     let told = 0;
     own.watch(() => told++);

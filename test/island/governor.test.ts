@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { policySchema, type SiteNow } from '../../../src/energy/policy/index.ts';
-import { Governor, type GovernorOptions } from '../../../src/island/features/energy/governor.ts';
+import { policySchema, type SiteNow } from '../../src/energy/policy/index.ts';
+import { Governor, type GovernorOptions } from '../../src/island/features/energy/governor.ts';
 
 const HOUR = 3_600_000;
 const START = Math.floor(Date.UTC(2026, 5, 16, 10) / HOUR) * HOUR;

@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest';
-import { type EnergyInterval, intervalSchema, reportOf, totalOf } from '../../../src/energy/accounting/index.ts';
-import type { Origin } from '../../../src/energy/figure.ts';
-import type { Decision, SiteNow } from '../../../src/energy/policy/index.ts';
-import { siteSchema } from '../../../src/energy/site/site-schema.ts';
-import { SiteBooks } from '../../../src/provider/energy-log/accounting.ts';
+import { type EnergyInterval, intervalSchema, reportOf, totalOf } from '../../src/energy/accounting/index.ts';
+import type { Origin } from '../../src/energy/figure.ts';
+import type { Decision, SiteNow } from '../../src/energy/policy/index.ts';
+import { siteSchema } from '../../src/energy/site/site-schema.ts';
+import { SiteBooks } from '../../src/provider/energy-log/accounting.ts';
 
 const SITE = siteSchema.parse({
   name: 'attic',

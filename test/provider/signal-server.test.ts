@@ -1,7 +1,7 @@
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { afterEach, expect, it } from 'vitest';
-import { openSwitch, type SignalSwitch } from '../../../src/provider/inputs/signal-server.ts';
+import { openSwitch, type SignalSwitch } from '../../src/provider/inputs/signal-server.ts';
 
 const open: SignalSwitch[] = [];
 afterEach(async () => {

@@ -1,9 +1,9 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { decide, newMemory } from '../../../src/energy/policy/index.ts';
-import { siteSchema } from '../../../src/energy/site/site-schema.ts';
-import { MeterSet, openMeter, overlapNotes, readTemplate, type Settings } from '../../../src/meters/index.ts';
-import { MeasuredSite } from '../../../src/provider/inputs/measured-site.ts';
-import { httpDevice } from '../../services/http-device.ts';
+import { decide, newMemory } from '../../src/energy/policy/index.ts';
+import { siteSchema } from '../../src/energy/site/site-schema.ts';
+import { MeterSet, openMeter, overlapNotes, readTemplate, type Settings } from '../../src/meters/index.ts';
+import { MeasuredSite } from '../../src/provider/inputs/measured-site.ts';
+import { httpDevice } from '../services/http-device.ts';
 
 /** Shipped templates, the meter set and the policy together, in virtual time. The home is in Freiburg. */
 

@@ -1,6 +1,6 @@
 /** Output formats: loginctl(1), busctl(1), gdbus(1), org.freedesktop.login1(5), and macOS's ioreg. */
 import { expect, it } from 'vitest';
-import { desktopIdleMs } from '../../../src/provider/inputs/desktop-idle.ts';
+import { desktopIdleMs } from '../../src/provider/inputs/desktop-idle.ts';
 
 const NOW = 1_800_000_000_000;
 const WAYLAND = { XDG_SESSION_TYPE: 'wayland', WAYLAND_DISPLAY: 'wayland-0', DISPLAY: ':0' };

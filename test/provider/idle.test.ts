@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, utimesSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { IdleWatch } from '../../../src/provider/inputs/idle.ts';
+import { IdleWatch } from '../../src/provider/inputs/idle.ts';
 
 const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-idle-'));
 const NOTHING = { terminals: [], proc: undefined, desktopIdleMs: undefined, nowMs: Date.now, ownPid: process.pid };

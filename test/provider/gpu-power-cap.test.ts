@@ -2,9 +2,9 @@ import { chmodSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { thisSystem } from '../../../src/meters/machine/system.ts';
-import { GpuPower } from '../../../src/provider/gpu/power-cap.ts';
-import { drawnWith, limitsFor, PowerCurve } from '../../../src/provider/gpu/power-limits.ts';
+import { thisSystem } from '../../src/meters/machine/system.ts';
+import { GpuPower } from '../../src/provider/gpu/power-cap.ts';
+import { drawnWith, limitsFor, PowerCurve } from '../../src/provider/gpu/power-limits.ts';
 
 const ONE = [{ index: 0, leastW: 100, mostW: 350, usualW: 350 }];
 

@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { type DeviceNow, VisitorRules, type VisitorWishes } from '../../../src/island/browser/visitor-rules.ts';
+import { type DeviceNow, VisitorRules, type VisitorWishes } from '../../src/island/browser/visitor-rules.ts';
 
 const any: VisitorWishes = { isPaused: false, onBattery: false, inBackground: true, sunAt: null, dutyShare: 1 };
 const mains: DeviceNow = { power: 'mains', isHidden: false };

@@ -2,9 +2,9 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, describe, expect, it } from 'vitest';
-import { parseSite } from '../../../src/energy/site/site-file.ts';
-import { type OpenSite, openSite } from '../../../src/provider/control-loop.ts';
-import { httpDevice } from '../../services/http-device.ts';
+import { parseSite } from '../../src/energy/site/site-file.ts';
+import { type OpenSite, openSite } from '../../src/provider/control-loop.ts';
+import { httpDevice } from '../services/http-device.ts';
 
 const cleanUp: (() => unknown)[] = [];
 afterEach(async () => {

@@ -4,8 +4,8 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { siteSchema } from '../../../src/energy/site/site-schema.ts';
-import { standInNotice, watchGrid } from '../../../src/provider/inputs/grid-data.ts';
+import { siteSchema } from '../../src/energy/site/site-schema.ts';
+import { standInNotice, watchGrid } from '../../src/provider/inputs/grid-data.ts';
 
 it('logs once when a fallback source takes over, and once when it ends', () => {
   const said: string[] = [];

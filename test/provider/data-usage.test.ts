@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, describe, expect, it } from 'vitest';
-import { DataMeter } from '../../../src/provider/inputs/data-usage.ts';
+import { DataMeter } from '../../src/provider/inputs/data-usage.ts';
 
 const folders: string[] = [];
 afterEach(() => {

@@ -3,27 +3,27 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { islandTotals } from '../../../src/coordinator/energy-state.ts';
-import { islandOf } from '../../../src/coordinator/roster.ts';
-import type { RunState } from '../../../src/coordinator/state.ts';
-import { initialState, react } from '../../../src/coordinator/state-machine.ts';
-import { upgradeState } from '../../../src/coordinator/state-upgrade.ts';
+import { islandTotals } from '../../src/coordinator/energy-state.ts';
+import { islandOf } from '../../src/coordinator/roster.ts';
+import type { RunState } from '../../src/coordinator/state.ts';
+import { initialState, react } from '../../src/coordinator/state-machine.ts';
+import { upgradeState } from '../../src/coordinator/state-upgrade.ts';
 import {
   type EnergyInterval,
   NO_TOTALS,
   readInterval,
   sumOfTotals,
   totalsOfRecord,
-} from '../../../src/energy/accounting/index.ts';
-import type { Decision, SiteNow } from '../../../src/energy/policy/index.ts';
-import { siteSchema } from '../../../src/energy/site/site-schema.ts';
-import { BooksReporter } from '../../../src/island/features/energy/energy-reporter.ts';
-import type { EnergyTotals } from '../../../src/protocol/energy.ts';
-import { type IslandMessage, islandMessageSchema, parseMessage } from '../../../src/protocol/messages.ts';
-import { standing } from '../../../src/protocol/standing.ts';
-import { SiteBooks } from '../../../src/provider/energy-log/accounting.ts';
-import { BooksFile } from '../../../src/provider/energy-log/log-file.ts';
-import { settingsFor } from '../../coordinator/world.ts';
+} from '../../src/energy/accounting/index.ts';
+import type { Decision, SiteNow } from '../../src/energy/policy/index.ts';
+import { siteSchema } from '../../src/energy/site/site-schema.ts';
+import { BooksReporter } from '../../src/island/features/energy/energy-reporter.ts';
+import type { EnergyTotals } from '../../src/protocol/energy.ts';
+import { type IslandMessage, islandMessageSchema, parseMessage } from '../../src/protocol/messages.ts';
+import { standing } from '../../src/protocol/standing.ts';
+import { SiteBooks } from '../../src/provider/energy-log/accounting.ts';
+import { BooksFile } from '../../src/provider/energy-log/log-file.ts';
+import { settingsFor } from '../coordinator/world.ts';
 
 const SITE = siteSchema.parse({
   name: 'attic',

@@ -19,48 +19,48 @@ import {
   vocabularyOf,
 } from './tokenizer/tokenizer-json.ts';
 
-/** Turns text into token ids and back, as the `tokenizers` library of Hugging Face does. */
+/** Encodes text to token ids and decodes them, with the same results as Hugging Face's `tokenizers`. */
 export interface Tokenizer {
-  /** One more than the largest id. A model may have more rows than that: they are no tokens. */
+  /** The largest id plus one. A model's embedding may have additional, unused rows. */
   readonly vocabularySize: number;
-  /** Stands between documents. */
+  /** The token that separates documents. */
   readonly endOfTextId: number;
-  /** How that token is written. */
+  /** Its text. */
   readonly endOfText: string;
-  /** What a model ends a text with: that token, and those that `generation_config.json` names. */
+  /** Tokens that end generation: end-of-text, and those in `generation_config.json`. */
   readonly stopIds: readonly number[];
-  /** What stands before and after a document: the tokenizer's own template, and an end of text where that has none. */
+  /** Tokens around each document: the post-processor's template, plus end-of-text if the template lacks it. */
   readonly before: readonly number[];
   readonly after: readonly number[];
-  /** Which tokens have a role of their own. */
+  /** Special tokens by role (bos, eos, pad and so on). */
   readonly special: SpecialTokens;
-  /** Turns a conversation into text, in Jinja's language. */
+  /** The Jinja chat template. */
   readonly chatTemplate: string | undefined;
-  /** @param place whether the text begins something, or goes on where other text ended (then no space is put in front) */
+  /** @param place 'goes on' if the text continues earlier text, so that no prefix space is added */
   encode(text: string, place?: 'begins' | 'goes on'): readonly number[];
-  /** Text of tokens, without the special ones. */
+  /** Skips special tokens. */
   decode(ids: readonly number[]): string;
-  /** How a token is written in the vocabulary. */
+  /** A token's string in the vocabulary. */
   tokenOf(id: number): string | undefined;
   idOf(token: string): number | undefined;
-  /** Whether a token is never text. */
+  /** Whether `decode` skips this token. */
   isSpecial(id: number): boolean;
-  /** Whether a token is one byte of several that are text only together. */
+  /** Whether this is a byte-fallback token, which decodes only together with its neighbors. */
   isByte(id: number): boolean;
 }
 
 export interface TokenizerOptions {
-  /** What lies beside the file: `tokenizer_config.json` and others. */
+  /** The other tokenizer files, such as `tokenizer_config.json`. */
   readonly beside?: FilesBeside;
-  /** The token that ends a document; left out, the one that the files name. */
+  /** The end-of-text token. Default: the one that the files name. */
   readonly endOfText?: string;
 }
 
 /**
- * Loads a `tokenizer.json` in Hugging Face's format.
+ * Loads a Hugging Face `tokenizer.json`.
  *
  * @param source the file's name, for messages
- * @throws HelioError HELIO-1004 when it has a part of a kind that is not computed here, or no token that ends a text
+ * @throws HelioError HELIO-1004 when it has an unsupported component, or no end-of-text token
  */
 export function loadTokenizer(json: string, source: string, options: TokenizerOptions = {}): Tokenizer {
   return explained(source, () => tokenizerOf(json, options));
@@ -90,7 +90,9 @@ function tokenizerOf(json: string, { beside = {}, endOfText: given }: TokenizerO
   const special = specialTokensOf(beside);
   const template = templateOf(parsed.post_processor);
   const decoder = decoderOf(parsed.decoder);
-  const hidden = new Set((parsed.added_tokens ?? []).filter(({ special: hide }) => hide === true).map(({ id }) => id));
+  const specialIds = new Set(
+    (parsed.added_tokens ?? []).filter(({ special: hide }) => hide === true).map(({ id }) => id),
+  );
   const bytes = hasByteFallback(parsed.decoder);
 
   const endOfText = given ?? endOfTextOf(vocabulary, special, template.after);
@@ -109,15 +111,16 @@ function tokenizerOf(json: string, { beside = {}, endOfText: given }: TokenizerO
     special,
     chatTemplate: chatTemplateOf(beside),
     encode: (text, place = 'begins') => encoder.encode(text, place === 'goes on'),
-    decode: (list) => decoder(list.flatMap((id) => (hidden.has(id) || spelled[id] === undefined ? [] : [spelled[id]]))),
+    decode: (list) =>
+      decoder(list.flatMap((id) => (specialIds.has(id) || spelled[id] === undefined ? [] : [spelled[id]]))),
     tokenOf: (id) => tokens[id],
     idOf: (token) => ids.get(token),
-    isSpecial: (id) => hidden.has(id),
+    isSpecial: (id) => specialIds.has(id),
     isByte: (id) => bytes && BYTE_TOKEN.test(tokens[id] ?? ''),
   };
 }
 
-/** `added_tokens_decoder` of the configuration may have tokens that the file has not, or has otherwise. */
+/** `added_tokens_decoder` in tokenizer_config.json can add tokens to tokenizer.json, or override them. */
 function withDeclared(json: TokenizerJson, beside: FilesBeside): TokenizerJson {
   const { added_tokens_decoder: declared } = configOf(beside, 'tokenizer_config.json');
   if (typeof declared !== 'object' || declared === null) return json;
@@ -148,7 +151,7 @@ function tokensOf({ model, added_tokens: added }: TokenizerJson): Vocabulary {
 }
 
 /**
- * A tokenizer for a model that begins here: as it is, or with a token that ends a text, where it has none.
+ * Returns the tokenizer JSON for a new model, adding an end-of-text token if it has none.
  *
  * @throws HelioError HELIO-1004 as {@link loadTokenizer}
  */

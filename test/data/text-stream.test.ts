@@ -12,10 +12,10 @@ import { FIXTURES } from '../ml/models/reference.ts';
 const kinds = readdirSync(`${FIXTURES}/tokenizers`).filter((name) => !name.endsWith('.json'));
 const novel = readFileSync(path.resolve(import.meta.dirname, '../../data/austen/persuasion.txt'), 'utf8');
 
-describe.each(kinds)('text in pieces, with a tokenizer like that of %s', (kind) => {
+describe.each(kinds)('incremental coding with a tokenizer like that of %s', (kind) => {
   const { tokenizer } = loadFolderTokenizer(`${FIXTURES}/tokenizers/${kind}`);
 
-  it('streamed is the text of the whole, whatever the tokens', () => {
+  it('decodes any tokens to the same text as decoding at once', () => {
     const ids = fc.array(fc.nat(tokenizer.vocabularySize - 1), { maxLength: 40 });
     fc.assert(
       fc.property(ids, (list) => {
@@ -26,12 +26,12 @@ describe.each(kinds)('text in pieces, with a tokenizer like that of %s', (kind) 
     );
   });
 
-  it('streamed after a prompt is what the whole has after the prompt', () => {
+  it('decodes only the text after a prompt', () => {
     const prompts = fc.constantFrom('It is', ' a = [ 1', 'x ', '😀 é', '\n\n');
     const ids = fc.array(fc.nat(tokenizer.vocabularySize - 1), { maxLength: 20 });
     fc.assert(
       fc.property(prompts, ids, (prompt, list) => {
-        // A run of bytes that goes on after the prompt may be none in the end: then the prompt itself would read otherwise.
+        // A run of byte tokens that continues after the prompt may become invalid, which changes the prompt's text.
         const before = tokenizer.encode(prompt);
         fc.pre(!tokenizer.isByte(before.at(-1) ?? 0) || !tokenizer.isByte(list[0] ?? 0));
         const stream = textStream(tokenizer, before);
@@ -45,7 +45,7 @@ describe.each(kinds)('text in pieces, with a tokenizer like that of %s', (kind) 
     ['a novel', novel.slice(0, 60_000)],
     ['one line', novel.slice(0, 60_000).replaceAll(/\s+/g, ' ')],
     ['blank lines', novel.slice(0, 30_000).replaceAll('\n', '\n\n\n  ')],
-  ])('encoded piece by piece has the ids of the whole: %s', (_, text) => {
+  ])('encodes pieces to the same ids as the whole text: %s', (_, text) => {
     const { whole, rest } = cutText(tokenizer, text, true);
     expect(rest).toBe('');
     expect(whole.join('')).toBe(text);
@@ -53,7 +53,7 @@ describe.each(kinds)('text in pieces, with a tokenizer like that of %s', (kind) 
     expect(apart).toEqual(tokenizer.encode(text));
   });
 
-  it('a document in passages is tokenized as the whole, between what the tokenizer puts around it', () => {
+  it('tokenizes a document in passages like the whole one, with the template tokens around it', () => {
     const text = novel.slice(0, 90_000);
     const passages = [0, 30_000, 30_001, 70_000].map((from, i, all) => ({
       source: 'a',
@@ -64,7 +64,7 @@ describe.each(kinds)('text in pieces, with a tokenizer like that of %s', (kind) 
     const { before, after } = tokenizer;
     const stream = [...tokens.read(0, tokens.length)];
     expect(stream.slice(before.length)).toEqual([...tokenizer.encode(text), ...after]);
-    // What stands before every text is read, and nobody has to say it.
+    // The begin-of-text token is masked in the loss.
     expect(stream.slice(0, before.length).every(isMasked)).toBe(true);
   });
 });

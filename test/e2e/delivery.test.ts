@@ -4,7 +4,7 @@ import { afterEach, describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/report/records.ts';
 import { type Running, run, scratch, start, tinyRun } from './command.ts';
 
-/** A node that has nothing but a link. */
+/** Islands that have only an invitation link, and no data files. */
 
 const running: Running[] = [];
 afterEach(() => {
@@ -23,15 +23,15 @@ async function serve(
   await serving.said(/heliotrope join '/);
   return { serving, link: /heliotrope join '(http[^']+)'/.exec(serving.stderr())![1]! };
 }
-/** A machine of its own: an empty folder, and no file of the run in reach of any option. */
+/** Simulates another machine: an empty folder, and no option that names a file of the run. */
 function machine(name: string): { readonly folder: string; join(link: string): Running } {
   const folder = path.join(scratch(), name);
   mkdirSync(folder);
   return { folder, join: (link) => started(['join', link, '--name', name, '--threads', '1'], folder) };
 }
 
-describe('a node that joins by link alone', { timeout: 240_000 }, () => {
-  it('trains, and goes on with what it was sent after it was killed', async () => {
+describe('an island that joins by link', { timeout: 240_000 }, () => {
+  it('trains, and reuses its cached pieces after it is killed', async () => {
     const { serving, link } = await serve({ islands: 2, stop: { steps: 300 }, outer: { innerSteps: 20, graceS: 60 } });
     const [attic, lab] = [machine('attic'), machine('lab')];
     const [first, other] = [attic.join(link), lab.join(link)];
@@ -51,11 +51,11 @@ describe('a node that joins by link alone', { timeout: 240_000 }, () => {
     const { validationLoss, islandDetails } = JSON.parse(stdout) as Summary;
     expect([status, islandDetails.map(({ island }) => island).sort()]).toEqual([0, ['attic', 'lab']]);
     expect(validationLoss.after!).toBeLessThan(validationLoss.before! - 0.5);
-    // Data of a run that is over are kept by nobody.
+    // The cache is deleted when the run ends.
     expect(existsSync(pieces)).toBe(false);
   });
 
-  it('is told at once what to do where data does not distribute data', async () => {
+  it('fails at once with a remedy if the data are private', async () => {
     const data = path.resolve(import.meta.dirname, '../../data/austen/persuasion.txt');
     const { link } = await serve({ islands: 1, data: { paths: [data], private: true } });
     const { folder } = machine('attic');

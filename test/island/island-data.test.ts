@@ -24,7 +24,7 @@ import { prepareData } from '../../src/run/data/prepare-data.ts';
 import { sharedJob } from '../../src/run/prepare/shared-job.ts';
 import { writeWhole } from '../../src/util/files.ts';
 
-/** What an island trains on and validates with, from a job and its owner's word to batches. */
+/** An island's training and validation batches, from a job and the owner's options. */
 
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-island-data-'));
 afterAll(() => rmSync(home, { recursive: true }));
@@ -40,7 +40,7 @@ const jobOf = (data: object, more: object = {}): Job =>
     ),
     'data',
   );
-/** Nobody delivers anything here: what an island needs is on its disk. */
+/** No delivery: all data are on the island's disk. */
 const NOWHERE: DataSurroundings = {
   get: () => Promise.reject(new Error('nothing is to be asked for')),
   store: { get: async () => undefined, put: async () => {} },
@@ -60,10 +60,10 @@ async function opened(
   const shard = { index, count: job.islands };
   const asked = { access, offer: { kind: 'private' }, shard, seed: await seedOf(job, name), evaluates: true } as const;
   const options = { cache: path.join(home, 'cache'), onProgress: () => {} };
-  // From files all is there at once.
+  // Batches from files are synchronous.
   return (await openIslandData(job, preparation, asked, options, NOWHERE)) as IslandData;
 }
-/** All that `steps` batches show, as text. */
+/** The decoded text of `steps` batches. */
 async function textOf(job: Job, batches: Iterable<Batch>): Promise<string> {
   const { preparation } = await prepareData(job, home);
   if (preparation.kind !== 'text') throw new TypeError('no text');
@@ -73,12 +73,12 @@ async function textOf(job: Job, batches: Iterable<Batch>): Promise<string> {
 const firstOf = ({ batches }: IslandData, steps: number): readonly Batch[] =>
   Array.from({ length: steps }, (_, step) => batches(step));
 
-describe('data of an owner', () => {
+describe('data from --data', () => {
   const run = file('run.txt', 'the text of the run, line upon line\n'.repeat(40));
   const mine = file('mine.txt', Array.from({ length: 40 }, (_, i) => `${i} zebras `).join(''));
   const job = jobOf({ paths: [run] }, { islands: 4 });
 
-  it('are trained on whole, whatever the shard, in an order of its own', async () => {
+  it('are used completely, whatever the shard, in a per-island order', async () => {
     for (const index of [0, 3]) {
       const data = await opened(job, [mine], index);
       const seen = await textOf(job, firstOf(data, 1_000));
@@ -92,7 +92,7 @@ describe('data of an owner', () => {
     expect((await opened(job, [mine])).heldOut).toHaveLength(0);
   });
 
-  it('of a table are all its rows', async () => {
+  it('include all rows of a table', async () => {
     const table = (rows: readonly number[]): string => `x,y\n${rows.map((x) => `${x},${x % 2}`).join('\n')}\n`;
     const given = file('run.csv', table(Array.from({ length: 40 }, (_, i) => i)));
     const ours = file('mine.csv', table(Array.from({ length: 20 }, (_, i) => 1_000 + i)));
@@ -116,21 +116,21 @@ describe('data of an owner', () => {
     ).rejects.toMatchObject({ code: 'HELIO-1007', remedy: expect.stringContaining('join LINK --data') });
   });
 
-  it('of images are a folder or two files', async () => {
+  it('must be a folder or two IDX files for images', async () => {
     const images = jobOf({ images: 'i', labels: 'l' }, { model: { architecture: 'cnn' } });
     expect(withOwnData(images, ['one']).data).toEqual({ images: 'one', heldOut: 0.1, private: false });
     expect(() => withOwnData(images, ['one', 'two', 'three'])).toThrow(/pass --data twice/);
   });
 });
 
-describe('data that are files of the web', () => {
-  it('are read from there where they can be, and cut as the host cuts them', async () => {
+describe('data at public URLs', () => {
+  it('are downloaded when possible, and sharded as on the host', async () => {
     const text = 'what anybody can fetch, line upon line\n'.repeat(60);
     const job = jobOf({ paths: [file('web.txt', text)] }, { islands: 3 });
     const { preparation } = await prepareData(job, home);
     const downloads = { folder: path.join(home, 'fetched'), mostBytes: 1e6 };
     const web = { url: 'https://example.org/web.txt', sha256: createHash('sha256').update(text).digest('hex') };
-    // As an earlier process has left it.
+    // Cached by an earlier process.
     writeWhole(placeOf(web, downloads.folder), text);
     const asked: DataRequest = {
       access: { kind: 'delivered' },
@@ -148,8 +148,8 @@ describe('data that are files of the web', () => {
   });
 });
 
-describe('an island beyond those that were expected', () => {
-  it('has the shard of another and an order of its own, the same each time', async () => {
+describe('an island beyond the expected number', () => {
+  it('shares a shard, in its own deterministic order', async () => {
     const lines = Array.from({ length: 400 }, (_, i) => `${(i * 7_919 + 13) ** 2}`).join('\n');
     const job = jobOf({ paths: [file('shared.txt', lines)] }, { islands: 2 });
     const inputs = async (name: string) =>
@@ -161,7 +161,7 @@ describe('an island beyond those that were expected', () => {
   });
 });
 
-describe('packed data', () => {
+describe('compressed data', () => {
   it('are trained on and validated as the plain ones are', async () => {
     vi.stubEnv('HELIOTROPE_HOME', path.join(home, 'state'));
     const lines = Array.from({ length: 50 }, (_, i) => `{"body": "the text of line ${i}"}`).join('\n');
@@ -175,8 +175,8 @@ describe('packed data', () => {
   });
 });
 
-describe('little data', () => {
-  it('is enough for every island: a shard with nothing in it is the whole', async () => {
+describe('a small corpus', () => {
+  it('is enough for every island: an empty shard falls back to all of it', async () => {
     const long = file('line.txt', `${'no end of a line '.repeat(40)}\n${'the end of it. '.repeat(6)}`);
     const rows = file('rows.csv', `x,y\n${Array.from({ length: 6 }, (_, i) => `${i},${i % 2}`).join('\n')}\n`);
     const jobs = [
@@ -192,7 +192,7 @@ describe('little data', () => {
     }
   });
 
-  it('of short documents needs no whole context of held-out tokens where each has a row of its own', async () => {
+  it('needs no full context of validation tokens without packing', async () => {
     const lines = Array.from({ length: 20 }, (_, i) => JSON.stringify({ prompt: 'q', completion: `number ${i}` }));
     const job = jobOf({ paths: [file('short.jsonl', lines.join('\n'))], packing: false }, { context: 64, islands: 2 });
     const { batches, heldOut } = await opened(job);
@@ -202,7 +202,7 @@ describe('little data', () => {
     );
   });
 
-  it('of prompts that fill the context is refused, and some of them are told of', async () => {
+  it('is refused if all prompts fill the context, and warns if some do', async () => {
     const line = (prompt: string): string => `${JSON.stringify({ prompt, completion: ' yes' })}\n`;
     const data = (name: string, long: number): Job =>
       jobOf({ paths: [file(name, line('x'.repeat(9)).repeat(long) + line('x').repeat(20 - long))], packing: false });
@@ -212,7 +212,7 @@ describe('little data', () => {
     expect((await prepareData(data('short.jsonl', 0), home)).notices).toEqual([]);
   });
 
-  it('of which most is beyond the context of its document is told of', async () => {
+  it('warns when truncation drops most of the text', async () => {
     const text = file('novel.txt', 'It was a dark and stormy night. '.repeat(200));
     const noticesOf = async (packing: boolean) => (await prepareData(jobOf({ paths: [text], packing }), home)).notices;
     expect(await noticesOf(false)).toEqual([
@@ -221,7 +221,7 @@ describe('little data', () => {
     expect(await noticesOf(true)).toEqual([]);
   });
 
-  it('is dealt out for any number of documents and islands', async () => {
+  it('is sharded for any number of documents and islands', async () => {
     let number = 0;
     await fc.assert(
       fc.asyncProperty(

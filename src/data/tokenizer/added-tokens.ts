@@ -1,7 +1,7 @@
 import type { AddedToken } from './tokenizer-json.ts';
 import { escaped, SPACE, WORD } from './unicode.ts';
 
-/** A part of a text: an added token, or what stands between. */
+/** An added token, or the text between two of them. */
 export type Section =
   | { readonly kind: 'text'; readonly text: string; readonly begin: number }
   | { readonly kind: 'token'; readonly id: number };
@@ -10,10 +10,10 @@ const IS_WORD = new RegExp(`^[${WORD}]$`, 'u');
 const IS_SPACE = new RegExp(`^${SPACE}$`, 'u');
 
 /**
- * Finds added tokens in a text: the leftmost, of those that begin there the longest, and what each says of the white space and words beside
- * it (`AddedVocabulary` of Hugging Face's `tokenizers`).
+ * Splits a text at added tokens: leftmost match first, then longest, honoring `single_word`, `lstrip` and `rstrip`
+ * (`AddedVocabulary` in Hugging Face's `tokenizers`).
  *
- * @param tokens with what is looked for as their `content`
+ * @param tokens `content` is the string to search for
  */
 export function splitterOf(tokens: readonly AddedToken[]): (text: string) => readonly Section[] {
   const byContent = new Map(tokens.filter(({ content }) => content !== '').map((token) => [token.content, token]));
@@ -26,7 +26,7 @@ export function splitterOf(tokens: readonly AddedToken[]): (text: string) => rea
     for (const { index, 0: content } of text.matchAll(expression)) {
       const { id, single_word: single, lstrip, rstrip } = byContent.get(content)!;
       let [begin, end] = [index, index + content.length];
-      // The token before may have taken white space that this one begins with.
+      // The previous token's `rstrip` may have consumed whitespace that this one starts with.
       if (begin < from || (single === true && isInWord(text, begin, end))) continue;
       if (lstrip === true) while (begin > from && IS_SPACE.test(text[begin - 1]!)) begin--;
       if (rstrip === true) while (end < text.length && IS_SPACE.test(text[end]!)) end++;
@@ -40,7 +40,7 @@ export function splitterOf(tokens: readonly AddedToken[]): (text: string) => rea
   };
 }
 
-/** No white space lies beyond U+FFFF, letters do. */
+/** Compares code points, because a letter can be a surrogate pair. */
 function isInWord(text: string, begin: number, end: number): boolean {
   const before = text.slice(Math.max(0, begin - 2), begin).match(/.$/su)?.[0];
   const after = text.codePointAt(end);

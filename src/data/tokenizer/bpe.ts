@@ -1,18 +1,18 @@
 import { type Part, vocabularyOf } from './tokenizer-json.ts';
 
-/** A model turns one word into token ids. */
+/** Encodes one pre-tokenized word. */
 export type WordModel = (word: string) => readonly number[];
 
-/** A pair of ids as one number: no vocabulary has 2²⁶ tokens. */
+/** Packs a pair of ids into one number. Ids are below 2²⁶. */
 const PAIR = 2 ** 26;
-/** A rank and a place as one number, so that the lowest is the merge that comes first: no word has 2²⁴ characters. */
-const PLACES = 2 ** 24;
+/** Packs rank and position into one number, so that the lowest is the next merge. Words are below 2²⁴ characters. */
+const POSITIONS = 2 ** 24;
 
 /**
- * Byte-pair encoding (Sennrich et al., arXiv 1508.07909) as Hugging Face's `tokenizers` computes it: a merge's place in the list is its rank,
- * the lowest rank is merged first, of equals the leftmost.
+ * Byte-pair encoding (Sennrich et al., arXiv 1508.07909) as in Hugging Face's `tokenizers`: a merge's rank is its index
+ * in the list. The lowest rank is merged first, and ties go to the leftmost pair.
  *
- * @throws TypeError when merges name tokens that are not there
+ * @throws TypeError when a merge names a token that is not in the vocabulary
  */
 export function bpe(part: Part): WordModel {
   const vocabulary = vocabularyOf(part);
@@ -44,18 +44,17 @@ export function bpe(part: Part): WordModel {
   };
 }
 
-/** What pairs become, and in which order. */
 interface Merges {
-  /** By pair, its place in the list. */
+  /** The rank of each pair. */
   readonly ranks: ReadonlyMap<number, number>;
-  /** By rank, the token that it makes. */
+  /** The resulting token of each rank. */
   readonly makes: Uint32Array;
 }
 
 function mergesOf({ merges }: Part, vocabulary: ReadonlyMap<string, number>, prefixLength: number): Merges {
   if (!Array.isArray(merges)) throw new TypeError('it has no merges');
   const ranks = new Map<number, number>();
-  const makes = new Uint32Array(merges.length);
+  const results = new Uint32Array(merges.length);
   (merges as readonly (string | readonly [string, string])[]).forEach((pair, rank) => {
     const [left = '', right = ''] = typeof pair === 'string' ? pair.split(' ') : pair;
     const made = vocabulary.get(left + right.slice(prefixLength));
@@ -63,25 +62,25 @@ function mergesOf({ merges }: Part, vocabulary: ReadonlyMap<string, number>, pre
     if (a === undefined || b === undefined || made === undefined)
       throw new TypeError(`its merge ${JSON.stringify(pair)} names tokens that are not in the vocabulary`);
     ranks.set(a * PAIR + b, rank);
-    makes[rank] = made;
+    results[rank] = made;
   });
-  return { ranks, makes };
+  return { ranks, makes: results };
 }
 
-/** By byte, the token `<0xNN>`, where there is one. */
+/** The id of each byte's token `<0xNN>`, if the vocabulary has it. */
 export const byteFallbackIds = (vocabulary: ReadonlyMap<string, number>): readonly (number | undefined)[] =>
   Array.from({ length: 256 }, (_, byte) => vocabulary.get(byteToken(byte)));
 
 export const byteToken = (byte: number): string => `<0x${byte.toString(16).toUpperCase().padStart(2, '0')}>`;
 
-/** Ids of a text's bytes, where every one has its token. */
+/** The byte-fallback ids of a text; undefined if a byte has no token. */
 export function bytesOf(text: string, byteIds: readonly (number | undefined)[]): readonly number[] | undefined {
   const ids = Array.from(new TextEncoder().encode(text), (byte) => byteIds[byte]);
   return ids.includes(undefined) ? undefined : (ids as readonly number[]);
 }
 
-/** Merges until nothing more can be. Symbols are a linked list; a heap knows which pair comes first. */
-function merge(ids: number[], { ranks, makes }: Merges): readonly number[] {
+/** Applies merges until none is left. Symbols form a linked list, and a heap orders the candidate pairs. */
+function merge(ids: number[], { ranks, makes: results }: Merges): readonly number[] {
   const { length } = ids;
   if (length < 2) return ids;
   const next = Int32Array.from(ids, (_, i) => i + 1);
@@ -93,27 +92,27 @@ function merge(ids: number[], { ranks, makes }: Merges): readonly number[] {
   const heap = new NumberHeap();
   const consider = (place: number): void => {
     const rank = place < 0 ? undefined : rankAt(place);
-    if (rank !== undefined) heap.push(rank * PLACES + place);
+    if (rank !== undefined) heap.push(rank * POSITIONS + place);
   };
   for (let place = 0; place + 1 < length; place++) consider(place);
   for (let top = heap.pop(); top !== undefined; top = heap.pop()) {
-    const [rank, place] = [Math.floor(top / PLACES), top % PLACES];
-    // A pair that has changed since it was put here is no longer this merge.
-    if (ids[place] === GONE || rankAt(place) !== rank) continue;
+    const [rank, place] = [Math.floor(top / POSITIONS), top % POSITIONS];
+    // Skip a stale heap entry: the pair has changed since it was pushed.
+    if (ids[place] === REMOVED || rankAt(place) !== rank) continue;
     const gone = next[place]!;
-    ids[place] = makes[rank]!;
-    ids[gone] = GONE;
+    ids[place] = results[rank]!;
+    ids[gone] = REMOVED;
     next[place] = next[gone]!;
     if (next[gone]! < length) before[next[gone]!] = place;
     consider(before[place]!);
     consider(place);
   }
-  return ids.filter((id) => id !== GONE);
+  return ids.filter((id) => id !== REMOVED);
 }
 
-const GONE = -1;
+const REMOVED = -1;
 
-/** The lowest number first. */
+/** A binary min-heap. */
 class NumberHeap {
   readonly #items: number[] = [];
 
@@ -122,10 +121,10 @@ class NumberHeap {
     let at = items.length;
     items.push(item);
     while (at > 0) {
-      const above = (at - 1) >> 1;
-      if (items[above]! <= item) break;
-      items[at] = items[above]!;
-      at = above;
+      const parent = (at - 1) >> 1;
+      if (items[parent]! <= item) break;
+      items[at] = items[parent]!;
+      at = parent;
     }
     items[at] = item;
   }
@@ -137,12 +136,12 @@ class NumberHeap {
     if (last === undefined || items.length === 0) return top;
     let at = 0;
     for (;;) {
-      let below = 2 * at + 1;
-      if (below >= items.length) break;
-      if (below + 1 < items.length && items[below + 1]! < items[below]!) below++;
-      if (items[below]! >= last) break;
-      items[at] = items[below]!;
-      at = below;
+      let child = 2 * at + 1;
+      if (child >= items.length) break;
+      if (child + 1 < items.length && items[child + 1]! < items[child]!) child++;
+      if (items[child]! >= last) break;
+      items[at] = items[child]!;
+      at = child;
     }
     items[at] = last;
     return top;

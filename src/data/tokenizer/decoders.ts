@@ -8,14 +8,14 @@ import { expressionOf } from './unicode.ts';
  */
 export type Decode = (tokens: readonly string[]) => readonly string[];
 
-/** Text of tokens. Where a tokenizer has no decoder, a space stands between them. */
+/** Decodes token strings to text. Without a decoder, they are joined with spaces. */
 export function decoderOf(part: Part | null | undefined): (tokens: readonly string[]) => string {
   if (part === null || part === undefined) return (tokens) => tokens.join(' ');
   const decode = choose('decoder', part, DECODERS)(part);
   return (tokens) => decode(tokens).join('');
 }
 
-/** Whether the decoder makes bytes of tokens such as `<0x0A>`: a run of them is text only when it has come to its end. */
+/** Whether the decoder turns tokens such as `<0x0A>` into bytes. A run of those decodes only once it has ended. */
 export const hasByteFallback = (part: Part | null | undefined): boolean =>
   part?.type === 'ByteFallback' ||
   (part?.type === 'Sequence' && (part.decoders as readonly Part[]).some((each) => hasByteFallback(each)));
@@ -61,7 +61,7 @@ const DECODERS: Readonly<Record<string, (part: Part) => Decode>> = {
   },
 };
 
-/** A run of bytes is a text, or a replacement character for each where it is none. */
+/** Decodes each run of byte tokens as UTF-8, or to one replacement character per byte if it is invalid. */
 function byteFallback(tokens: readonly string[]): readonly string[] {
   const pieces: string[] = [];
   let run: number[] = [];
@@ -101,5 +101,5 @@ const CLEAN: readonly (readonly [string, string])[] = [
   [" 're", "'re"],
 ];
 
-/** WordPiece's own, within one token. */
+/** WordPiece's `cleanup`, applied within one token. */
 const cleanUp = (piece: string): string => CLEAN.reduce((text, [from, to]) => text.replaceAll(from, to), piece);

@@ -7,13 +7,13 @@ import { unigram } from './unigram.ts';
 import { wordPiece } from './word-piece.ts';
 
 /**
- * Turns text into ids, with nothing before or after it: added tokens are found, the rest is normalized, cut into words, and each word given
- * to the model. These are the steps of Hugging Face's `tokenizers`, and the ids are the same.
+ * Encodes text without adding special tokens: splits at added tokens, normalizes and pre-tokenizes the rest, and runs
+ * the model on each word. The steps and ids are those of Hugging Face's `tokenizers`.
  */
 export interface Encoder {
-  /** @param continues whether the text goes on where other text ended: then no space is put in front of it */
+  /** @param continues whether the text continues earlier text, so that no prefix space is added */
   encode(text: string, continues: boolean): number[];
-  /** How an added token is written in the vocabulary: one that counts as normalized is looked for, and decoded, in that form. */
+  /** The string by which an added token is matched and decoded: normalized if the token has `normalized`. */
   spelling(token: AddedToken): string;
 }
 
@@ -23,11 +23,11 @@ const MODELS: Readonly<Record<string, (part: Part) => WordModel>> = {
   WordPiece: wordPiece,
 };
 
-/** Distinct words whose ids are remembered, and how long one may be. */
+/** Limits of the word cache. */
 const MAX_WORDS = 200_000;
 const MAX_WORD_LENGTH = 64;
 
-/** @throws TypeError that names the part that is not computed here */
+/** @throws TypeError naming the unsupported component */
 export function encoderOf(json: TokenizerJson): Encoder {
   const model = choose('model', json.model, MODELS)(json.model);
   const added = json.added_tokens ?? [];
@@ -36,7 +36,7 @@ export function encoderOf(json: TokenizerJson): Encoder {
   const before = splitterOf(added.filter((token) => !isNormalized(token)));
   const [normalize, normalizeOn] = [normalizerOf(json.normalizer, false), normalizerOf(json.normalizer, true)];
   const { cut, spell } = preTokenizerOf(json.pre_tokenizer);
-  const encodeWord = remembering((word) => model(spell(word)));
+  const encodeWord = memoized((word) => model(spell(word)));
   const spelling = (token: AddedToken): string => (isNormalized(token) ? normalize(token.content) : token.content);
   const after = splitterOf(added.filter(isNormalized).map((token) => ({ ...token, content: spelling(token) })));
   return {
@@ -63,8 +63,8 @@ export function encoderOf(json: TokenizerJson): Encoder {
   };
 }
 
-/** Text has few distinct words: each is computed once. */
-function remembering(model: WordModel): WordModel {
+/** Caches the ids of each word, because text has few distinct words. */
+function memoized(model: WordModel): WordModel {
   const known = new Map<string, readonly number[]>();
   return (word) => {
     const found = known.get(word);

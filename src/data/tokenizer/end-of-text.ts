@@ -1,17 +1,17 @@
 import type { SpecialTokens } from './special-tokens.ts';
 
-/** Every token of a tokenizer by its id, and the other way round; some ids may have none. */
+/** Maps ids to tokens and back. Some ids may be unused. */
 export interface Vocabulary {
   readonly tokens: readonly (string | undefined)[];
   readonly ids: ReadonlyMap<string, number>;
 }
 
 /**
- * Which token ends a text: the one that the files name as `eos_token`; else the last that the template puts behind a text; else, where it puts none, the
- * first of {@link KNOWN_ENDS} that there is.
+ * Finds the end-of-text token: `eos_token`, else the last token that the template appends, else the first of {@link
+ * KNOWN_ENDS} in the vocabulary.
  *
- * @param after what the template puts behind a text
- * @returns undefined where nothing says which
+ * @param after the tokens that the template appends
+ * @returns undefined if there is none
  */
 export function endOfTextOf(
   { tokens, ids }: Vocabulary,
@@ -22,7 +22,7 @@ export function endOfTextOf(
   return special.eos ?? (last === undefined ? KNOWN_ENDS.find((token) => ids.has(token)) : tokens[last]);
 }
 
-/** Tokens that end a text in the tokenizers of well-known models. */
+/** End-of-text tokens of well-known models. */
 const KNOWN_ENDS: readonly string[] = [
   '<|endoftext|>',
   '</s>',

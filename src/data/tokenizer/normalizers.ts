@@ -2,10 +2,10 @@ import { precompiled } from './precompiled.ts';
 import { choose, type Part, type Pattern } from './tokenizer-json.ts';
 import { expressionOf, lowercase, SPACE } from './unicode.ts';
 
-/** Normalizes text before it is cut into words, as the normalizer of the same name in Hugging Face's `tokenizers` (Rust) does. */
+/** Normalizes text before pre-tokenization, as the normalizer of the same name in Hugging Face's `tokenizers` does. */
 export type Normalize = (text: string) => string;
 
-/** @param continues for text that goes on where other text ended: nothing is put in front */
+/** @param continues whether the text continues earlier text, so that nothing is prepended */
 export function normalizerOf(part: Part | null | undefined, continues: boolean): Normalize {
   if (part === null || part === undefined) return (text) => text;
   return choose('normalizer', part, NORMALIZERS)(part, continues);

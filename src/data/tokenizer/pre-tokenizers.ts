@@ -3,16 +3,18 @@ import { choose, type Part, type Pattern } from './tokenizer-json.ts';
 import { escaped, expressionOf, PUNCTUATION, SPACE, WORD, WORDS } from './unicode.ts';
 
 /**
- * Cuts normalized text into words, as the pre-tokenizer of the same name in Hugging Face's `tokenizers` (Rust) does. No token
- * crosses a word.
+ * Splits normalized text into words, as the pre-tokenizer of the same name in Hugging Face's `tokenizers` does. No
+ * token crosses a word boundary.
  */
 export interface PreTokenizer {
   readonly cut: (text: string, place: Place) => readonly string[];
-  /** Spells a word as the model's vocabulary does. */
+  /** Converts a word to the vocabulary's alphabet, such as byte-level characters. */
   readonly spell: (word: string) => string;
 }
 
-/** Where a text stands: at the beginning of all, where other text ended in the middle (nothing is put in front), or after something else. */
+/**
+ * A text's position: at the start of the input, continuing earlier text (no prefix is added), or after another section.
+ */
 export type Place = 'first' | 'goes on' | 'later';
 
 type Cut = PreTokenizer['cut'];
@@ -40,7 +42,7 @@ const PRE_TOKENIZERS: Readonly<Record<string, (part: Part) => PreTokenizer>> = {
   },
   Metaspace: (part) => {
     const replacement = String(part.replacement ?? '▁');
-    // Old files have `add_prefix_space` in the place of `prepend_scheme`.
+    // Old files have `add_prefix_space` instead of `prepend_scheme`.
     const scheme = part.prepend_scheme ?? (part.add_prefix_space === false ? 'never' : 'always');
     const split = splitting(new RegExp(escaped(replacement), 'gu'), 'MergedWithNext', false);
     return alone((text, place) => {
@@ -72,7 +74,7 @@ const PRE_TOKENIZERS: Readonly<Record<string, (part: Part) => PreTokenizer>> = {
       each.reduce<readonly string[]>(
         (words, one) =>
           words.flatMap((word, i) => {
-            // Where something was taken away in front, the first word is not where the text begins.
+            // If an earlier step removed leading characters, the first word no longer starts the text.
             const cutHere = one.cut(word, i === 0 && text.startsWith(word) ? place : 'later');
             return one === last || one.spell === asIs ? cutHere : cutHere.map(one.spell);
           }),
@@ -82,7 +84,7 @@ const PRE_TOKENIZERS: Readonly<Record<string, (part: Part) => PreTokenizer>> = {
   },
 };
 
-/** Cuts at the matches of an expression: what becomes of them is Hugging Face's `SplitDelimiterBehavior`. */
+/** Splits at the matches of a regular expression. `behavior` is Hugging Face's `SplitDelimiterBehavior`. */
 function splitting(expression: RegExp, behavior: string, invert: boolean): (text: string) => readonly string[] {
   const name = behavior.toLowerCase().replaceAll('_', '');
   if (!BEHAVIORS.includes(name)) throw new TypeError(`its pre-tokenizer splits by ${behavior}`);
@@ -114,7 +116,7 @@ function behave(name: string, words: readonly string[], delimiters: readonly boo
   const order = backwards ? [...words.keys()].reverse() : [...words.keys()];
   for (const i of order) {
     const neighbour = delimiters[backwards ? i + 1 : i - 1];
-    // A delimiter joins what is beside it, unless that is a delimiter too; contiguous ones join each other.
+    // A delimiter merges with its neighbor unless that is a delimiter too. With `contiguous`, like merges with like.
     const joins = name === 'contiguous' ? neighbour === delimiters[i] : delimiters[i] === true && neighbour === false;
     const last = result.length - 1;
     if (!joins || last < 0) result.push(words[i]!);

@@ -1,9 +1,9 @@
 /**
  * SentencePiece's normalization table (`precompiled_charsmap`): a double-array trie of byte sequences (Aoe 1989, in the
- * layout of Darts-clone) and, behind it, what each becomes, ended by a zero byte.
+ * Darts-clone layout), followed by their null-terminated replacements.
  *
- * A grapheme cluster below six bytes is looked up whole, then each character; the longest prefix that the trie knows is
- * not what counts, but the first, as in the `spm_precompiled` crate that `tokenizers` uses.
+ * A grapheme cluster of under six bytes is looked up whole first, then by character. The shortest matching prefix wins,
+ * not the longest, as in the `spm_precompiled` crate that `tokenizers` uses.
  */
 export function precompiled(map: unknown): (text: string) => string {
   if (typeof map !== 'string' || map === '') return (text) => text;

@@ -1,7 +1,7 @@
-/** Files beside a `tokenizer.json` that belong to the tokenizer, as they are: their names, and their text. */
+/** The verbatim text of the files that accompany a `tokenizer.json`, by file name. */
 export type FilesBeside = Readonly<Record<string, string>>;
 
-/** What is read beside a `tokenizer.json`, and written again as it was. */
+/** Files that are read along with `tokenizer.json` and saved again unchanged. */
 export const BESIDE = [
   'tokenizer_config.json',
   'special_tokens_map.json',
@@ -13,10 +13,10 @@ export const BESIDE = [
 const ROLES = ['bos', 'eos', 'unk', 'pad', 'sep', 'cls', 'mask'] as const;
 export type Role = (typeof ROLES)[number];
 
-/** Which tokens have a role, as `tokenizer_config.json` says it, or `special_tokens_map.json`. */
+/** Special tokens by role, from `tokenizer_config.json` or else `special_tokens_map.json`. */
 export type SpecialTokens = Partial<Readonly<Record<Role, string>>>;
 
-/** @throws TypeError that names the file which is no JSON */
+/** @throws TypeError naming the file that is not JSON */
 export function specialTokensOf(beside: FilesBeside): SpecialTokens {
   const sources = [configOf(beside, 'tokenizer_config.json'), configOf(beside, 'special_tokens_map.json')];
   const found = ROLES.flatMap((role) => {
@@ -32,7 +32,7 @@ function contentOf(token: unknown): string | undefined {
   return typeof content === 'string' && content !== '' ? content : undefined;
 }
 
-/** A file of JSON, empty where there is none. @throws TypeError */
+/** Parses one of the files; empty if it is absent. @throws TypeError */
 export function configOf(beside: FilesBeside, name: (typeof BESIDE)[number]): Readonly<Record<string, unknown>> {
   const text = beside[name];
   if (text === undefined) return {};
@@ -43,17 +43,17 @@ export function configOf(beside: FilesBeside, name: (typeof BESIDE)[number]): Re
     throw new TypeError(`its ${name} is not JSON`);
   }
   if (typeof parsed !== 'object' || parsed === null || Array.isArray(parsed))
-    throw new TypeError(`its ${name} is no object`);
+    throw new TypeError(`its ${name} is not a JSON object`);
   return parsed as Readonly<Record<string, unknown>>;
 }
 
-/** The template that turns a conversation into text; a file of its own comes before the entry in the configuration. */
+/** `chat_template.jinja` takes precedence over the entry in `tokenizer_config.json`. */
 export function chatTemplateOf(beside: FilesBeside): string | undefined {
   const own = beside['chat_template.jinja'];
   if (own !== undefined) return own;
   const { chat_template: template } = configOf(beside, 'tokenizer_config.json');
   if (typeof template === 'string') return template;
-  // Several by name: the one without a purpose of its own.
+  // A list of named templates: use the default.
   if (!Array.isArray(template)) return undefined;
   const named = template as readonly { readonly name?: unknown; readonly template?: unknown }[];
   const found = named.find(({ name }) => name === 'default')?.template;

@@ -1,6 +1,6 @@
 import { choose, isTokenId, type Part } from './tokenizer-json.ts';
 
-/** Tokens that a tokenizer puts before and after a text: what its `post_processor` adds to one sequence. */
+/** The tokens that the `post_processor` adds before and after a single sequence. */
 export interface Template {
   readonly before: readonly number[];
   readonly after: readonly number[];
@@ -18,7 +18,7 @@ const classified = ({ cls, sep }: Part): Template => ({
 });
 
 const PROCESSORS: Readonly<Record<string, (part: Part) => Template>> = {
-  // It moves offsets only.
+  // Only adjusts offsets.
   ByteLevel: () => NOTHING,
   BertProcessing: classified,
   RobertaProcessing: classified,

@@ -1,4 +1,4 @@
-/** The parts of Hugging Face's `tokenizer.json` that are read here. What a part's `type` says decides which other keys it has. */
+/** The supported parts of Hugging Face's `tokenizer.json`. A part's `type` determines its other keys. */
 export interface TokenizerJson {
   readonly added_tokens?: readonly AddedToken[] | null;
   readonly normalizer?: Part | null;
@@ -23,13 +23,13 @@ export interface AddedToken {
   readonly special?: boolean;
 }
 
-/** A pattern of a normalizer, pre-tokenizer or decoder: a string as it is, or a regular expression in Oniguruma's syntax. */
+/** A literal string, or a regular expression in Oniguruma syntax. */
 export type Pattern = { readonly String: string } | { readonly Regex: string };
 
-/** Token ids are numbers of rows of an embedding: none has more. */
+/** Ids index embedding rows, and no real embedding has more. */
 const MAX_TOKEN_ID = 2 ** 24;
 
-/** @throws TypeError that says what is wrong, without the file's name */
+/** @throws TypeError, whose message omits the file name */
 export function parseTokenizerJson(text: string): TokenizerJson {
   const parsed = JSON.parse(text) as TokenizerJson | null;
   if (typeof parsed !== 'object' || typeof parsed?.model !== 'object' || parsed.model === null)
@@ -41,7 +41,7 @@ export function parseTokenizerJson(text: string): TokenizerJson {
   return { ...parsed, model: withType(parsed.model) };
 }
 
-/** Old files, GPT-2's among them, do not name the model's type: its keys tell. */
+/** Old files, such as GPT-2's, omit the model type, so it is inferred from the keys. */
 function withType(model: Part): Part {
   if (model.type !== undefined) return model;
   const type = Array.isArray(model.vocab) ? 'Unigram' : 'merges' in model ? 'BPE' : 'WordPiece';
@@ -62,9 +62,9 @@ export function vocabularyOf({ vocab }: Part): ReadonlyMap<string, number> {
   return ids;
 }
 
-/** Parts that are computed here, by their types, and how. @throws TypeError that names what is known */
+/** Looks up the implementation of a component by its type. @throws TypeError listing the supported types */
 export function choose<T>(what: string, { type }: Part, known: Readonly<Record<string, T>>): T {
   const entry = type !== undefined && Object.hasOwn(known, type) ? known[type] : undefined;
   if (entry !== undefined) return entry;
-  throw new TypeError(`its ${what} is of type ${String(type)}, and ${Object.keys(known).join(', ')} are read`);
+  throw new TypeError(`its ${what} is of type ${String(type)}; supported types are ${Object.keys(known).join(', ')}`);
 }

@@ -8,7 +8,7 @@ export const WORD = String.raw`\p{Alphabetic}\p{M}\p{Nd}\p{Pc}\p{Join_Control}`;
 /** `char::is_ascii_punctuation` or Unicode's punctuation. */
 export const PUNCTUATION = String.raw`\p{P}\u0021-\u002F\u003A-\u0040\u005B-\u0060\u007B-\u007E`;
 
-/** GPT-2's rule for cutting text into words, within which merges happen. */
+/** GPT-2's pre-tokenization pattern. */
 export const WORDS =
   /'s|'t|'re|'ve|'m|'ll|'d| ?\p{L}+| ?\p{N}+| ?[^\p{White_Space}\p{L}\p{N}]+|\p{White_Space}+(?!\P{White_Space})|\p{White_Space}+/gu;
 
@@ -17,18 +17,18 @@ const { SplitPreTokenizer } = library as unknown as {
   readonly SplitPreTokenizer: new (config: { pattern: Pattern; invert: true }) => { readonly pattern: RegExp | null };
 };
 
-/** A pattern as JavaScript's expression, for all its matches. Oniguruma's syntax is translated by Hugging Face's library. */
+/** Converts a pattern to a global JavaScript RegExp. Hugging Face's library translates the Oniguruma syntax. */
 export function expressionOf(pattern: Pattern): RegExp {
   if ('String' in pattern) return new RegExp(escaped(pattern.String), 'gu');
   const { pattern: translated } = new SplitPreTokenizer({ pattern, invert: true });
-  if (translated === null) throw new TypeError(`its pattern ${JSON.stringify(pattern)} is not one that is read`);
+  if (translated === null) throw new TypeError(`its pattern ${JSON.stringify(pattern)} is not supported`);
   return translated;
 }
 
-/** A text as an expression that matches it and nothing else. */
+/** Escapes a string for a regular expression. */
 export const escaped = (text: string): string => text.replace(/[\\^$.*+?()[\]{}|/]/g, '\\$&');
 
-/** Each character for itself, as Rust does it: the Greek final sigma is not told apart. */
+/** Lowercases each character on its own, as `tokenizers` does, so there is no Greek final sigma. */
 export const lowercase = (text: string): string => {
   let lower = '';
   for (const character of text) lower += character.toLowerCase();

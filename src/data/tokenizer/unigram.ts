@@ -5,8 +5,8 @@ import type { Part } from './tokenizer-json.ts';
 const UNKNOWN_PENALTY = 10;
 
 /**
- * The likeliest cut of a word into tokens (Kudo, arXiv 1804.10959), by Viterbi's algorithm, as Hugging Face's `tokenizers` computes it:
- * of equally likely ways to a place the one that was found first, by where the last token begins.
+ * The most likely segmentation of a word (Kudo, arXiv 1804.10959), by the Viterbi algorithm. As in Hugging Face's
+ * `tokenizers`, ties go to the path whose last token starts earliest.
  */
 export function unigram({ vocab, unk_id: unknown, byte_fallback: fallback }: Part): WordModel {
   const pieces = piecesOf(vocab);
@@ -18,7 +18,7 @@ export function unigram({ vocab, unk_id: unknown, byte_fallback: fallback }: Par
     pieces.reduce((min, [, score]) => Math.min(min, score), Number.POSITIVE_INFINITY) - UNKNOWN_PENALTY;
 
   return (word) => {
-    // For each place between two characters, the best way there: its score, where its last token begins and which it is.
+    // The best path to each position: its score, and the start and id of its last token.
     const scores = new Float64Array(word.length + 1);
     const begins = new Int32Array(word.length + 1).fill(-1);
     const tokens = new Int32Array(word.length + 1);
@@ -41,10 +41,10 @@ export function unigram({ vocab, unk_id: unknown, byte_fallback: fallback }: Par
     }
     return backtrack(word, begins, tokens, unknownId).flatMap(({ text, id }) => {
       if (id !== UNKNOWN) return [id];
-      // Unknown characters side by side are one token, unless the vocabulary has them after all.
+      // Adjacent unknown characters become one unknown token, unless the vocabulary has their concatenation.
       const known = ids.get(text) ?? (byteIds === undefined ? undefined : bytesOf(text, byteIds));
       if (known !== undefined) return known;
-      if (unknownId === undefined) throw new TypeError('it has no token for what it does not know');
+      if (unknownId === undefined) throw new TypeError('it has no unknown token');
       return [unknownId];
     });
   };

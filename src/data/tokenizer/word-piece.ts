@@ -1,14 +1,14 @@
 import type { WordModel } from './bpe.ts';
 import { type Part, vocabularyOf } from './tokenizer-json.ts';
 
-/** WordPiece as BERT's: the longest token that the word begins with, then what follows, marked as a continuation. */
+/** BERT's WordPiece: greedy longest match, with a continuation prefix on all tokens but the first. */
 export function wordPiece(part: Part): WordModel {
   const vocabulary = vocabularyOf(part);
   const prefix = String(part.continuing_subword_prefix ?? '##');
   const longest = Number(part.max_input_chars_per_word ?? 100);
   const unknownId = vocabulary.get(String(part.unk_token));
   const unknown = (): readonly number[] => {
-    if (unknownId === undefined) throw new TypeError('it has no token for what it does not know');
+    if (unknownId === undefined) throw new TypeError('it has no unknown token');
     return [unknownId];
   };
   return (word) => {

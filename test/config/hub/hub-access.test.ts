@@ -168,7 +168,7 @@ describe('a refusal by the Hub', () => {
     await expect(fetched('sun/small', { HF_TOKEN })).rejects.toThrow(message);
   });
 
-  it('at the rate limit is waited out, three times at most', async () => {
+  it('at the rate limit is retried after a wait, at most three times', async () => {
     refuse = () => [429, { 'retry-after': '0' }];
     await expect(fetched()).rejects.toThrow('HTTP 429');
     expect(requests).toHaveLength(4);
@@ -205,7 +205,7 @@ describe('the token for the Hub', () => {
 });
 
 describe('the Hugging Face cache', () => {
-  /** @param damaged a file whose blob has another content of the same size */
+  /** @param damaged a file whose blob has wrong content of the right size */
   function cache(cached: Files, { repo = 'sun--small', damaged = '' } = {}): void {
     const folder = `hf/hub/models--${repo}`;
     write(`${folder}/refs/main`, COMMIT);
@@ -217,7 +217,7 @@ describe('the Hugging Face cache', () => {
     }
   }
 
-  it('saves every download whose hash it has, and may be cleared afterwards', async () => {
+  it('avoids every download whose hash it has, and may be cleared afterwards', async () => {
     cache({ ...MODEL, 'tokenizer.json': '[]' }, { repo: 'gpt2' });
     await fetched('openai-community/gpt2');
     expect(downloads()).toEqual(['tokenizer.json']);

@@ -8,7 +8,7 @@ import { generate } from 'selfsigned';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
 import { asNamed, fetchHubModel, hubNameOf, placeOfModel } from '../../../src/config/hub/model.ts';
 
-/** A hub as Hugging Face's: small files come from it, large ones from another server that it names. */
+/** A mock of the Hugging Face Hub: it serves small files, and redirects large ones to a second server. */
 
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-hub-'));
 const config = Buffer.from(
@@ -107,7 +107,7 @@ const fetched = (name: string, more: object = {}): Promise<void> =>
   });
 
 describe('a model of the Hub', () => {
-  it('is fetched once: its weights, and what belongs to them', async () => {
+  it('is downloaded once, with its config and tokenizer', async () => {
     await fetched('sun/small');
     const place = placeOfModel('hf://sun/small', '/elsewhere');
     expect(readdirSync(place).toSorted()).toEqual(['config.json', 'model.safetensors']);
@@ -120,7 +120,7 @@ describe('a model of the Hub', () => {
     expect(asked).toEqual([]);
   });
 
-  it('is fetched once also where two ask at the same time', async () => {
+  it('is downloaded once for two concurrent callers', async () => {
     const said: string[] = [];
     const say = (sentence: string): void => void said.push(sentence);
     await Promise.all([fetched('sun/small', { say }), fetched('sun/small', { say })]);
@@ -128,11 +128,11 @@ describe('a model of the Hub', () => {
     expect(said).toContain('another process is fetching sun/small; waiting for it');
   });
 
-  it('that only PyTorch knows is fetched for a run that says so', async () => {
+  it('with an unsupported architecture is downloaded for an external run', async () => {
     await expect(fetched('sun/bert', { isExternal: true })).resolves.toBeUndefined();
   });
 
-  it('goes on where it broke off', async () => {
+  it('resumes an interrupted download', async () => {
     cuts = 1;
     await fetched('sun/small');
     expect(asked.filter((line) => line.startsWith('store'))).toEqual([
@@ -141,7 +141,7 @@ describe('a model of the Hub', () => {
     ]);
   });
 
-  it('that has changed since it broke off is fetched as it is now, though its files have the same sizes', async () => {
+  it('is downloaded again if it changed during an interruption, even with the same file sizes', async () => {
     const part = `${placeOfModel('hf://sun/small', '')}.part`;
     mkdirSync(part, { recursive: true });
     writeFileSync(path.join(part, 'config.json'), Buffer.alloc(config.length));
@@ -160,12 +160,12 @@ describe('a model of the Hub', () => {
     ['sun/bert', /model_type is "bert"/],
     ['sun/bare', /has no config\.json/],
     ['sun/odd', /did not return a file list/],
-  ])('that cannot be used is refused, and nothing stands for it: %s', async (name, message) => {
+  ])('that cannot be used is refused and leaves no folder: %s', async (name, message) => {
     await expect(fetched(name)).rejects.toThrow(message);
     expect(existsSync(placeOfModel(`hf://${name}`, ''))).toBe(false);
   });
 
-  it.each(['http://localhost:1', 'nonsense'])('is not asked for at %s', async (HF_ENDPOINT) => {
+  it.each(['http://localhost:1', 'nonsense'])('is not requested from the endpoint %s', async (HF_ENDPOINT) => {
     const asked = fetchHubModel('hf://sun/small', { environment: { HF_ENDPOINT } });
     await expect(asked).rejects.toThrow(/cannot be fetched from HF_ENDPOINT .*Set it to a URL that starts with https/);
   });
@@ -175,7 +175,7 @@ describe('a model of the Hub', () => {
     expect(readdirSync(placeOfModel('hf://sun/sly', '')).toSorted()).toEqual(['config.json', 'model.safetensors']);
   });
 
-  it('is named as everybody names it; a folder of that name comes first', () => {
+  it('is named OWNER/NAME, unless a local folder has that name', () => {
     mkdirSync(path.join(home, 'own/model'), { recursive: true });
     expect(asNamed('own/model', home)).toBe('own/model');
     expect(asNamed('Qwen/Qwen3-0.6B', home)).toBe('hf://Qwen/Qwen3-0.6B');

@@ -21,9 +21,9 @@ import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
 import { type Hosted, hosted, Puppet } from '../../coordinator/hosted.ts';
 import { IS_SOAK } from '../../soak.ts';
 
-/** The way of a run's data from the host's files to the batches of an island that has only a link: a real coordinator, and real requests. */
+/** Data delivery from the host's files to a remote island's batches, with a real coordinator and real HTTP requests. */
 
-const ROOT = path.resolve(import.meta.dirname, '../..');
+const ROOT = path.resolve(import.meta.dirname, '../../..');
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-delivery-'));
 afterAll(() => rmSync(home, { recursive: true, force: true }));
 type Delivered = DataOffer & { readonly kind: 'delivered' };
@@ -44,7 +44,7 @@ interface Served extends Hosted {
   readonly folder: string;
 }
 const open: { close(): unknown }[] = [];
-/** What went wrong in the coordinator that nobody foresaw. */
+/** Unexpected errors in the coordinator. */
 const faults: unknown[] = [];
 afterEach(async () => {
   expect(faults.splice(0)).toEqual([]);
@@ -52,7 +52,7 @@ afterEach(async () => {
 });
 
 const preparations = new Map<string, Promise<Preparation>>();
-/** Once for each job: a tokenizer takes a while. */
+/** Cached per job, because training a tokenizer is slow. */
 function preparationOf(job: Job): Promise<Preparation> {
   const key = JSON.stringify(job);
   const before = preparations.get(key);
@@ -77,7 +77,7 @@ async function serve(
   return { ...host, job, preparation, shards, folder };
 }
 
-/** What an island is told when it joins. */
+/** The data offer in an island's welcome message. */
 async function offerTo(host: Hosted, name: string): Promise<Delivered> {
   const puppet = new Puppet(host.server.port, name);
   open.push(puppet);
@@ -92,7 +92,7 @@ const memory = (): PieceStore & { readonly pieces: Map<string, Uint8Array> } => 
   return { pieces, get: async (hash) => pieces.get(hash), put: async (hash, packed) => void pieces.set(hash, packed) };
 };
 
-/** An island's surroundings; `asked` are the paths that it has asked for. */
+/** An island's environment. `asked` records the requested paths. */
 function around(port: number, change: Partial<DataSurroundings> = {}): DataSurroundings & { readonly asked: string[] } {
   const requests = new DataRequests([
     { url: `ws://127.0.0.1:${port}/v1/run`, fingerprint: undefined, localAddress: undefined },
@@ -135,7 +135,7 @@ beforeAll(() => {
   writeFileSync(table, `time,wave,day,y\n${rows.join('\n')}\n`);
 });
 
-describe('what an island is sent', { timeout: 300_000 }, () => {
+describe('delivered data', { timeout: 300_000 }, () => {
   it.each<[string, () => Job]>([
     ['text, end to end', () => jobOf(NOVEL)],
     [
@@ -149,12 +149,12 @@ describe('what an island is sent', { timeout: 300_000 }, () => {
     ],
     ['images', () => jobOf(DIGITS, { model: { architecture: 'cnn' } })],
     ['images as rows', () => jobOf(DIGITS, MLP)],
-  ])('gives it the batches that it would have from files, bit for bit: %s', async (_, make) => {
+  ])('give the same batches as the files, bit for bit: %s', async (_, make) => {
     const host = await serve(make());
     const { job, preparation } = host;
     for (const [shard, name] of ['island-1', 'island-2', 'island-3'].entries()) {
       const offer = await offerTo(host, name);
-      // Islands are not told where the host has its files, and so read none of them.
+      // The job that islands receive has no file paths, so they cannot read the host's files.
       const { data } = await openDelivered(offer, sharedJob(job), 7, true, around(host.server.port));
       const options = { cache: home, onProgress: () => {} };
       const files = await openRunData(
@@ -165,7 +165,7 @@ describe('what an island is sent', { timeout: 300_000 }, () => {
         7,
         options,
       );
-      // The last one as after a resume.
+      // The last step is a jump, as after a resume.
       for (const step of [0, 1, 2, 40, 12_345]) expect(await data.batches(step)).toEqual(files.batches(step));
       expect(data.heldOut.length).toBe(files.heldOut.length);
       for (let i = 0; i < Math.min(3, data.heldOut.length); i++)
@@ -173,7 +173,7 @@ describe('what an island is sent', { timeout: 300_000 }, () => {
     }
   });
 
-  it('is what is held out, beside data of its own', async () => {
+  it('are only the validation set for an island with its own data', async () => {
     const host = await serve(jobOf(NOVEL));
     const { job, preparation } = host;
     const mine = path.join(home, 'mine.txt');
@@ -193,7 +193,7 @@ describe('what an island is sent', { timeout: 300_000 }, () => {
   it.each([
     ['shorter than one context', 10],
     ['empty', 0],
-  ])('is refused with a sentence where a host lies, and the island does not hang: %s', async (_, length) => {
+  ])('fail with an error instead of hanging when the index is invalid: %s', async (_, length) => {
     const pieces = length === 0 ? [] : ['0'.repeat(64)];
     const tokens = { type: 'u16', length, pieceLength: 65_536, pieces };
     const index = JSON.stringify({ kind: 'text', vocabularySize: 400, tokens, documents: null });
@@ -203,12 +203,12 @@ describe('what an island is sent', { timeout: 300_000 }, () => {
     await expect(steps).rejects.toThrow(/are invalid/);
   });
 
-  it('is little before its first step, and comes once', async () => {
+  it('are downloaded once, and only partly before the first step', async () => {
     const job = jobOf({ paths: ['data/moby-dick'] }, { islands: 1, batch: 1 });
     const host = await serve(job);
     const offer = await offerTo(host, 'island-1');
     const island = around(host.server.port);
-    // Nothing is loaded ahead here: memory has no room for it.
+    // The memory limit is too small for prefetching.
     const { data } = await openDelivered(offer, job, 1, false, island, 1);
     await data.batches(0);
     const { tokens } = await indexOf(host, offer.token);
@@ -222,8 +222,8 @@ describe('what an island is sent', { timeout: 300_000 }, () => {
 const MLP = { model: { architecture: 'mlp' } };
 const DIGITS = { images: 'data/digits/images.idx.gz', labels: 'data/digits/labels.idx.gz' };
 
-describe('who may have data', { timeout: 300_000 }, () => {
-  it('is an island of the run, each its own shard', async () => {
+describe('access to data', { timeout: 300_000 }, () => {
+  it('is limited to islands of the run, each to its own shard', async () => {
     const host = await serve(jobOf(NOVEL));
     const [one, two] = [await offerTo(host, 'island-1'), await offerTo(host, 'island-2')];
     const [piece] = (await indexOf(host, one.token)).tokens.pieces;
@@ -237,7 +237,7 @@ describe('who may have data', { timeout: 300_000 }, () => {
       expect([odd, (await get(host, odd, one.token)).status]).toEqual([odd, expect.toBeOneOf([401, 404])]);
   });
 
-  it('is nobody who was sent away', async () => {
+  it('is denied to a removed island', async () => {
     const host = await serve(jobOf(NOVEL));
     const { token } = await offerTo(host, 'island-1');
     await indexOf(host, token);
@@ -250,7 +250,7 @@ describe('who may have data', { timeout: 300_000 }, () => {
     expect((await get(host, 'training', token)).status).toBe(401);
   });
 
-  it('is asked for patience that asks thousands of times, and the others are served', async () => {
+  it('is rate-limited per island, without affecting the others', async () => {
     // The clock stands still, so that the allowance does not grow with the time that the requests take.
     const host = await serve(jobOf(NOVEL), undefined, { nowMs: () => 0 });
     const rounds = IS_SOAK ? 500 : 100;
@@ -272,7 +272,7 @@ describe('who may have data', { timeout: 300_000 }, () => {
     expect(statuses.get(429)).toBe(rounds * 20 - (4 * pieces.length + 1_000));
   });
 
-  it('is told that there is nothing where data stay with their owners', async () => {
+  it('is not offered in a run with private data', async () => {
     const host = await hosted({ data: undefined });
     open.push(host);
     const puppet = new Puppet(host.server.port, 'island-1');
@@ -282,8 +282,8 @@ describe('who may have data', { timeout: 300_000 }, () => {
   });
 });
 
-describe('an answer', () => {
-  it('goes on from where it broke, and is not sent again where it is known (RFC 9110)', async () => {
+describe('a piece download', () => {
+  it('supports range and conditional requests (RFC 9110)', async () => {
     const host = await serve(jobOf(NOVEL));
     const { token } = await offerTo(host, 'island-1');
     const [piece] = (await indexOf(host, token)).tokens.pieces;
@@ -303,7 +303,7 @@ describe('an answer', () => {
     expect((await get(host, `pieces/${piece}`, token, { 'if-none-match': etag })).status).toBe(304);
   });
 
-  /** Between the island and its host: does with an answer what `harm` says. */
+  /** A proxy between island and host that damages responses with `harm`. */
   async function between(
     port: number,
     harm: (url: string, bytes: Buffer, asked: number) => Buffer | 'cut',
@@ -335,7 +335,7 @@ describe('an answer', () => {
     return (server.address() as AddressInfo).port;
   }
 
-  it('that is cut off again and again is put together', async () => {
+  it('resumes after repeated disconnects', async () => {
     const host = await serve(jobOf(NOVEL));
     const { job } = host;
     const offer = await offerTo(host, 'island-1');
@@ -345,7 +345,7 @@ describe('an answer', () => {
     expect(await data.batches(3)).toEqual(await direct.data.batches(3));
   });
 
-  it('with another content than its hash says is asked for again, and told if it stays so', async () => {
+  it('is retried after a hash mismatch, and fails if that persists', async () => {
     const host = await serve(jobOf(NOVEL));
     const offer = await offerTo(host, 'island-1');
     const flip = (bytes: Buffer): Buffer => Buffer.from(bytes.map((byte, i) => (i === 500 ? byte ^ 1 : byte)));
@@ -364,7 +364,7 @@ describe('an answer', () => {
 });
 
 describe('a host', () => {
-  it('that is another than before tells a token of its own, and the island goes on with it', async () => {
+  it('issues a new token after a failover, and the island continues with it', async () => {
     const first = await serve(jobOf(NOVEL));
     const second = await serve(jobOf(NOVEL), undefined, { adminToken: 'of another folder' });
     const [before, after] = [await offerTo(first, 'island-1'), await offerTo(second, 'island-1')];
@@ -388,7 +388,7 @@ describe('a host', () => {
     expect((await waiting).count).toBe(expected.count);
   });
 
-  it('sends tensors first, and data all the same', async () => {
+  it('gives tensors priority without starving data', async () => {
     const host = await serve(jobOf(NOVEL), undefined, {}, 8_000_000);
     const { token } = await offerTo(host, 'island-1');
     const [piece] = (await indexOf(host, token)).tokens.pieces;
@@ -396,16 +396,16 @@ describe('a host', () => {
     open.push(slow);
     await slow.hello(host.invite());
     await slow.hears('welcome');
-    // It reads nothing of the model that it is sent.
+    // This island never reads the model that it is sent.
     slow.socket.pause();
     const startMs = performance.now();
     expect((await get(host, `pieces/${piece}`, token)).status).toBe(200);
     expect(performance.now() - startMs).toBeGreaterThan(900);
   });
 
-  it('whose disk is full says so, and delivers when there is room', async () => {
+  it('reports a full disk, and delivers once there is space', async () => {
     const blocked = path.join(home, 'blocked');
-    // A file where the folder should be: as good as a disk that takes nothing.
+    // A file where the folder should be: this acts like a full disk.
     writeFileSync(blocked, '');
     const host = await serve(jobOf(NOVEL), path.join(blocked, 'delivery'));
     const { token } = await offerTo(host, 'island-1');
@@ -419,7 +419,7 @@ describe('a host', () => {
     expect(answer).toMatch(/the host cannot deliver its data: .*blocked/);
   });
 
-  it('that is restarted gives the same pieces under the same token, and makes them once', async () => {
+  it('reuses its pieces and tokens after a restart', async () => {
     const folder = path.join(home, 'restarted');
     const first = await serve(jobOf(NOVEL), folder);
     const { token } = await offerTo(first, 'island-1');
@@ -431,7 +431,7 @@ describe('a host', () => {
     expect(statSync(path.join(folder, '0.pieces')).mtimeMs).toBe(made);
   });
 
-  it('keeps nothing of them when its run is over', async () => {
+  it('deletes its pieces when the run ends', async () => {
     const host = await serve(jobOf(NOVEL));
     await indexOf(host, (await offerTo(host, 'island-1')).token);
     await host.shards.close(true);
@@ -439,10 +439,10 @@ describe('a host', () => {
   });
 });
 
-describe('what an island keeps on its disk', () => {
+describe('the piece cache on disk', () => {
   const piece = (fill: number): [string, Uint8Array] => [String(fill).repeat(64), new Uint8Array(1_000).fill(fill)];
 
-  it('stays within its bound: what was not read for longest goes first, also over a restart', async () => {
+  it('evicts the least recently read pieces at its limit, also after a restart', async () => {
     const folder = path.join(home, 'kept');
     const store = new PieceFiles(folder, 3_000, () => {});
     for (const fill of [1, 2, 3]) await store.put(...piece(fill));
@@ -458,7 +458,7 @@ describe('what an island keeps on its disk', () => {
     expect(await next.get(piece(2)[0])).toBeUndefined();
   });
 
-  it('is not needed where the disk takes nothing; its owner is told once', async () => {
+  it('is skipped with one warning when the disk is full', async () => {
     const said: string[] = [];
     writeFileSync(path.join(home, 'a-file'), '');
     const store = new PieceFiles(path.join(home, 'a-file/pieces'), 1e6, (sentence) => said.push(sentence));
@@ -467,7 +467,7 @@ describe('what an island keeps on its disk', () => {
     expect([await store.get(piece(1)[0]), said]).toEqual([undefined, [expect.stringContaining('cannot cache data')]]);
   });
 
-  it('is what a killed island goes on with', async () => {
+  it('is reused after an island is killed', async () => {
     const host = await serve(jobOf(NOVEL));
     const offer = await offerTo(host, 'island-1');
     const folder = path.join(home, 'killed');
@@ -480,7 +480,7 @@ describe('what an island keeps on its disk', () => {
     expect(await two.batches(50)).toEqual(await one.batches(50));
     expect(first.asked.filter((each) => each.includes('pieces')).length).toBeGreaterThan(0);
     expect(again.asked.filter((each) => each.includes('pieces'))).toEqual([]);
-    // What was damaged meanwhile is asked for again.
+    // A corrupt cache file is downloaded again.
     for (const name of readdirSync(folder)) writeFileSync(path.join(folder, name), 'damaged');
     const third = islandWith();
     expect(await (await openDelivered(offer, host.job, 7, false, third)).data.batches(50)).toEqual(

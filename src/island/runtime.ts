@@ -182,7 +182,7 @@ export class IslandSession {
   async #dispatch(event: IslandEvent): Promise<void> {
     const context = this.#context;
     const { state, effects } = reactIsland(context.state, event);
-    // `heliotrope market provide` waits for the text "training from step" in an island's log.
+    // A market provider (`cli/market/provide.ts`) waits for the text "training from step" in an island's log.
     if (state.training && !context.state.training)
       context.platform.say(this.isAsked ? 'answering' : `training from step ${state.place}`);
     context.state = state;

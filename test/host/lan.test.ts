@@ -316,7 +316,7 @@ describe('who stands in between', () => {
       };
       new CoordinatorSocket(given, { opened: () => {}, put: () => {}, ended: (ended) => resolve(ended.why) });
     });
-    expect(why).toMatch(/is not the one/);
+    expect(why).toMatch(/does not match the fingerprint/);
     expect(heard).toEqual([]);
   });
 

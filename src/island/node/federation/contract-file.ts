@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { explainSystemError, HelioError } from '../../../util/errors.ts';
 import { type Contract, contractSchema } from '../../core/contract.ts';
 
-/** @throws HelioError HELIO-1006 when it is none */
+/** @throws HelioError HELIO-1006 if the file is not a valid contract */
 export function readContract(file: string): Contract {
   let text: string;
   try {
@@ -12,7 +12,7 @@ export function readContract(file: string): Contract {
   }
   const contract = contractSchema.safeParse(parsed(text));
   if (contract.success) return contract.data;
-  throw new HelioError('HELIO-1006', `${file} is no contract.`, 'Make one: heliotrope site review LINK');
+  throw new HelioError('HELIO-1006', `${file} is not a valid contract.`, 'Create one: heliotrope site review LINK');
 }
 
 function parsed(text: string): unknown {

@@ -2,7 +2,7 @@ import type { InvitationLink } from '../../../protocol/invitation.ts';
 import { islandPath } from '../../../protocol/messages.ts';
 import type { Route } from '../../transport/route-search.ts';
 
-/** Every address of the coordinator, by each of this machine's uplinks: the first uplink's before the second's. Those of a relay come before those beyond it. */
+/** Every coordinator address on every uplink, in uplink order. A relay's addresses come before the host's. */
 export function routesOf(
   { run, beyond, ...first }: Pick<InvitationLink, 'addresses' | 'run' | 'secure' | 'fingerprint' | 'beyond'>,
   uplinks: readonly string[],

@@ -5,17 +5,17 @@ import { type HomeRecord, type HomeTotals, homeRecordSchema, totalsOf } from '..
 import { type HomesFile, parseHomes } from '../simulate/homes-file.ts';
 import { readSource } from './source-file.ts';
 
-/** @throws HelioError HELIO-1011 with file, line and column, or why it cannot be read */
+/** @throws HelioError HELIO-1011 if the file is unreadable or invalid, with line and column */
 export function readHomes(file: string): HomesFile {
-  const where = 'examples/homes.yaml is one to start from.';
+  const where = 'See examples/homes.yaml for an example.';
   return parseHomes(readSource(file, { code: 'HELIO-1011', what: 'homes file', where }), file);
 }
 
-/** What a home of a run did, quarter by quarter. A line that was cut off is left out. */
+/** A simulated home's activity in 15-minute records. Truncated lines are skipped. */
 export const readHomeRecords = (folder: string, home: string): readonly HomeRecord[] =>
   readLines(folder, home, 'day.jsonl', (line) => homeRecordSchema.parse(JSON.parse(line)));
 
-/** What a home of a run used and emitted. A line that was cut off is left out, and so is time that a clock that was set back has counted before. */
+/** A simulated home's energy log. Skips truncated lines, and intervals that overlap because the clock was set back. */
 export function readHomeIntervals(folder: string, home: string): readonly EnergyInterval[] {
   let untilMs = 0;
   return readLines(folder, home, 'energy.jsonl', readInterval).filter(({ startMs, endMs }) => {
@@ -47,6 +47,6 @@ function readLines<Line>(
   });
 }
 
-/** What each home trained, and from which power. */
+/** Each home's training time and energy by source. */
 export const totalsOfHomes = (folder: string, { homes }: HomesFile): readonly HomeTotals[] =>
   homes.map(({ name }) => totalsOf(name, readHomeRecords(folder, name), readHomeIntervals(folder, name)));

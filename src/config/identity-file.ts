@@ -5,26 +5,25 @@ import { explainSystemError, HelioError } from '../util/errors.ts';
 import { makeFolder } from '../util/files.ts';
 
 /**
- * The key in a file that nobody else may read; made when it is not there yet.
- *
- * @throws HelioError HELIO-3001 when the file is no Ed25519 key, HELIO-3002 to 3004 when it cannot be written
+ * Loads the key pair from a private file, and creates the file if it does not exist.
+ * @throws HelioError HELIO-3001 if the file is not an Ed25519 key, HELIO-3002 to HELIO-3004 if it cannot be written
  */
 export async function keptIdentity(file: string): Promise<Identity> {
-  if (!existsSync(file)) await make(file);
+  if (!existsSync(file)) await create(file);
   try {
     return await identityFromPem(readFileSync(file, 'utf8'));
   } catch (error) {
     throw new HelioError(
       'HELIO-3001',
-      `${file} is no private Ed25519 key.`,
-      'Restore it from a copy; without it this machine is a stranger to runs that know it.',
+      `${file} is not a private Ed25519 key.`,
+      'Restore it from a backup. Without it, runs that this machine joined will not recognize it.',
       { cause: error },
     );
   }
 }
 
-/** Of two processes that make it at once, one does, and both use that. */
-async function make(file: string): Promise<void> {
+/** Creates the file atomically. If two processes race, both use the winner's key. */
+async function create(file: string): Promise<void> {
   const temporary = `${file}.${process.pid}.tmp`;
   const { pem } = await newIdentity();
   try {

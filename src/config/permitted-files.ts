@@ -4,55 +4,54 @@ import { filesOf, GLOB } from '../data/text/corpus-files.ts';
 import { HelioError } from '../util/errors.ts';
 
 /**
- * A run file that somebody sends names what it likes: before anything of it is looked up on the host's disk, it has to lie inside a folder that the host's
- * operator opened.
+ * Confines the paths in a submitted run file, which is untrusted, to the host's data roots. A path is checked before it
+ * is accessed.
  */
 
-/** Bounds on patterns of others: larger ones could keep a host busy for ever. */
+/** Limits on untrusted globs, because matching a complex one could block the host. */
 const MAX_PATTERN_CHARS = 1_024;
 const MAX_STARS = 8;
-/** Paths that a message shows, and how much of each. */
+/** How many paths a message shows, and how much of each. */
 const SHOWN = 5;
 const SHOWN_CHARS = 200;
-const OPEN = 'Its operator can open the folder that holds it: `heliotrope serve --data-root FOLDER`.';
+const REMEDY = "The host's operator can allow the folder that contains it: `heliotrope serve --data-root FOLDER`.";
 
-/** What one path or glob names, and the folder in which it was found: relative paths start there. */
+/** The files that one path or glob matches, and the data root in which they were found. */
 export interface Permitted {
   readonly folder: string;
   readonly files: readonly string[];
 }
 
 /**
- * Files that a run names, where they lie inside folders that the host's operator opened.
- *
- * @param opened folders; with none, nothing is looked up
- * @param expands whether a name may be a folder or a glob
- * @throws HelioError HELIO-1007 when they do not
+ * Resolves the paths of a run inside the host's data roots.
+ * @param roots the allowed folders; if there are none, nothing is accessed
+ * @param expands whether a path may be a folder or a glob
+ * @throws HelioError HELIO-1007 if a path is outside the roots
  */
 export function permittedFiles(
   named: readonly string[],
-  opened: readonly string[],
+  roots: readonly string[],
   expands: boolean,
 ): readonly Permitted[] {
-  const folders = opened.map(realFolder);
+  const folders = roots.map(realFolder);
   if (folders.length === 0) {
     throw new HelioError(
       'HELIO-1007',
-      `The run asks for ${shown(named)}, and this host reads no data that others name.`,
-      OPEN,
+      `The run asks for ${shown(named)}, but this host has no data folder for submitted runs.`,
+      REMEDY,
     );
   }
   return named.map((asked) => permitted(asked, folders, expands));
 }
 
-/** From the first folder that has some. */
+/** Uses the first folder with a match. */
 function permitted(named: string, folders: readonly string[], expands: boolean): Permitted {
   const isGlob = expands && GLOB.test(named);
   if (named.length > MAX_PATTERN_CHARS || named.includes('\0') || (isGlob && !isBounded(named)))
     throw refused(named, folders);
   for (const folder of folders) {
     const place = path.resolve(folder, named);
-    // As text first: to look a foreign path up may already tell somebody, as on a network share.
+    // Compare as text first, because merely accessing a path can leak information, as on a network share.
     if (!isInside(place, folder)) continue;
     const begin = real(isGlob ? fixedPart(place, folder) : place);
     if (begin === undefined) continue;
@@ -65,7 +64,7 @@ function permitted(named: string, folders: readonly string[], expands: boolean):
   throw refused(named, folders);
 }
 
-/** A glob that neither climbs (`{..,x}`) nor takes for ever to match: one group of alternatives, a few stars. */
+/** Whether a glob stays inside its folder (no `{..,x}`) and is cheap to match: one brace group and few stars. */
 const isBounded = (glob: string): boolean =>
   !/\{[^}]*\.\./.test(glob) &&
   !/[@!+]\(|\[[^\]]*[.\\/]/.test(glob) &&
@@ -82,10 +81,14 @@ function fixedPart(glob: string, folder: string): string {
 function realFolder(folder: string): string {
   const found = real(folder);
   if (found !== undefined) return found;
-  throw new HelioError('HELIO-1006', `--data-root ${folder} is not there.`, 'Name a folder that holds the data.');
+  throw new HelioError(
+    'HELIO-1006',
+    `--data-root ${folder} does not exist.`,
+    'Specify the folder that contains the data.',
+  );
 }
 
-/** Where a path leads, all symbolic links followed; undefined where there is nothing. */
+/** Resolves all symbolic links. Undefined if the path does not exist. */
 function real(place: string): string | undefined {
   try {
     return realpathSync(place);
@@ -98,19 +101,19 @@ const isInsideOne = (place: string, folders: readonly string[]): boolean =>
   folders.some((folder) => isInside(place, folder));
 
 function isInside(place: string, folder: string): boolean {
-  const way = path.relative(folder, place);
-  return way !== '..' && !way.startsWith(`..${path.sep}`) && !path.isAbsolute(way);
+  const relative = path.relative(folder, place);
+  return relative !== '..' && !relative.startsWith(`..${path.sep}`) && !path.isAbsolute(relative);
 }
 
-/** The same message whether a file is missing or unreadable: whoever sends a run must not learn what is on the disk. */
+/** The same message covers missing and forbidden files, so that a submitter cannot probe the disk. */
 const refused = (named: string, folders: readonly string[]): HelioError =>
   new HelioError(
     'HELIO-1007',
-    `The run asks for ${shown([named])}, which is nothing inside ${folders.join(', ')}.`,
-    OPEN,
+    `The run asks for ${shown([named])}, which matches nothing inside ${folders.join(', ')}.`,
+    REMEDY,
   );
 
-/** Paths of others for a terminal: few, short, and without what would move its cursor. */
+/** Formats untrusted paths for a terminal: truncated, and without control characters. */
 function shown(named: readonly string[]): string {
   const some = named.slice(0, SHOWN).map((each) => JSON.stringify(each.slice(0, SHOWN_CHARS).replace(/\p{C}/gu, '?')));
   return `${some.join(', ')}${named.length > SHOWN ? ` and ${named.length - SHOWN} more` : ''}`;

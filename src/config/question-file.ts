@@ -4,7 +4,8 @@ import type { Question } from '../protocol/run-file/question.ts';
 import { type Job, jobSchema, type RunFile } from '../protocol/run-file/run-file.ts';
 
 /**
- * A question as a run: of one round, in which each site hands in its numbers as if they were an update. So it is merged, masked, recovered and written down as any other.
+ * Expresses a federated query as a one-round run in which each site uploads its statistics as an update. It is then
+ * masked, merged, recovered and logged like any run.
  */
 export function questionJob(file: RunFile, question: Question, name: string): Job {
   const rounds = STRATEGIES.fedavg({ islands: file.islands, steps: 1, inner: 'sgd' });
@@ -25,7 +26,7 @@ export function questionJob(file: RunFile, question: Question, name: string): Jo
   });
 }
 
-/** What of it was its author's to say. */
+/** The keys of a federated query that its author sets. */
 export const questionFile = ({ name, question, islands, energy, seed }: Asking): object => ({
   name,
   question,

@@ -19,30 +19,33 @@ import { questionFile, questionJob } from './question-file.ts';
 import { readSource } from './source-file.ts';
 
 /**
- * Reads and validates a run file, and makes every choice that it leaves open.
- *
- * @param islands instead of the file's number: defaults follow it
- * @throws HelioError HELIO-1001 with file, line and column, or why it cannot be read
+ * Reads and validates a run file, and fills in all defaults.
+ * @param islands overrides the file's number of islands, on which some defaults depend
+ * @throws HelioError HELIO-1001 if the file is unreadable or invalid, with line and column
  */
 export const readRunFile = (file: string, islands?: number): { readonly job: Job; readonly folder: string } =>
   readJob(file, { islands });
 
-/** What the run in a folder was trained with. Its model can be used where the code of its rules is not. @throws HelioError as {@link readRunFile} */
+/**
+ * The job stored in a run folder. Unknown averaging rules and optimizers are accepted, so that the model is usable
+ * without their code.
+ * @throws HelioError as {@link readRunFile}
+ */
 export const keptJobOf = (folder: string): Job => readJob(path.join(folder, 'run.yaml'), { schema: withAnyRules }).job;
 
-function readJob(file: string, instead: Instead) {
+function readJob(file: string, overrides: Overrides) {
   const source = readSource(file, {
     code: 'HELIO-1001',
     what: 'run file',
-    where: 'Check its name; `heliotrope train --help` shows a file to start from.',
+    where: 'Check the file name. `heliotrope train --help` shows an example file.',
   });
   const folder = path.dirname(path.resolve(file));
   const expand = (document: unknown): unknown => withImageShorthand(document, folder);
-  return { job: resolveRunFile(source, file, folder, { ...instead, expand }), folder };
+  return { job: resolveRunFile(source, file, folder, { ...overrides, expand }), folder };
 }
 
-interface Instead {
-  /** What a model's name means: a folder, or a model of the Hub. */
+interface Overrides {
+  /** Resolves a model name to a folder or a Hub model. */
   readonly place?: (named: string) => string;
   readonly islands?: number | undefined;
   readonly schema?: typeof runFileSchema;
@@ -51,28 +54,27 @@ interface Instead {
 }
 
 /**
- * The same of a text that was sent.
- *
- * @param file what it is called
- * @param folder where relative paths start
+ * Like {@link readRunFile}, for YAML text.
+ * @param file the file name, for messages and as the default run name
+ * @param folder base of relative paths
  */
 export function resolveRunFile(
   source: string,
   file: string,
   folder: string,
-  { place = (named) => asNamed(named, folder), islands, schema, expand }: Instead = {},
+  { place = (named) => asNamed(named, folder), islands, schema, expand }: Overrides = {},
 ): Job {
   const name = path
     .basename(file)
     .replace(/\.ya?ml$/, '')
     .replace(/[^A-Za-z0-9._-]/g, '-');
   const read = withNamedModels(parseRunFile(source, file, schema, expand), place);
-  const base = read.model.base === undefined ? undefined : lookAtBase(read.model.base, folder);
+  const base = read.model.base === undefined ? undefined : readBaseConfig(read.model.base, folder);
   const context = read.context ?? (base === undefined ? FRESH_CONTEXT : Math.min(base.contextLength, BASE_CONTEXT));
   return resolveJob({ ...read, context, islands: islands ?? read.islands }, name, { baseWidth: base?.width });
 }
 
-/** Models of the Hub are known as such from here on. */
+/** Resolves model names, which marks Hub models as such. */
 function withNamedModels(file: RunFile, place: (named: string) => string): RunFile {
   const { base, weights } = file.model;
   const named = (model: string | undefined) => (model === undefined ? undefined : place(model));
@@ -121,18 +123,20 @@ export function parseRunFile(
   }
 }
 
-interface OfModel {
-  /** Of the base, where there is one and it can be read. */
+interface ModelHints {
+  /** Width of the base model, if there is a readable one. */
   readonly baseWidth?: number | undefined;
-  /** Whether the default rule sends in two bits; left out, as the file's model and settings allow. */
+  /** Whether the default strategy uses 2-bit updates. By default, this follows from the model and settings. */
   readonly twoBits?: boolean;
 }
 
-/** Every choice made: a strategy's settings under what the file says, and Muon's or AdamW's own rate. */
+/**
+ * Fills in all defaults: the strategy's outer settings and the inner optimizer's learning rate. Explicit values win.
+ */
 export function resolveJob(
   file: RunFile,
   name: string,
-  { baseWidth, twoBits = suitsTwoBits(file) }: OfModel = {},
+  { baseWidth, twoBits = suitsTwoBits(file) }: ModelHints = {},
 ): Job {
   if (file.question !== undefined) return questionJob(file, file.question, name);
   const outer = resolveOuter(file, twoBits);
@@ -148,11 +152,14 @@ export function resolveJob(
 }
 
 const FRESH_CONTEXT = 128;
-/** Of a base's thousands of positions few pay at the batches of an island, and memory grows with each. */
+/**
+ * Default context when fine-tuning. A base model's full context gains little at an island's batch size and costs
+ * memory.
+ */
 const BASE_CONTEXT = 256;
 
-/** A base that cannot be read is the matter of whoever opens it. */
-function lookAtBase(base: string, folder: string): Pick<LanguageConfig, 'contextLength' | 'width'> | undefined {
+/** Returns undefined for an unreadable base model. The error is reported when the model is loaded. */
+function readBaseConfig(base: string, folder: string): Pick<LanguageConfig, 'contextLength' | 'width'> | undefined {
   try {
     const file = path.join(placeOfModel(base, folder), 'config.json');
     const model = readModelConfig(configReader(readFileSync(file, 'utf8'), file));
@@ -162,7 +169,7 @@ function lookAtBase(base: string, folder: string): Pick<LanguageConfig, 'context
   }
 }
 
-/** Of a question what was asked: all else follows from that. */
+/** Serializes a job. For a federated query, only the author's keys are written, because the rest is derived. */
 export function writeRunFile(job: Job): string {
   if (isQuestion(job)) return stringify(questionFile(job));
   return stringify(isEndless(job.stop.steps) ? { ...job, stop: { ...job.stop, steps: 'endless' } } : job);

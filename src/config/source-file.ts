@@ -2,12 +2,12 @@ import { readFileSync } from 'node:fs';
 import { decodeYaml } from '../formats/yaml-text.ts';
 import { type ErrorCode, HelioError } from '../util/errors.ts';
 
-/** What a file that a person writes is called where it cannot be read. */
+/** How error messages refer to a kind of user-written file. */
 export interface SourceKind {
   readonly code: ErrorCode;
-  /** Like: run file. */
+  /** For example, "run file". */
   readonly what: string;
-  /** Where one is found, for whoever named a file that is not there: one sentence. */
+  /** The remedy if the file does not exist: one sentence that points to an example. */
   readonly where: string;
 }
 
@@ -18,7 +18,8 @@ export function readSource(file: string, { code, what, where }: SourceKind): str
   } catch (cause) {
     if (cause instanceof HelioError) throw cause;
     const why = (cause as NodeJS.ErrnoException).code;
-    const remedy = why === 'ENOENT' ? where : why === 'EISDIR' ? 'Name a file in it.' : 'Check its permissions.';
+    const remedy =
+      why === 'ENOENT' ? where : why === 'EISDIR' ? 'Specify a file, not a folder.' : 'Check its permissions.';
     throw new HelioError(code, `The ${what} ${file} cannot be read (${why}).`, remedy, { cause });
   }
 }

@@ -1,3 +1,8 @@
+/**
+ * The host process. `HostPort` accepts connections, `hostApi` serves the HTTP API, and one supervisor per run drives
+ * that run's lifecycle. In a cluster, `failover/` decides which runs this host owns.
+ */
+
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { existsSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
@@ -48,32 +53,38 @@ import { HostedRun, type HostedRunOptions, invitationOf, type Stage } from './ru
 export interface RunHostOptions
   extends Pick<PortOptions, 'host' | 'port' | 'announced' | 'origins' | 'tls'>,
     Omit<HostedRunOptions, 'port' | 'cpu' | 'emit' | 'onStage' | 'dashboard'> {
-  /** Folder of runs. */
+  /** Directory that contains the run folders. */
   readonly runs: string;
-  /** Where the port's certificate is. */
+  /** Directory of the TLS certificate. */
   readonly folder: string;
-  /** Folders of this machine in which submitted runs may read. */
+  /** Local directories that submitted runs may read. */
   readonly dataRoots: readonly string[];
-  /** Whether it takes runs, and goes on with them after a restart; one that was begun for a single run does neither. */
+  /**
+   * Whether the host accepts submissions and resumes its runs after a restart. False for a host that serves a single
+   * run.
+   */
   readonly isLasting: boolean;
-  /** Whether it also has a market. */
+  /** Whether the host also runs a market. */
   readonly hasMarket?: boolean;
-  /** Hosts that share their runs, of which this is one. */
+  /** The cluster that this host belongs to, for failover. */
   readonly cluster?: Cluster | undefined;
-  /** Of its market, where they are not the usual ones. */
+  /** Overrides of the default market rules. */
   readonly marketRules?: Partial<MarketRules>;
-  /** @param run undefined: it is the host's own matter */
+  /** @param run undefined for output about the host itself */
   readonly emit: (run: string | undefined, line: ServeLine) => void;
 }
 
-/** Where an island gives the model of a run, and what its coordinator answers itself. */
+/** The model upload route, and all routes that only the run's owner can handle. */
 const MODEL = /^\/v1\/runs\/([^/]+)\/model$/;
 const COORDINATOR = /^\/v1\/runs\/([^/]+)\/(?:model$|result(?:$|\/)|coordinator\/)/;
 
-/** How long the link is good that a run's start prints: whoever started it may be asleep when it is opened. */
-const LINK_S = 43_200;
+/** Lifetime of the dashboard link printed at startup. The operator may not open it until the next morning. */
+const LINK_LIFETIME_S = 43_200;
 
-/** One process, one port, any number of runs. Each has its own state machine, store, key and threads, and fails alone. */
+/**
+ * Serves any number of runs on one port. Each run has its own state machine, store, key and threads, and fails
+ * independently.
+ */
 export class RunHost implements Runs {
   readonly #options: RunHostOptions;
   readonly #runs = new Map<string, HostedRun>();
@@ -81,20 +92,20 @@ export class RunHost implements Runs {
   readonly #grants: Grants;
   readonly results: ResultDownloads;
   readonly #cpu = new SharedCpu();
-  /** Which run a callback belongs to, whatever it came of: an error that nobody catches ends that run alone. */
-  readonly #at = new AsyncLocalStorage<HostedRun>();
+  /** Tracks the run that each async callback belongs to, so that an uncaught error fails only that run. */
+  readonly #currentRun = new AsyncLocalStorage<HostedRun>();
   #port!: HostPort;
   #market: MarketHost | undefined;
   #isClosing = false;
   #closeApi: () => void = () => {};
-  readonly #doors: ClusterDoors | undefined;
-  readonly #taking: RunTaking | undefined;
-  readonly #left: LeftRuns | undefined;
-  #minding: NodeJS.Timeout | undefined;
+  readonly #router: ClusterDoors | undefined;
+  readonly #failover: RunTaking | undefined;
+  readonly #moved: LeftRuns | undefined;
+  #partitionTimer: NodeJS.Timeout | undefined;
 
   private constructor(options: RunHostOptions) {
     this.#options = options;
-    this.#ended = new EndedRuns(options.runs, (run) => !this.#isHere(run) && this.#isOwn(run));
+    this.#ended = new EndedRuns(options.runs, (run) => !this.#isLive(run) && this.#isOwn(run));
     this.#grants = new Grants(options.runs);
     this.results = new ResultDownloads({
       runs: options.runs,
@@ -104,12 +115,12 @@ export class RunHost implements Runs {
     });
     const { cluster, isLasting } = options;
     if (cluster === undefined) return;
-    this.#doors = new ClusterDoors(cluster);
-    this.#left = isLasting ? new LeftRuns(cluster) : undefined;
-    this.#taking = new RunTaking(
+    this.#router = new ClusterDoors(cluster);
+    this.#moved = isLasting ? new LeftRuns(cluster) : undefined;
+    this.#failover = new RunTaking(
       cluster,
       {
-        begin: (held) => this.#goOnWith(held),
+        begin: (held) => this.#adopt(held),
         lose: (run, why) => this.#lose(run, why),
         fail: (run, why) => this.#runs.get(run)?.broke(why),
         line: (run) => this.#lineOf(run),
@@ -118,7 +129,7 @@ export class RunHost implements Runs {
     );
   }
 
-  /** @throws HelioError HELIO-4001 when the port is in use */
+  /** @throws HelioError HELIO-4001 if the port is in use */
   static async open(options: RunHostOptions): Promise<RunHost> {
     const host = new RunHost(options);
     await host.#listen();
@@ -149,9 +160,9 @@ export class RunHost implements Runs {
       known: { hosts: namesOf({ host, announced }), origins },
       secure,
       isPublic: false,
-      whyNotReady: () => (this.#isClosing ? 'this host is ending' : (cluster?.whyNotReady ?? null)),
-      introduced: this.#doors?.introduced,
-      elsewhere: this.#doors?.requestElsewhere,
+      whyNotReady: () => (this.#isClosing ? 'this host is shutting down' : (cluster?.whyNotReady ?? null)),
+      introduced: this.#router?.introduced,
+      elsewhere: this.#router?.requestElsewhere,
       pages: pagesFolder(PACKAGE_FOLDER),
       onFault,
       onKnown: (socket) => this.#port.listener.guard.letIn(socket),
@@ -165,8 +176,8 @@ export class RunHost implements Runs {
       front: async (request, response) => {
         const path = pathOf(request.url) ?? '';
         try {
-          const there = await this.#elsewhere(request, COORDINATOR.exec(path)?.[1]);
-          if (there !== undefined) return await there(request, response, null);
+          const proxy = await this.#proxyFor(request, COORDINATOR.exec(path)?.[1]);
+          if (proxy !== undefined) return await proxy(request, response, null);
         } catch (error) {
           return answerLater(response, error);
         }
@@ -174,49 +185,50 @@ export class RunHost implements Runs {
         if (ended !== undefined) return this.results.answer(request, response, ended, file);
         const run = request.method === 'PUT' || request.method === 'POST' ? MODEL.exec(path)?.[1] : undefined;
         if (run === undefined) await answer(request, response);
-        else await answerGift(request, response, this.#takeModel(run, request));
+        else await answerGift(request, response, this.#receiveModel(run, request));
       },
       absent: (run) => this.#absence(run),
-      // Whether islands may come is a matter of its run, where a host has one alone.
+      // On a single-run host, the run's coordinator handles the readiness check.
       ofAll: this.#options.isLasting ? ['/metrics', '/readyz'] : ['/metrics'],
-      handedOn: this.#doors?.handedOn,
-      elsewhere: this.#doors?.socketElsewhere,
+      handedOn: this.#router?.handedOn,
+      elsewhere: this.#router?.socketElsewhere,
       others: () => cluster?.peers.map(({ addresses }) => addresses) ?? [],
     });
     cluster?.tellPlace(this.#port.place);
-    if (cluster !== undefined) this.#minding = setInterval(() => void this.#taking?.stepDown(), BEAT_MS).unref();
-    cluster?.hear((look) => {
-      const hosts = look.peers.flatMap(({ addresses }) => addresses.map((address) => address.replace(/:\d+$/, '')));
+    if (cluster !== undefined)
+      this.#partitionTimer = setInterval(() => void this.#failover?.stepDown(), BEAT_MS).unref();
+    cluster?.hear((snapshot) => {
+      const hosts = snapshot.peers.flatMap(({ addresses }) => addresses.map((address) => address.replace(/:\d+$/, '')));
       this.#port.listener.guard.trust(hosts);
       cluster.tellPlace(this.#port.place);
-      this.#taking?.see(look);
-      void this.#left?.look(look);
+      this.#failover?.see(snapshot);
+      void this.#moved?.look(snapshot);
     });
   }
 
-  /** Nobody hands on what was handed on. */
-  async #elsewhere(request: IncomingMessage, run: string | undefined) {
-    return run === undefined || isHandedOn(request) ? undefined : this.#doors?.requestElsewhere(run);
+  /** A request is proxied at most once, which prevents loops. */
+  async #proxyFor(request: IncomingMessage, run: string | undefined) {
+    return run === undefined || isHandedOn(request) ? undefined : this.#router?.requestElsewhere(run);
   }
 
-  /** Where it is, for commands on this machine. */
+  /** The host's address, for local CLI commands. */
   get address(): HostAddress {
     return this.#port.served('', '');
   }
 
-  /** Where participants of its market find it: an address for `--market`. */
+  /** The URL that market participants pass to `--market`. */
   get marketUrl(): string {
     const { addresses, secure, fingerprint } = this.#port.served('', '');
     return `${secure ? 'https' : 'http'}://${addresses[0]}${fingerprint === null ? '' : `/#fingerprint=${fingerprint}`}`;
   }
 
-  /** A link that opens its pages in one browser. */
+  /** Creates a single-use sign-in link for the dashboard. */
   get dashboard(): string {
     const terms = { name: 'the start of a host', role: 'operator', run: null, island: null } as const;
-    return `${this.#port.page}/#open=${this.#grants.make({ kind: 'link', ...terms, forS: LINK_S }).secret}`;
+    return `${this.#port.page}/#open=${this.#grants.make({ kind: 'link', ...terms, forS: LINK_LIFETIME_S }).secret}`;
   }
 
-  /** Tells commands on this machine where it is, and goes on with the runs that an earlier process hosted, one after the other. */
+  /** Writes the host's address for local CLI commands, then resumes the previous process's runs one at a time. */
   async resumeAll(): Promise<void> {
     const { runs, emit } = this.#options;
     writeHostAddress(hostFolder(runs), this.address);
@@ -224,75 +236,81 @@ export class RunHost implements Runs {
       const hosting = readHosting(path.join(runs, run));
       return hosting === undefined || hosting.stage === 'over' ? [] : [{ run, hosting }];
     });
-    // Of a run that hosts share the database says who goes on with it; one of before is this host's.
+    // Failover resumes runs that are in the cluster database. Runs from before the cluster belong to this host.
     const { cluster } = this.#options;
-    const left = cluster === undefined ? found : found.filter(({ hosting }) => hosting.copy === undefined);
-    for (const { run } of left)
+    const local = cluster === undefined ? found : found.filter(({ hosting }) => hosting.copy === undefined);
+    for (const { run } of local)
       await cluster
         ?.add(run)
         .catch((error: unknown) =>
-          emit(run, { kind: 'notice', sentence: `${run} of this folder has no place in the database: ${error}` }),
+          emit(run, { kind: 'notice', sentence: `Could not register the local run ${run} in the database: ${error}` }),
         );
-    for (const { run, hosting } of left) this.#restore(run, hosting);
-    for (const { run, hosting } of left)
+    for (const { run, hosting } of local) this.#restore(run, hosting);
+    for (const { run, hosting } of local)
       if (hosting.stage === 'live')
         await this.#resume(run).catch((error: unknown) =>
-          emit(run, { kind: 'notice', sentence: `${run} does not go on: ${String(error)}` }),
+          emit(run, { kind: 'notice', sentence: `Could not resume ${run}: ${String(error)}` }),
         );
   }
 
-  /** Begins with a run whose folder is this process's already. */
+  /** Starts a run whose folder this process has already locked. */
   async begin(opened: OpenedRun | AwaitedRun): Promise<HostedRun> {
     const hosted = this.#newRun(path.basename(opened.folder));
-    await this.#at.run(hosted, () => hosted.begin(async () => opened));
-    await this.#tellHosts(hosted.run);
+    await this.#currentRun.run(hosted, () => hosted.begin(async () => opened));
+    await this.#publishRun(hosted.run);
     return hosted;
   }
 
-  /** Once this resolves, the other hosts know of the run: it goes on, whatever becomes of this one, and all of them list it. */
-  async #tellHosts(run: string): Promise<void> {
+  /**
+   * Publishes a run to the cluster. Once this resolves, every host lists the run, and it survives a failure of this
+   * host.
+   */
+  async #publishRun(run: string): Promise<void> {
     const held = this.#options.cluster?.held.get(run);
     await held?.sync(await this.#lineOf(run));
   }
 
-  /** What lists of other hosts show of a run. */
+  /** The run's list entry as JSON, for other hosts. */
   async #lineOf(run: string): Promise<string | undefined> {
     const source = await this.find(run);
     return source && JSON.stringify(await lineOf(source));
   }
 
-  /** Resolves when islands may come. @throws HelioError what is wrong with it */
+  /**
+   * Starts a submitted run, and resolves when islands can join.
+   * @throws HelioError if the submission is invalid or the host is full
+   */
   async submit(submission: Submission): Promise<{ readonly run: string; readonly invitation: string }> {
     const { dataRoots, runs, isLasting } = this.#options;
     if (!isLasting)
       throw new HelioError(
         'HELIO-1006',
-        'This host has one run, and takes no others.',
-        'Start one that does: `heliotrope serve`, without a run file.',
+        'This host serves a single run and does not accept submissions.',
+        'Start a host that does: `heliotrope serve`, without a run file.',
       );
     const job = await submittedJob(submission, dataRoots);
     const before = this.#runs.get(job.name);
     if (before !== undefined && before.stage.kind !== 'over')
       throw new HelioError(
         'HELIO-1006',
-        `This host has a run ${job.name} that is not over.`,
-        `Give the new one another name, or end that one: \`heliotrope run ${before.stage.kind === 'live' ? 'stop' : 'remove'} ${job.name}\`.`,
+        `This host already has an unfinished run named ${job.name}.`,
+        `Rename the new run, or end the existing one: \`heliotrope run ${before.stage.kind === 'live' ? 'stop' : 'remove'} ${job.name}\`.`,
       );
     const { cluster } = this.#options;
-    if (cluster?.isFull === true) throw isFull(cluster.mostRuns);
+    if (cluster?.isFull === true) throw hostFullError(cluster.mostRuns);
     const keepAs = await cluster?.add(job.name);
     const hosted = this.#newRun(job.name);
-    const opened = await this.#at
+    const opened = await this.#currentRun
       .run(hosted, () => openRun({ kind: 'job', job, dataFolder: '/', runs, keepAs }))
       .catch(async (error: unknown) => {
-        // Nothing was made: whoever sent it sends it again, and what had its name before is as it was.
+        // Roll back, so that an earlier run with this name is unchanged and the client can submit again.
         if (before === undefined) this.#runs.delete(job.name);
         else this.#runs.set(job.name, before);
         await cluster?.remove(job.name, keepAs);
         throw error;
       });
-    await this.#at.run(hosted, () => hosted.begin(async () => opened));
-    await this.#tellHosts(job.name);
+    await this.#currentRun.run(hosted, () => hosted.begin(async () => opened));
+    await this.#publishRun(job.name);
     const { stage } = hosted;
     return { run: job.name, invitation: invitationOf(stage) ?? '' };
   }
@@ -302,7 +320,7 @@ export class RunHost implements Runs {
       stage.kind === 'live' ? [withHomes(stage.source)] : [],
     );
     const live = await Promise.all(here.map(lineOf));
-    const ended = (await this.#ended.list()).map((line) => ({ ...line, ...this.#restOf(line.run) }));
+    const ended = (await this.#ended.list()).map((line) => ({ ...line, ...this.#inactiveStatus(line.run) }));
     const own = new Set([...live, ...ended].map(({ run }) => run));
     const others = ((await this.#options.cluster?.lines()) ?? []).filter(({ run }) => !own.has(run));
     return [...live, ...ended, ...others].toSorted((a, b) => (b.startedAtS ?? 0) - (a.startedAtS ?? 0));
@@ -314,24 +332,24 @@ export class RunHost implements Runs {
     if (hosted?.stage.kind === 'live') return withHomes(hosted.stage.source);
     const ended =
       (await this.#ended.find(run)) ?? ((await this.#fetched(name)) ? await this.#ended.find(run) : undefined);
-    return ended && atRest(ended, hosted?.stage, (what) => this.#changeAtRest(ended.run, what));
+    return ended && atRest(ended, hosted?.stage, (what) => this.#changeInactive(ended.run, what));
   }
 
   async #fetched(run: string | undefined): Promise<boolean> {
     return run !== undefined && (await this.#options.cluster?.fetch(run)) === true;
   }
 
-  /** A run that this process hosts, or has hosted. */
+  /** The supervisor of a run that this process hosts or has hosted. */
   hosted(run: string): HostedRun | undefined {
     return this.#runs.get(run);
   }
 
-  /** Hands every run over: the next host of these runs goes on with them. */
+  /** Shuts down and hands over every run, so that the next host resumes them. */
   async close(): Promise<void> {
     process.off('uncaughtException', this.#onUncaught);
     process.off('unhandledRejection', this.#onUncaught);
     this.#isClosing = true;
-    clearInterval(this.#minding);
+    clearInterval(this.#partitionTimer);
     await Promise.all([...this.#runs.values()].map((run) => run.handOver()));
     await this.#options.cluster?.end();
     this.#closeApi();
@@ -351,21 +369,21 @@ export class RunHost implements Runs {
       isRoomElsewhere: () => this.#options.cluster?.isRoomElsewhere === true,
       onWritten: async () => this.#options.cluster?.held.get(run)?.copyLogs(),
       dashboard: () => this.#link(),
-      onStage: (changed) => this.#remember(changed),
+      onStage: (changed) => this.#persistStage(changed),
     });
     this.#runs.set(run, hosted);
     return hosted;
   }
 
-  /** What a run does next time is written down; a disk that is full costs that, and nothing else. */
-  #remember(hosted: HostedRun): void {
+  /** Persists a stage change for the next process. A full disk loses only this record. */
+  #persistStage(hosted: HostedRun): void {
     const { run, stage } = hosted;
     const { isLasting, runs, emit, cluster } = this.#options;
     const folder = path.join(runs, run);
-    // Another host has it by now.
+    // Another host has taken over the run.
     if (this.#runs.get(run) !== hosted) return;
-    if (stage.kind === 'failed' && this.#taking?.failed(run, stage.error) === true) {
-      this.#left?.add(run);
+    if (stage.kind === 'failed' && this.#failover?.failed(run, stage.error) === true) {
+      this.#moved?.add(run);
       return void this.#runs.delete(run);
     }
     if (stage.kind === 'failed') emit(run, { kind: 'error', ...stage.error.toJSON() });
@@ -377,18 +395,21 @@ export class RunHost implements Runs {
     try {
       writeHosting(folder, { ...hosting, copy: held?.given.copy, host: held?.given.host });
     } catch (error) {
-      emit(run, { kind: 'notice', sentence: `What becomes of ${run} after a restart is not written down: ${error}` });
+      emit(run, { kind: 'notice', sentence: `Could not save the stage of ${run} for the next restart: ${error}` });
     }
   }
 
   #resume(run: string): Promise<void> {
     const hosted = this.#runs.get(run) ?? this.#newRun(run);
     const folder = path.join(this.#options.runs, run);
-    return this.#at.run(hosted, () => hosted.begin(() => openRun({ kind: 'resume', folder })));
+    return this.#currentRun.run(hosted, () => hosted.begin(() => openRun({ kind: 'resume', folder })));
   }
 
-  /** A run that had no host any more: its folder is there. @returns whether it goes on, or rests as before */
-  async #goOnWith({ name, hosting }: Held): Promise<boolean> {
+  /**
+   * Continues a run that was taken over and whose folder has been restored.
+   * @returns whether the run resumed, or was restored as paused or failed
+   */
+  async #adopt({ name, hosting }: Held): Promise<boolean> {
     if (hosting.stage === 'live')
       return this.#resume(name).then(
         () => true,
@@ -405,30 +426,30 @@ export class RunHost implements Runs {
       hosted.restore({ kind: 'failed', error: new HelioError(hosting.code, hosting.what, hosting.remedy) });
   }
 
-  /** Another host has it: it ends here, and nothing of it is written any more. */
+  /** Abandons a run that another host took over. Nothing more is written for it. */
   #lose(run: string, why: HelioError): void {
     const hosted = this.#runs.get(run);
     this.#options.emit(run, { kind: 'notice', sentence: why.message });
     this.#runs.delete(run);
-    this.#left?.add(run);
+    this.#moved?.add(run);
     hosted?.lose(why);
   }
 
-  async #changeAtRest(run: string, what: ChangeAtRest): Promise<void> {
-    // Its folder here is a copy: the run comes with it only if nobody else has it.
+  async #changeInactive(run: string, what: ChangeAtRest): Promise<void> {
+    // The local folder is only a copy, so take ownership first. This succeeds only if no live host owns the run.
     if (!this.#isOwn(run) && !(await this.#fetched(run)))
       throw new HelioError(
         'HELIO-1005',
-        `The run ${run} is not at this host any more: another has it, or it was removed there.`,
-        'See which runs there are: `heliotrope run list`.',
+        `The run ${run} is no longer on this host: another host owns it or has removed it.`,
+        'List the runs with `heliotrope run list`.',
       );
     if (what === 'resume') return this.#resume(run);
     if (what === 'stop') {
-      // Its model and its report are written by a run that ends.
+      // Only a live run can write its model and report, so resume it before stopping it.
       await this.#resume(run);
       return this.#runs.get(run)?.stop();
     }
-    // One that awaits its model holds its folder.
+    // A run that is waiting for its model holds the folder lock.
     await this.#runs.get(run)?.handOver();
     const folder = path.join(this.#options.runs, run);
     const unlock = lockFolder(folder);
@@ -441,7 +462,7 @@ export class RunHost implements Runs {
     }
   }
 
-  /** A disk that is full costs the link, and not the run. */
+  /** Returns null if the link cannot be stored, so that a full disk does not fail the run. */
   #link(): string | null {
     try {
       return this.dashboard;
@@ -450,29 +471,37 @@ export class RunHost implements Runs {
     }
   }
 
-  /** What an island gives a run that has all but its model. @throws Refused where it has one, or is not here */
-  async #takeModel(run: string, request: IncomingMessage): Promise<DescriptionAnswer | undefined> {
+  /**
+   * Accepts a model description (POST) or weights (PUT) from an island.
+   * @throws Refused if the run already has a model or is not on this host
+   */
+  async #receiveModel(run: string, request: IncomingMessage): Promise<DescriptionAnswer | undefined> {
     const hosted = this.#runs.get(run);
     if (hosted !== undefined && request.method === 'POST') return hosted.describe(request);
     const stage = hosted?.stage;
     if (stage?.kind === 'awaiting') return stage.model.take(request).then(() => undefined);
     throw stage === undefined
       ? new Refused(404, 'HELIO-1005', `There is no run ${run} here.`, 'Ask its host for a new invitation.')
-      : new Refused(409, 'HELIO-1006', `The run ${run} awaits no model.`, 'Join it: it sends its own.');
+      : new Refused(
+          409,
+          'HELIO-1006',
+          `The run ${run} already has a model.`,
+          'Join the run: the coordinator sends the model.',
+        );
   }
 
-  #isHere(run: string): boolean {
+  #isLive(run: string): boolean {
     return this.#runs.get(run)?.stage.kind === 'live';
   }
 
-  /** Where hosts share their runs, a folder may be that of a run which another has by now. */
+  /** In a cluster, a local folder may belong to a run that another host now owns. */
   #isOwn(run: string): boolean {
     const { cluster, runs } = this.#options;
     if (cluster === undefined || cluster.held.has(run)) return true;
     return readHosting(path.join(runs, run))?.copy === undefined;
   }
 
-  #restOf(run: string): Partial<Pick<RunLine, 'state' | 'standing'>> {
+  #inactiveStatus(run: string): Partial<Pick<RunLine, 'state' | 'standing'>> {
     const stage = this.#runs.get(run)?.stage;
     return stage === undefined ? {} : standingAtRest(run, stage);
   }
@@ -483,13 +512,13 @@ export class RunHost implements Runs {
     const { cluster } = this.#options;
     const isLeaving = this.#isClosing && (cluster?.peers.length ?? 0) > 0;
     if (run !== undefined && (isLeaving || (hosted === undefined && cluster?.isMoving(run) === true)))
-      return new RefusedForNow(`The run ${run} is between two hosts.`, 'It asks again by itself.', 1);
+      return new RefusedForNow(`The run ${run} is moving to another host.`, 'The island retries automatically.', 1);
     return hosted?.absence;
   }
 
   readonly #onUncaught = (error: unknown): void => {
-    const hosted = this.#at.getStore();
-    // It is nobody's run: the process ends with it, as it would without a host.
+    const hosted = this.#currentRun.getStore();
+    // The error belongs to no run, so it terminates the process as usual.
     if (hosted === undefined) {
       process.off('uncaughtException', this.#onUncaught);
       process.off('unhandledRejection', this.#onUncaught);
@@ -500,16 +529,16 @@ export class RunHost implements Runs {
   };
 }
 
-const isFull = (mostRuns: number): HelioError =>
+const hostFullError = (mostRuns: number): HelioError =>
   new HelioError(
     'HELIO-1006',
-    `This host takes ${mostRuns} runs at most, and no other host has room.`,
+    `This host accepts at most ${mostRuns} runs, and no other host has capacity.`,
     mostRuns === 0
-      ? 'Look at what it has said: its disk is full, or a newer version of Heliotrope has changed its database.'
-      : 'Wait until one is over, raise --most-runs, or start another host.',
+      ? "Check the host's log: its disk is full, or a newer version of Heliotrope has migrated its database."
+      : 'Wait for a run to end, raise --most-runs, or start another host.',
   );
 
-/** What the next process is to do with a run. One that awaits its model waits on. */
+/** The stage to persist for the next process. A run that is waiting for its model is stored as live and waits again. */
 function hostingOf(stage: Exclude<Stage, { readonly kind: 'preparing' }>): Hosting {
   if (stage.kind === 'failed') return { stage: 'failed', ...stage.error.toJSON() };
   return { stage: stage.kind === 'awaiting' ? 'live' : stage.kind };

@@ -17,58 +17,58 @@ import { HelioError } from '../util/errors.ts';
 import { LiveRun } from './live/live-run.ts';
 
 /**
- * Where a run is on its host:
+ * The stages of a run on its host:
  *
  * ```
  * awaiting ──► preparing ──► live ──► over
  *                  │  ▲       │ │
- *                  │  │ pause │ └──► failed      every state but live leaves by `begin`
- *                  ▼  │       ▼                   an interrupted one is paused, too
+ *                  │  │ pause │ └──► failed      `begin` leaves any stage except live and awaiting.
+ *                  ▼  │       ▼                   An interrupted run is also paused.
  *                failed     paused
  * ```
  */
 export type Stage =
   | { readonly kind: 'preparing' }
-  /** Its first island is to give its model; then it goes on by itself. */
+  /** Waiting for the first island to upload the model. The run then starts automatically. */
   | { readonly kind: 'awaiting'; readonly model: AwaitedModel }
   | { readonly kind: 'live'; readonly life: RunLife; readonly source: LiveRun }
-  /** Its islands look for it until it goes on. */
+  /** Islands keep reconnecting until the run is resumed. */
   | { readonly kind: 'paused' }
   | { readonly kind: 'over'; readonly summary: Summary }
   | { readonly kind: 'failed'; readonly error: HelioError };
 
-/** A link that islands join with, while they may. */
+/** The invitation link, while islands can join. */
 export const invitationOf = (stage: Stage): string | undefined =>
   stage.kind === 'live' ? stage.life.invitation : stage.kind === 'awaiting' ? stage.model.invitation : undefined;
 
 export interface HostedRunOptions extends Omit<LifeOptions, 'emit'> {
   readonly port: HostPort;
   readonly cpu: SharedCpu;
-  /** Folder of this machine's own home (`siteFolder`), whose island is steered from its page. */
+  /** Folder of this machine's home (`siteFolder`), whose island the dashboard can control. */
   readonly home: string;
   readonly emit: (run: string, line: ServeLine) => void;
-  /** Hears of every change, to remember it for the next process. */
+  /** Called on every stage change, so that the host can persist it. */
   readonly onStage: (run: HostedRun) => void;
 }
 
-/** One run of a host: whatever happens to it happens to it alone. */
+/** Supervises one run on a host, and isolates its failures from the other runs. */
 export class HostedRun {
-  /** The name of its folder. */
+  /** The name of the run's folder. */
   readonly run: string;
   readonly #options: HostedRunOptions;
   #stage: Stage = { kind: 'preparing' };
-  /** Settled when the life that is going on is over, and its folder is free. */
-  #rest: Promise<void> = Promise.resolve();
+  /** Settles when the current session has ended and the folder is unlocked. */
+  #sessionEnded: Promise<void> = Promise.resolve();
   #isInterrupted = false;
   #isBeingDescribed = false;
-  /** What the run begins again with, once its coordinator has closed. */
+  /** The prepared run to restart with, once the current coordinator has closed. */
   #described: PreparedRun | undefined;
   readonly #concluded = Promise.withResolvers<Summary>();
 
   constructor(run: string, options: HostedRunOptions) {
     this.run = run;
     this.#options = options;
-    // Whoever hosts many looks at their stages.
+    // A multi-run host reads the stage instead of awaiting this promise.
     this.#concluded.promise.catch(() => {});
   }
 
@@ -76,21 +76,26 @@ export class HostedRun {
     return this.#stage;
   }
 
-  /** Its summary, also of a run that was interrupted, or what it failed of; a pause is no end. */
+  /**
+   * Resolves with the summary when the run ends or is interrupted, and rejects if it fails. A pause does not settle it.
+   */
   get concluded(): Promise<Summary> {
     return this.#concluded.promise;
   }
 
-  /** As an earlier process of the host left it. */
+  /** Restores the stage that an earlier host process persisted. */
   restore(stage: Stage & { readonly kind: 'paused' | 'failed' }): void {
     this.#stage = stage;
   }
 
-  /** Islands may come from when this resolves. @throws HelioError what it failed of, which its stage says as well */
+  /**
+   * Starts or resumes the run, and resolves when islands can join.
+   * @throws HelioError on failure, which also sets the stage to `failed`
+   */
   async begin(open: () => Promise<OpenedRun | AwaitedRun>): Promise<void> {
-    if (this.#stage.kind === 'live' || this.#stage.kind === 'awaiting') throw alreadyThere(this.run);
+    if (this.#stage.kind === 'live' || this.#stage.kind === 'awaiting') throw alreadyRunningError(this.run);
     this.#enter({ kind: 'preparing' });
-    await this.#rest;
+    await this.#sessionEnded;
     return this.#begin(open);
   }
 
@@ -114,7 +119,7 @@ export class HostedRun {
       });
       source = new LiveRun(this.run, life, this.#options.home, (what) => this.#change(what));
       this.#enter({ kind: 'live', life, source });
-      this.#rest = this.#watch(life, opened);
+      this.#sessionEnded = this.#watch(life, opened);
     } catch (error) {
       opened?.unlock();
       cpu.end();
@@ -123,17 +128,17 @@ export class HostedRun {
     }
   }
 
-  /** Its folder is this process's. It begins as soon as an island has given its model. */
+  /** Holds the locked folder and starts the run once an island has uploaded the model. */
   async #await(opened: AwaitedRun): Promise<void> {
     const { port, gatherS, emit, dashboard } = this.#options;
     const model = await AwaitedModel.begin(opened, port, gatherS);
     const { folder, keptAs, unlock } = opened;
     this.#enter({ kind: 'awaiting', model });
-    this.#rest = model.given.then(
+    this.#sessionEnded = model.given.then(
       (prepared) => {
         if (prepared !== undefined) {
           this.#enter({ kind: 'preparing' });
-          // What it fails of its stage says.
+          // A failure shows in the stage.
           return this.#begin(async () => ({ folder, keptAs, unlock, prepared, isResumed: false })).catch(() => {});
         }
         unlock();
@@ -155,16 +160,15 @@ export class HostedRun {
   }
 
   /**
-   * The first island describes its model. A run with `model.weights` is live before that, for islands of earlier versions, which describe nothing: it begins
-   * again with the described model, unless one of those has joined.
-   *
-   * @throws Refused why the description is not accepted
+   * Handles the first island's description of its model. A run with `model.weights` is already live, for older islands
+   * that send no description. It restarts with the described model unless such an island has joined.
+   * @throws Refused if the description is not accepted
    */
   async describe(request: IncomingMessage): Promise<DescriptionAnswer> {
     const stage = this.#stage;
     if (stage.kind === 'awaiting') return stage.model.describe(request);
     if (stage.kind === 'over') return { state: 'settled' };
-    if (stage.kind !== 'live') throw new Refused(409, MODEL_AWAITED, this.absence.what, 'Ask again.', 1);
+    if (stage.kind !== 'live') throw new Refused(409, MODEL_AWAITED, this.absence.what, 'Try again.', 1);
     const { life } = stage;
     const { folder } = life.opened;
     const prepared: PreparedRun & Partial<ExternalRun> = life.opened.prepared;
@@ -199,73 +203,81 @@ export class HostedRun {
     }
   }
 
-  /** It ends with a checkpoint, and a report. */
+  /** Ends the run with a checkpoint and a report. */
   stop(): void {
     if (this.#stage.kind === 'live') this.#stage.life.stop();
   }
 
-  /** It ends here with a report, and its islands wait for whoever resumes it. */
+  /** Ends this session with a report. The islands wait for the run to be resumed. */
   interrupt(): void {
     if (this.#stage.kind !== 'live') return;
     this.#isInterrupted = true;
     this.#stage.life.interrupt();
   }
 
-  /** Resolves when everything of it is committed: another process may go on with it. */
+  /** Resolves when all of the run's state is committed, so that another process can resume it. */
   async handOver(): Promise<void> {
     if (this.#stage.kind === 'live') this.#stage.life.handOver();
     if (this.#stage.kind === 'awaiting') this.#stage.model.end();
-    await this.#rest;
-    // Its model may have come at this very moment.
+    await this.#sessionEnded;
+    // The model may have arrived meanwhile and started the run.
     if (this.#stage.kind === 'live') await this.handOver();
   }
 
-  /** Another host has it: nothing more is decided here. */
+  /** Abandons the run because another host took it over. */
   lose(why: HelioError): void {
     if (this.#stage.kind === 'live') this.#stage.life.server.abandon(why);
     if (this.#stage.kind === 'awaiting') this.#stage.model.end();
   }
 
-  /** Something of it went wrong that nobody caught. */
+  /** Fails the run after an uncaught error. */
   broke(error: unknown): void {
     if (this.#stage.kind === 'live') this.#stage.life.server.fail(error);
   }
 
-  /** What an island is told that looks for it while it is not there. */
+  /** The error returned to an island that connects while the run has no coordinator. */
   get absence(): HelioError {
     switch (this.#stage.kind) {
       case 'paused':
-        return new RefusedForNow(`The run ${this.run} is paused by its host.`, 'It asks again by itself.', 10);
+        return new RefusedForNow(`The run ${this.run} is paused by its host.`, 'The island retries automatically.', 10);
       case 'failed':
         return new RefusedForNow(
           `The run ${this.run} has stopped after an error, and its host can resume it.`,
-          'It asks again by itself.',
+          'The island retries automatically.',
           20,
         );
       case 'awaiting':
         return this.#stage.model.absence;
       case 'over':
-        return new HelioError('HELIO-4003', `The run ${this.run} is over.`, 'Ask its host for another run to join.');
+        return new HelioError(
+          'HELIO-4003',
+          `The run ${this.run} has ended.`,
+          "Ask the host's operator for an invitation to another run.",
+        );
       case 'live':
-        return new RefusedForNow(`The run ${this.run} is being saved by its host.`, 'It asks again by itself.', 3);
+        return new RefusedForNow(
+          `The run ${this.run} is being saved by its host.`,
+          'The island retries automatically.',
+          3,
+        );
       default:
-        return new RefusedForNow(`The run ${this.run} is being prepared.`, 'It asks again by itself.', 3);
+        return new RefusedForNow(`The run ${this.run} is being prepared.`, 'The island retries automatically.', 3);
     }
   }
 
   async #change(what: 'stop' | 'pause' | 'resume' | 'remove'): Promise<void> {
     if (what === 'stop') return this.stop();
     if (what === 'pause') return this.#pause();
-    throw alreadyThere(this.run);
+    throw alreadyRunningError(this.run);
   }
 
   async #pause(): Promise<void> {
-    if (this.#stage.kind !== 'live') return this.#rest;
+    if (this.#stage.kind !== 'live') return this.#sessionEnded;
     const { life, source } = this.#stage;
     life.pause();
-    await this.#rest;
-    // Its coordinator is gone, and whoever watches would hear nothing until it goes on.
-    const reason = `its islands wait. To go on: \`heliotrope run resume ${this.run}\``;
+    await this.#sessionEnded;
+    // The coordinator has closed, so emit the phase record here for clients that are watching.
+    const reason = `islands are waiting. To resume: \`heliotrope run resume ${this.run}\``;
     this.#options.emit(this.run, {
       kind: 'record',
       record: { kind: 'phase', phase: 'paused', reason, atS: source.atS },
@@ -273,24 +285,24 @@ export class HostedRun {
   }
 
   async #watch(life: RunLife, opened: OpenedRun): Promise<void> {
-    let again: OpenedRun | undefined;
+    let restart: OpenedRun | undefined;
     try {
       const summary = await life.over;
-      if (summary === undefined && this.#described !== undefined) again = { ...opened, prepared: this.#described };
-      // It may have come to its end at this very moment.
-      const goesOn = summary === undefined || (this.#isInterrupted && summary.status === 'interrupted');
-      if (again !== undefined) this.#enter({ kind: 'preparing' });
-      else this.#enter(goesOn ? { kind: 'paused' } : { kind: 'over', summary });
+      if (summary === undefined && this.#described !== undefined) restart = { ...opened, prepared: this.#described };
+      // The run may have finished just before the interrupt.
+      const isResumable = summary === undefined || (this.#isInterrupted && summary.status === 'interrupted');
+      if (restart !== undefined) this.#enter({ kind: 'preparing' });
+      else this.#enter(isResumable ? { kind: 'paused' } : { kind: 'over', summary });
       if (summary !== undefined) this.#concluded.resolve(summary);
     } catch (error) {
       this.#fail(error);
     } finally {
       this.#described = undefined;
-      if (again === undefined) opened.unlock();
+      if (restart === undefined) opened.unlock();
       this.#options.cpu.end();
     }
     // A failure shows in the stage.
-    if (again !== undefined) await this.#begin(async () => again).catch(() => {});
+    if (restart !== undefined) await this.#begin(async () => restart).catch(() => {});
   }
 
   #fail(cause: unknown): void {
@@ -299,8 +311,8 @@ export class HostedRun {
         ? cause
         : new HelioError(
             'HELIO-5003',
-            `${this.run} ended after an error that nobody foresaw (${String(cause).slice(0, 500)}).`,
-            `Go on from what it has committed: \`heliotrope run resume ${this.run}\`; and report this with the log of its host.`,
+            `${this.run} failed with an unexpected error (${String(cause).slice(0, 500)}).`,
+            `Resume from the last committed state with \`heliotrope run resume ${this.run}\`, and report this error with the host's log.`,
             { cause },
           );
     this.#concluded.reject(cause);
@@ -313,9 +325,9 @@ export class HostedRun {
   }
 }
 
-const alreadyThere = (run: string): HelioError =>
+const alreadyRunningError = (run: string): HelioError =>
   new HelioError(
     'HELIO-1005',
-    `The run ${run} is under way.`,
+    `The run ${run} is already running.`,
     `Stop or pause it first: \`heliotrope run stop ${run}\`.`,
   );

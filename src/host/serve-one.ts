@@ -11,15 +11,15 @@ import { count, duration, severalOf } from '../util/format.ts';
 import { RunHost, type RunHostOptions } from './host.ts';
 
 export interface HostRunOptions extends Omit<RunHostOptions, 'emit' | 'folder' | 'dataRoots' | 'isLasting'> {
-  /** A run file to begin with, or the folder of a run to go on with. */
+  /** The run file of a new run, or the folder of a run to resume. */
   readonly source: RunOrigin;
   readonly islands: number | undefined;
   readonly emit: (line: ServeLine) => void;
-  /** Aborted: the run stops with a checkpoint, and its islands end. */
+  /** When aborted, the run stops with a checkpoint and its islands exit. */
   readonly stop: AbortSignal;
-  /** Aborted: this process ends with a report, and the islands wait until the run is resumed. */
+  /** When aborted, this process writes a report and exits. The islands wait for the run to be resumed. */
   readonly interrupt?: AbortSignal;
-  /** Aborted: this process ends in good order, and the run goes on when another one resumes it. */
+  /** When aborted, this process shuts down cleanly so that another process can resume the run. */
   readonly handOver?: AbortSignal;
   /** Called with the summary as soon as it is written, while sites may still be downloading the result. */
   readonly onSummary?: (summary: Summary) => void;
@@ -27,11 +27,14 @@ export interface HostRunOptions extends Omit<RunHostOptions, 'emit' | 'folder' |
   readonly lingerS?: number | undefined;
 }
 
-/** How long a site that said it would download the result is waited for while it downloads nothing. */
+/** How long to wait for a federation site that announced a result download but is not downloading. */
 const FETCH_IDLE_MS = 30_000;
 const POLL_MS = 1_000;
 
-/** A host of one run, from its first island to its report. @returns its summary, as written to the run's folder; undefined when it was handed over */
+/**
+ * Hosts a single run until it ends.
+ * @returns the summary written to the run's folder, or undefined if the run was handed over
+ */
 export async function hostRun(options: HostRunOptions): Promise<Summary | undefined> {
   const { source, lingerS = 0 } = options;
   try {
@@ -42,7 +45,7 @@ export async function hostRun(options: HostRunOptions): Promise<Summary | undefi
   }
 }
 
-/** A certificate of the run's own stays with it, so that links to it outlast a move. */
+/** The certificate is stored in the run's folder, so that invitations stay valid when the run moves. */
 const openHost = (folder: string, options: HostRunOptions): Promise<RunHost> =>
   RunHost.open({
     ...options,
@@ -52,7 +55,7 @@ const openHost = (folder: string, options: HostRunOptions): Promise<RunHost> =>
     emit: (_, line) => line.kind !== 'error' && options.emit(line),
   });
 
-/** Serves the result of a run that finished earlier, at the address and with the certificate of its links. */
+/** Serves the result of a run that finished earlier, with the address and certificate of its invitations. */
 async function serveFinished(folder: string, options: HostRunOptions): Promise<Summary> {
   const summary = readJson<Summary>(path.join(folder, 'summary.json'))!;
   const host = await openHost(folder, options);
@@ -67,7 +70,7 @@ async function serveFinished(folder: string, options: HostRunOptions): Promise<S
 
 async function hostUntilOver(options: HostRunOptions): Promise<Summary | undefined> {
   const { source, stop, interrupt, handOver } = options;
-  // Whoever serves it already has the port as well: that is the better answer.
+  // Checked first: a process that already hosts the run also holds the port, and this error is more helpful.
   if (source.kind === 'resume') refuseIfHosted(source.folder);
   await requireFreePort(options);
   const opened = await openRun(source, options.islands);
@@ -80,10 +83,10 @@ async function hostUntilOver(options: HostRunOptions): Promise<Summary | undefin
   }
   try {
     const run = await host.begin(opened);
-    const life = run.stage.kind === 'live' ? run.stage.life : undefined;
+    const handle = run.stage.kind === 'live' ? run.stage.life : undefined;
     const handedOver = new Promise<undefined>((resolve) => {
       const leave = (): void => resolve(undefined);
-      // A run that is paused has its checkpoint already.
+      // A paused run already has its checkpoint.
       const orLeave = (end: () => void) => () => (run.stage.kind === 'live' ? end() : leave());
       onceAborted(
         stop,
@@ -98,14 +101,14 @@ async function hostUntilOver(options: HostRunOptions): Promise<Summary | undefin
     const summary = await Promise.race([run.concluded, handedOver]);
     if (summary === undefined) return undefined;
     options.onSummary?.(summary);
-    await serveResult(host, run.run, life?.resultFetchers() ?? [], options);
+    await serveResult(host, run.run, handle?.resultFetchers() ?? [], options);
     return summary;
   } finally {
     await host.close();
   }
 }
 
-/** Keeps the port open until the sites have the result, and for `lingerS`. Any request to end cuts both short. */
+/** Keeps the port open until the sites have the result and `lingerS` has passed, or until a signal is aborted. */
 async function serveResult(
   host: RunHost,
   run: string,

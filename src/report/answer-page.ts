@@ -2,7 +2,7 @@ import type { Answer, CategoriesAnswer, Estimate, NumbersAnswer } from '../priva
 import { escapeHtml } from '../util/html.ts';
 import { answerTable, promiseOf } from './question-text.ts';
 
-/** `report.html` of a question: the answer for whoever has to print or file it. No script, and nothing from elsewhere. */
+/** `report.html` of a federated query: a printable page without scripts or external resources. */
 export function answerPage(name: string, answer: Answer): string {
   return `<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width"><title>${escapeHtml(name)}</title><style>${STYLE}</style></head><body>
@@ -18,9 +18,9 @@ function sectionOf(column: NumbersAnswer | CategoriesAnswer): string {
     'categories' in column
       ? column.categories.map(({ count }) => count)
       : (column.histogram ?? []).map(({ count }) => count);
-  const most = Math.max(1, ...counts.map(({ value }) => value ?? 0));
+  const max = Math.max(1, ...counts.map(({ value }) => value ?? 0));
   const rows = answerTable(column).map(({ name, text, bar }) => {
-    const width = bar === undefined ? '' : `<i style="width:${((100 * bar) / most).toFixed(1)}%"></i>`;
+    const width = bar === undefined ? '' : `<i style="width:${((100 * bar) / max).toFixed(1)}%"></i>`;
     return `<tr><th>${escapeHtml(name)}</th><td>${escapeHtml(text)}</td><td>${width}</td></tr>`;
   });
   return `<h2>${escapeHtml(column.column)}</h2>\n<table>\n${rows.join('\n')}\n</table>`;

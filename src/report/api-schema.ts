@@ -8,39 +8,40 @@ import { standingSchema } from '../protocol/standing.ts';
 import { simulationSchema } from './simulation.ts';
 
 /**
- * What a host answers: the one declaration of the dashboard's types, of the answers' validation and of /v1/openapi.json. Runs that are under way and runs
- * that are over are told alike. Times are seconds since 1970, energies Wh, emissions gCO2e; null is "nobody knows", never zero.
+ * Schemas of the host's HTTP API. They define the dashboard's types, request validation and /v1/openapi.json, for live
+ * and ended runs alike. Times are Unix seconds, energy is in Wh and emissions are in gCO2e. Null means unknown, never
+ * zero.
  */
 
 const count = z.int().min(0);
 const amount = z.number();
 const known = amount.nullable();
-/** What a model is shown one of at a time, and what every `tokens` here counts. */
+/** The unit that every `tokens` field counts. */
 const unit = z.enum(['tokens', 'examples']);
 
-/** What somebody may do. Each may what those before it may; an owner may steer his island, and see the run. */
+/** Roles in ascending order of privilege. An owner can view the run and control their own island. */
 export const ROLES = ['viewer', 'owner', 'operator'] as const;
 export const roleSchema = z.enum(ROLES);
 export type Role = z.output<typeof roleSchema>;
 
-/** GET /v1/session: who is asking. */
+/** GET /v1/session: the current visitor. */
 export const sessionSchema = z.object({
   role: roleSchema,
-  /** Only this run; null for all. */
+  /** The only run that the visitor can access, or null for all runs. */
   run: z.string().nullable(),
-  /** Of an owner. */
+  /** The owner's island. Null for other roles. */
   island: z.string().nullable(),
-  /** What his token is for. */
+  /** The name of the token or session. */
   name: z.string(),
   version: z.string(),
   /** Whether this host has a market, under /v1/market. */
   hasMarket: z.boolean(),
 });
 export type Session = z.output<typeof sessionSchema>;
-/** POST /v1/session: the CODE of a link `…/#open=CODE`, which works once. It becomes a cookie. DELETE signs out. */
+/** POST /v1/session: exchanges the CODE of a single-use link `…/#open=CODE` for a cookie. DELETE signs out. */
 export const openSchema = z.strictObject({ code: z.string().max(200) });
 
-/** POST /v1/links: a link that opens another browser, once, within the hour. */
+/** POST /v1/links: creates a single-use sign-in link that is valid for one hour. */
 export const linkTermsSchema = z.strictObject({
   role: roleSchema,
   run: z.string().max(100).nullable().default(null),
@@ -49,8 +50,8 @@ export const linkTermsSchema = z.strictObject({
 export const linkSchema = z.object({ link: z.string() });
 
 /**
- * `gathering`, `measuring`, `training`, `paused` and `concluding` are the coordinator's phases. A run that is `suspended` was paused by an operator, or its host
- * ended: it goes on when somebody resumes it.
+ * `gathering`, `measuring`, `training`, `paused` and `concluding` are the coordinator's phases. A `suspended` run was
+ * paused by an operator or lost its host, and can be resumed.
  */
 export const RUN_STATES = [
   'preparing',
@@ -65,50 +66,50 @@ export const RUN_STATES = [
   'failed',
 ] as const;
 
-/** A line of GET /v1/runs, the newest first. `latest` names the newest in every path. */
+/** An entry of GET /v1/runs, newest first. In any path, `latest` names the newest run. */
 export const runLineSchema = z.object({
-  /** The name of its folder, and in paths. */
+  /** The name of the run's folder, used in URL paths. */
   run: z.string(),
   state: z.enum(RUN_STATES),
-  /** Why it is in that state, what comes next, and the command that helps. */
+  /** The reason for the state, what happens next, and a command that helps. */
   standing: standingSchema,
   startedAtS: known,
-  /** Of a run that nobody hosts any more. */
+  /** Set once the run is no longer hosted. */
   endedAtS: known,
   runStep: count,
   steps: count,
   unit,
   islands: z.object({ training: count, away: count, joining: count, gone: count }),
   validationLoss: known,
-  /** Mean of what its islands say of their newest batches. */
+  /** Mean of the losses that islands report for their latest batches. */
   trainingLoss: known,
   tokens: count,
   tokensPerS: known,
   energyWh: known,
   gCO2e: known,
-  /** The newest forty validation losses, for a sparkline. */
+  /** The last forty validation losses, for a sparkline. */
   losses: z.array(amount),
   /** Set if energy and emissions come from a simulation; null for a real run. Hosts of earlier versions omit it. */
   simulation: simulationSchema.nullish(),
 });
 export type RunLine = z.output<typeof runLineSchema>;
 
-/** GET /v1/runs/{run}: all that its page shows at a glance. */
+/** GET /v1/runs/{run}: the overview of a run. */
 export const runSchema = runLineSchema.extend({
-  /** One sentence: what it does, whether that is good, and what comes next. */
+  /** A one-sentence status: the state, the trend and what happens next. */
   sentence: z.string(),
-  /** Whether its losses are nats a token: of those there is a perplexity. */
+  /** Whether losses are in nats per token, so that a perplexity exists. */
   hasPerplexity: z.boolean(),
   parameters: count,
   model: z.string(),
   strategy: z.string(),
   wallS: amount,
   merges: count,
-  /** At which step islands are merged next, and a curve by steps goes on; null where none will be. */
+  /** The step of the next merge, or null if there will be none. */
   nextMergeStep: known,
   perplexity: known,
   accuracy: known,
-  /** When it will end, by its pace of the last minutes. */
+  /** Estimated end time, from the throughput of the last minutes. */
   endsAtS: known,
   bytes: z.object({
     sentPerIsland: amount,
@@ -119,42 +120,44 @@ export const runSchema = runLineSchema.extend({
   /** Emissions of the same energy bought entirely from the grid (not of the same homes always on); null without energy logs. */
   alwaysOnG: known,
   joinRequests: z.array(z.object({ island: z.string(), key: z.string(), address: z.string() })),
-  /** A link that an island joins with; null for who may not invite, and of a run that is over. */
+  /** The invitation link. Null if the visitor may not invite or the run has ended. */
   invitation: z.string().nullable(),
-  /** Where its host listens to its own machine alone, so that no other can use an invitation: the command that changes it. */
+  /** If the host listens on loopback only, the command that makes it reachable from other machines. */
   onlyHere: z.string().nullable(),
-  /** What whoever asks may do now. */
+  /** The actions that the visitor may take now. */
   may: z.array(z.enum(['stop', 'pause', 'resume', 'remove', 'admit', 'invite'])),
 });
 export type Run = z.output<typeof runSchema>;
 
-/** POST /v1/runs/{run}/commands: what is done to a run, or to one of its islands. */
+/** POST /v1/runs/{run}/commands: a command for a run or one of its islands. */
 const mode = z.enum(Object.keys(PLAIN_MODES) as [PlainMode, ...PlainMode[]]);
-const island = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/, 'is no name of an island');
+const island = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/, 'is not a valid island name');
 export const commandSchema = z.discriminatedUnion('kind', [
-  /** Concludes it, with a checkpoint and a report. */
+  /** Ends the run with a checkpoint and a report. */
   z.strictObject({ kind: z.literal('stop') }),
-  /** Nobody trains until it is resumed; its islands stay. */
+  /** Suspends training until the run is resumed. The islands wait. */
   z.strictObject({ kind: z.literal('pause') }),
   z.strictObject({ kind: z.literal('resume') }),
-  /** Deletes its folder; only of a run that nobody hosts. */
+  /** Deletes the run's folder. The run must not be hosted. */
   z.strictObject({ kind: z.literal('remove') }),
-  /** `key`: the beginning of it, where several ask under that name. */
+  /** `key` is a prefix of the public key, needed if several islands request the same name. */
   z.strictObject({ kind: z.literal('admit'), island, letIn: z.boolean(), key: z.string().max(43).optional() }),
-  /** What its owner says by hand, as `heliotrope pause`, `resume` and `drain`: of an island that lives by the home of the host's own machine. */
+  /**
+   * Overrides the energy policy of the island on the host's own machine, like `heliotrope pause`, `resume` and `drain`.
+   */
   z.strictObject({ kind: z.literal('island'), island, what: z.enum(['pause', 'resume', 'drain']) }),
-  /** The same for its site file, as `heliotrope provide --mode`. */
+  /** Changes the mode in that island's site file, like `heliotrope provide --mode`. */
   z.strictObject({ kind: z.literal('mode'), island, mode: z.enum([...mode.options, 'sun', 'sun-and-battery']) }),
 ]);
 export type RunCommand = z.output<typeof commandSchema>;
 
-/** POST /v1/runs: a run file, for a host that takes runs. Answered when islands may come. */
+/** POST /v1/runs: submits a run file. The response is sent once islands can join. */
 export const submissionSchema = z.strictObject({
-  /** YAML. */
+  /** The file's YAML text. */
   file: z.string().min(1).max(200_000),
-  /** Of the run, where the file names none. */
+  /** The run's name, if the file has none. */
   name: z.string().regex(/^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/),
-  /** Where its relative paths start on the host's disk; left out, in each of the folders that the host opened. */
+  /** Base directory on the host for relative paths. If omitted, each of the host's data roots is tried. */
   from: z.string().min(1).max(4_096).optional(),
 });
 export const submittedSchema = z.object({ run: z.string(), invitation: z.string() });
@@ -169,19 +172,19 @@ export const islandSchema = z.object({
   island: z.string(),
   status: z.enum(['joining', 'training', 'away', 'gone']),
   standing: standingSchema,
-  /** What runs it, where it computes, with how many threads, and the relay that it comes through. */
+  /** The island's platform, device and thread count, and the relay that it connects through. */
   machine: z.object({ host: z.string(), device: z.string(), threads: count, relay: z.string().optional() }).nullable(),
   place: placeSchema.nullable(),
   step: count,
   tokens: count,
   tokensPerS: known,
-  /** Of all tokens that were merged. */
+  /** The island's share of all merged tokens. */
   share: amount,
   sentBytes: amount,
   receivedBytes: amount,
-  /** What its link carries, while it is connected. */
+  /** Measured bandwidth and latency, while the island is connected. */
   link: linkQualitySchema.optional(),
-  /** Where its time went, in seconds since it came. */
+  /** Seconds spent on each activity since the island joined. */
   timeS: z.object({ compute: amount, exchange: amount, wait: amount, evaluate: amount }),
   energy: islandShareSchema,
 });
@@ -193,39 +196,45 @@ export type Islands = z.output<typeof islandsSchema>;
 export const ISLAND_SORTS = ['island', 'status', 'tokens', 'tokensPerS', 'energy'] as const;
 
 /**
- * GET /v1/runs/{run}/sites: how good the model is at each site, where each measures it on examples of its own. The host sees all, the owner of an island his own, and
- * others none.
+ * GET /v1/runs/{run}/sites: model quality on each federation site's own examples. Operators see all sites, owners see
+ * their own, and viewers see none.
  */
 export const siteSchema = siteQualitySchema.extend({ island: z.string() });
 export const sitesSchema = z.array(siteSchema);
 export type Site = z.output<typeof siteSchema>;
 
-/** GET /v1/runs/{run}/places: for the map, all islands whose owners say where they are; columns, as there may be ten thousand. */
+/** GET /v1/runs/{run}/places: published island locations for the map. In columns, because there may be ten thousand. */
 export const placesSchema = z.object({
-  /** The moment for which day and night are drawn: now, or when the run ended; of simulated homes by their clock. */
+  /** The time at which to draw day and night: now, or the end of the run. Simulated homes use their own clock. */
   atS: amount,
   island: z.array(z.string()),
   status: z.array(z.enum(['joining', 'training', 'away', 'gone'])),
   latitudeDeg: z.array(amount),
   longitudeDeg: z.array(amount),
-  /** Islands that do not say. */
+  /** Number of islands without a published location. */
   elsewhere: count,
 });
 export type Places = z.output<typeof placesSchema>;
 
-/** GET /v1/runs/{run}/replay: when islands came, trained, rested and went, the oldest first, for a map that shows it again; columns. Times are those of `places`. */
+/**
+ * GET /v1/runs/{run}/replay: island status changes in columns, oldest first, for replay on the map. Uses the same clock
+ * as `places`.
+ */
 export const replaySchema = z.object({
   fromS: amount,
   toS: amount,
   islands: z.array(z.string()),
   atS: z.array(amount),
-  /** Its place in `islands`. */
+  /** Index into `islands`. */
   island: z.array(count),
   status: placesSchema.shape.status,
 });
 export type Replay = z.output<typeof replaySchema>;
 
-/** GET /v1/runs/{run}/islands/{island}: a quarter of an hour of its home, where its books can be read here. Powers in W, the sources are positive. */
+/**
+ * GET /v1/runs/{run}/islands/{island}: 15 minutes of a home's energy log, if the host can read it. Power is in W, and
+ * sources are positive.
+ */
 export const homeQuarterSchema = z.object({
   atS: amount,
   sunW: amount,
@@ -238,23 +247,23 @@ export const homeQuarterSchema = z.object({
   reason: z.string(),
 });
 export const islandDetailSchema = islandSchema.extend({
-  /** Of its home, where that is known: its day is told by its own clock. */
+  /** The home's time zone, if known. Its day is shown in local time. */
   timeZone: z.string().optional(),
   day: z.array(homeQuarterSchema),
-  /** What the run plans with, by the hour: the sun that it expects there, and what it takes from the grid; null where nothing is planned. */
+  /** The run's hourly energy plan for this island: expected solar and grid energy. Null without a plan. */
   forecast: z.object({ startS: amount, sunWh: z.array(amount), gridWh: z.array(amount) }).nullable(),
   may: z.array(z.enum(['pause', 'resume', 'drain', 'mode'])),
-  /** When its home lets it train; null where that is not known here. */
+  /** The home's energy mode, or null if the host does not know it. */
   mode: mode.nullable(),
 });
 export type IslandDetail = z.output<typeof islandDetailSchema>;
 
 /**
- * GET /v1/runs/{run}/curve?points=: the run as columns of equal length, the oldest first, at most `points` rows. All but the losses are sums since the run began, so
- * that any of them can be the x-axis.
+ * GET /v1/runs/{run}/curve?points=: columns of equal length, oldest first, with at most `points` rows. Step, tokens,
+ * time, energy, cost and bytes are cumulative, so any of them can be the x-axis.
  */
 export const curveSchema = z.object({
-  /** At which the run ends. */
+  /** The run's final step. */
   steps: count,
   atS: z.array(amount),
   step: z.array(amount),
@@ -264,13 +273,16 @@ export const curveSchema = z.object({
   gCO2e: z.array(known),
   cost: z.array(known),
   sentBytes: z.array(amount),
-  /** Mean over islands, and its least and greatest; null where nobody trained. */
+  /** Mean, minimum and maximum training loss over islands. Null where no island trained. */
   loss: z.array(known),
   lossLow: z.array(known),
   lossHigh: z.array(known),
   validationLoss: z.array(known),
   tokensPerS: z.array(known),
-  /** Of merges: the mean cosine of islands' updates with their average, that of the average with the one before, and how far the model moves along it in the long run. */
+  /**
+   * Merge statistics: the mean cosine between island updates and their average, the cosine between consecutive
+   * averages, and the effective outer step size.
+   */
   agreement: z.array(known),
   correlation: z.array(known),
   outerStep: z.array(known),
@@ -279,9 +291,9 @@ export const curveSchema = z.object({
 });
 export type Curve = z.output<typeof curveSchema>;
 
-/** GET /v1/runs/{run}/energy?points=: Wh in each stretch of time, by source and by how it is known; and emissions in both ways of counting. */
+/** GET /v1/runs/{run}/energy?points=: Wh per interval by source, with attributional and counterfactual emissions. */
 export const energyCurveSchema = z.object({
-  /** When the first stretch begins; each ends at its `atS`. In simulated homes it is their clock. */
+  /** Start of the first interval. Each interval ends at its `atS`. Simulated homes use their own clock. */
   startS: amount,
   atS: z.array(amount),
   wh: z.object({
@@ -295,7 +307,7 @@ export const energyCurveSchema = z.object({
 });
 export type EnergyCurve = z.output<typeof energyCurveSchema>;
 
-/** GET /v1/runs/{run}/timeline?fromS=&toS=&island=&from=&most=: what islands did, as spans, for a Gantt chart. */
+/** GET /v1/runs/{run}/timeline?fromS=&toS=&island=&from=&most=: island activity as spans, for a Gantt chart. */
 export const ACTIVITIES = ['train', 'exchange', 'wait', 'away', 'gone'] as const;
 export type Activity = (typeof ACTIVITIES)[number];
 export const timelineSchema = z.object({
@@ -314,39 +326,39 @@ export const timelineSchema = z.object({
 });
 export type Timeline = z.output<typeof timelineSchema>;
 
-/** What happened, with what helps. */
+/** An entry of the event log. */
 export const eventSchema = z.object({
   atS: amount,
   kind: z.string(),
   island: z.string().nullable(),
   level: z.enum(['info', 'good', 'attention', 'problem']),
   sentence: z.string(),
-  /** The command or step that helps; null where nothing needs to be done. */
+  /** A command or step that helps, or null if no action is needed. */
   fix: z.string().nullable(),
 });
 export type EventView = z.output<typeof eventSchema>;
 /**
- * GET /v1/runs/{run}/events?search=&island=&kind=&before=&most=: all that were asked for between `fromS` and `toS`, the newest first. Older ones are
- * asked for with `before=fromS`; null: there are none.
+ * GET /v1/runs/{run}/events?search=&island=&kind=&before=&most=: the matching events between `fromS` and `toS`, newest
+ * first. Request older ones with `before=fromS`. `fromS` is null if there are none.
  */
 export const eventsSchema = z.object({ fromS: known, toS: known, events: z.array(eventSchema) });
 export type Events = z.output<typeof eventsSchema>;
 
-/** GET /v1/runs/{run}/checkpoints, the newest first; files at /v1/runs/{run}/checkpoints/{id}/{format}. */
+/** GET /v1/runs/{run}/checkpoints, newest first. The files are at /v1/runs/{run}/checkpoints/{id}/{format}. */
 export const checkpointSchema = z.object({
   id: z.string(),
   atS: known,
   runStep: count,
   validationLoss: known,
   formats: z.array(z.enum(['hf', 'gguf'])),
-  /** What the model writes at that point. */
+  /** Text generated by the model at this checkpoint. */
   sample: z.object({ prompt: z.string(), text: z.string() }).nullable(),
 });
 export type Checkpoint = z.output<typeof checkpointSchema>;
 
 /**
- * GET /v1/events, server-sent: at most one a second. `run`: what a run's page shows has changed, without its invitation; `runs`: the list has. Whoever was away
- * asks anew: nothing is kept for him.
+ * GET /v1/events: server-sent events, at most one per second. `run` carries a changed overview (without the
+ * invitation), and `runs` a changed list. Missed events are not replayed.
  */
 export const streamSchema = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('run'), atS: amount, run: runSchema }),
@@ -354,7 +366,7 @@ export const streamSchema = z.discriminatedUnion('kind', [
 ]);
 export type Streamed = z.output<typeof streamSchema>;
 
-/** Errors of the API: RFC 9457, with the code and the remedy of a HelioError. */
+/** API errors in the RFC 9457 format, with the code and remedy of a HelioError. */
 export const problemSchema = z.object({
   type: z.string(),
   title: z.string(),
@@ -365,21 +377,21 @@ export const problemSchema = z.object({
 });
 export type Problem = z.output<typeof problemSchema>;
 
-/** GET /v1/runs/{run}/offer: what a run asks of an island, for whoever has an invitation (header `x-invitation`). */
+/** GET /v1/runs/{run}/offer: what a run requires of an island. Needs an invitation in the `x-invitation` header. */
 export const offerSchema = z.object({
   run: z.string(),
   version: z.string(),
-  /** Whether an island may come now; otherwise `why` not. */
+  /** Whether an island can join now. If not, `why` gives the reason. */
   isOpen: z.boolean(),
   why: z.string().nullable(),
-  /** Its data stay with their owners. */
+  /** Whether each island trains on its own private data. */
   isPrivate: z.boolean(),
   unit,
   parameters: count,
   islands: count,
-  /** Merged so far. */
+  /** Tokens merged so far. */
   tokens: count,
-  /** To begin with; and in each direction with each merge of the whole model. */
+  /** Initial downloads, and the traffic in each direction per merge of the whole model. */
   modelBytes: count,
   dataBytes: count,
   mergeBytes: count,

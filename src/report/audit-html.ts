@@ -3,7 +3,7 @@ import { bytes } from '../util/format.ts';
 import { escapeHtml } from '../util/html.ts';
 import { json } from '../util/terminal-text.ts';
 
-/** All that left a site, as a page for whoever has to file it: no script, nothing from elsewhere, and it prints well. */
+/** A federation site's audit log of outgoing data, as a printable page without scripts or external resources. */
 export async function auditHtml(file: string): Promise<string> {
   const rows: string[] = [];
   let [genuine, size, last] = [0, 0, ''];
@@ -17,11 +17,11 @@ export async function auditHtml(file: string): Promise<string> {
       `<tr${isGenuine ? '' : ' class="changed"'}>${cells.map((cell) => `<td>${escapeHtml(cell)}</td>`).join('')}</tr>`,
     );
   }
-  const whole = genuine === rows.length ? 'All are as they were written.' : `<b>CHANGED after entry ${genuine}.</b>`;
+  const integrity = genuine === rows.length ? 'No entry has been changed.' : `<b>CHANGED after entry ${genuine}.</b>`;
   return `<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><title>What left this site</title><style>${STYLE}</style></head><body>
 <h1>What left this site</h1>
-<p>${rows.length} messages and updates, ${bytes(size)} in all. ${whole}<br>The last entry has the hash <code>${escapeHtml(last)}</code>.</p>
+<p>${rows.length} messages and updates, ${bytes(size)} in total. ${integrity}<br>The last entry has the hash <code>${escapeHtml(last)}</code>.</p>
 <table><thead><tr><th>Time</th><th>What</th><th>Size</th><th>SHA-256</th><th>Content</th></tr></thead><tbody>
 ${rows.join('\n')}
 </tbody></table></body></html>

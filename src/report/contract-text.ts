@@ -9,13 +9,13 @@ import { bytes, count, duration, integer, percent } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { questionTerms } from './question-terms.ts';
 
-/** Who could take them off. */
+/** Which sites hold the secret shares that can remove the masks. */
 const holders = (committee: ShareHolders | undefined, islands: number): string =>
   committee === 'all' || islands <= MAX_COMMITTEE
-    ? 'all sites together hold what takes them off: a third would have to conspire with the host'
-    : `${islands > MAX_COMPLETE_SITES ? `some ${reachOf(islands)}` : MAX_COMMITTEE} sites hold what takes them off, and the host can choose which`;
+    ? 'all sites hold shares of the mask keys: a third would have to collude with the host'
+    : `${islands > MAX_COMPLETE_SITES ? `some ${reachOf(islands)}` : MAX_COMMITTEE} sites hold shares of the mask keys, and the host can choose which`;
 
-/** By which rule a run ends, whichever is met first. */
+/** The run's stop conditions. The first one that is met ends it. */
 function endOf(job: Job): string {
   const { steps, tokens, loss, patience, minutes } = job.stop;
   const rules = [
@@ -23,12 +23,12 @@ function endOf(job: Job): string {
     ...(minutes === undefined ? [] : [`after ${duration(60 * minutes)} of training`]),
     ...(tokens === undefined ? [] : [`after ${integer(tokens)} ${unitOf(job)}`]),
     ...(loss === undefined ? [] : [`at a validation loss of ${loss}`]),
-    ...(patience === undefined ? [] : ['when its loss falls no more']),
+    ...(patience === undefined ? [] : ['when the validation loss stops falling']),
   ];
   return rules.length === 0 ? 'when its host stops it' : rules.join(', or ');
 }
 
-/** A contract for whoever has to approve it: what is trained, which columns are read, what leaves the house, and who sees it. */
+/** A run's terms, for a site's review: what is trained, which columns are read, what is sent, and who sees it. */
 export function contractLines({ run, hostKey, parameters, columns, job }: Terms): readonly string[] {
   const { model, outer, inner, islands, stop } = job as Job;
   const host = ['run', `${run}, hosted by the key ${hostKey}`] as const;
@@ -51,14 +51,14 @@ export function contractLines({ run, hostKey, parameters, columns, job }: Terms)
         ] as const)),
     [
       'sends',
-      `${isEndless(stop.steps) ? 'until it ends, updates' : count(merges, 'update')} of ${bytes((4 * (parameters + 1)) / outer.fragments)} at most, and no data`,
+      `${isEndless(stop.steps) ? 'until the run ends, updates' : count(merges, 'update')} of at most ${bytes((4 * (parameters + 1)) / outer.fragments)}, and no data`,
     ],
     ...(outer.shareMomentumEvery === undefined
       ? []
       : ([
           [
-            'sends too',
-            `a mean of its gradients, once in ${count(outer.shareMomentumEvery, 'round')}: ${bytes(4 * parameters)} at most`,
+            'also sends',
+            `its momentum (a running mean of its gradients), every ${count(outer.shareMomentumEvery, 'round')}: at most ${bytes(4 * parameters)}`,
           ],
         ] as const)),
     ...(model.personal === undefined
@@ -86,14 +86,14 @@ export function contractLines({ run, hostKey, parameters, columns, job }: Terms)
     [
       'noise',
       noisy === undefined
-        ? 'none: a mean of few sites can say something about their data'
-        : `ε ${noisy.epsilon} at δ ${noisy.delta} for all data of this site; updates are at most ${noisy.clip} long`,
+        ? 'none: a mean over few sites can reveal information about their data'
+        : `ε ${noisy.epsilon} at δ ${noisy.delta} for this site's whole data set; updates are clipped to norm ${noisy.clip}`,
     ],
     [
       'each example',
       inner.differentialPrivacy === undefined
-        ? 'is not protected on its own'
-        : `has ε ${inner.differentialPrivacy.epsilon} at δ ${inner.differentialPrivacy.delta}: this site trains with noise`,
+        ? 'is not protected individually'
+        : `is protected with ε ${inner.differentialPrivacy.epsilon} at δ ${inner.differentialPrivacy.delta}: this site trains with noise`,
     ],
     ...((job as Job).data.private && model.personal === undefined
       ? ([['receives', 'the trained model, as does every other site']] as const)
@@ -104,11 +104,11 @@ export function contractLines({ run, hostKey, parameters, columns, job }: Terms)
 }
 
 function measuresOf(job: Job): string {
-  const whose =
+  const visibility =
     job.outer.differentialPrivacy === undefined
-      ? 'the host sees that, and no other site does'
-      : 'the host is told, and shows the mean of all sites alone';
-  return `how good the model is for ${percent(heldOutShare(job))} of its own examples, which it holds out: ${whose}. \`join --no-evaluate\` tells nothing of it`;
+      ? 'the host sees the result, and no other site does'
+      : 'the host receives the result, and shows only the mean over all sites';
+  return `model quality on a held-out ${percent(heldOutShare(job))} of its own examples: ${visibility}. \`join --no-evaluate\` turns this off`;
 }
 
 const lineOf = ([name, text]: readonly [string, string]): string => sanitized(`${name.padEnd(14)} ${text}`);

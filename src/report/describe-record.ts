@@ -7,7 +7,10 @@ import { sanitized } from '../util/terminal-text.ts';
 import { limitedWords } from './quality.ts';
 import type { LiveRecord } from './records.ts';
 
-/** One sentence for the log of a run; undefined for what only the charts need. Some of it islands have said. */
+/**
+ * One sanitized sentence for the run's log, or undefined for records that only the charts use. Parts of it come from
+ * islands.
+ */
 export function describeRecord(record: LiveRecord): string | undefined {
   const sentence = sentenceOf(record);
   return sentence === undefined ? undefined : sanitized(sentence);
@@ -18,48 +21,48 @@ function sentenceOf(record: LiveRecord): string | undefined {
     case 'phase':
       return `${record.phase}: ${record.reason}`;
     case 'island':
-      // Before a run begins it waits for the others.
+      // Before the run starts, a ready island waits for the others.
       if (record.reason === 'ready') return `${record.island} is ready`;
       if (record.reason === LEFT_AFTER_REVIEW) return `${record.island} has reviewed the run, and has not joined yet`;
       return `${record.island} is ${record.status}${record.reason === 'new' ? '' : `: ${record.reason}`}`;
     case 'merge': {
       const spent = record.epsilon === undefined ? '' : `; ε is ${record.epsilon.toFixed(2)} now`;
-      const who = severalOf(record.contributions.map(({ island, steps }) => `${island} (${count(steps, 'step')})`));
-      return `merged at step ${record.runStep} (fragment ${record.fragment}, version ${record.version}): ${who}${without(record.missing)}${spent}`;
+      const subject = severalOf(record.contributions.map(({ island, steps }) => `${island} (${count(steps, 'step')})`));
+      return `merged at step ${record.runStep} (fragment ${record.fragment}, version ${record.version}): ${subject}${without(record.missing)}${spent}`;
     }
     case 'evaluation':
-      return `validation loss ${record.loss.toFixed(4)}${record.accuracy === undefined ? '' : `, ${(100 * record.accuracy).toFixed(1)} % right`} at step ${record.runStep} (${integer(record.tokens)} held-out targets of the run)${record.limited === undefined ? '' : `; ${limitedWords(record.limited)}`}`;
+      return `validation loss ${record.loss.toFixed(4)}${record.accuracy === undefined ? '' : `, ${(100 * record.accuracy).toFixed(1)} % accuracy`} at step ${record.runStep} (${integer(record.tokens)} held-out targets of the run)${record.limited === undefined ? '' : `; ${limitedWords(record.limited)}`}`;
     case 'checkpoint':
       return `checkpoint ${record.checkpoint} is complete at step ${record.runStep}${without(record.missing)}`;
     case 'took-records':
-      return `${count(record.merges, 'merge')}, from version ${record.version} of fragment ${record.fragment} on: replayed as recorded, though this version of Heliotrope would decide otherwise`;
+      return `${count(record.merges, 'merge')}, from version ${record.version} of fragment ${record.fragment} on: replayed as recorded, although this version of Heliotrope would decide differently`;
     case 'sample':
-      return `at step ${record.runStep} it writes: ${record.prompt}${record.text}`;
+      return `sample at step ${record.runStep}: ${record.prompt}${record.text}`;
     case 'plan':
       return `${record.rule === null ? 'planned' : `no plan (${record.rule})`}: ${record.message}`;
     case 'evaluation-given-up':
       return `not validated at step ${record.runStep}: ${record.reason}`;
     case 'doubted':
-      return `${record.island} is now the last to be asked for a validation: ${record.reason}`;
+      return `${record.island} now has the lowest priority for validation: ${record.reason}`;
     case 'left-out':
-      return `a contribution of ${record.island} to fragment ${record.fragment} was left out: ${record.reason}`;
+      return `an update from ${record.island} for fragment ${record.fragment} was excluded: ${record.reason}`;
     case 'link':
     case 'relay-link': {
-      const who = record.kind === 'link' ? record.island : `the relay ${record.relay}`;
+      const subject = record.kind === 'link' ? record.island : `the relay ${record.relay}`;
       return record.thin === null
-        ? `the uplink of ${who} carries more now: updates are sent as usual`
-        : `the uplink of ${who} carries ${bitRate(record.thin.upBitsPerS)}: ${thinWords(record.thin)}`;
+        ? `the upload bandwidth of ${subject} has recovered: updates are sent as usual`
+        : `the upload bandwidth of ${subject} is ${bitRate(record.thin.upBitsPerS)}: ${thinWords(record.thin)}`;
     }
     case 'downlink':
       return record.isSlow
-        ? `${record.island} receives what is merged much more slowly than the others: nobody waits for it`
-        : `${record.island} receives what is merged as fast as the others again`;
+        ? `${record.island} downloads merges much more slowly than the other islands: the run does not wait for it`
+        : `${record.island} downloads merges as fast as the other islands again`;
     case 'reach':
       return record.reach === null
-        ? `${record.island} hands in to the coordinator: other islands did not reach it, or waited for it`
-        : `${record.island} exchanges directly with islands ${record.reach === 'near' ? 'in its network' : 'that reach it'}`;
+        ? `${record.island} uploads to the coordinator: other islands could not reach it, or had to wait for it`
+        : `${record.island} exchanges directly with islands ${record.reach === 'near' ? 'in its network' : 'that can reach it'}`;
     case 'offence':
-      return `${record.island} did what no honest island does (${record.offences}): ${record.reason}${record.banned ? ' It is banned.' : ''}`;
+      return `${record.island} violated the protocol (violation ${record.offences}): ${record.reason}${record.banned ? ' It is banned.' : ''}`;
     case 'energy-refused':
       return `energy of ${record.island} is not counted (${record.rule}): ${record.reason}`;
     case 'agreement':
@@ -71,14 +74,15 @@ function sentenceOf(record: LiveRecord): string | undefined {
 
 const without = (missing: readonly string[]): string => (missing.length === 0 ? '' : `; without ${severalOf(missing)}`);
 
-/** An attempt with a code, as a sentence for the host. */
+/** Describes an attempt to join with a LAN code, for the host's log. */
 export function describeCode({ outcome, address, invitation, wrong, turnedAway }: CodeTried): string {
   const from = address.replace(/^::ffff:/, '');
-  if (outcome === 'right') return `somebody at ${from} knew the code and got the invitation ${invitation}`;
-  const so = `${integer(wrong)} wrong so far, ${integer(turnedAway)} refused without a try`;
+  if (outcome === 'right')
+    return `a client at ${from} entered the correct code and received the invitation ${invitation}`;
+  const totals = `${integer(wrong)} wrong so far, ${integer(turnedAway)} refused without being checked`;
   return outcome === 'wrong'
-    ? `a wrong code from ${from} (${so})`
-    : `too many codes from ${from}, or from outside the local network (${so})`;
+    ? `a wrong code from ${from} (${totals})`
+    : `too many codes from ${from}, or from outside the local network (${totals})`;
 }
 
 export interface JoinRequest {

@@ -3,9 +3,9 @@ import { estimateEnergy, SUSTAINABLE_WEB_DESIGN } from '../energy/accounting/ind
 import { QUALITIES, type Quality, qualityOfTotal } from '../energy/figure.ts';
 import { gramsCO2e, percent, watthours } from '../util/format.ts';
 
-/** What a run used and emitted, in words for the reader of a report: every figure with how it was got. */
+/** Describes a run's energy and emissions for reports. Every figure states how it was obtained. */
 
-/** A sum, with its method, as summaries have it. */
+/** Energy and emission totals with their methods, as stored in a summary. */
 export interface EnergySummary {
   readonly energyWh: number;
   readonly energyMethod: string;
@@ -14,28 +14,28 @@ export interface EnergySummary {
   readonly energyQuality: Quality;
 }
 
-/** @param cpuS of all processes of the run, for a run without any books */
+/** @param cpuS CPU seconds of all the run's processes, used if no island has an energy log */
 export function energySummary(energy: RunEnergy, cpuS: number, factors: Factors): EnergySummary {
   const { totalWh, attributionalG, withBooks, parts } = energy;
   const estimate = estimateEnergy(cpuS, factors.wattsPerCore, factors.intensityGPerKWh);
-  const network = parts.networkWh === 0 ? '' : `; ${networkWords(parts.networkWh)}`;
-  const words =
+  const network = parts.networkWh === 0 ? '' : `; ${networkText(parts.networkWh)}`;
+  const methods =
     withBooks === 0
       ? { energyMethod: `${estimate.energyMethod}${network}`, carbonMethod: estimate.carbonMethod }
       : {
-          energyMethod: `${booksWords(energy)}; ${restWords(energy, factors)}${network}`,
-          carbonMethod: `location-based, each watt-hour by its source with average intensity, and ${factors.intensityGPerKWh} g/kWh where there are no books (assumed); operational only`,
+          energyMethod: `${loggedText(energy)}; ${estimatedText(energy, factors)}${network}`,
+          carbonMethod: `location-based, with the average intensity of each energy source, and ${factors.intensityGPerKWh} g/kWh (assumed) for energy that was not logged; operational only`,
         };
-  return { energyWh: totalWh, gCO2e: attributionalG, energyQuality: qualityOfTotal(energy.qualityWh), ...words };
+  return { energyWh: totalWh, gCO2e: attributionalG, energyQuality: qualityOfTotal(energy.qualityWh), ...methods };
 }
 
-const booksWords = ({ islands, withBooks }: RunEnergy): string =>
-  `books of ${withBooks} of ${islands} island${islands === 1 ? '' : 's'}, as they claim`;
+const loggedText = ({ islands, withBooks }: RunEnergy): string =>
+  `self-reported energy logs of ${withBooks} of ${islands} island${islands === 1 ? '' : 's'}`;
 
-const restWords = ({ estimatedWh, parts }: RunEnergy, { wattsPerCore }: Factors): string =>
-  `the rest, ${watthours(estimatedWh - parts.networkWh)} with the coordinator's ${watthours(parts.coordinatorWh)}, CPU seconds × ${wattsPerCore} W for each busy core (assumed)`;
+const estimatedText = ({ estimatedWh, parts }: RunEnergy, { wattsPerCore }: Factors): string =>
+  `the remaining ${watthours(estimatedWh - parts.networkWh)}, including the coordinator's ${watthours(parts.coordinatorWh)}, from CPU seconds × ${wattsPerCore} W per busy core (assumed)`;
 
-const networkWords = (wh: number): string =>
+const networkText = (wh: number): string =>
   `the network ${watthours(wh)} (assumed: ${SUSTAINABLE_WEB_DESIGN.whPerGB} Wh/GB, ${SUSTAINABLE_WEB_DESIGN.source})`;
 
 /** measured 80 %, modelled 5 %, assumed 15 % */
@@ -57,27 +57,28 @@ export const sourceShares = ({ computeWh, totalWh }: Pick<RunEnergy, 'computeWh'
     .map(([name, source]) => `${name} ${percent(computeWh[source] / totalWh)}`)
     .join(', ');
 
-const costWords = ({ cost }: Pick<RunEnergy, 'cost'>): string =>
+const costText = ({ cost }: Pick<RunEnergy, 'cost'>): string =>
   cost.map(({ amount, currency }) => `${Number(amount.toPrecision(3))} ${currency}`).join(' + ');
 
-/** Books that are never added, one sentence each; nothing for a run without books. */
+/** One line per accounting method. The methods are alternatives and must not be added. Empty without energy logs. */
 export function bookLines(energy: RunEnergy): readonly string[] {
   if (energy.withBooks === 0) return [];
   const { counterfactualG, storedDebtWh, marginal, market, cost, embodiedG, withEmbodied, islands } = energy;
-  const debt = Math.abs(storedDebtWh) < 1 ? '' : `; batteries hold ${watthours(storedDebtWh)} less than they would`;
+  const debt =
+    Math.abs(storedDebtWh) < 1 ? '' : `; batteries hold ${watthours(storedDebtWh)} less than without training`;
   return [
     `by source: ${sourceShares(energy)}`,
     `by method: ${qualityShares(energy)}`,
-    `counterfactual, what training caused: ${gramsCO2e(counterfactualG)}${debt}`,
+    `counterfactual (caused by training): ${gramsCO2e(counterfactualG)}${debt}`,
     ...(marginal.extraImportWh === 0 && marginal.g === 0
       ? []
       : [
-          `the same with marginal intensity, where it is known: ${gramsCO2e(marginal.g)} for ${watthours(marginal.extraImportWh)} of import`,
+          `marginal emissions, where the intensity is known: ${gramsCO2e(marginal.g)} for ${watthours(marginal.extraImportWh)} of extra grid import`,
         ]),
     ...(market.wh === 0 ? [] : [`market-based, by contract: ${gramsCO2e(market.g)} for ${watthours(market.wh)}`]),
-    ...(cost.length === 0 ? [] : [`cost of the grid's part, where a tariff is known: ${costWords(energy)}`]),
+    ...(cost.length === 0 ? [] : [`grid energy cost, where a tariff is known: ${costText(energy)}`]),
     ...(embodiedG === null
       ? []
-      : [`making the machines: ${gramsCO2e(embodiedG)}, of ${withEmbodied} of ${islands} whose owners say it`]),
+      : [`embodied emissions: ${gramsCO2e(embodiedG)}, reported for ${withEmbodied} of ${islands} machines`]),
   ];
 }

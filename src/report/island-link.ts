@@ -7,73 +7,72 @@ import { ON_WIRE } from '../protocol/link-share.ts';
 import { duration } from '../util/format.ts';
 import { linkWords } from './link-text.ts';
 
-/** Below, nobody waits for it. */
+/** Shorter exchanges are not worth a notice. */
 const NOTICED_S = 1;
-/** How often the owner's hours are looked at. */
-const LOOK_MS = 1_000;
-/** An exchange that takes longer holds up the others of a run, or is left out. */
+/** How often the owner's bandwidth schedule is polled. */
+const POLL_MS = 1_000;
+/** A longer exchange delays the other islands or is excluded from the merge. */
 const LONG_S = 3_600;
 
 export interface LinkOptions {
-  /** bit/s. */
+  /** Bandwidth limits in bit/s. */
   readonly maxUp?: number;
   readonly maxDown?: number;
 }
 
 /**
- * What an island may use of its owner's link: by its command line, and by the hours of its site. The lower cap holds.
- *
- * @param ofSite what the site allows now
+ * Applies an island's bandwidth limits: the lower of the command line's and the site schedule's.
+ * @param siteLimits the site's current limits
  */
 export function openIslandLink(
   { maxUp, maxDown }: LinkOptions,
-  ofSite: () => LinkCaps = () => NO_CAPS,
+  siteLimits: () => LinkCaps = () => NO_CAPS,
   say: (sentence: string) => void,
 ): IslandLink & { close(): void } {
   const [up, down] = [new LinkTurns(), new LinkTurns()];
   const given: LinkCaps = { upBitsPerS: maxUp ?? null, downBitsPerS: maxDown ?? null };
   let caps = NO_CAPS;
   let exchange: ExchangeBytes | undefined;
-  /** What the caps mean for a run, before anybody waits for it. */
-  const tellTime = (): void => {
+  /** Reports in advance how long an exchange takes under the limits. */
+  const reportExchangeTime = (): void => {
     const { upBitsPerS, downBitsPerS } = caps;
     if (exchange === undefined || (upBitsPerS === null && downBitsPerS === null)) return;
     const upS = secondsOf(exchange.upBytes, upBitsPerS);
     const downS = secondsOf(exchange.downBytes, downBitsPerS);
     if (upS + downS < NOTICED_S) return;
-    say(`with these caps each exchange of the whole model takes ${duration(upS + downS)} at least`);
+    say(`with these bandwidth limits, each exchange of the whole model takes at least ${duration(upS + downS)}`);
     if (upS + downS > LONG_S)
       say(
-        'that is long: the others may be merged without it. Raise the cap, or ask the host for a smaller outer.upCodec or more outer.innerSteps',
+        "at this speed, merges may happen without this island. Raise the limit, or ask the host's operator for a smaller outer.upCodec or more outer.innerSteps",
       );
   };
   const follow = (): void => {
-    const now = lowerCaps(given, ofSite());
+    const now = lowerCaps(given, siteLimits());
     if (now.upBitsPerS === caps.upBitsPerS && now.downBitsPerS === caps.downBitsPerS) return;
     caps = now;
     up.share.bitsPerS = now.upBitsPerS;
     down.share.bitsPerS = now.downBitsPerS;
-    say(`of its link it uses ${words(now.upBitsPerS)} to send, and ${words(now.downBitsPerS)} to receive`);
-    tellTime();
+    say(`bandwidth limits: upload ${limitText(now.upBitsPerS)}, download ${limitText(now.downBitsPerS)}`);
+    reportExchangeTime();
   };
   follow();
-  const timer = setInterval(follow, LOOK_MS);
+  const timer = setInterval(follow, POLL_MS);
   return {
     up,
     down,
     welcomed(bytes) {
       const isNew = exchange === undefined;
       exchange = bytes;
-      if (isNew) tellTime();
+      if (isNew) reportExchangeTime();
     },
     carried(quality) {
       const carried = linkWords(quality);
-      if (carried !== '') say(`its link: ${carried}`);
+      if (carried !== '') say(`measured link: ${carried}`);
     },
     close: () => clearInterval(timer),
   };
 }
 
-const words = (bitsPerS: number | null): string => (bitsPerS === null ? 'all' : `${bitRate(bitsPerS)} at most`);
+const limitText = (bitsPerS: number | null): string => (bitsPerS === null ? 'unlimited' : bitRate(bitsPerS));
 const secondsOf = (bytes: number, bitsPerS: number | null): number =>
   bitsPerS === null ? 0 : (8 * bytes * ON_WIRE) / bitsPerS;

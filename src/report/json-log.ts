@@ -3,7 +3,10 @@ import { escaped } from '../util/terminal-text.ts';
 import { describeCode, describeRecord } from './describe-record.ts';
 import type { ServeLine } from './records.ts';
 
-/** What `serve` does as structured log lines on stderr, for machines that collect them. Invitations and codes are left out: they let people in. */
+/**
+ * Writes the output of `serve` to stderr as structured JSON logs. Invitations and codes are omitted, because they grant
+ * access.
+ */
 export function jsonLog(): (line: ServeLine, run?: string) => void {
   const level = process.env.HELIOTROPE_LOG_LEVEL ?? 'info';
   const stderr = pino.destination({ fd: 2, sync: true });
@@ -22,7 +25,7 @@ export function jsonLog(): (line: ServeLine, run?: string) => void {
       }
       case 'awaits-model': {
         const { invitation: _, dashboard: __, kind, ...rest } = line;
-        return log.info({ event: kind, ...rest }, `${rest.folder} awaits its model from its first island`);
+        return log.info({ event: kind, ...rest }, `${rest.folder} is waiting for its first island to upload the model`);
       }
       case 'record': {
         const { kind, ...rest } = line.record;
@@ -47,7 +50,7 @@ export function jsonLog(): (line: ServeLine, run?: string) => void {
       case 'result':
         return log.info(
           { event: 'result', status: line.summary.status, reason: line.summary.reason },
-          'the run is over',
+          'the run has ended',
         );
       case 'error':
         return log.error({ event: 'error', code: line.code }, `${line.what} ${line.remedy}`);

@@ -7,7 +7,7 @@ import { ON_WIRE } from '../protocol/link-share.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { count, duration } from '../util/format.ts';
 
-/** What a host's cap means for a run, before anybody waits for it. @param bitsPerS null: it has none */
+/** Reports how long a broadcast takes under the host's upload limit. @param bitsPerS null if there is no limit */
 export function linkNotices(
   { outer, islands }: Job,
   fragments: readonly Fragment[],
@@ -18,6 +18,6 @@ export function linkNotices(
   const bytes = bytesPerRound(outer, fragments, (fragment) => codecFor(codec, fragment).mostBytes);
   const seconds = (8 * ON_WIRE * bytes * islands) / bitsPerS;
   return [
-    `It sends ${bitRate(bitsPerS)} at most: a merged model takes ${duration(seconds)} to reach ${count(islands, 'island')}.`,
+    `Uploads are limited to ${bitRate(bitsPerS)}: a merged model takes ${duration(seconds)} to reach ${count(islands, 'island')}.`,
   ];
 }

@@ -2,44 +2,44 @@ import { existsSync, statSync } from 'node:fs';
 import { appendFile, open, rename } from 'node:fs/promises';
 import path from 'node:path';
 
-/** Characters that wait for the disk at most; beyond, the oldest lines are lost, and counted. */
-const MOST_WAITING = 8 * 2 ** 20;
-/** Lines are written together, this often. */
-const GATHER_MS = 100;
-const SAY_EVERY_MS = 60_000;
+/** Maximum buffered characters. Beyond it, the oldest lines are dropped and counted. */
+const MAX_BUFFERED_CHARS = 8 * 2 ** 20;
+/** Lines are batched for this long before a write. */
+const BATCH_MS = 100;
+const WARN_EVERY_MS = 60_000;
 
-/** Where a log's parts are, the oldest first: the beginning is kept for good, of the rest the newest two. */
+/** The paths of a rotated log, oldest first. The first file is kept permanently, followed by the newest two. */
 export function logParts(folder: string, name: string): readonly string[] {
   const { name: stem, ext } = path.parse(name);
   return [`${stem}.1${ext}`, `${stem}.2${ext}`, name].map((part) => path.join(folder, part));
 }
 
 /**
- * A log that people read, with an end: lines are written beside the run, nobody waits for them, and a file that is full is put aside. At
- * most three of `mostBytes` each are kept. A disk that is full costs lines, and not the run.
+ * A size-limited log with asynchronous writes and rotation. At most three files of `maxBytes` are kept. A full disk
+ * loses lines but does not stop the run.
  */
 export class LogFile {
   readonly #parts: readonly string[];
-  readonly #mostBytes: number;
+  readonly #maxBytes: number;
   readonly #say: (sentence: string) => void;
   #waiting: string[] = [];
   #waitingLength = 0;
   #bytes: number | undefined;
   #isLong: boolean;
   #lost = 0;
-  #saidAtMs = Number.NEGATIVE_INFINITY;
+  #warnedAtMs = Number.NEGATIVE_INFINITY;
   #writing: Promise<void> | undefined;
-  /** Ends the wait for more lines. */
+  /** Ends the batching delay early. */
   #wake: (() => void) | undefined;
 
-  constructor(folder: string, name: string, mostBytes: number, say: (sentence: string) => void) {
+  constructor(folder: string, name: string, maxBytes: number, say: (sentence: string) => void) {
     this.#parts = logParts(folder, name);
-    this.#mostBytes = mostBytes;
+    this.#maxBytes = maxBytes;
     this.#say = say;
     this.#isLong = existsSync(this.#parts[0]!);
   }
 
-  /** Whether the first file has been full. */
+  /** Whether the log has been rotated. */
   get isLong(): boolean {
     return this.#isLong;
   }
@@ -47,11 +47,11 @@ export class LogFile {
   append(line: string): void {
     this.#waiting.push(line);
     this.#waitingLength += line.length + 1;
-    if (this.#waitingLength > MOST_WAITING) this.#drop(this.#waitingLength - MOST_WAITING * 0.9);
+    if (this.#waitingLength > MAX_BUFFERED_CHARS) this.#drop(this.#waitingLength - MAX_BUFFERED_CHARS * 0.9);
     this.#writing ??= this.#write();
   }
 
-  /** Resolves when all that was appended so far is in the file, or lost. */
+  /** Resolves when all lines so far are written or dropped. */
   async flush(): Promise<void> {
     this.#wake?.();
     await this.#writing;
@@ -75,7 +75,7 @@ export class LogFile {
   async #gather(): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>();
     this.#wake = resolve;
-    const timer = setTimeout(resolve, GATHER_MS);
+    const timer = setTimeout(resolve, BATCH_MS);
     await promise;
     clearTimeout(timer);
     this.#wake = undefined;
@@ -85,7 +85,7 @@ export class LogFile {
     const [first, second, file] = this.#parts as readonly [string, string, string];
     const text = Buffer.from(`${lines.join('\n')}\n`);
     this.#bytes ??= await endWithLine(file);
-    if (this.#bytes > 0 && this.#bytes + text.length > this.#mostBytes) {
+    if (this.#bytes > 0 && this.#bytes + text.length > this.#maxBytes) {
       await rename(file, this.#isLong ? second : first);
       this.#isLong = true;
       this.#bytes = 0;
@@ -99,19 +99,19 @@ export class LogFile {
     while (dropped < length && count < this.#waiting.length - 1) dropped += this.#waiting[count++]!.length + 1;
     this.#waiting.splice(0, count);
     this.#waitingLength -= dropped;
-    this.#lose(count, 'the disk is too slow for it');
+    this.#lose(count, 'the disk is too slow');
   }
 
   #lose(count: number, why: string): void {
     this.#lost += count;
     this.#bytes = undefined;
-    if (performance.now() - this.#saidAtMs < SAY_EVERY_MS) return;
-    this.#saidAtMs = performance.now();
-    this.#say(`${this.#lost} lines of ${this.#parts.at(-1)} are lost so far: ${why}. The run itself is not.`);
+    if (performance.now() - this.#warnedAtMs < WARN_EVERY_MS) return;
+    this.#warnedAtMs = performance.now();
+    this.#say(`${this.#lost} lines of ${this.#parts.at(-1)} are lost so far: ${why}. The run is not affected.`);
   }
 }
 
-/** A line that was cut off must not swallow the next one. @returns the file's size */
+/** Terminates a truncated last line, so that it does not corrupt the next. @returns the file's size */
 async function endWithLine(file: string): Promise<number> {
   if (!existsSync(file)) return 0;
   const { size } = statSync(file);

@@ -2,14 +2,12 @@ import { createReadStream } from 'node:fs';
 import { logParts } from './log-file.ts';
 import type { LiveRecord } from './records.ts';
 
-/** A line that is longer is none of ours. */
-const MOST_LINE = 16 * 2 ** 20;
+/** Longer lines cannot be valid records and are skipped. */
+const MAX_LINE_CHARS = 16 * 2 ** 20;
 
 /**
- * The records of a run's metrics.jsonl, one after the other; lines that were cut off are left out. The files are read in pieces: they may be of any
- * length.
- *
- * @param kinds only these; all where none are named
+ * Streams the records of a run's metrics.jsonl, skipping truncated lines. The files can be of any size.
+ * @param kinds the record kinds to return; all by default
  */
 export async function* streamMetrics(
   folder: string,
@@ -36,28 +34,28 @@ function parsed(line: string): LiveRecord | undefined {
   }
 }
 
-/** @returns the lines of a file, but those that are too long; none where it is not there */
+/** Streams a file's lines, skipping oversized ones. Empty if the file does not exist. */
 async function* linesOf(file: string): AsyncGenerator<string> {
-  let begun: string[] = [];
+  let parts: string[] = [];
   let length = 0;
   const end = (): string | undefined => {
-    const line = length > MOST_LINE ? undefined : begun.join('');
-    [begun, length] = [[], 0];
+    const line = length > MAX_LINE_CHARS ? undefined : parts.join('');
+    [parts, length] = [[], 0];
     return line;
   };
-  const goOn = (part: string): void => {
+  const append = (part: string): void => {
     length += part.length;
-    if (length <= MOST_LINE) begun.push(part);
-    else begun = [];
+    if (length <= MAX_LINE_CHARS) parts.push(part);
+    else parts = [];
   };
   try {
     for await (const piece of createReadStream(file, { encoding: 'utf8', highWaterMark: 2 ** 18 })) {
       const [first, ...others] = (piece as string).split('\n') as [string, ...string[]];
-      goOn(first);
+      append(first);
       for (const part of others) {
         const line = end();
         if (line !== undefined) yield line;
-        goOn(part);
+        append(part);
       }
     }
   } catch (error) {
@@ -67,22 +65,22 @@ async function* linesOf(file: string): AsyncGenerator<string> {
   if (last !== undefined && last !== '') yield last;
 }
 
-/** Of a curve that is read whole. */
-const MOST_POINTS = 2_000;
+/** Maximum points in a validation curve. */
+const MAX_POINTS = 2_000;
 
 /** [step, loss] */
 export type ValidationCurve = readonly (readonly [number, number])[];
 
-/** Read from metrics.jsonl; of a long run every second point, or every fourth … */
+/** Reads the validation curve from metrics.jsonl, downsampled for a long run. */
 export async function readValidation(folder: string): Promise<ValidationCurve> {
-  const validation = new Thinned();
+  const validation = new DownsampledCurve();
   for await (const record of streamMetrics(folder, ['evaluation']))
     if (record.kind === 'evaluation') validation.add(record.runStep, record.loss);
   return validation.points;
 }
 
-/** A curve of a bounded number of points: when it is full, every second goes, and from then on every second comes. */
-class Thinned {
+/** A curve of bounded size. When it is full, every second point is dropped and the sampling interval doubles. */
+class DownsampledCurve {
   points: (readonly [number, number])[] = [];
   #every = 1;
   #seen = 0;
@@ -90,7 +88,7 @@ class Thinned {
   add(x: number, y: number): void {
     if (this.#seen++ % this.#every !== 0) return;
     this.points.push([x, y]);
-    if (this.points.length < MOST_POINTS) return;
+    if (this.points.length < MAX_POINTS) return;
     this.points = this.points.filter((_, i) => i % 2 === 0);
     this.#every *= 2;
   }

@@ -14,7 +14,7 @@ import { bookLines } from './energy-text.ts';
 import { headlineOf, qualityOf, risenSince } from './quality.ts';
 import type { Summary } from './records.ts';
 
-/** `README.md` of a model folder, with the front matter that Hugging Face reads. */
+/** `README.md` of a model folder, with Hugging Face front matter. */
 export function modelCard(job: Job, model: ModelConfig | null, s: Summary): string {
   const { unit, second } = qualityOf(s);
   const headline = headlineOf(s);
@@ -39,8 +39,8 @@ ${s.simulation === undefined ? '' : `\n${IN_SIMULATED_HOMES}\n`}
 | ${headline.name}, ${headline.of} | ${loss(headline.before)} | ${loss(headline.after)} |
 ${second === null ? '' : `| ${second.name} | ${second.before} | ${second.after} |\n`}
 ${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, ${integer(s.steps)} steps, ${integer(s.tokens)} ${unit}, ${duration(s.wallS)}.
-- Exchanged: ${bytes(s.bytesPerIsland)} an island; per-step data-parallel in float32 would have taken ${bytes(s.bytesPerIslandDataParallel)}.
-- Energy: ${watthours(s.energyWh)}, ${s.energyMethod}; ${gramsCO2e(s.gCO2e)}, ${s.carbonMethod}.${s.energyQuality === undefined ? '' : ` Both together are ${s.energyQuality}.`}
+- Exchanged: ${bytes(s.bytesPerIsland)} per island; per-step data-parallel training in float32 would have needed ${bytes(s.bytesPerIslandDataParallel)}.
+- Energy: ${watthours(s.energyWh)}, ${s.energyMethod}; ${gramsCO2e(s.gCO2e)}, ${s.carbonMethod}.${s.energyQuality === undefined ? '' : ` Overall, these figures are ${s.energyQuality}.`}
 ${
   s.energy === undefined
     ? ''
@@ -53,16 +53,19 @@ ${model === null ? WITH_OWN_CODE : isLanguage(model) ? IN_TRANSFORMERS : IN_PYTO
 `;
 }
 
-/** ISO/IEC 21031 with a training token as its unit, of this run alone: who published others on the way to the model adds theirs. */
+/**
+ * Software Carbon Intensity (ISO/IEC 21031) per training token. It covers this run only, not earlier runs that led to
+ * the model.
+ */
 function carbonRate({ gCO2e, tokens, energy }: Summary, unit: string): string {
   if (tokens === 0) return '';
   const embodiedG = energy?.embodiedG ?? null;
   const { gPerUnit } = softwareCarbonIntensity(gCO2e, embodiedG ?? 0, tokens, unit);
-  const made =
+  const embodied =
     embodiedG === null
-      ? 'without the making of the machines'
-      : `with ${gramsCO2e(embodiedG)} for the making of ${energy!.withEmbodied} of ${energy!.islands} machines`;
-  return `- Software Carbon Intensity (ISO/IEC 21031): ${(gPerUnit * 1e9).toPrecision(3)} gCO2e for 10⁹ training ${unit} of this run; ${made}.\n`;
+      ? 'excluding embodied emissions'
+      : `including ${gramsCO2e(embodiedG)} of embodied emissions for ${energy!.withEmbodied} of ${energy!.islands} machines`;
+  return `- Software Carbon Intensity (ISO/IEC 21031): ${(gPerUnit * 1e9).toPrecision(3)} gCO2e for 10⁹ training ${unit} of this run; ${embodied}.\n`;
 }
 
 /** The card is written by the coordinator, whose energy figures are never those of the simulated machines. */
@@ -76,34 +79,34 @@ const IN_TRANSFORMERS = `\`\`\`python
 from transformers import AutoModelForCausalLM, AutoTokenizer
 model, tokenizer = AutoModelForCausalLM.from_pretrained("."), AutoTokenizer.from_pretrained(".")
 \`\`\``;
-const IN_PYTORCH = `The weights have the names of a plain PyTorch module; docs/models.md of Heliotrope shows it. \`preparation.json\` says
-how examples become its input.`;
-const WITH_OWN_CODE = `The weights have the names that PyTorch gives them. \`transformers\` loads this folder where it has a config.json;
-otherwise:
+const IN_PYTORCH =
+  "The weights use the names of a plain PyTorch module, shown in Heliotrope's docs/models.md.\n`preparation.json` describes how to preprocess its inputs.";
+const WITH_OWN_CODE = `The weights use their PyTorch names. \`transformers\` loads this folder if it has a config.json.
+Otherwise:
 
 \`\`\`python
 from safetensors.torch import load_file
-model.load_state_dict(load_file("model.safetensors"), strict=False)  # tied weights are in it once, and buffers are not
+model.load_state_dict(load_file("model.safetensors"), strict=False)  # tied weights are stored once; buffers may be absent
 \`\`\``;
 
 function sentence({ model: { base }, context, outer, inner }: Job, model: ModelConfig | null, s: Summary): string {
   const [first, last] = [outer.innerSteps, innerStepsAt(outer, s.steps)];
-  const exchange = `exchanged parameters every ${last > first ? `${first} to ${last}` : first} steps (${markdownText(outer.strategy)}, outer rate ${outer.rate}, momentum ${outer.momentum}`;
+  const exchange = `exchanged parameters every ${last > first ? `${first} to ${last}` : first} steps (${markdownText(outer.strategy)}, outer learning rate ${outer.rate}, momentum ${outer.momentum}`;
   if (model === null)
-    return `A model of ${integer(s.parameters)} parameters, trained in PyTorch by ${count(s.islands, 'island')} of compute that ${exchange}).`;
+    return `A model with ${integer(s.parameters)} parameters, trained in PyTorch by ${count(s.islands, 'island')} of compute that ${exchange}).`;
   const sizes = isLanguage(model)
     ? ` (${model.layers} layers, width ${model.width}, ${model.heads} heads, context ${context}, vocabulary ${integer(model.vocabularySize)})`
     : '';
   if (s.personal !== undefined)
-    return `The common part of a ${titleOf(model)} of ${integer(s.parameters)} parameters, trained by ${count(s.islands, 'island')} of compute that ${exchange}; inner optimizer ${inner.optimizer}). **Its last layer is as it was at first:** each island has trained one of its own, which never left it, and has a whole model. The figures below are theirs.`;
+    return `The shared layers of a ${titleOf(model)} of ${integer(s.parameters)} parameters, trained by ${count(s.islands, 'island')} of compute that ${exchange}; inner optimizer ${inner.optimizer}). **The last layer is untrained:** each island trained its own, kept it private, and has a complete model. The figures below are for those models.`;
   const adapted =
     s.trainedParameters < s.parameters
-      ? ` Only low-rank adapters of ${integer(s.trainedParameters)} parameters were trained, on the base ${markdownCode(nameOfModel(base ?? ''))}; they are folded in here, and by themselves in \`adapter/\`.`
+      ? ` Only low-rank adapters of ${integer(s.trainedParameters)} parameters were trained, on the base ${markdownCode(nameOfModel(base ?? ''))}; they are merged into these weights and also saved separately in \`adapter/\`.`
       : '';
   return `A ${titleOf(model)} of ${integer(s.parameters)} parameters${sizes}, trained by ${count(s.islands, 'island')} of compute that ${exchange}; inner optimizer ${inner.optimizer}).${adapted}`;
 }
 
-/** A card gets published, and the quickstart names the bundled data by a path that may hold the user's name. */
+/** A card may be published, and the path of the bundled quickstart data can contain the user's name. */
 const withoutInstallFolder = (place: string): string =>
   place.startsWith(path.join(PACKAGE_FOLDER, 'data', path.sep)) ? path.relative(PACKAGE_FOLDER, place) : place;
 

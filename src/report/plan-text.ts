@@ -11,7 +11,7 @@ import {
 import { dollars } from '../util/dollars.ts';
 import { bytes, count, gramsCO2e, integer, percent, severalOf, watthours } from '../util/format.ts';
 
-/** The answer of `heliotrope plan`: the verdict first, and what the time has to do with the loss. */
+/** The output of `heliotrope plan`: the verdict first, then the trade-off between time and loss. */
 export function answerLines(question: Question, plan: FoundPlan, verdict: Verdict): readonly string[] {
   const { gap } = plan;
   const islands = islandsIn(plan.islands);
@@ -20,12 +20,12 @@ export function answerLines(question: Question, plan: FoundPlan, verdict: Verdic
   return [
     verdictLine(question, plan, verdict),
     ...verdict.obstacles.flatMap((obstacle) => {
-      const words = obstacleWords(obstacle, question, plan);
+      const words = obstacleText(obstacle, question, plan);
       return words === undefined ? [] : [`  ✗ ${words}`];
     }),
     ...remedyLines(verdict),
     ...tradeLines(verdict),
-    // What does not fit on one does not fit on all.
+    // If the model does not fit on an island, using all islands does not help.
     ...(verdict.allIslands === undefined || verdict.obstacles.some(({ kind }) => kind === 'memory')
       ? []
       : [partLine(question, islands, verdict.allIslands)]),
@@ -36,7 +36,7 @@ export function answerLines(question: Question, plan: FoundPlan, verdict: Verdic
       ),
     ),
     ...(plan.exchange.kind === 'alone' ? [] : exchangeLines(plan)),
-    fact('batch', `${large(plan.batchTokens)} tokens a step and island, ${integer(plan.steps)} steps`),
+    fact('batch', `${large(plan.batchTokens)} tokens per step and island, ${integer(plan.steps)} steps`),
     fact(
       'loss',
       `${range === 'unusable' ? 'not predicted' : `about ${plan.loss.toFixed(2)}`}${islands === 1 ? '' : `${range === 'unusable' ? ';' : ':'} ${signed(gap.likely)} over one cluster (${signed(gap.least)} to ${signed(gap.most)})`}`,
@@ -45,7 +45,7 @@ export function answerLines(question: Question, plan: FoundPlan, verdict: Verdic
     fact('cost', `${dollars(plan.cost)}, ${watthours(plan.energyWh)}, ${gramsCO2e(plan.gCO2e)}`),
     'Why:',
     ...reasons(question, plan, verdict).map((reason) => `  · ${reason}`),
-    'By formulas and published figures, not by a trial: see docs/guides/plan.md for what is measured.',
+    'Estimated from formulas and published figures, not from a trial run. See docs/guides/plan.md for what is measured.',
   ];
 }
 
@@ -61,7 +61,7 @@ export function lossWarning(range: LossRange): string | undefined {
 
 const fact = (name: string, text: string): string => `  ${name.padEnd(14)}${text}`;
 
-/** The whole answer in one sentence. */
+/** The verdict in one sentence. */
 function verdictLine(question: Question, plan: FoundPlan, { works, obstacles }: Verdict): string {
   const [islands, all] = [islandsIn(plan.islands), islandsIn(question.groups)];
   const isAlone = islands === 1 && all > 1;
@@ -73,14 +73,14 @@ function verdictLine(question: Question, plan: FoundPlan, { works, obstacles }: 
     : isLate && question.deadlineS === undefined
       ? 'Not in practice'
       : 'No';
-  const who = `${isAlone ? 'one island alone' : count(islands, 'island')}${devicesWords(plan)}`;
+  const subject = `${isAlone ? 'one island alone' : count(islands, 'island')}${devicesText(plan)}`;
   const when = `${days(plan.calendarS)}${isLate ? ' at the soonest' : ''}`;
   const others = isAlone && !works ? ', and the others would not help' : '';
-  return `${answer}: ${large(question.model.parameters)} parameters and ${large(plan.tokens)} tokens take ${who} ${when}${others}${lossWords(plan)}.`;
+  return `${answer}: ${large(question.model.parameters)} parameters and ${large(plan.tokens)} tokens take ${subject} ${when}${others}${lossText(plan)}.`;
 }
 
-/** An island can be many machines: whoever has one at home should see that at once. */
-function devicesWords({ islands }: FoundPlan): string {
+/** Names the devices per island, so that a reader with one machine notices when an island needs many. */
+function devicesText({ islands }: FoundPlan): string {
   const [island, ...others] = islands;
   return island === undefined || others.length > 0 || island.devices === 1
     ? ''
@@ -90,7 +90,7 @@ function devicesWords({ islands }: FoundPlan): string {
 function remedyLines({ remedies }: Verdict): readonly string[] {
   const { faster, smallerModel } = remedies ?? {};
   const taking = (found: FoundPlan): string =>
-    `${count(islandsIn(found.islands), 'island')} ${days(found.calendarS)}${lossWords(found)}`;
+    `${count(islandsIn(found.islands), 'island')} ${days(found.calendarS)}${lossText(found)}`;
   const ways: readonly string[] = [
     ...(faster === undefined
       ? []
@@ -111,26 +111,26 @@ function remedyLines({ remedies }: Verdict): readonly string[] {
 
 const HOST_OPTIONS = '(--host-speed, --host-link)';
 
-const lossWords = ({ gap, exchange }: FoundPlan): string =>
+const lossText = ({ gap, exchange }: FoundPlan): string =>
   exchange.kind === 'alone'
     ? ''
     : gap.likely < 0.0005
       ? ', and end at the loss of one cluster'
       : `, and end ${(100 * gap.likely).toFixed(1)} % above the loss of one cluster`;
 
-/** Whoever trains sooner ends at a higher loss: what there is on either side of this plan. */
+/** The neighboring plans: one that finishes sooner at a higher loss, and one with a lower loss. */
 function tradeLines({ sooner, lowerLoss }: Verdict): readonly string[] {
   const other = (name: string, found: FoundPlan | undefined, how = ''): readonly string[] =>
     found === undefined
       ? []
-      : [fact(name, `${count(islandsIn(found.islands), 'island')} ${days(found.calendarS)}${how}${lossWords(found)}`)];
+      : [fact(name, `${count(islandsIn(found.islands), 'island')} ${days(found.calendarS)}${how}${lossText(found)}`)];
   return [
     ...other('sooner', sooner, sooner && ` (--deadline ${deadlineOf(sooner.calendarS)})`),
     ...other('lower loss', lowerLoss),
   ];
 }
 
-/** As the option takes it. */
+/** Formats a duration as `--deadline` accepts it. */
 const deadlineOf = (seconds: number): string =>
   seconds >= 10 * 86_400
     ? `${Math.ceil(seconds / 86_400)}d`
@@ -142,8 +142,8 @@ function partLine(question: Question, islands: number, all: NonNullable<Verdict[
   const [obstacle] = all.obstacles;
   const otherwise =
     obstacle === undefined
-      ? `with all it would take ${days(all.plan.calendarS)}, and end ${signed(all.plan.gap.likely)} over one cluster`
-      : `not all. ${obstacleWords(obstacle, question, all.plan)}`;
+      ? `all islands would take ${days(all.plan.calendarS)}, and end ${signed(all.plan.gap.likely)} over one cluster`
+      : `not all. ${obstacleText(obstacle, question, all.plan)}`;
   return fact('islands', `${integer(islands)} of ${integer(islandsIn(question.groups))}: ${otherwise}`);
 }
 
@@ -153,7 +153,7 @@ function exchangeLines(plan: FoundPlan): readonly string[] {
     fact('run file', `outer: ${settingsOf(plan)}`),
     fact(
       'exchange',
-      `${bytes(plan.bytesPerMerge * fragments)} up and as much down, every ${days(plan.roundS)}${fragments > 1 ? `, in ${fragments} parts` : ''}`,
+      `${bytes(plan.bytesPerMerge * fragments)} in each direction, every ${days(plan.roundS)}${fragments > 1 ? `, in ${fragments} fragments` : ''}`,
     ),
     fact(
       'coordinator',
@@ -172,19 +172,20 @@ function reasons(question: Question, plan: FoundPlan, verdict: Verdict): readonl
       `If they exchanged after every step, islands would compute ${percent(dataParallelShare)} of the time.`,
     ),
     {
-      alone: 'One island trains alone: nothing has to be exchanged.',
-      rounds: 'Islands wait for each merge: on these links that costs less than to train on meanwhile.',
-      delayed: 'Each merge is taken a round later: links need that long.',
-      decoupled: 'Parts are merged in turn while islands train on, so that nobody waits for a link.',
+      alone: 'One island trains alone, so nothing is exchanged.',
+      rounds:
+        'Islands wait for each merge: on these links that costs less than overlapping communication with training.',
+      delayed: 'Each merge is applied one round late, because the links need that long.',
+      decoupled: 'Fragments are merged in turn while islands keep training, so no island waits for a link.',
     }[plan.exchange.kind],
     ...when(
       plan.exchange.topology === 'butterfly',
-      `Islands add up among each other: an exchange takes ${seconds(plan.exchangeS)}, and by the coordinator, the narrow place, ${seconds(plan.exchangeByHostS)}. For that they have to reach one another.`,
+      `Islands all-reduce among themselves: an exchange takes ${seconds(plan.exchangeS)}, against ${seconds(plan.exchangeByHostS)} through the coordinator, which is the bottleneck. They must be able to reach one another.`,
     ),
     ...(ifReached === undefined
       ? []
       : [
-          `Islands exchange by the coordinator, as most home routers let nobody in. If they reached one another (isReached: true in an islands file), ${count(islandsIn(ifReached.islands), 'island')} would take ${days(ifReached.calendarS)}${lossWords(ifReached)}.`,
+          `Islands exchange through the coordinator, because most home routers block incoming connections. If they could reach one another (isReached: true in an islands file), ${count(islandsIn(ifReached.islands), 'island')} would take ${days(ifReached.calendarS)}${lossText(ifReached)}.`,
         ]),
     ...(fasterHost === undefined ? [] : [hostReason(fasterHost, verdict.sooner)]),
     ...(fewerIslands === undefined
@@ -192,48 +193,44 @@ function reasons(question: Question, plan: FoundPlan, verdict: Verdict): readonl
       : [
           `${count(islandsIn(fewerIslands.islands), 'island')} alone${question.groups.length === 1 ? '' : ` (${severalOf(fewerIslands.islands.map(({ name }) => name))})`} would take ${days(fewerIslands.calendarS)} and end ${signed(fewerIslands.gap.likely)} over one cluster.`,
         ]),
-    ...when(islands > 16, 'Nobody has published the loss of more than 16 islands: the trend was continued.'),
+    ...when(islands > 16, 'No losses have been published for more than 16 islands, so the trend is extrapolated.'),
     ...when(
       question.goal !== 'time' && question.deadlineS === undefined,
-      `This is the least ${question.goal} within a year. Say with --deadline when it has to be done.`,
+      `This is the lowest ${question.goal} that finishes within a year. Set a deadline with --deadline.`,
     ),
   ];
 }
 
-/** What a faster coordinator gains: time; or only loss, where it could be done as soon without. */
+/** What a faster coordinator gains: time, or only a lower loss if another plan is as fast without it. */
 function hostReason({ times, plan }: NonNullable<Verdict['fasterHost']>, sooner: FoundPlan | undefined): string {
   const inPlaceOf =
     sooner === undefined || plan.calendarS < 0.9 * sooner.calendarS
       ? ''
-      : `, in place of ${(100 * sooner.gap.likely).toFixed(1)} % without`;
-  return `The coordinator holds them up. Were it and its link ${times} times as fast ${HOST_OPTIONS}, ${count(islandsIn(plan.islands), 'island')} would take ${days(plan.calendarS)}${lossWords(plan)}${inPlaceOf}.`;
+      : `, instead of ${(100 * sooner.gap.likely).toFixed(1)} % without`;
+  return `The coordinator is the bottleneck. If it and its link were ${times} times as fast ${HOST_OPTIONS}, ${count(islandsIn(plan.islands), 'island')} would take ${days(plan.calendarS)}${lossText(plan)}${inPlaceOf}.`;
 }
 
-function obstacleWords(
-  obstacle: Obstacle,
-  { model, groups, deadlineS }: Question,
-  plan: FoundPlan,
-): string | undefined {
+function obstacleText(obstacle: Obstacle, { model, groups, deadlineS }: Question, plan: FoundPlan): string | undefined {
   switch (obstacle.kind) {
     case 'memory': {
       const has = groups.find(({ name }) => name === obstacle.island)!.device.memoryBytes;
       const needs = plan.islands.find(({ name }) => name === obstacle.island)!.stateBytesPerDevice;
-      return `The model does not fit: ${bytes(needs)} on each device, which has ${bytes(has)}. Leave --devices out to see how many it takes.`;
+      return `The model does not fit: it needs ${bytes(needs)} on each device, which has ${bytes(has)}. Omit --devices to see how many devices it needs.`;
     }
     case 'late':
       return deadlineS === undefined ? undefined : `The deadline is in ${days(deadlineS)}.`;
     case 'waiting':
-      return `Only ${percent(obstacle.share)} of what islands compute would count: faster links, a faster coordinator or fewer islands.`;
+      return `Only ${percent(obstacle.share)} of the islands' compute would be useful. Use faster links, a faster coordinator or fewer islands.`;
     case 'alone':
       if (lossRangeOf(model, plan.tokens) === 'unusable')
         return `In ${days(plan.calendarS)} one island alone would probably reach a lower loss.`;
-      return `In ${days(plan.calendarS)} one island alone would end lower: at ${obstacle.loss.toFixed(2)}, and ${count(islandsIn(plan.islands), 'island')} at ${plan.loss.toFixed(2)}.`;
+      return `In ${days(plan.calendarS)} one island alone would reach a lower loss: ${obstacle.loss.toFixed(2)}, against ${plan.loss.toFixed(2)} for ${count(islandsIn(plan.islands), 'island')}.`;
     case 'host-memory':
       return `The coordinator would need ${bytes(obstacle.bytes)} of memory, more than one machine has.`;
   }
 }
 
-/** As it stands in a run file. */
+/** The `outer` settings in run-file syntax. */
 function settingsOf({ exchange, innerSteps, overlapSteps }: FoundPlan): string {
   const topology = exchange.topology === 'butterfly' ? ', topology: butterfly' : '';
   const codecs = `upCodec: ${exchange.codec}, downCodec: ${exchange.codec}${topology}`;
@@ -248,7 +245,7 @@ function settingsOf({ exchange, innerSteps, overlapSteps }: FoundPlan): string {
   }
 }
 
-/** 107 B, 2.14 T: as the field writes the sizes of models and texts. */
+/** Formats model and data set sizes: 107 B, 2.14 T. */
 function large(value: number): string {
   const [unit, name] = (
     [
@@ -266,7 +263,7 @@ const rate = (bitsPerS: number): string =>
     ? `${Number((bitsPerS / 1e9).toPrecision(2))} Gbit/s`
     : `${Number((bitsPerS / 1e6).toPrecision(2))} Mbit/s`;
 
-/** 3.6, 144: of small numbers a tenth counts. */
+/** One decimal for small numbers: 3.6, 144. */
 const digits = (value: number): string => (value < 9.95 ? `${Number(value.toFixed(1))}` : integer(value));
 
 function days(seconds: number): string {
@@ -282,7 +279,7 @@ function days(seconds: number): string {
   return seconds < 1 ? 'less than a second' : `${digits(seconds / unit)} ${name}`;
 }
 
-/** Of which the difference counts. */
+/** Keeps two significant digits for short times, where small differences matter. */
 const seconds = (value: number): string => (value < 100 ? `${Number(value.toPrecision(2))} seconds` : days(value));
 
 const signed = (share: number): string => `${share < 0 ? '−' : '+'}${Math.abs(100 * share).toFixed(1)} %`;

@@ -4,13 +4,12 @@ import { epsilonOf } from '../privacy/differential/accountant.ts';
 import { withinError } from '../privacy/differential/clip.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 
-/** Of the share of updates within the clip. */
-const WORST_SEEN = 0.2;
+/** Largest useful error in the estimated share of unclipped updates. */
+const MAX_QUANTILE_ERROR = 0.2;
 
 /**
- * What differential privacy promises, and what it costs: told before a run starts, a sentence each.
- *
- * @param trained parameters that are trained
+ * Notices at the start of a run about the guarantee and the cost of differential privacy.
+ * @param trained the number of trained parameters
  */
 export function privacyNotices({ outer, islands, stop }: Job, trained: number): readonly string[] {
   const { differentialPrivacy, secureAggregation } = outer;
@@ -20,19 +19,20 @@ export function privacyNotices({ outer, islands, stop }: Job, trained: number): 
   const { sampling } = outer;
   const sums = sampling === undefined ? merges : roundsOfOne(sampling, islands, merges);
   const spent = Math.min(epsilon, epsilonOf(differentialPrivacy, sums));
-  // Each island makes its part for a sum of the fewest; the mean has the noise of all, over their number.
+  // Each island adds enough noise for a sum of `minSites`. The mean has the noise of all islands, divided by their
+  // number.
   const sites = sampling === undefined ? islands : wantedOf(sampling, islands);
   const times = noise * Math.sqrt(trained / (sites * secureAggregation.minSites));
   return [
-    `differential privacy: after ${merges} merges${sums < merges ? `, of which an island is in ${sums} at most,` : ''} ε is ${spent.toFixed(2)} at δ ${delta}, for all data of an island together; the run ends before ε ${epsilon}`,
-    ...(differentialPrivacy.adaptiveClip && withinError(noise, sites, secureAggregation.minSites) > WORST_SEEN
+    `differential privacy: after ${merges} merges${sums < merges ? `, at most ${sums} per island,` : ''} ε is ${spent.toFixed(2)} at δ ${delta}, for each island's whole data set; the run ends before ε ${epsilon}`,
+    ...(differentialPrivacy.adaptiveClip && withinError(noise, sites, secureAggregation.minSites) > MAX_QUANTILE_ERROR
       ? [
-          `outer.differentialPrivacy.adaptiveClip asks how many updates are within the clip, and with ${sites} sites noise drowns the answer: it takes some 30 a round.`,
+          `outer.differentialPrivacy.adaptiveClip estimates how many updates are within the clipping norm, but with ${sites} sites the noise drowns that estimate. It needs about 30 sites per round.`,
         ]
       : []),
     ...(times > 1
       ? [
-          `the noise of a merge is about ${times.toPrecision(2)} times as long as an update may be (outer.differentialPrivacy.clip ${clip}): the model may learn little. More islands, fewer trained parameters (model.lora) or fewer merges help.`,
+          `the noise of a merge has about ${times.toPrecision(2)} times the maximum norm of an update (outer.differentialPrivacy.clip ${clip}): the model may learn little. Use more islands, fewer trained parameters (model.lora) or fewer merges.`,
         ]
       : []),
   ];

@@ -2,10 +2,13 @@ import type { LimitedLoss } from '../coordinator/evaluation-state.ts';
 import { count, percent } from '../util/format.ts';
 import type { Summary } from './records.ts';
 
-/** How good a model is, in the words of its kind: perplexity for text, accuracy for classes, neither for numbers and for models that only PyTorch knows. */
+/**
+ * The quality metric for a kind of model: perplexity for text, accuracy for classification, and only the loss for
+ * regression and external models.
+ */
 export interface Quality {
   readonly lossUnit: string;
-  /** What the model is shown one of at a time. */
+  /** The unit of training data. */
   readonly unit: 'tokens' | 'examples';
   readonly second: { readonly name: string; readonly before: string; readonly after: string } | null;
 }
@@ -19,38 +22,38 @@ export function qualityOf(s: Pick<Summary, 'perplexity' | 'accuracy' | 'external
       before: shown(before, (x) => x.toFixed(1)),
       after: shown(after, (x) => x.toFixed(2)),
     };
-    return { lossUnit: 'nats a token', unit: 'tokens', second };
+    return { lossUnit: 'nats per token', unit: 'tokens', second };
   }
   if (s.accuracy !== null) {
     const second = {
-      name: 'right',
+      name: 'accuracy',
       before: shown(s.accuracy.before, percent),
       after: shown(s.accuracy.after, percent),
     };
     return s.external === undefined
-      ? { lossUnit: 'nats an example', unit: 'examples', second }
+      ? { lossUnit: 'nats per example', unit: 'examples', second }
       : { lossUnit: AS_MEASURED, unit: s.external.unit, second };
   }
   if (s.external !== undefined) return { lossUnit: AS_MEASURED, unit: s.external.unit, second: null };
   return { lossUnit: 'mean squared error / variance of the target', unit: 'examples', second: null };
 }
 
-/** What a loss is a loss of only the loops of its islands know. */
-const AS_MEASURED = 'as its islands measure it';
+/** Only an external model's training loop knows what its loss means. */
+const AS_MEASURED = 'as measured by the islands';
 
 export const limitedWords = ({ parts, unlimitedLoss }: LimitedLoss): string =>
   `${count(parts, 'unconfirmed outlier')} limited to half or twice the median (without the limit: ${unlimitedLoss.toFixed(4)})`;
 
-/** The loss that a report begins with. */
+/** The loss that a report shows first. */
 export interface Headline {
   readonly name: 'validation loss' | 'training loss';
   readonly before: number | null;
   readonly after: number | null;
-  /** In which unit, and on what. */
+  /** The unit of the loss, and the data that it was measured on. */
   readonly of: string;
 }
 
-/** Of held-out data; where nobody has measured them, what the islands say of their training. */
+/** The validation loss or, if there was no validation, the training loss that islands reported. */
 export function headlineOf(
   s: Pick<
     Summary,
@@ -70,19 +73,19 @@ export function headlineOf(
     name: 'training loss',
     before: null,
     after: trainingLoss,
-    of: 'mean of its islands; nobody has measured held-out data',
+    of: 'mean over islands; the run had no validation',
   };
 }
 
-/** More than what one validation differs from the next by. */
-const RISEN = 1.01;
+/** A ratio above the usual noise between two validations. */
+const OVERFIT_RATIO = 1.01;
 
-/** A sentence for a run that has been trained for too long; null where it was not. */
+/** A warning if the validation loss has risen from its minimum, which suggests overfitting. Otherwise null. */
 export function risenSince({
   lowestLoss,
   validationLoss,
 }: Pick<Summary, 'lowestLoss' | 'validationLoss'>): string | null {
   const { after } = validationLoss;
-  if (lowestLoss == null || after === null || after <= RISEN * lowestLoss.loss) return null;
-  return `it was lowest at step ${lowestLoss.step}, ${lowestLoss.loss.toFixed(4)}, and has risen since: early stopping (stop.patience), a lower learning rate or more data may help`;
+  if (lowestLoss == null || after === null || after <= OVERFIT_RATIO * lowestLoss.loss) return null;
+  return `the loss was lowest at step ${lowestLoss.step}, ${lowestLoss.loss.toFixed(4)}, and has risen since: early stopping (stop.patience), a lower learning rate or more data may help`;
 }

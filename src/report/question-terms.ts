@@ -11,27 +11,27 @@ import type { Asking } from '../protocol/run-file/job.ts';
 import { isNumbers, type Question, type QuestionColumn } from '../protocol/run-file/question.ts';
 import { count, integer } from '../util/format.ts';
 
-/** What a question wants of a site, for whoever has to approve it. */
+/** The terms of a federated query, for a site's review. */
 export function questionTerms({ question, islands }: Asking): readonly (readonly [string, string])[] {
   const measures = measuresOf(question);
   const added = noiseOf(question, measures);
   return [
-    ['asks', 'about the table of this site; no model is trained'],
+    ['asks', "for statistics of this site's table; no model is trained"],
     ...Object.entries(question.columns).map(([name, column]) => ['reads', `${name}: ${wanted(column)}`] as const),
     [
       'sends',
-      `${count(numbersIn(measures), 'number')} in all, added up over the rows; no row, and nothing else of the table`,
+      `${count(numbersIn(measures), 'number')} in total, summed over the rows; no row and nothing else from the table`,
     ],
     [
       'the host sees',
-      `the sums of at least ${question.minSites} sites, and no number of this one; so do the other sites`,
+      `sums over at least ${question.minSites} sites, and no number of this site alone; the other sites see the same`,
     ],
     ['and', 'when this site takes part, and how long it computed'],
     [
       'noise',
       added === undefined
-        ? 'none: who knows all rows but one, or asks again with other sites, can learn about single ones'
-        : `ε ${added.epsilon.toFixed(2)} at δ ${added.delta} for any one row; answers to several questions add up`,
+        ? 'none: anyone who knows all rows but one, or repeats the question with other sites, can learn about single rows'
+        : `ε ${added.epsilon.toFixed(2)} at δ ${added.delta} for any one row; ε adds up over several questions`,
     ],
     ['ends', `after one answer; ${count(islands, 'site')} are expected`],
   ];
@@ -49,7 +49,7 @@ function wanted(column: QuestionColumn): string {
   return `${statistics.join(', ')}; from ${range[0]} to ${range[1]}`;
 }
 
-/** The very numbers that would be added to those of the others, in their own units. */
+/** The exact numbers that this site would contribute to the sum, in their original units. */
 export function numberLines(question: Question, numbers: Float64Array): readonly string[] {
   return measuresOf(question).flatMap((measure) => {
     const { column, first, cells, scale } = measure;
@@ -67,10 +67,10 @@ const KINDS = {
 } as const;
 
 function named({ columns }: Question, { column, kind }: Measure, own: readonly number[]): string {
-  const asked = columns[column]!;
+  const definition = columns[column]!;
   const labelled = (names: readonly string[]): string => own.map((n, i) => `${names[i]} ${integer(n)}`).join(', ');
-  if (!isNumbers(asked)) return labelled([...asked.categories, 'others', 'missing']);
+  if (!isNumbers(definition)) return labelled([...definition.categories, 'others', 'missing']);
   if (kind === 'count') return labelled([...COUNTED]);
   if (kind === 'bins') return own.map(integer).join(' ');
-  return `${own[0]}, of the ${kind === 'sum' ? 'differences' : 'squared differences'} to ${centreOf(asked.range)}`;
+  return `${own[0]}, of the ${kind === 'sum' ? 'differences' : 'squared differences'} from ${centreOf(definition.range)}`;
 }

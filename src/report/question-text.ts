@@ -5,53 +5,53 @@ import { csvRow } from '../util/csv.ts';
 import { count, integer } from '../util/format.ts';
 import type { RunLine } from './api-schema.ts';
 
-/** What a question promises, and what it costs: told before the first site answers, a sentence each. */
+/** Notices at the start of a federated query about its privacy guarantee and its accuracy. */
 export function questionNotices({ question, islands }: Asking): readonly string[] {
   const measures = measuresOf(question);
   const added = noiseOf(question, measures);
-  const opened = `nothing is opened of fewer than ${question.minSites} sites, and nobody sees the numbers of one`;
+  const opened = `sums are revealed only over at least ${question.minSites} sites, and no single site's numbers are visible`;
   if (added === undefined)
     return [
       opened,
-      'without noise the answer is exact, and can give a row away to whoever knows the others: question.differentialPrivacy: { epsilon: 1 } hides single rows',
+      'without noise the answer is exact and can reveal a row to anyone who knows the other rows: question.differentialPrivacy: { epsilon: 1 } protects single rows',
     ];
   const perCount = measures.find(({ kind }) => kind === 'count' || kind === 'categories')!;
   const steps = siteDeviation(added.noise, perCount, question.minSites) * Math.sqrt(islands);
   return [
     opened,
-    `differential privacy: the answer says at most ε ${added.epsilon.toFixed(2)} at δ ${added.delta} about any one row, shared out evenly among ${count(measures.length, 'statistic')}`,
-    `noise moves each count by ± ${integer(Math.ceil((1.96 * steps) / perCount.scale))} at most, in 95 of 100 cases: with fewer columns and statistics by less`,
+    `differential privacy: the answer has ε ${added.epsilon.toFixed(2)} at δ ${added.delta} for any one row, split evenly among ${count(measures.length, 'statistic')}`,
+    `noise moves each count by at most ± ${integer(Math.ceil((1.96 * steps) / perCount.scale))} with 95 % probability; fewer columns and statistics reduce it`,
   ];
 }
 
-/** How many have answered, and how exact that is. */
+/** How many sites answered, and how accurate the answer is. */
 export const promiseOf = ({ sites, minCount, privacy }: Answer): string =>
   privacy === undefined
-    ? `${count(sites, 'site')}, without noise; counts below ${minCount} are not shown, nor those that would give them away`
-    : `${count(sites, 'site')}, ε ${privacy.epsilon.toFixed(2)} at δ ${privacy.delta}; ± is how far noise may have moved a number, in 95 of 100 cases`;
+    ? `${count(sites, 'site')}, without noise; counts below ${minCount} are not shown, nor counts that would reveal them`
+    : `${count(sites, 'site')}, ε ${privacy.epsilon.toFixed(2)} at δ ${privacy.delta}; ± is the 95 % interval of the noise`;
 
 const BAR = 30;
 
-/** An answer as a table for a terminal. Names of columns and categories are the host's own. */
+/** An answer as a terminal table. Column and category names come from the host's run file. */
 export function answerLines(answer: Answer): readonly string[] {
   const { columns } = answer;
   return [
     promiseOf(answer),
     ...columns.flatMap((column) => {
       const lines = answerTable(column);
-      const most = Math.max(1, ...lines.map(({ bar = 0 }) => bar));
+      const max = Math.max(1, ...lines.map(({ bar = 0 }) => bar));
       return [
         '',
         column.column,
         ...lines.map(({ name, text, bar = 0 }) =>
-          `  ${name.padEnd(20)} ${text.padEnd(22)} ${'▇'.repeat(Math.round((BAR * bar) / most))}`.trimEnd(),
+          `  ${name.padEnd(20)} ${text.padEnd(22)} ${'▇'.repeat(Math.round((BAR * bar) / max))}`.trimEnd(),
         ),
       ];
     }),
   ];
 }
 
-/** A line of an answer for people; `bar` is a count that is compared with its neighbours. */
+/** One row of an answer table. `bar` is a count to draw as a bar. */
 export interface AnswerLine {
   readonly name: string;
   readonly text: string;
@@ -67,7 +67,7 @@ function numberLines(answer: NumbersAnswer): readonly AnswerLine[] {
   const rows = (name: string, estimate: Estimate): AnswerLine => ({ name, text: rowsText(estimate) });
   const unusual = [
     ['missing', answer.missing],
-    ['no number', answer.unreadable],
+    ['not a number', answer.unreadable],
     [`below ${low}`, answer.below],
     [`above ${high}`, answer.above],
   ] as const;
@@ -102,16 +102,16 @@ function categoryLines({ count: all, missing, categories }: CategoriesAnswer): r
 }
 
 const rowsText = ({ value, plusMinus }: Estimate): string =>
-  value === null ? 'not shown' : `${integer(value)}${moved(Math.ceil(plusMinus))}`;
+  value === null ? 'not shown' : `${integer(value)}${margin(Math.ceil(plusMinus))}`;
 
 const estimateText = ({ value, plusMinus }: Estimate): string =>
-  value === null ? 'too few rows' : `${short(value)}${moved(plusMinus)}`;
+  value === null ? 'too few rows' : `${short(value)}${margin(plusMinus)}`;
 
-const moved = (plusMinus: number): string => (plusMinus === 0 ? '' : ` ± ${Number(plusMinus.toPrecision(2))}`);
+const margin = (plusMinus: number): string => (plusMinus === 0 ? '' : ` ± ${Number(plusMinus.toPrecision(2))}`);
 
 const short = (value: number): string => String(Number(value.toPrecision(5)));
 
-/** The same, one number a line, for a spreadsheet: empty where it is not shown. */
+/** An answer as CSV, one number per row. Suppressed values are empty. */
 export function answerCsv({ columns }: Answer): string {
   const lines: (readonly (string | number | null)[])[] = [
     ['column', 'statistic', 'from', 'to', 'value', 'plus_minus_95'],
@@ -141,24 +141,24 @@ export function answerCsv({ columns }: Answer): string {
   return lines.map((line) => `${csvRow(line)}\n`).join('');
 }
 
-/** What a question's run does, for its page. */
-export function questionSentence(state: RunLine['state'], there: number, expected: number, reason: string): string {
+/** The status sentence of a federated query, for the dashboard. */
+export function questionSentence(state: RunLine['state'], joined: number, expected: number, reason: string): string {
   switch (state) {
     case 'preparing':
     case 'gathering':
     case 'measuring':
-      return `It waits for sites that answer: ${there} of ${expected} are there.`;
+      return `Waiting for sites: ${joined} of ${expected} have joined.`;
     case 'training':
     case 'concluding':
-      return `${count(there, 'site')} ${there === 1 ? 'answers' : 'answer'}.`;
+      return `${count(joined, 'site')} ${joined === 1 ? 'is' : 'are'} answering.`;
     case 'paused':
     case 'suspended':
-      return `It waits, and nothing is opened. ${reason}`.trim();
+      return `The question is paused, and no sum has been revealed. ${reason}`.trim();
     case 'finished':
-      return 'It is answered: report.html, answer.json and answer.csv are in its folder.';
+      return 'The question is answered: report.html, answer.json and answer.csv are in the run folder.';
     case 'interrupted':
-      return 'It was stopped before it was answered.';
+      return 'The question was stopped before it was answered.';
     case 'failed':
-      return `It has no answer: ${reason}.`;
+      return `The question has no answer: ${reason}.`;
   }
 }

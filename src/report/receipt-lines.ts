@@ -6,18 +6,18 @@ import type { ReceiptLine } from '../island/node/storage/receipt-file.ts';
 import { receiptSchema } from '../protocol/receipts.ts';
 import { explainSystemError, HelioError } from '../util/errors.ts';
 
-/** Receipts in files, one a line: an island's own account, and that of a run that was exported. */
+/** Receipt files with one receipt per line, kept by islands and included in exported runs. */
 
 export const RECEIPTS_FILE = 'receipts.jsonl';
 
 export interface ReceiptOfFile extends SignedReceipt {
-  /** The key of the host that is said to have signed it; undefined in files of earlier versions. */
+  /** Public key of the host that supposedly signed the receipt. Absent in files of earlier versions. */
   readonly host: string | undefined;
 }
 
 const lineSchema = z.object({ ...receiptSchema.shape, signature: z.string(), host: z.string().optional() });
-/** Far more than a receipt has. */
-const MOST_CHARS = 8_192;
+/** Far longer than any valid receipt. */
+const MAX_LINE_CHARS = 8_192;
 
 export const receiptLine = ({ receipt, signature }: SignedReceipt, host: string): ReceiptLine => ({
   ...receipt,
@@ -26,10 +26,9 @@ export const receiptLine = ({ receipt, signature }: SignedReceipt, host: string)
 });
 
 /**
- * Reads such a file, a line at a time.
- *
- * @param cutOff told of each line that its process did not finish, as it was killed or its disk full: the others are what they are
- * @throws HelioError HELIO-3001 at a line that is no receipt
+ * Streams the receipts in a file.
+ * @param cutOff called for each truncated line, as left by a killed process or a full disk
+ * @throws HelioError HELIO-3001 at a line that is not a receipt
  */
 export async function* readReceipts(file: string, cutOff: () => void): AsyncIterable<ReceiptOfFile> {
   let number = 0;
@@ -43,15 +42,20 @@ export async function* readReceipts(file: string, cutOff: () => void): AsyncIter
     }
   } catch (error) {
     if (error instanceof z.ZodError)
-      throw new HelioError('HELIO-3001', `${file}:${number} is no receipt.`, 'Restore the file from a copy.', {
-        cause: error,
-      });
+      throw new HelioError(
+        'HELIO-3001',
+        `${file}:${number} is not a valid receipt.`,
+        'Restore the file from a backup.',
+        {
+          cause: error,
+        },
+      );
     throw explainSystemError(error, `read ${file}`);
   }
 }
 
 function parse(line: string): ReceiptOfFile | 'cut off' {
-  if (line.length > MOST_CHARS) throw new z.ZodError([]);
+  if (line.length > MAX_LINE_CHARS) throw new z.ZodError([]);
   let json: unknown;
   try {
     json = JSON.parse(line);

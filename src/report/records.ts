@@ -9,42 +9,42 @@ import type { Unit } from '../protocol/run-file/job.ts';
 import type { HomeTotals } from '../simulate/home-records.ts';
 import type { Simulation } from './simulation.ts';
 
-/** A record as it is written to metrics.jsonl and told to whoever watches: when, and with the bytes so far. */
+/** A record as it is written to metrics.jsonl and sent to listeners, with a timestamp and traffic totals. */
 export type LiveRecord = RunRecord & {
-  /** Seconds since the coordinator began. */
+  /** Seconds since the coordinator started. */
   readonly atS: number;
   /** Bytes that the island of this record has sent and received over all its connections. */
   readonly sentBytes?: number;
   readonly receivedBytes?: number;
 };
 
-/** What `serve --jsonl` prints, one a line: the interface between `serve` and `train`. */
+/** One line of `serve --jsonl`, which is the interface between `serve` and `train`. */
 export type ServeLine =
   | {
       readonly kind: 'serving';
-      /** A link that islands join with. */
+      /** The invitation link for islands. */
       readonly invitation: string;
-      /** Lets in whoever knows it, on the local network; null where the run is not there. */
+      /** The code for joining on the local network, or null if the run is not advertised there. */
       readonly code: string | null;
-      /** A link that opens its page in one browser; null where nobody is shown one. */
+      /** A single-use dashboard link, or null if there is none. */
       readonly dashboard: string | null;
       readonly port: number;
       readonly folder: string;
-      /** Whether its data stay with their owners: whoever joins needs some. */
+      /** Whether each island must bring its own data. */
       readonly isPrivate: boolean;
-      /** Whether only PyTorch knows its model: whoever joins brings it. */
+      /** Whether each island must bring its own PyTorch model. */
       readonly isExternal: boolean;
       readonly islands: number;
       readonly steps: number;
-      /** Where it goes on; 0 of one that begins. */
+      /** The step at which the run resumes, or 0 for a new run. */
       readonly fromStep: number;
       readonly unit: Unit;
       readonly parameters: number;
       readonly keptAs: string | null;
-      /** What the settings make of the run that its owner may not expect. */
+      /** Consequences of the settings that the operator may not expect. */
       readonly notices: readonly string[];
     }
-  /** Its first island is to give its model; `serving` comes when one has. */
+  /** The run is waiting for its first island to upload the model. `serving` follows the upload. */
   | {
       readonly kind: 'awaits-model';
       readonly invitation: string;
@@ -54,32 +54,32 @@ export type ServeLine =
       readonly keptAs: string | null;
     }
   | { readonly kind: 'record'; readonly record: LiveRecord }
-  /** An unknown island asks to be let in. */
+  /** An unknown island asks to join. */
   | { readonly kind: 'join-request'; readonly island: string; readonly key: string; readonly address: string }
-  /** What its owner should know: a store is away and waited for, say. */
+  /** A notice for the operator, for example that a store is unavailable. */
   | { readonly kind: 'notice'; readonly sentence: string }
-  /** An error of one connection that nobody foresaw: a bug of ours, worth a report. */
+  /** An unexpected error on one connection. This is a bug and should be reported. */
   | { readonly kind: 'fault'; readonly place: string; readonly what: string }
-  /** An attempt with a code on the local network. */
+  /** An attempt to join with a LAN code. */
   | ({ readonly kind: 'code' } & CodeTried)
   | { readonly kind: 'result'; readonly summary: Summary }
   | { readonly kind: 'error'; readonly code: string; readonly what: string; readonly remedy: string };
 
-/** `summary.json` of a run (DESIGN, section 9). Bytes are those sent and received, averaged over islands. */
+/** `summary.json` of a run. Byte counts are sent plus received, averaged over islands. */
 export interface Summary {
   readonly name: string;
   readonly status: 'finished' | 'interrupted' | 'failed';
   readonly reason: string;
   readonly startedAt: string;
-  /** Of a simulated run: when it ended, by the clock of its world. It has no model. */
+  /** For a simulated run, which has no model: the end time on the simulated clock. */
   readonly simulated?: { readonly endedAt: string };
   /** Present if the run used simulated homes or was simulated entirely. Summaries of earlier versions have none. */
   readonly simulation?: Simulation;
   readonly islands: number;
   readonly parameters: number;
-  /** Of them, those that were trained together: with adapters, few. */
+  /** Parameters that the islands trained jointly. With adapters, a small fraction. */
   readonly trainedParameters: number;
-  /** What each island has of its own, and this model as it was at first; left out where nothing is. */
+  /** The layer that each island trained privately, and that is untrained in this model. */
   readonly personal?: 'head';
   readonly vocabularySize: number | null;
   readonly steps: number;
@@ -93,20 +93,22 @@ export interface Summary {
   };
   /** Set when the run's data stayed at its sites. */
   readonly privateData?: true;
-  /** Mean of what its islands say of the newest batches; null where none does. Summaries of earlier versions have none. */
+  /** Mean loss of the islands' latest batches, or null if none was reported. Absent in earlier versions. */
   readonly trainingLoss?: number | null;
-  /** Of a model that only PyTorch knows: what its islands count. */
+  /** For an external (PyTorch) model, the unit that its islands count. */
   readonly external?: { readonly unit: Unit };
-  /** Where the validation loss was lowest; null where it was not measured on the way. Summaries of earlier versions have none. */
+  /**
+   * The minimum validation loss and its step, or null without validation during the run. Absent in earlier versions.
+   */
   readonly lowestLoss?: { readonly loss: number; readonly step: number } | null;
   readonly perplexity: { readonly before: number | null; readonly after: number | null } | null;
-  /** Of a classifier: share of held-out examples that are right. */
+  /** A classifier's accuracy on held-out examples. */
   readonly accuracy: { readonly before: number | null; readonly after: number | null } | null;
-  /** Steps that islands left out because a gradient was not finite. */
+  /** Steps that islands skipped because a gradient was not finite. */
   readonly skippedSteps: number;
-  /** What the run says of all data of any one island, where it has differential privacy, and how many sums that was. */
+  /** Island-level differential privacy spent, and the number of noisy sums. */
   readonly privacy?: { readonly epsilon: number; readonly delta: number; readonly sums: number };
-  /** What it says of any one example, where islands protect those: of the island that says most. */
+  /** Example-level differential privacy spent, as the maximum over islands. */
   readonly examplePrivacy?: { readonly epsilon: number; readonly delta: number };
   readonly bytesPerIsland: number;
   readonly bytesPerIslandDataParallel: number;
@@ -120,20 +122,20 @@ export interface Summary {
   readonly energyMethod: string;
   readonly gCO2e: number;
   readonly carbonMethod: string;
-  /** As good as the worse of energy and carbon. Summaries of earlier versions have none of the three. */
+  /** The lower of the energy and carbon data qualities. Absent in earlier versions. */
   readonly energyQuality?: Quality;
-  /** The same in parts: by source, by method, by part of the run, and in the books that are never added. Summaries of earlier versions have none. */
+  /** Energy broken down by source, measurement method, component and accounting method. Absent in earlier versions. */
   readonly energy?: RunEnergy;
-  /** What the islands that trained computed with, as they say. */
+  /** Self-reported hardware of the islands that trained. */
   readonly hardware?: string;
-  /** Where, as the run file says. */
+  /** The location given in the run file. */
   readonly location?: string;
-  /** Most memory of the process that hosted the run last. Summaries of earlier versions have none. */
+  /** Peak memory of the last process that hosted the run. Absent in earlier versions. */
   readonly coordinatorMemoryBytes?: number;
-  /** Of a run in homes: what each took, from where, and what it cost. */
+  /** For a run in simulated homes, each home's energy by source and its cost. */
   readonly homes?: readonly HomeTotals[];
   readonly samples: { readonly before: string; readonly after: string } | null;
-  /** Of a question: what its sites answered together. */
+  /** The answer of a federated query. */
   readonly answer?: Answer;
   readonly islandDetails: readonly IslandDetail[];
 }
@@ -153,6 +155,6 @@ export interface IslandDetail {
   readonly sentBytes: number;
   readonly receivedBytes: number;
   readonly energy?: IslandShare;
-  /** Where each island measures the model on examples of its own: what it has found. */
+  /** Model quality on the island's own examples, if it evaluates on them. */
   readonly measured?: SiteQuality;
 }

@@ -13,7 +13,7 @@ export const simulationSchema = z.object({
 });
 export type Simulation = z.output<typeof simulationSchema>;
 
-/** @param speed of the homes' clock relative to real time; unknown in a run imported from an archive */
+/** @param speed the homes' clock speed relative to real time; unknown for a run imported from an archive */
 export const simulatedHomes = (speed?: number): Simulation => ({
   kind: 'homes',
   label: 'simulated homes',
@@ -33,8 +33,8 @@ export const simulationNotice = ({ label, note }: Simulation): string =>
   `${label[0]!.toUpperCase()}${label.slice(1)}: ${note[0]!.toLowerCase()}${note.slice(1)}`;
 
 /**
- * The label of a `summary.json`, also of one written before summaries had the field `simulation`. The text is always
- * ours: a summary may come from an imported archive.
+ * The label for a `summary.json`, including those written before the `simulation` field existed. Stored text is never
+ * used, because a summary may come from an untrusted archive.
  */
 export function simulationIn(summary: {
   readonly simulated?: unknown;

@@ -11,15 +11,15 @@ import type { Summary } from './records.ts';
 import { simulationIn, simulationNotice } from './simulation.ts';
 import { siteLines } from './site-text.ts';
 
-/** The report at the end of a run, as lines for a terminal. */
+/** The end-of-run summary, as terminal lines. */
 export function reportLines(s: Summary, folder: string, colorful: boolean): readonly string[] {
   const { bold, dim, green } = pc.createColors(colorful);
   const ratio = s.bytesPerIslandDataParallel / Math.max(1, s.bytesPerIsland);
-  const an = (total: number): string => duration(total / Math.max(1, s.islands));
+  const perIsland = (total: number): string => duration(total / Math.max(1, s.islands));
   const fact = (name: string, text: string): string => `  ${dim(name.padEnd(18))}${text}`;
   const change = (before: string, after: string): string => `${before} → ${bold(after)}`;
   const loss = (value: number | null): string => value?.toFixed(4) ?? '–';
-  // A run of `heliotrope simulate` counts tokens, and has neither a loss nor a model.
+  // A run of `heliotrope simulate` counts tokens but has no loss and no model.
   const hasModel = s.simulated === undefined;
   const { unit, second } = hasModel ? qualityOf(s) : { unit: 'tokens', second: null };
   const headline = headlineOf(s);
@@ -35,7 +35,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
       `${bold(sanitized(`${s.name}: ${s.status}`))}${dim(` · ${duration(s.wallS)}`)}`,
       ...answerLines(s.answer).map((line) => (line === '' ? '' : `  ${sanitized(line)}`)),
       '',
-      fact('as files', `${path.join(folder, 'answer.json')}, answer.csv, report.html`),
+      fact('files', `${path.join(folder, 'answer.json')}, answer.csv, report.html`),
     ];
   if (s.steps === 0)
     return [
@@ -72,7 +72,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
       : [
           fact(
             'privacy',
-            `ε ${bold(s.examplePrivacy.epsilon.toFixed(2))} at δ ${s.examplePrivacy.delta} for each example of an island's data`,
+            `ε ${bold(s.examplePrivacy.epsilon.toFixed(2))} at δ ${s.examplePrivacy.delta} for each training example`,
           ),
         ]),
     ...(s.privacy === undefined
@@ -80,16 +80,16 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
       : [
           fact(
             'privacy',
-            `ε ${bold(s.privacy.epsilon.toFixed(2))} at δ ${s.privacy.delta} for all data of an island, after ${count(s.privacy.sums, 'sum')}`,
+            `ε ${bold(s.privacy.epsilon.toFixed(2))} at δ ${s.privacy.delta} for each island's whole data set, after ${count(s.privacy.sums, 'sum')}`,
           ),
         ]),
     fact(
       'exchanged',
-      `${bold(bytes(s.bytesPerIsland))} an island; per-step data-parallel in float32: ${bytes(s.bytesPerIslandDataParallel)}${ratio < 2 ? '' : ` (${ratio.toFixed(0)}× more)`}`,
+      `${bold(bytes(s.bytesPerIsland))} per island; per-step data-parallel in float32: ${bytes(s.bytesPerIslandDataParallel)}${ratio < 2 ? '' : ` (${ratio.toFixed(0)}× more)`}`,
     ),
     fact(
-      'an island’s time',
-      `${bold(percent(s.computeShare))} computing: ${an(s.computeS)} computing, ${an(s.waitS)} waiting, ${an(s.exchangeS)} exchanging, ${an(s.evaluateS)} validating`,
+      'time per island',
+      `${bold(percent(s.computeShare))} computing: ${perIsland(s.computeS)} computing, ${perIsland(s.waitS)} waiting, ${perIsland(s.exchangeS)} exchanging, ${perIsland(s.evaluateS)} validating`,
     ),
     fact(
       'energy',
@@ -103,7 +103,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
       : ['', fact('before', quote(s.samples.before)), fact('after', green(quote(s.samples.after)))]),
     '',
     fact(hasModel ? 'model, report' : 'folder', `${folder}${path.sep}`),
-    ...(statSync(report, { throwIfNoEntry: false })?.isFile() === true ? [fact('look at it', report)] : []),
+    ...(statSync(report, { throwIfNoEntry: false })?.isFile() === true ? [fact('open the report', report)] : []),
     ...when(
       hasModel && s.privateData === true && s.personal === undefined,
       fact('to share it', `heliotrope runs share ${path.basename(folder)} (the run folder has each site's scores)`),
@@ -112,10 +112,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
       hasModel,
       s.personal === undefined
         ? fact('try it', `heliotrope ${commandFor(s)} ${path.basename(folder)}${dataFor(s)}`)
-        : fact(
-            'its last layer',
-            'is as it was at first: each island has trained one of its own, and has a whole model',
-          ),
+        : fact('last layer', 'is untrained: each island trained its own and has a complete model'),
     ),
     ...when(
       hasModel && s.personal === undefined && commandFor(s) === 'eval',
@@ -126,11 +123,11 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
 
 const when = (condition: boolean, line: string): readonly string[] => (condition ? [line] : []);
 
-/** What shows best what was trained. */
+/** The command that best demonstrates the trained model. */
 const commandFor = ({ external, perplexity }: Summary): string =>
   external !== undefined ? 'export' : perplexity === null ? 'eval' : 'sample';
 
-/** The held-out data of a federation are at its sites. */
+/** A federation's held-out data stays at its sites. */
 const dataFor = (s: Summary): string => (s.privateData === true && commandFor(s) === 'eval' ? ' --data YOUR_DATA' : '');
 
 function homeLine({ home, trainedHours, hours, computeWh, counterfactualG }: HomeTotals): string {
@@ -140,7 +137,7 @@ function homeLine({ home, trainedHours, hours, computeWh, counterfactualG }: Hom
   return `${home.padEnd(12)} trained ${trainedHours.toFixed(1)} of ${hours.toFixed(1)} h, ${energy}: sun ${share(pv)}, battery ${share(battery)}, grid ${share(grid)}; ${gramsCO2e(counterfactualG)} counterfactual`;
 }
 
-const quote = (text: string): string => `“${sanitized(text.trim(), MOST_QUOTED).replace(/\s+/g, ' ')}”`;
+const quote = (text: string): string => `“${sanitized(text.trim(), MAX_QUOTED_CHARS).replace(/\s+/g, ' ')}”`;
 
-/** Of what a model wrote. */
-const MOST_QUOTED = 2_000;
+/** Maximum length of a quoted text sample. */
+const MAX_QUOTED_CHARS = 2_000;

@@ -8,13 +8,13 @@ import { SIMULATED_WORLD, simulationNotice } from './simulation.ts';
 
 type Simulated = WorldOutcome['islands'];
 
-/** What became of a simulated run, for a terminal. */
+/** The outcome of a simulated run, as terminal lines. */
 export function worldLines(world: WorldFile | LearningWorld, outcome: WorldOutcome): readonly string[] {
   const { endedMs, merges, mergedTokens, islands, status, reason, unit = 'tokens' } = outcome;
   const byName = new Map(islands.map((island) => [island.name, island]));
   const seconds = endedMs / 1_000;
   return [
-    `${status}: ${count(islands.length, 'island')} merged ${integer(mergedTokens)} ${unit} in ${duration(seconds)}, ${integer(mergedTokens / seconds)} a second, with ${count(merges, 'merge')}`,
+    `${status}: ${count(islands.length, 'island')} merged ${integer(mergedTokens)} ${unit} in ${duration(seconds)}, ${integer(mergedTokens / seconds)} per second, with ${count(merges, 'merge')}`,
     ...(status === 'finished' ? [] : [`${reason}: islands may be too slow, or too few of them train at the same time`]),
     simulationNotice(SIMULATED_WORLD),
     ...summaryLines(world, outcome),
@@ -37,7 +37,7 @@ export function worldLines(world: WorldFile | LearningWorld, outcome: WorldOutco
   ];
 }
 
-/** Of the run as a whole. */
+/** Lines about the whole run. */
 function summaryLines(world: WorldFile | LearningWorld, outcome: WorldOutcome): readonly string[] {
   const { islands, endedMs, mergedTokens, hostBytes, effectiveTokens: worth } = outcome;
   const rate = (total: number): string => bitRate((8 * total) / (endedMs / 1_000));
@@ -53,7 +53,7 @@ function summaryLines(world: WorldFile | LearningWorld, outcome: WorldOutcome): 
       : [
           fact(
             'worth',
-            `${percent(worth.likely / mergedTokens)} of that in one cluster, by its loss (${percent(worth.least / mergedTokens)} to ${percent(worth.most / mergedTokens)})${worth.extrapolated === true ? "; extrapolated beyond the scaling law's range" : ''}`,
+            `${percent(worth.likely / mergedTokens)} of these tokens would reach the same loss in one cluster (${percent(worth.least / mergedTokens)} to ${percent(worth.most / mergedTokens)})${worth.extrapolated === true ? "; extrapolated beyond the scaling law's range" : ''}`,
           ),
         ]),
     fact(
@@ -67,18 +67,18 @@ function summaryLines(world: WorldFile | LearningWorld, outcome: WorldOutcome): 
   ].map((line) => line.replace(/^ {4}/, '  '));
 }
 
-/** Below this share of the run nobody asks why it began late. */
+/** A start delay below this share of the run is not reported. */
 const LATE_SHARE = 0.1;
 
-/** A run begins once all have the model: whom the others waited for, where that is a large part of the time. */
+/** A run starts once all islands have the model. Names the slowest group if it delayed the start significantly. */
 function startLines(world: WorldFile | LearningWorld, { islands, endedMs }: WorldOutcome): readonly string[] {
   const readyMs = new Map(islands.map((island) => [island.name, island.readyMs]));
   const began = Math.min(...islands.flatMap(({ steps, beganMs }) => (steps === 0 ? [] : [beganMs])));
   const groups = world.islands
     .flatMap((group) => {
       const members = membersOf(group).flatMap(({ name }) => readyMs.get(name) ?? []);
-      const there = members.filter((atMs) => atMs <= began);
-      return there.length === 0 ? [] : [{ name: group.name, atMs: Math.max(...there) }];
+      const ready = members.filter((atMs) => atMs <= began);
+      return ready.length === 0 ? [] : [{ name: group.name, atMs: Math.max(...ready) }];
     })
     .toSorted((a, b) => b.atMs - a.atMs);
   const [last, others] = groups;
@@ -86,17 +86,17 @@ function startLines(world: WorldFile | LearningWorld, { islands, endedMs }: Worl
   return [
     fact(
       'start',
-      `all waited ${duration((last.atMs - others.atMs) / 1_000)} for ${last.name}, until it had the model${'run' in world ? ` (${bytes(4 * world.run.parameters)})` : ''}`,
+      `all waited ${duration((last.atMs - others.atMs) / 1_000)} for ${last.name}, until it had downloaded the model${'run' in world ? ` (${bytes(4 * world.run.parameters)})` : ''}`,
     ),
   ];
 }
 
-/** Of all merged tokens, those of the tenth of islands that did most: 10 % where all did the same. */
+/** The share of merged tokens from the most productive tenth of the islands. 10 % if all contributed equally. */
 export function topTenthShare(islands: Simulated): number {
   const tokens = islands.map(({ mergedTokens }) => mergedTokens).toSorted((a, b) => b - a);
   const all = tokens.reduce((sum, each) => sum + each, 0);
-  const most = tokens.slice(0, Math.ceil(tokens.length / 10)).reduce((sum, each) => sum + each, 0);
-  return all === 0 ? 0 : most / all;
+  const top = tokens.slice(0, Math.ceil(tokens.length / 10)).reduce((sum, each) => sum + each, 0);
+  return all === 0 ? 0 : top / all;
 }
 
 function groupLines(group: WorldGroup, members: Simulated, endedMs: number, unit: string): readonly string[] {
@@ -106,7 +106,7 @@ function groupLines(group: WorldGroup, members: Simulated, endedMs: number, unit
   const merged = sum(({ mergedTokens }) => mergedTokens);
   const trained = (trainedMs / 1_000) * group.tokensPerS;
   return [
-    fact('time', timeWords(members, endedMs)),
+    fact('time', timeText(members, endedMs)),
     fact(
       unit,
       `${integer(merged)}; ${percent(trained === 0 ? 0 : merged / trained)} of what they trained is in the model`,
@@ -130,35 +130,35 @@ function groupLines(group: WorldGroup, members: Simulated, endedMs: number, unit
   ];
 }
 
-/** Below it nobody asks what the time was. */
-const LEAST_TIME_SHARE = 0.005;
-/** Reasons to rest that are told apart from an owner's other rules. */
-const RESTS: Readonly<Record<string, string>> = {
+/** Activities below this share of the time are not listed. */
+const MIN_TIME_SHARE = 0.005;
+/** Pause reasons that are listed separately from the owner's other rules. */
+const PAUSE_REASONS: Readonly<Record<string, string>> = {
   'no-sun': 'without sun',
   'starts-soon': 'without sun',
-  'thin-downlink': 'behind, as merges come faster than its downlink carries them',
+  'thin-downlink': 'lagging, because merges arrive faster than it can download them',
 };
 
-/** What the time went to: 8.9 % training, 81 % without sun, 10 % exchanging. */
-function timeWords(members: Simulated, endedMs: number): string {
+/** Breaks down the time: 8.9 % training, 81 % without sun, 10 % exchanging. */
+function timeText(members: Simulated, endedMs: number): string {
   const allMs = members.length * endedMs;
   const training = members.reduce((sum, { computedMs }) => sum + computedMs, 0) / allMs;
   const spent = new Map<string, number>();
   const add = (what: string, ms: number): unknown => spent.set(what, (spent.get(what) ?? 0) + ms / allMs);
   for (const { idle, computedMs } of members) {
-    // Of some of very many homes only a part of the time was simulated.
+    // In a very large simulation, some homes are simulated for only part of the time.
     if (idle === undefined) return `${percent(training)} training`;
     const { restingMs, linkMs, failedMs } = idle;
     let leftMs = endedMs - computedMs - linkMs - failedMs;
     for (const [reason, ms] of Object.entries(restingMs)) {
-      add(RESTS[reason] ?? "resting by its owner's rules", ms);
+      add(PAUSE_REASONS[reason] ?? "paused by its owner's rules", ms);
       leftMs -= ms;
     }
     add('exchanging', linkMs);
     add('failed', failedMs);
     add('waiting for others', leftMs);
   }
-  const others = [...spent].filter(([, share]) => share >= LEAST_TIME_SHARE).toSorted(([, a], [, b]) => b - a);
+  const others = [...spent].filter(([, share]) => share >= MIN_TIME_SHARE).toSorted(([, a], [, b]) => b - a);
   return [`${percent(training)} training`, ...others.map(([what, share]) => `${percent(share)} ${what}`)].join(', ');
 }
 
@@ -179,7 +179,7 @@ function energyLines(group: WorldGroup, members: Simulated, trainedMs: number): 
     ),
     fact(
       'emissions',
-      `${gramsCO2e(attributionalG)} by source; ${Math.abs(causedG) < 0.001 ? 'the grid gave no more than without training' : `${gramsCO2e(causedG)} more from the grid than without training`}`,
+      `${gramsCO2e(attributionalG)} by source; ${Math.abs(causedG) < 0.001 ? 'no more grid energy than without training' : `${gramsCO2e(causedG)} more from the grid than without training`}`,
     ),
   ];
 }

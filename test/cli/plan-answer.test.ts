@@ -29,7 +29,7 @@ it('names the topology, and why it is better', () => {
   const found = findPlan(narrow)!;
   const lines = answerLines(narrow, found, judge(narrow, found)).join('\n');
   expect(lines).toMatch(/outer: .*topology: butterfly \}/);
-  expect(lines).toMatch(/an exchange takes [\d.]+ seconds, and by the coordinator, the narrow place, [\d.]+ seconds/);
+  expect(lines).toMatch(/an exchange takes [\d.]+ seconds, against [\d.]+ seconds through the coordinator/);
 });
 
 it('begins with the verdict', () => {
@@ -69,5 +69,5 @@ it('says of a faster coordinator that it brings a lower loss, where it could be 
   const found = findPlan(asked)!;
   const lines = answerLines(asked, found, judge(asked, found)).join('\n');
   expect(lines).toMatch(/sooner +20 islands 22 days .* 6\.9 % above/);
-  expect(lines).toMatch(/19 islands would take 24 days, and end 4\.2 % above .*, in place of 6\.9 % without\./);
+  expect(lines).toMatch(/19 islands would take 24 days, and end 4\.2 % above .*, instead of 6\.9 % without\./);
 });

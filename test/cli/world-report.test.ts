@@ -17,7 +17,7 @@ function reportOn(source: string): string {
 }
 
 it('says for whom all waited until they could begin, where that took long', () => {
-  expect(reportOf(1)).toMatch(/start +all waited 71 min \d+ s for thin, until it had the model \(540 MB\)/);
+  expect(reportOf(1)).toMatch(/start +all waited 71 min \d+ s for thin, until it had downloaded the model \(540 MB\)/);
   expect(reportOf(1_000)).not.toContain('all waited');
 });
 

@@ -93,7 +93,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
       'an overlap as long as a round',
       () => tinyRun(folder, 'overlap', { outer: { innerSteps: 5, overlapSteps: 5 } }),
       2,
-      /outer\.overlapSteps 5 is no less than outer\.innerSteps 5/,
+      /outer\.overlapSteps 5 must be less than outer\.innerSteps 5/,
     ],
     [
       'mixing without overlap',
@@ -168,7 +168,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
     const locked = scratch();
     chmodSync(locked, 0o555);
     const outcome = await run(['train', tinyRun(folder, 'locked'), '--runs', path.join(locked, 'runs')], folder);
-    expect([outcome.status, outcome.stderr]).toEqual([4, expect.stringMatching(/HELIO-3003.*make the run's folder/s)]);
+    expect([outcome.status, outcome.stderr]).toEqual([4, expect.stringMatching(/HELIO-3003.*create the run folder/s)]);
   });
 
   it.skipIf(!mayMount)('a disk that may only be read', async () => {
@@ -176,7 +176,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
       const outcome = await run(['train', tinyRun(folder, 'locked'), '--runs', path.join(disk, 'runs')], folder);
       expect([outcome.status, outcome.stderr]).toEqual([
         4,
-        expect.stringMatching(/HELIO-3003.*make the run's folder/s),
+        expect.stringMatching(/HELIO-3003.*create the run folder/s),
       ]);
     });
   });
@@ -283,7 +283,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
         (made) => {
           for (const ending of ['', '-wal', '-shm']) rmSync(path.join(made, `run.sqlite${ending}`), { force: true });
         },
-        /HELIO-3001.*knows nothing of this run/,
+        /HELIO-3001.*has no history of this run/,
       ],
     ])('%s', async (_, damage, message) => {
       const outcome = await run(['train', '--resume', 'stopped'], damaged(damage));

@@ -29,7 +29,7 @@ describe('commands beside training', { timeout: 120_000 }, () => {
     expect(plan.tokens).toBe(105 * 4 * 64 * 9);
     expect(plan.timeS).toBeGreaterThan(0);
     expect(plan.warnings.join(' ')).toMatch(
-      /no multiple of outer\.innerSteps 10: the last round has only 5 steps.*9 islands: beyond 8/,
+      /not a multiple of outer\.innerSteps 10: the last round has only 5 steps.*9 islands: beyond 8/,
     );
     expect(spawnSync('ls', [path.join(folder, 'runs')]).status).not.toBe(0);
     expect((await run(['train', file, '--dry-run'], folder)).stdout).toContain('warning: ');

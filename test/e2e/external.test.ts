@@ -60,7 +60,7 @@ checkpoints: { everyMerges: 2 }\n`,
   const identity = await newIdentity();
   const first = await takePart(await invitationOf(serve), { identity, train: half, leavesAfter: 3 });
   expect(first.end).toBe('left');
-  expect(serve.stderr()).toContain('lm_head.weight is the same as model.embed.weight');
+  expect(serve.stderr()).toContain('lm_head.weight is tied to model.embed.weight');
   serve.child.kill('SIGKILL');
   await serve.done;
 
@@ -69,7 +69,7 @@ checkpoints: { everyMerges: 2 }\n`,
   expect(second.end).toBe('finished');
   const { status, stdout } = await again.done;
   expect(status).toBe(0);
-  expect(stdout).toMatch(/training loss +2\.5000 mean of its islands; nobody has measured held-out data/);
+  expect(stdout).toMatch(/training loss +2\.5000 mean over islands; the run had no validation/);
   expect(stdout).toContain('heliotrope export ours');
   expect(stdout).not.toMatch(/NaN|perplexity|validation loss|null|undefined/);
 
@@ -107,7 +107,7 @@ checkpoints: { everyMerges: 2 }\n`,
     expect([args, code, stderr]).toEqual([
       args,
       2,
-      expect.stringMatching(/only PyTorch can compute.*heliotrope export ours/s),
+      expect.stringMatching(/only PyTorch can run.*heliotrope export ours/s),
     ]);
   }
 });
@@ -118,7 +118,7 @@ it('a run without weights says what it waits for', { timeout: 60_000 }, async ()
   const serve = start(['serve', 'open.yaml', '--port', '0'], folder);
   await serve.said(/waiting for the first island, which gives the model/);
   const { stdout } = await run(['status', 'open'], folder);
-  expect(stdout).toMatch(/^open: preparing · Its first island gives the model, and it begins by itself\./);
+  expect(stdout).toMatch(/^open: preparing · The run starts automatically once the first island uploads the model\./);
   serve.child.kill('SIGTERM');
   expect((await serve.done).status).toBe(0);
   const data = path.join(folder, 'data.yaml');

@@ -42,7 +42,7 @@ it('an island that trains one step of four is found out and not paid, and the bo
   const [honest, lazy] = [await mineOf('honest'), await mineOf('lazy')];
   const findings = Object.values(checks.islands);
   expect(findings.find(({ island }) => island.startsWith('honest'))).toMatchObject({ refuted: null });
-  expect(findings.find(({ island }) => island.startsWith('lazy'))?.refuted).toMatch(/steps lead elsewhere/);
+  expect(findings.find(({ island }) => island.startsWith('lazy'))?.refuted).toMatch(/steps gives a different result/);
   // Its lease was closed for it, with the evidence; what it handed in is held until the dispute is over.
   expect(lazy.leases[0]!.standing.reason).toBe('false-work');
   expect(lazy.funds.availableMicro).toBe(0);

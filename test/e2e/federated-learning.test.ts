@@ -56,8 +56,8 @@ describe('sites that do not agree', { timeout: 120_000 }, () => {
     expect((JSON.parse(measured!.stdout) as { accuracy: number }).accuracy).toBeGreaterThan(0.9);
     expect(exported!.status, exported!.stderr).toBe(0);
     // The host's is not whole, and nobody is told that it is.
-    expect([hosts!.status, hosts!.stderr]).toEqual([2, expect.stringMatching(/last layer of opposite is as it was/)]);
-    expect(readFileSync(path.join(folder, 'runs/opposite/README.md'), 'utf8')).toMatch(/last layer is as it was/);
+    expect([hosts!.status, hosts!.stderr]).toEqual([2, expect.stringMatching(/last layer of opposite is untrained/)]);
+    expect(readFileSync(path.join(folder, 'runs/opposite/README.md'), 'utf8')).toMatch(/last layer is untrained/);
   });
 
   it('correct their steps by control variates that nobody sends, under masks', async () => {

@@ -195,7 +195,9 @@ policy: { mode: always }
     expect(energy.parts.coordinatorWh).toBeGreaterThan(0);
     expect(energy.totalWh).toBeCloseTo(drawnWh(totals) + energy.estimatedWh, 9);
     expect([summary.energyWh, summary.gCO2e]).toEqual([energy.totalWh, energy.attributionalG]);
-    expect(summary.energyMethod).toMatch(/^books of 1 of 2 islands, as they claim; the rest, .*CPU seconds × 10 W/);
+    expect(summary.energyMethod).toMatch(
+      /^self-reported energy logs of 1 of 2 islands; the remaining .*CPU seconds × 10 W/,
+    );
     // metrics.jsonl, the report and the model card say the same.
     const handedIn = of('metrics.jsonl')
       .trim()
@@ -203,8 +205,8 @@ policy: { mode: always }
       .map((line) => JSON.parse(line) as LiveRecord);
     expect(handedIn.findLast((record) => record.kind === 'energy')).toMatchObject({ island: 'attic', totals });
     expect(handedIn.filter((record) => record.kind === 'energy-refused')).toEqual([]);
-    expect(of('README.md')).toContain('counterfactual, what training caused');
-    expect(of('README.md')).toContain('for the making of 1 of 2 machines');
+    expect(of('README.md')).toContain('counterfactual (caused by training)');
+    expect(of('README.md')).toContain('of embodied emissions for 1 of 2 machines');
     expect(parse(of('README.md').split('---\n')[1]!)).toMatchObject({
       co2_eq_emissions: { emissions: Number(energy.attributionalG.toPrecision(4)) },
     });

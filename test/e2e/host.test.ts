@@ -62,7 +62,7 @@ outer: { innerSteps: 5 }\nstop: { steps: 1000000 }\nislands: 1\n`,
   await expect.poll(() => stateOf('irises'), { timeout: 60_000 }).toBe('interrupted');
   expect(existsSync(path.join(folder, 'runs/irises/report.html'))).toBe(true);
   expect(await stateOf('others')).toBe('gathering');
-  expect((await run(['run', 'remove', 'others'], folder)).stderr).toMatch(/is under way/);
+  expect((await run(['run', 'remove', 'others'], folder)).stderr).toMatch(/is already running/);
   for (const over of ['irises', 'corrected']) expect((await run(['run', 'remove', over], folder)).status).toBe(0);
   expect([...(await lines()).keys()]).toEqual(['others']);
   again.child.kill('SIGTERM');

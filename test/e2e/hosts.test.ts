@@ -141,7 +141,7 @@ describe.skipIf(findPostgres() === undefined)('hosts of one database', { timeout
     killed.process.child.kill('SIGKILL');
     frozen.process.child.kill('SIGSTOP');
     proxy.cut();
-    await Promise.all(lost.map(({ run }) => left.process.said(`${run} had no host any more: it is here now`)));
+    await Promise.all(lost.map(({ run }) => left.process.said(`${run} lost its host: failed over to this host`)));
     const taken = await Promise.all(lost.map(({ run }) => left.step(run)));
     await Promise.all(lost.map(({ run }, i) => left.reaches(run, taken[i]! + 30)));
 
@@ -168,7 +168,7 @@ describe.skipIf(findPostgres() === undefined)('hosts of one database', { timeout
       [frozen, 'run-1'],
       [cut, 'run-2'],
     ] as const) {
-      await host.process.said(`${run} is over: its model and report are here, too`);
+      await host.process.said(`${run} has ended: its model and report were copied to this host`);
       const shown = await start(['status', run, '--runs', host.runsFolder], folder).done;
       expect(shown.stdout).toMatch(/^run-\d: interrupted/m);
       const evaluated = await start(['eval', run, '--runs', host.runsFolder, '--json'], folder).done;
@@ -178,7 +178,7 @@ describe.skipIf(findPostgres() === undefined)('hosts of one database', { timeout
     // One that is removed is removed from all.
     await left.command('run-1', 'remove');
     await expect(frozen.command('run-1', 'resume')).rejects.toThrow('run-1');
-    await frozen.process.said('run-1 was removed at another host: it is gone here, too');
+    await frozen.process.said('run-1 was removed on another host, so its local folder was deleted');
     expect(existsSync(path.join(frozen.runsFolder, 'run-1'))).toBe(false);
     expect(existsSync(path.join(cut.runsFolder, 'run-2'))).toBe(true);
 
@@ -186,6 +186,6 @@ describe.skipIf(findPostgres() === undefined)('hosts of one database', { timeout
     const session = await PostgresSession.open(database.url, 'newer', 5_000, () => {});
     await session.query("UPDATE helio_meta SET value = '99' WHERE name = 'schema'", [], 5_000);
     await session.close();
-    await left.process.said('This host takes no runs any more: a newer version of Heliotrope has changed the tables');
+    await left.process.said('This host no longer accepts runs: a newer version of Heliotrope has migrated the tables');
   });
 });

@@ -37,7 +37,9 @@ describe.skipIf(process.platform !== 'linux')('on a local network', { timeout: 1
     expect(attic.stderr).toMatch(/trained \d+ steps on [\d,]+ tokens, in \d+ s of compute time/);
     const [, receipts, file] = /signed ([\d,]+) receipts? for this work: (\S+)/.exec(attic.stderr)!;
     expect(readFileSync(file!, 'utf8').trim().split('\n')).toHaveLength(Number(receipts));
-    expect((await serving.done).stderr).toMatch(/somebody at 127\.\S+ knew the code and got the invitation [\w-]{12}/);
+    expect((await serving.done).stderr).toMatch(
+      /a client at 127\.\S+ entered the correct code and received the invitation [\w-]{12}/,
+    );
   });
 
   it('a code is in no log', async () => {

@@ -50,9 +50,9 @@ describe('over the network', { timeout: 120_000 }, () => {
     const first = start(['serve', tiny(folder, 'plain'), '--port', '0'], folder);
     await invited(first);
     first.child.kill('SIGTERM');
-    expect((await first.done).stderr).not.toContain('worth nothing');
+    expect((await first.done).stderr).not.toContain('no longer work');
     const second = start(['serve', '--resume', 'plain', '--tls', 'self-signed'], folder);
-    await second.said(/is encrypted, and was not before: links of before are worth nothing.*invite plain/);
+    await second.said(/now uses TLS: existing invitations no longer work.*invite plain/);
     second.child.kill('SIGTERM');
     expect((await second.done).status).toBe(0);
   });

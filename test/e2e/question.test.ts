@@ -44,7 +44,7 @@ it('three sites answer as their pooled table would, and each sees before what it
   running.push(strange, careful);
 
   const { stdout: review } = await reviewing;
-  expect(review).toMatch(/the host sees +the sums of at least 3 sites, and no number of this one/);
+  expect(review).toMatch(/the host sees +sums over at least 3 sites, and no number of this site alone/);
   expect(review).toMatch(/species, rows +setosa 40, versicolor 0, virginica 0, others 0, missing 0/);
   const { status, stderr } = await strange.done;
   expect([status, stderr]).toEqual([

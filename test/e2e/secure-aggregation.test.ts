@@ -122,7 +122,9 @@ describe('a federation of sites with data of their own', { timeout: 300_000 }, (
     const reviewed = await run(['site', 'review', link, '--name', 'north', ...data], folderOf('north'));
     expect(reviewed.stdout).toMatch(/reads +age, value\npredicts +outcome/);
     expect(reviewed.stdout).toMatch(/the host sees +the mean of at least 3 sites/);
-    expect(reviewed.stdout).toMatch(/measures +how good the model is for 10 % of its own examples.*no other site does/);
+    expect(reviewed.stdout).toMatch(
+      /measures +model quality on a held-out 10 % of its own examples.*no other site does/,
+    );
     expect(reviewed.stdout).toMatch(/age +26 to 89, 57\.5 on average\n/);
     expect(reviewed.stdout).toMatch(/your data +400 examples/);
     const tried = await run(['site', 'dry-run', link, '--name', 'north', ...data], folderOf('north'));
@@ -197,7 +199,7 @@ it('a site leaves when its approval is taken back, and can show what it sent', {
   expect(page).toMatch(/invitation&quot;:&quot;SHA-256 [0-9a-f]{64}&quot;/);
   // What was shown before is what was handed in, to the bit.
   expect(page).toContain(shown.sha256);
-  expect(page).toContain('All are as they were written.');
+  expect(page).toContain('No entry has been changed.');
   expect(page).toContain('<td>leaving</td>');
   serving.child.kill('SIGKILL');
 });

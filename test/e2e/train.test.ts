@@ -159,7 +159,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     const yaml = readFileSync(file, 'utf8');
     writeFileSync(file, yaml.replace('fragments: 1', 'fragments: 2'));
     const cut = await run(['train', '--resume', 'broken'], folder);
-    expect([cut.status, cut.stderr]).toEqual([2, expect.stringContaining('this run was begun with 1')]);
+    expect([cut.status, cut.stderr]).toEqual([2, expect.stringContaining('this run was started with 1')]);
     writeFileSync(file, yaml);
     const longer = await run(['train', '--resume', 'broken', '--json'], folder);
     expect([longer.status, (JSON.parse(longer.stdout) as Summary).steps]).toEqual([0, 260]);
@@ -234,7 +234,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     }
     // Its own host is asked, and its terminal says what happens.
     expect((await run(['run', 'pause', 'busy'], folder)).status).toBe(0);
-    await first.said('paused: its islands wait. To go on: `heliotrope run resume busy`');
+    await first.said('paused: islands are waiting. To resume: `heliotrope run resume busy`');
     first.child.kill('SIGINT');
     expect(await first.done).toMatchObject({
       status: 130,

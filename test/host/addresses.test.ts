@@ -10,14 +10,14 @@ const served = (secure: boolean, fingerprint: string | null = null): Served => (
 });
 
 it.each<[string, Served, Served, RegExp]>([
-  ['encrypted where it was not', served(false), served(true, 'aa'), /is encrypted, and was not before/],
-  ['not encrypted where it was', served(true, 'aa'), served(false), /is not encrypted, and was before/],
-  ['of another certificate', served(true, 'aa'), served(true, 'bb'), /certificate is another/],
-  ["of an authority's certificate after one of its own", served(true, 'aa'), served(true), /certificate is another/],
-  ["of a certificate of its own after an authority's", served(true), served(true, 'aa'), /certificate is another/],
-])('a coordinator that is %s says that links of before are worth nothing, and what to do', (_, before, now, what) => {
+  ['encrypted where it was not', served(false), served(true, 'aa'), /now uses TLS/],
+  ['not encrypted where it was', served(true, 'aa'), served(false), /no longer uses TLS/],
+  ['of another certificate', served(true, 'aa'), served(true, 'bb'), /certificate has changed/],
+  ["of an authority's certificate after one of its own", served(true, 'aa'), served(true), /certificate has changed/],
+  ["of a certificate of its own after an authority's", served(true), served(true, 'aa'), /certificate has changed/],
+])('warns that existing invitations no longer work when the coordinator is %s', (_, before, now, what) => {
   expect(brokenLinks(before, now, 'novels')).toMatch(what);
-  expect(brokenLinks(before, now, 'novels')).toMatch(/links of before are worth nothing.*heliotrope invite novels/);
+  expect(brokenLinks(before, now, 'novels')).toMatch(/existing invitations no longer work.*heliotrope invite novels/);
 });
 
 it.each<[string, Served | undefined, Served]>([
@@ -25,7 +25,7 @@ it.each<[string, Served | undefined, Served]>([
   ['has the certificate of before', served(true, 'aa'), served(true, 'aa')],
   ["has an authority's certificate, renewed or not", served(true), served(true)],
   ['was never encrypted', served(false), { ...served(false), listens: { host: '127.0.0.1', port: 1 } }],
-])('a coordinator that %s says nothing of links', (_, before, now) => {
+])('does not warn about invitations when the coordinator %s', (_, before, now) => {
   expect(brokenLinks(before, now, 'novels')).toBeUndefined();
 });
 
@@ -34,6 +34,6 @@ it.each<[readonly string[], boolean]>([
   [['[::1]:7420'], true],
   [['127.0.0.1:7420', 'runs.example:443'], false],
   [['192.168.1.2:7420'], false],
-])('a link to %j is of use to this machine alone: %s', (addresses, isSo) => {
+])('a link to %j is loopback-only: %s', (addresses, isSo) => {
   expect(isOnlyHere({ addresses })).toBe(isSo);
 });

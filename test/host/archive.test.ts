@@ -27,7 +27,7 @@ import { openStores } from '../../src/run/folder/stores.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { settingsFor, World } from '../coordinator/world.ts';
 
-/** Archives as a stranger may write them: each has one thing in it that an exported run has not. */
+/** Untrusted archives, each with one defect. */
 
 interface Entry {
   readonly path: string;
@@ -108,7 +108,7 @@ function place(): { readonly context: CommandContext; readonly printed: string[]
 const foreign = (why: string | RegExp) => ({ code: 'HELIO-3001', what: expect.stringMatching(why) });
 
 describe('an archive of a run', () => {
-  it('becomes a run here, with the state that it was in', async () => {
+  it('is imported as a run in the same state', async () => {
     const { context, runs, printed } = place();
     expect(await importRun(archiveOf(entriesOf()), {}, context)).toBe(0);
     const folder = path.join(runs, 'taken');
@@ -118,12 +118,12 @@ describe('an archive of a run', () => {
     const history = await store.history();
     await store.close();
     expect(history.checkpoint).toMatchObject({ id: '000001', seq: 1, blobs: { parameters: hash } });
-    // Whoever was let in at the old host has to be let in here.
+    // Islands admitted by the old host must be admitted again.
     expect(islandOf(recover(history)!.state.islands, 'island-1')).toMatchObject({ key: '' });
     expect(printed.join('')).toContain('reads a.txt: the archive names these paths');
   });
 
-  it('chooses neither the database nor who speaks for the host, nor leaves anything else behind', async () => {
+  it("cannot set the stores or the host's credentials, and leaves no other files", async () => {
     const { context, runs, printed } = place();
     const hostile = {
       'stores.json': text({ store: 'postgres://stranger@203.0.113.1/heliotrope', blobs: 's3://stranger/x' }),
@@ -162,7 +162,7 @@ describe('an archive of a run', () => {
     expect(printed.join('')).toMatch(/The host's keys in the file were not imported.*13 files that do not belong/s);
   });
 
-  it('gives its keys to whoever says that it is his own, and to nobody else who reads the disk', async () => {
+  it('imports its keys only with --with-keys, into private files', async () => {
     const { context, runs } = place();
     const keys = { 'run.key': text('the key'), 'tls.key.pem': text('tls'), 'run.admin': text('known') };
     expect(await importRun(archiveOf(entriesOf(keys)), { withKeys: true }, context)).toBe(0);
@@ -173,14 +173,14 @@ describe('an archive of a run', () => {
     expect(readFileSync(secretFile(folder, 'run.admin'), 'utf8')).not.toBe('known');
   });
 
-  it('that is written with keys is for nobody else to read, and its islands keep theirs', async () => {
+  it('is private when exported with keys, and its islands keep their keys', async () => {
     const { context, runs } = place();
     const own = newFolder();
     await keptIdentity(path.join(own, 'run.key'));
     const keys = { 'run.key': readFileSync(path.join(own, 'run.key')) };
     await importRun(archiveOf(entriesOf(keys)), { withKeys: true }, context);
     const out = path.join(newFolder(), 'out.tar.gz');
-    // Also where a file was there that others could read.
+    // Even if it overwrites a world-readable file.
     writeFileSync(out, '', { mode: 0o644 });
     writeFileSync(path.join(runs, 'taken', 'stores.json'), '{}');
     expect(await exportRun('taken', { out, withKeys: true }, context)).toBe(0);
@@ -196,7 +196,7 @@ describe('an archive of a run', () => {
 });
 
 describe('a history without keys', () => {
-  it('knows nobody any more, also where the coordinator was killed in the middle of a merge', () => {
+  it('forgets all island keys, even if the coordinator was killed during a merge', () => {
     const random = seededRandom(7);
     const world = new World({
       settings: settingsFor({}, { steps: 200, checkpointEveryMerges: 100 }),
@@ -205,7 +205,7 @@ describe('a history without keys', () => {
       stepMs: () => 100,
     });
     const { history } = world.run(9_000);
-    // The last merge was decided, and not committed: what was logged after it counts for nothing.
+    // The last merge was decided but not committed, so later events are dropped.
     const killed = { ...history, merges: history.merges.slice(0, -1) };
     const exported = withoutKeys(killed);
     expect(exported.events.length).toBeLessThan(killed.events.length);
@@ -226,16 +226,19 @@ const HOSTILE: Readonly<Record<string, { readonly entries: readonly Entry[]; rea
   ...Object.fromEntries(
     LINKS.map((link) => [
       `a ${link.type}`,
-      { entries: [link, ...entriesOf({ 'config.json': null })], why: 'is no plain file in it' },
+      { entries: [link, ...entriesOf({ 'config.json': null })], why: 'is not a regular file' },
     ]),
   ),
-  'a name above it': { entries: [{ path: '../run.key', bytes: text('x') }, ...entriesOf()], why: 'outside of itself' },
+  'a name above it': {
+    entries: [{ path: '../run.key', bytes: text('x') }, ...entriesOf()],
+    why: 'outside the archive',
+  },
   'a name above it, further in': {
     entries: [{ path: 'blobs/../../x', bytes: text('x') }, ...entriesOf()],
-    why: 'outside of itself',
+    why: 'outside the archive',
   },
-  'an absolute name': { entries: [{ path: '/tmp/x', bytes: text('x') }, ...entriesOf()], why: 'outside of itself' },
-  'a name of Windows': { entries: [{ path: 'C:\\x', bytes: text('x') }, ...entriesOf()], why: 'outside of itself' },
+  'an absolute name': { entries: [{ path: '/tmp/x', bytes: text('x') }, ...entriesOf()], why: 'outside the archive' },
+  'a name of Windows': { entries: [{ path: 'C:\\x', bytes: text('x') }, ...entriesOf()], why: 'outside the archive' },
   'a file twice': {
     entries: [...entriesOf(), { path: './run.yaml', bytes: text('data: b') }],
     why: 'holds run.yaml twice',
@@ -248,19 +251,19 @@ const HOSTILE: Readonly<Record<string, { readonly entries: readonly Entry[]; rea
   'a history that is none': { entries: entriesOf({ 'history.json': text('[') }), why: 'is not JSON' },
   'a history of another form': {
     entries: entriesOf({ 'history.json': text(historyWith({ merges: [{ seq: -1 }] })) }),
-    why: 'another form',
+    why: 'is malformed',
   },
   'a blob that is named by a path': {
     entries: entriesOf({
       'history.json': text(historyWith({ merges: [{ seq: 2, fragment: 0, version: 1, blob: '../../run.key' }] })),
     }),
-    why: 'another form',
+    why: 'is malformed',
   },
-  'a history that leads nowhere': {
+  'a history that cannot be replayed': {
     entries: entriesOf({
       'history.json': text(historyWith({ merges: [{ seq: 2, fragment: 0, version: 7, blob: hash, what: null }] })),
     }),
-    why: 'leads nowhere',
+    why: 'cannot be replayed',
   },
   'a state that the machine cannot follow': {
     entries: entriesOf({
@@ -271,13 +274,13 @@ const HOSTILE: Readonly<Record<string, { readonly entries: readonly Entry[]; rea
         }),
       ),
     }),
-    why: 'leads nowhere',
+    why: 'cannot be replayed',
   },
   'a run.id that is a path': { entries: entriesOf({ 'run.id': text('../../x') }), why: 'its run.id is not valid' },
 };
 
 describe('a hostile archive', () => {
-  it.each(Object.entries(HOSTILE))('with %s is refused, and leaves nothing', async (_, { entries, why }) => {
+  it.each(Object.entries(HOSTILE))('with %s is rejected and leaves no files', async (_, { entries, why }) => {
     const { context, runs } = place();
     const outside = path.dirname(runs);
     await expect(importRun(archiveOf(entries), {}, context)).rejects.toMatchObject(foreign(why));
@@ -285,7 +288,7 @@ describe('a hostile archive', () => {
     expect(readdirSync(outside)).toEqual(['runs']);
   });
 
-  it('with a blob that is not what its name says, or without one that is needed, is refused before the run of that name is moved aside', async () => {
+  it('with a corrupt or missing blob is rejected before an existing run is renamed', async () => {
     const { context, runs } = place();
     mkdirSync(path.join(runs, 'taken'), { recursive: true });
     for (const blob of [text('other numbers'), null])
@@ -295,16 +298,16 @@ describe('a hostile archive', () => {
     expect(readdirSync(runs)).toEqual(['taken']);
   });
 
-  it('that is small and unpacks to a disk full of zeros is refused at a gibibyte', async () => {
+  it('that is a decompression bomb is rejected at 1 GiB', async () => {
     const file = path.join(newFolder(), 'bomb.tar.gz');
     const member = gzipSync(Buffer.alloc(2 ** 26));
-    // Archives end before it, and what comes after an end is unpacked all the same.
+    // The padding follows the tar end marker, but is still decompressed.
     writeFileSync(file, Buffer.concat([gzipSync(tarOf(entriesOf())), ...Array(20).fill(member)]));
     const into = newFolder();
-    await expect(unpackRun(file, into, false)).rejects.toMatchObject(foreign('far more than a run is'));
+    await expect(unpackRun(file, into, false)).rejects.toMatchObject(foreign('far more data than a run would'));
   }, 60_000);
 
-  it('that is no archive, is cut off, or is not there is said to be so', async () => {
+  it('that is invalid, truncated or missing is reported as such', async () => {
     const { context, runs } = place();
     const file = path.join(newFolder(), 'x.tar.gz');
     await expect(importRun(file, {}, context)).rejects.toMatchObject({ code: 'HELIO-1005' });

@@ -5,7 +5,7 @@ import type { RunNow, RunSource } from '../../src/run/views/run-source.ts';
 const resting = (state: string): RunSource =>
   ({ run: 'sun', now: () => ({ state, endedAtS: 1 }) as RunNow }) as RunSource;
 
-it('a run that is paused can be ended where it stands: it is not lost, and need not train on first', async () => {
+it('a paused run can be stopped directly', async () => {
   const done: string[] = [];
   const run = atRest(resting('suspended'), { kind: 'paused' }, async (what) => void done.push(what));
   expect(run.possible()).toEqual(['resume', 'stop', 'remove']);
@@ -13,7 +13,7 @@ it('a run that is paused can be ended where it stands: it is not lost, and need 
   expect(done).toEqual(['stop']);
 });
 
-it('one that is over has nothing to stop, and says what can be done', async () => {
+it('an ended run cannot be stopped, and the error suggests resuming it', async () => {
   const run = atRest(resting('interrupted'), undefined, async () => {});
   expect(run.possible()).toEqual(['resume', 'remove']);
   await expect(run.act({ kind: 'stop' })).rejects.toMatchObject({ remedy: expect.stringContaining('run resume sun') });

@@ -2,15 +2,15 @@ import { describe, expect, it } from 'vitest';
 import { forgetUnreferred } from '../../src/run/lifecycle/begin-run.ts';
 import { HelioError } from '../../src/util/errors.ts';
 
-describe('a process that goes on with a run', () => {
-  it('removes what nothing refers to', async () => {
+describe('blob cleanup on resume', () => {
+  it('deletes unreferenced blobs', async () => {
     const there = new Set(['merged', 'left']);
     const blobs = { list: async () => [...there], delete: async (blob: string) => void there.delete(blob) };
     await forgetUnreferred({ blobs: async () => ['merged'] }, blobs);
     expect([...there]).toEqual(['merged']);
   });
 
-  it('removes nothing of another that took the run while it stood still', async () => {
+  it('deletes nothing after another host took over the run while this process was suspended', async () => {
     const there = new Set(['merged']);
     let isTaken = false;
     const store = {
@@ -20,7 +20,7 @@ describe('a process that goes on with a run', () => {
       },
     };
     const blobs = {
-      // The list is asked for again once this process is awake.
+      // The takeover happens during the listing.
       list: async () => {
         isTaken = true;
         return [...there.add('of the other')];

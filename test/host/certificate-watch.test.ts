@@ -15,7 +15,7 @@ afterEach(async () => {
   for (const end of ends.splice(0).reverse()) await end();
 });
 
-/** The name in the certificate that a new connection sees. */
+/** The common name of the certificate that a new connection sees. */
 const shownBy = (port: number): Promise<string> =>
   new Promise((resolve, reject) => {
     const socket: TLSSocket = connect({ port, host: '127.0.0.1', rejectUnauthorized: false }, () => {
@@ -25,7 +25,7 @@ const shownBy = (port: number): Promise<string> =>
     socket.on('error', reject);
   });
 
-it('a renewed certificate is seen by new connections, open ones go on, and a broken one is said and not used', async () => {
+it('serves a renewed certificate to new connections, keeps open ones, and reports a broken one without using it', async () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-certificate-'));
   ends.push(() => rmSync(folder, { recursive: true }));
   const files = { cert: path.join(folder, 'cert.pem'), key: path.join(folder, 'key.pem') };
@@ -61,12 +61,12 @@ it('a renewed certificate is seen by new connections, open ones go on, and a bro
 
   write(second!);
   await expect.poll(() => shownBy(port), { timeout: 20_000 }).toBe('second');
-  expect(said).toEqual([expect.stringContaining('is a new one')]);
+  expect(said).toEqual([expect.stringContaining('was renewed')]);
   open.send(JSON.stringify({ kind: 'hello' }));
-  // It is refused for what it says, on the connection of before.
+  // The old connection still works: its message is rejected for its content.
   await expect.poll(() => heard).toEqual(['challenge', 'refused']);
 
-  // Of another key, cut off, and gone: each said once, and none used.
+  // A mismatched, a truncated and a missing certificate are each reported once and never used.
   writeFileSync(files.cert, third!.cert);
   await expect.poll(() => said.at(-1), { timeout: 20_000 }).toMatch(/belongs to another.*stays in use/);
   writeFileSync(files.cert, third!.cert.slice(0, 100));

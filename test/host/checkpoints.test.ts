@@ -15,7 +15,7 @@ import { loadLanguageModel } from '../../src/run/checkpoints/trained-model.ts';
 import { initialParameters, prepareRun } from '../../src/run/prepare/prepare-run.ts';
 import { Checkpoints } from '../../src/run/views/checkpoints.ts';
 
-it('a checkpoint of a run that goes on is a model with its own weights, and is sampled once it is complete', async () => {
+it("a live run's checkpoint exports as a model with its weights, and is sampled when complete", async () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-checkpoints-'));
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
   writeFileSync(path.join(folder, 'text.txt'), 'The sun rose over the hill, and the panels woke. '.repeat(400));
@@ -56,7 +56,7 @@ it('a checkpoint of a run that goes on is a model with its own weights, and is s
   for (const [name, values] of parameters) expect(model.parameters.get(name)).toEqual(values);
   release();
   expect(existsSync(written)).toBe(false);
-  await expect(checkpoints.model('000002')).rejects.toThrow(/no checkpoint 000002/);
+  await expect(checkpoints.model('000002')).rejects.toThrow(/Checkpoint 000002 no longer exists/);
 
   const complete = { kind: 'checkpoint', checkpoint: '000001', runStep: 40, missing: [] } as const;
   await store.keep({ records: [{ atS: 1_000, record: complete }], buckets: [] });

@@ -6,14 +6,14 @@ import type { Machine } from '../../src/coordinator/server/peer.ts';
 import { TrafficCounter } from '../../src/net/traffic-counter.ts';
 import { CostCounter, countFromNow, earlierCosts } from '../../src/run/lifecycle/costs.ts';
 
-describe("what a run costs over all its host's processes", () => {
+describe("a run's costs across host processes", () => {
   let folder: string;
   beforeEach(() => {
     folder = mkdtempSync(path.join(tmpdir(), 'helio-costs-'));
   });
   afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
-  /** One process: each island of `exchanged` sends and receives that much in it. */
+  /** Simulates one host process in which each island exchanges the given traffic. */
   function hosted(
     exchanged: Readonly<Record<string, number>>,
     isIsland = (_: string) => true,
@@ -43,7 +43,7 @@ describe("what a run costs over all its host's processes", () => {
     return { costs: costs.close(), said, traffic };
   }
 
-  it('adds up, islands that came later and names of every kind included', () => {
+  it('sums traffic, including late islands and names such as `constructor`', () => {
     const first = hosted({ a: 10, constructor: 1 });
     const second = hosted({ a: 5, b: 7 });
     expect(second.costs.startedAt).toBe(first.costs.startedAt);
@@ -56,7 +56,7 @@ describe("what a run costs over all its host's processes", () => {
     ]);
   });
 
-  it('counts what relays exchanged in each of them, as the energy of the network does', () => {
+  it('includes relay traffic in the total, as the network energy estimate does', () => {
     const isIsland = (name: string): boolean => name === 'a';
     const first = hosted({ a: 10, relay: 100 }, isIsland);
     expect(first.traffic.all()).toEqual({ sentBytes: 110, receivedBytes: 220 });
@@ -64,7 +64,7 @@ describe("what a run costs over all its host's processes", () => {
     expect(hosted({}, isIsland).traffic.all()).toEqual({ sentBytes: 165, receivedBytes: 330 });
   });
 
-  it('remembers what the islands computed with, also those that do not come again', () => {
+  it('keeps the hardware of islands that do not return', () => {
     const cpu = { host: 'process', device: 'cpu', threads: 4 } as const;
     const tab = { host: 'tab', device: 'webgpu', threads: 8 } as const;
     hosted({}, undefined, [['a', cpu]]);
@@ -75,7 +75,7 @@ describe("what a run costs over all its host's processes", () => {
     ]);
   });
 
-  it('says once that nothing can be written down, and goes on', () => {
+  it('reports a failed write once and continues', () => {
     rmSync(folder, { recursive: true });
     writeFileSync(folder, '');
     const said: string[] = [];
@@ -92,16 +92,16 @@ describe("what a run costs over all its host's processes", () => {
     );
     costs.close();
     costs.close();
-    expect(said).toEqual([expect.stringContaining('could not be written down')]);
+    expect(said).toEqual([expect.stringContaining("Could not save the run's costs")]);
   });
 
-  it('keeps no names that are no island’s, also of what was written down before', () => {
+  it('keeps per-name traffic only for islands, including in earlier saved costs', () => {
     hosted({ a: 10, 'n-0': 1, 'n-1': 1 });
     const { costs, traffic } = hosted({ a: 5, 'n-2': 3 }, (name) => name === 'a');
     traffic.keep('n-2');
     expect([...costs.traffic.keys()]).toEqual(['a']);
     expect([...traffic.byIsland().keys()]).toEqual(['a']);
-    // The sum has them all: once what was kept, and once what is open still.
+    // The total includes all names, both saved and still connected.
     expect(traffic.all().sentBytes).toBe(15 + 1 + 1 + 3 + 3);
   });
 
@@ -109,13 +109,13 @@ describe("what a run costs over all its host's processes", () => {
     ['a sum below zero', (text: string) => text.replace('"wallS":', '"wallS":-')],
     ['half of it', (text: string) => text.slice(0, 20)],
     ['nothing', () => ''],
-  ])('sets a file aside that is damaged, says so, and counts anew: %s', (_, damage) => {
+  ])('renames a damaged file, reports it and starts from zero: %s', (_, damage) => {
     hosted({ a: 10 });
     const file = path.join(folder, 'costs.json');
     const damaged = damage(readFileSync(file, 'utf8'));
     writeFileSync(file, damaged);
     const { costs, said } = hosted({ a: 5 });
-    expect(said).toEqual([expect.stringMatching(/costs\.json is damaged, and is kept as costs\.json\.damaged/)]);
+    expect(said).toEqual([expect.stringMatching(/costs\.json is damaged and was renamed to costs\.json\.damaged/)]);
     expect(readFileSync(`${file}.damaged`, 'utf8')).toBe(damaged);
     expect(costs.traffic.get('a')).toEqual({ sentBytes: 5, receivedBytes: 10 });
     expect(existsSync(file)).toBe(true);

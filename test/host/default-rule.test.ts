@@ -11,15 +11,15 @@ import { openRun } from '../../src/run/lifecycle/open-run.ts';
 const read = (source: string) => resolveJob(parseRunFile(source, 'f'), 'f');
 const jobOf = (file: object) => read(JSON.stringify({ data: 'a', ...file }));
 
-describe('a run file that says nothing of how islands exchange', () => {
-  it('gets two bits, short rounds and the inner optimizer that was tuned with them', () => {
+describe('a run file without outer settings', () => {
+  it('gets 2-bit updates, short rounds and the inner settings tuned for them', () => {
     expect(jobOf({})).toMatchObject({
       outer: { upCodec: 'int2', downCodec: 'int2', errorFeedback: false, innerSteps: 5, rate: 1.07, momentum: 0.7 },
       inner: { rate: 0.03, adamRate: 0.025, muonMomentum: 0.7, weightDecay: { matrix: 0.05, embedding: 0 } },
     });
   });
 
-  it('validates and saves after as many steps as in four bits', () => {
+  it('validates and checkpoints at the same step intervals as with 4 bits', () => {
     const stepsOf = ({ outer, evaluation, checkpoints }: ReturnType<typeof jobOf>) =>
       [evaluation, checkpoints].map(({ everyMerges }) => everyMerges * outer.innerSteps);
     expect(stepsOf(jobOf({}))).toEqual(stepsOf(jobOf({ outer: { upCodec: 'int4' } })));
@@ -27,13 +27,13 @@ describe('a run file that says nothing of how islands exchange', () => {
     expect(jobOf({ evaluation: { everyMerges: 3 } }).evaluation.everyMerges).toBe(3);
   });
 
-  it("keeps the embedding's rate in a long run, and lowers it with inner.rate", () => {
+  it('keeps the embedding learning rate in a long run, and lowers it with inner.rate', () => {
     expect(jobOf({ stop: { steps: 6400 } }).inner).toMatchObject({ rate: 0.0075, adamRate: 0.025, muonMomentum: 0.8 });
     expect(jobOf({ inner: { rate: 0.003 } }).inner.adamRate).toBe(0.0025);
     expect(jobOf({ model: { width: 1024 } }).inner).toMatchObject({ rate: 0.03, adamRate: 0.024 });
   });
 
-  it("raises Muon's rate with the batch, as far as that was measured", () => {
+  it("raises Muon's learning rate with the batch size, within the measured range", () => {
     const rateOf = (batch: number, outer = {}) => jobOf({ batch, outer }).inner.rate;
     expect([1, 8, 16, 32, 4096].map((batch) => rateOf(batch))).toEqual([0.03, 0.03, 0.038, 0.048, 0.048]);
     expect(jobOf({ batch: 32, inner: { rate: 0.03 } }).inner.adamRate).toBe(0.025);
@@ -48,11 +48,11 @@ describe('a run file that says nothing of how islands exchange', () => {
     [{ stop: { steps: 1600 }, outer: { innerSteps: 50 } }, 0],
     [{ stop: { steps: 6400 }, outer: { upCodec: 'int4' } }, 0],
     [{ stop: { steps: 6400 }, outer: { tailAverage: 0 } }, 0],
-  ])('ends with a mean of its last merges where it is long, and they are many: %j', (file, tailAverage) => {
+  ])('ends with a weight average if it is long and has many merges: %j', (file, tailAverage) => {
     expect(jobOf(file).outer.tailAverage).toBe(tailAverage);
   });
 
-  it('holds its rate longer without an end date, unless it is told how long', () => {
+  it('holds the learning rate longer in an endless run, unless holdSteps is set', () => {
     const innerOf = (file: object) => jobOf({ stop: { minutes: 5 }, ...file }).inner;
     expect(innerOf({})).toMatchObject({ holdSteps: 300, weightDecay: { matrix: 0.025 } });
     expect(innerOf({ inner: { holdSteps: 40, weightDecay: 0.2 } })).toMatchObject({ holdSteps: 40, weightDecay: 0.2 });
@@ -73,7 +73,7 @@ describe('a run file that says nothing of how islands exchange', () => {
     ['adapters', { model: { base: 'b', lora: {} } }],
     ['a model for tables', { model: { architecture: 'mlp' } }],
     ['noise', { inner: { differentialPrivacy: { epsilon: 3 } } }],
-  ])('keeps four bits and their rounds with %s', (_, file) => {
+  ])('keeps 4-bit updates and their round length with %s', (_, file) => {
     const { outer, inner } = jobOf(file);
     expect(outer).toMatchObject({ downCodec: 'int4', innerSteps: 10 });
     expect(outer.errorFeedback).not.toBe(false);
@@ -81,11 +81,11 @@ describe('a run file that says nothing of how islands exchange', () => {
   });
 
   it.each([{ errorFeedback: false }, { topology: 'star' }, { rate: 1.07, momentum: 0.7 }])(
-    'is the same with a default written out: %o',
+    'is unchanged when a default is spelled out: %o',
     (outer) => expect(jobOf({ outer })).toEqual(jobOf({})),
   );
 
-  it('is valid at any size, and the same when its run goes on', () => {
+  it('is valid at any size, and unchanged on resume', () => {
     const files = fc.record(
       {
         islands: fc.integer({ min: 1, max: 10_000 }),
@@ -128,7 +128,7 @@ describe('η and μ', () => {
     expect(jobOf({ outer: { innerSteps: 50, upCodec: 'int4' } }).outer).toMatchObject({ rate: 1, momentum: 0.5 });
   });
 
-  it("follow --islands, and not the file's number", async () => {
+  it('follow --islands rather than the run file', async () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-rule-'));
     onTestFinished(() => rmSync(folder, { recursive: true }));
     const file = path.join(folder, 'run.yaml');

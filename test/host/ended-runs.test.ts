@@ -5,7 +5,7 @@ import { lockRun } from '../../src/run/folder/run-lock.ts';
 import { EndedRuns } from '../../src/run/views/ended-runs.ts';
 import { newRuns, writeRun } from './api/shown.ts';
 
-it('a run that another process hosts is read now and then, and not whenever a line of it is written', async () => {
+it('rereads a run of another process periodically, not on every write', async () => {
   const runs = newRuns();
   const folder = await writeRun(runs, 'sun', { stored: false, summary: false });
   const unlock = lockRun(folder);
@@ -29,7 +29,7 @@ it('a run that another process hosts is read now and then, and not whenever a li
   expect((await ended.find('sun'))!.now().state).toBe('suspended');
 });
 
-it('a run that was stopped, and that another process goes on with, is under way', async () => {
+it('shows a stopped run as live when another process resumes it', async () => {
   const runs = newRuns();
   const folder = await writeRun(runs, 'sun', { stored: true, summary: true });
   const ended = new EndedRuns(runs);
@@ -42,13 +42,13 @@ it('a run that was stopped, and that another process goes on with, is under way'
   expect(await states()).toEqual(before);
 });
 
-it('one that is damaged hides no other, and says what is wrong where it is asked for', async () => {
+it('lists the other runs despite a damaged one, and reports the damage on request', async () => {
   const runs = newRuns();
   await writeRun(runs, 'sun', { stored: true, summary: true });
   const damaged = await writeRun(runs, 'moon', { stored: true, summary: true });
   const file = path.join(damaged, 'run.yaml');
   writeFileSync(file, readFileSync(file, 'utf8').replace('islands: 2', 'islands: many'));
-  // A database that is none, and a summary that was cut off, are no reason not to show a run: its records tell as much.
+  // A run with a corrupt database and a truncated summary is still shown, from its records.
   const cut = await writeRun(runs, 'star', { stored: true, summary: true });
   writeFileSync(path.join(cut, 'run.sqlite'), 'no database at all');
   writeFileSync(path.join(cut, 'summary.json'), '{"status":');

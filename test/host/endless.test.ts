@@ -6,7 +6,7 @@ import { contractLines } from '../../src/report/contract-text.ts';
 
 const jobOf = (text: string) => resolveRunFile(`data: a\n${text}`, 'run.yaml', '.');
 
-it('a run that ends by another rule, or never, has no last step that anything is planned for', () => {
+it('a run without stop.steps gets the endless schedule', () => {
   for (const text of ['stop: { minutes: 30 }', 'stop: { tokens: 1000000 }', 'stop: { steps: endless }']) {
     const { stop, inner, outer } = jobOf(text);
     expect(stop.steps).toBe(ENDLESS_STEPS);
@@ -15,7 +15,7 @@ it('a run that ends by another rule, or never, has no last step that anything is
   }
 });
 
-it('a run that says its steps, or nothing, is planned to end there', () => {
+it('a run with stop.steps, or with no stop rule, gets a schedule that ends there', () => {
   for (const [text, steps] of [
     ['', 400],
     ['stop: { steps: 900, minutes: 30 }', 900],
@@ -25,23 +25,23 @@ it('a run that says its steps, or nothing, is planned to end there', () => {
   }
 });
 
-it('what is written down of it is the same run again, in words that a person reads', () => {
+it('an endless job round-trips through a readable run file', () => {
   const job = jobOf('stop: { minutes: 30 }');
   const written = writeRunFile(job);
   expect(written).toContain('steps: endless');
   expect(resolveRunFile(written, 'run.yaml', '.')).toEqual(job);
 });
 
-it('noise that is chosen for so many merges needs a last one', () => {
+it('differential privacy requires a finite number of steps', () => {
   const noisy = 'inner: { differentialPrivacy: { epsilon: 3 } }\nstop: { minutes: 30 }';
   expect(() => jobOf(noisy)).toThrow(/stop\.steps.*must be a number with differentialPrivacy/);
 });
 
-it('says where it is, and how far it has to go only where that is known', () => {
+it('progress shows the total steps only if they are known', () => {
   expect([stepText(1_200, 4_000), stepText(1_200, ENDLESS_STEPS)]).toEqual(['step 1,200 of 4,000', 'step 1,200']);
 });
 
-it('a site that is asked to approve such a run reads by which rule it ends, and no number that nobody reaches', () => {
+it("a site's review of an endless run shows the stop rule instead of a step count", () => {
   const contractOf = (stop: string): string =>
     contractLines({
       run: 'a',
@@ -52,19 +52,19 @@ it('a site that is asked to approve such a run reads by which rule it ends, and 
       job: jobOf(`stop: ${stop}`),
     }).join('\n');
   expect(contractOf('{ minutes: 30, patience: 5 }')).toMatch(
-    /sends +until it ends, updates of 400 B at most.*ends +after 30 min 00 s of training, or when its loss falls no more/s,
+    /sends +until the run ends, updates of at most 400 B.*ends +after 30 min 00 s of training, or when the validation loss stops falling/s,
   );
   expect(contractOf('{ steps: endless }')).toMatch(/ends +when its host stops it/);
 });
 
-it('rounds of a run that an earlier version began stay as long as they were', () => {
+it('runs started by an earlier version keep their round length', () => {
   expect([
     innerStepsAt({ innerSteps: 20 }, 90_000),
     innerStepsAt({ innerSteps: 20, innerStepsGrowth: 0.5 }, 90_000),
   ]).toEqual([20, 100]);
 });
 
-it('counts a billion rounds at once, and as they follow one another', () => {
+it('counts a billion rounds quickly, and agrees with counting one by one', () => {
   const slow = { innerSteps: 1, innerStepsGrowth: 1e-6, startSteps: 0 };
   expect(roundsIn(ENDLESS_STEPS, slow)).toBe(ENDLESS_STEPS);
   for (const innerStepsGrowth of [0.01, 0.5, 3]) {

@@ -7,15 +7,15 @@ const jobOf = (rest: string, inner = '') =>
   resolveJob(parseRunFile(`{ ${rest}, inner: { differentialPrivacy: { epsilon: 4 }${inner} } }`, 'test.yaml'), 'test');
 
 it.each([
-  ['model: { architecture: external }', '', /islands have training loops of their own/],
-  ['model: { architecture: llama }, data: texts', '', /laid end to end: no row is one of them/],
+  ['model: { architecture: external }', '', /islands run their own training loops/],
+  ['model: { architecture: llama }, data: texts', '', /concatenates documents, so a row is not one example/],
   ['model: { architecture: mlp }, data: { table: t.csv, target: y }', ', precision: float16', /float16 is too coarse/],
-])('%s%s is refused where each example is protected', (run, inner, message) => {
+])('%s%s conflicts with example-level privacy', (run, inner, message) => {
   expect(() => checkOuter(jobOf(run, inner))).toThrow(message);
 });
 
-it('says before the run starts what is promised', () => {
+it('states the guarantee before the run starts', () => {
   const job = jobOf('model: { architecture: llama }, data: { paths: texts, packing: false }');
   expect(() => checkOuter(job)).not.toThrow();
-  expect(examplePrivacyNotices(job)).toEqual([expect.stringMatching(/ε 4 at δ 0.00001 at most/)]);
+  expect(examplePrivacyNotices(job)).toEqual([expect.stringMatching(/at most ε 4 at δ 0.00001/)]);
 });

@@ -6,7 +6,7 @@ const job = (file: object) => resolveJob(parseRunFile(JSON.stringify({ data: 'a'
 const checked = (file: object) => () => checkOuter(job(file));
 
 describe('SCAFFOLD', () => {
-  it('has plain SGD inside, and hardly any clipping, unless the run file says otherwise', () => {
+  it('defaults to plain SGD with loose clipping', () => {
     const { inner } = job({ outer: { strategy: 'scaffold' } });
     expect(inner).toMatchObject({ optimizer: 'sgd', sgdMomentum: 0, clipNorm: 10 });
     expect(job({ outer: { strategy: 'scaffold' }, inner: { clipNorm: 2 } }).inner.clipNorm).toBe(2);
@@ -16,7 +16,7 @@ describe('SCAFFOLD', () => {
   it.each([
     [{ inner: { optimizer: 'adamw' } }, /inner\.optimizer is adamw/],
     [{ inner: { sgdMomentum: 0.5 } }, /sgd with a momentum of 0\.5/],
-    [{ outer: { momentum: 0.9 } }, /rate 1 and momentum 0\.9 makes another step/],
+    [{ outer: { momentum: 0.9 } }, /rate 1 and momentum 0\.9 takes a different step/],
     [{ outer: { rate: 0.7 } }, /rate 0\.7/],
     [{ outer: { optimizer: 'adam' } }, /outer\.optimizer adam/],
     [{ outer: { averaging: 'median' } }, /averaging is median/],
@@ -27,29 +27,29 @@ describe('SCAFFOLD', () => {
     [{ outer: { stepsBySpeed: true } }, /stepsBySpeed is set/],
     [{ outer: { overlapSteps: 2 } }, /overlapSteps is set/],
     [{ outer: { proximal: 0.1 } }, /proximal 0\.1/],
-  ])('does not go together with %j', (file: { readonly outer?: object; readonly inner?: object }, message) => {
+  ])('conflicts with %j', (file: { readonly outer?: object; readonly inner?: object }, message) => {
     expect(checked({ ...file, outer: { ...file.outer, strategy: 'scaffold' } })).toThrow(message);
   });
 
-  it('goes together with secure aggregation and differential privacy', () => {
+  it('works with secure aggregation and differential privacy', () => {
     const outer = { strategy: 'scaffold', secureAggregation: {}, differentialPrivacy: { epsilon: 8 } };
     expect(checked({ outer })).not.toThrow();
   });
 });
 
-describe('a head that stays at home', () => {
+describe('a personal head', () => {
   const file = { model: { architecture: 'mlp', personal: 'head' }, data: { table: 'a', target: 'y', private: true } };
 
-  it('is for data that stay at home, too', () => {
+  it('requires private data', () => {
     expect(checked(file)).not.toThrow();
     expect(checked({ ...file, data: { ...file.data, private: false } })).toThrow(/Set data\.private to true|same data/);
   });
 
-  it('is not pulled towards one that there is not', () => {
-    expect(checked({ ...file, outer: { strategy: 'fedprox' } })).toThrow(/pulls towards the global model/);
+  it('conflicts with a proximal term', () => {
+    expect(checked({ ...file, outer: { strategy: 'fedprox' } })).toThrow(/pulls toward the global model/);
   });
 
-  it('is nothing that a language model has', () => {
+  it('is not available for language models', () => {
     expect(() => job({ model: { personal: 'head' } })).toThrow(/personal is "head": does not apply to llama/);
   });
 });

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { type EnergyInterval, readInterval } from '../../src/energy/accounting/index.ts';
 import { cumulative } from '../../src/run/views/cumulative.ts';
 
-/** A quarter of an hour of a home, as its island writes it. */
+/** A 15-minute interval of a home's energy log. */
 function quarter(startMs: number, computeWh: EnergyInterval['computeWh']): EnergyInterval {
   const none = { pv: 0, battery: 0, grid: 0, unallocated: 0 };
   const flows = {
@@ -48,13 +48,13 @@ function quarter(startMs: number, computeWh: EnergyInterval['computeWh']): Energ
   return readInterval(JSON.stringify(line), 'a test');
 }
 
-describe('what a simulated home has used', () => {
+describe("a simulated home's cumulative energy", () => {
   const books = [
     quarter(0, { pv: 80, battery: 0, grid: 0, unallocated: 0 }),
     quarter(900_000, { pv: 0, battery: 20, grid: 40, unallocated: 0 }),
   ];
 
-  it('grows evenly within a quarter of an hour, and is whole at its end', () => {
+  it('grows linearly within an interval and is exact at its end', () => {
     const sums = cumulative(books, [0, 450_000, 900_000, 1_350_000, 1_800_000, 9_000_000]);
     expect(sums.map(({ energyWh }) => energyWh)).toEqual([0, 40, 80, 110, 140, 140]);
     expect(sums.at(-1)).toMatchObject({ sunWh: 80, batteryWh: 20, gridWh: 40 });

@@ -3,7 +3,7 @@ import type { RunHost } from '../../src/host/host.ts';
 
 type HostOptions = Parameters<typeof RunHost.open>[0];
 
-/** A host of a test: alone on this machine, at a free port, and patient with nobody. */
+/** Options for a test host: loopback only, on a free port, with short timeouts. */
 export const hostOptions = (runs: string, change: Partial<HostOptions> = {}): HostOptions => ({
   runs,
   folder: path.join(runs, '.host'),

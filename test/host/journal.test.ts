@@ -66,7 +66,7 @@ async function journalIn(folder: string, change: Partial<JournalOptions> = {}) {
 }
 
 describe('a log file', () => {
-  it('that is full is put aside: the beginning stays, and of the rest the newest two', async () => {
+  it('rotates when full, keeping the first file and the newest two', async () => {
     const folder = newFolder();
     const log = new LogFile(folder, 'events.log', 1_000, () => {});
     for (let i = 0; i < 100; i++) {
@@ -81,7 +81,7 @@ describe('a log file', () => {
     expect(number(last![0]!)).toBe(number(second!.at(-2)!) + 1);
   });
 
-  it('goes on after a line that was cut off, and after a restart in the middle of a file', async () => {
+  it('continues after a truncated line and a restart', async () => {
     const folder = newFolder();
     writeFileSync(path.join(folder, 'metrics.jsonl'), `${JSON.stringify(merge(1))}\n{"kind":"mer`);
     const log = new LogFile(folder, 'metrics.jsonl', 1e6, () => {});
@@ -90,7 +90,7 @@ describe('a log file', () => {
     expect((await all(folder)).map((record) => record.kind === 'merge' && record.version)).toEqual([1, 2]);
   });
 
-  it('on a disk that refuses it costs lines, which are counted and said, and goes on when the disk is back', async () => {
+  it('counts and reports lost lines on a write error, and recovers afterwards', async () => {
     const folder = path.join(newFolder(), 'gone');
     const said: string[] = [];
     const log = new LogFile(folder, 'events.log', 1e6, (sentence) => said.push(sentence));
@@ -103,7 +103,7 @@ describe('a log file', () => {
     expect(readFileSync(path.join(folder, 'events.log'), 'utf8')).toBe('kept\n');
   });
 
-  it('keeps a bounded number of lines in memory, the newest', async () => {
+  it('buffers a bounded number of lines and keeps the newest', async () => {
     const folder = newFolder();
     const said: string[] = [];
     const log = new LogFile(folder, 'events.log', 1e9, (sentence) => said.push(sentence));
@@ -117,17 +117,17 @@ describe('a log file', () => {
 });
 
 describe('metrics.jsonl', () => {
-  it('of any length is read in pieces: half a gigabyte without a line costs no memory', async () => {
+  it('is streamed, so a 560 MB line needs no memory', async () => {
     const folder = newFolder();
     const file = path.join(folder, 'metrics.jsonl');
     writeFileSync(file, `${JSON.stringify(merge(1))}\n`);
-    // Longer than the longest string that there can be; a hole of zeros, which no disk has to hold.
+    // A sparse hole that is longer than the maximum string length.
     truncateSync(file, 560 * 2 ** 20);
     appendFileSync(file, `\n${JSON.stringify(merge(2))}\n`);
     expect((await all(folder)).map((record) => record.kind === 'merge' && record.version)).toEqual([1, 2]);
   }, 120_000);
 
-  it('has every record of a run, and of a long one the progress of each island once a minute', async () => {
+  it('has every record, with progress downsampled to once a minute in a long run', async () => {
     const folder = newFolder();
     const { journal, store } = await journalIn(folder, { metricsBytes: 20_000 });
     for (let step = 0; step < 200; step++) {
@@ -142,14 +142,14 @@ describe('metrics.jsonl', () => {
     expect(steps.length).toBeLessThan(100);
     expect(steps.slice(0, 20)).toEqual(Array.from({ length: 20 }, (_, i) => i));
     expect(records[0]).toMatchObject({ sentBytes: 4, receivedBytes: 3 });
-    // The store has the same, but asked for otherwise.
+    // The store has the same records.
     expect(await store.records({ kinds: ['merge'] })).toHaveLength(20);
     const [loss] = await store.series({ names: ['loss'], fromS: 0, toS: 2e9, resolutionS: 10 });
     expect(loss).toMatchObject({ island: 'a', count: 200, max: 1 });
     await store.close();
   });
 
-  it('gets the merges that were committed and not written down, once', async () => {
+  it('gets each committed but unlogged merge exactly once', async () => {
     const folder = newFolder();
     writeFileSync(path.join(folder, 'metrics.jsonl'), `${JSON.stringify({ ...merge(1), atS: 5 })}\n`);
     const took = { kind: 'took-records', merges: 1, fragment: 0, version: 2 } as const;
@@ -183,7 +183,7 @@ describe('metrics.jsonl', () => {
   });
 });
 
-it('what an island says moves no cursor of who reads it, and is one line', () => {
+it('text from an island is logged on one line, without control characters', () => {
   const reason = '\u001b[2J\u009b31mbye\r\n2026-01-01T00:00:00Z merged';
   for (const record of [
     { kind: 'island', island: 'a', status: 'gone', reason },

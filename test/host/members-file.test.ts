@@ -4,16 +4,16 @@ import path from 'node:path';
 import { expect, it } from 'vitest';
 import { membersWriter, readMembers } from '../../src/run/folder/members-file.ts';
 
-it('says once that addresses cannot be written, and goes on; once they can, they are there for their owner alone', () => {
+it('reports a failed write once, and later saves the addresses in a private file', () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-members-'));
   const heard: string[] = [];
   const write = membersWriter(folder, (sentence) => heard.push(sentence));
   const file = path.join(folder, 'members.json');
-  // Whoever may do anything cannot put a file in the place of a folder either.
+  // A directory in place of the file makes the write fail even for root.
   mkdirSync(path.join(file, 'x'), { recursive: true });
   for (let i = 0; i < 3; i++) write(['10.0.0.1']);
   expect(heard).toEqual([
-    expect.stringMatching(/^From where islands came is not kept .*members\.json.* The run goes on\.$/),
+    expect.stringMatching(/^Could not save the islands' addresses .*members\.json.* The run continues\.$/),
   ]);
   expect(readMembers(folder)).toEqual([]);
   rmSync(file, { recursive: true });

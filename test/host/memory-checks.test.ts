@@ -30,7 +30,7 @@ const V1 = {
   '/sys/fs/cgroup/memory/memory.limit_in_bytes': 2 * GB,
 };
 
-describe('the limit', () => {
+describe('the memory limit', () => {
   it.each([
     ['RAM', {}, 16],
     ['RAM and swap', SWAP, 24],
@@ -43,7 +43,7 @@ describe('the limit', () => {
 
   it('allows for swap that grows on demand', () => expect(limitsOf({}, 'darwin').resident.bytes).toBe(64 * GB));
 
-  it('of ulimit applies to each process, and that of RAM to all together', () => {
+  it('applies ulimit per process and RAM to all processes together', () => {
     const limits = limitsOf({
       '/proc/self/limits':
         'Max data size  unlimited  unlimited  bytes\nMax address space  4000000000  unlimited  bytes',
@@ -63,7 +63,7 @@ describe('the limit', () => {
 const jobOf = (model: string, more = '') =>
   resolveRunFile(`model: ${model}\ndata: absent.txt\n${more}`, 'run.yaml', folder);
 
-describe('the need', () => {
+describe('the memory requirement', () => {
   it.each(['{ architecture: llama }', '{ architecture: gpt2 }', '{ architecture: cnn, stages: [4, 4, 4] }'])(
     'of %s is known without data',
     (model) => expect(minParameterCounts(jobOf(model))?.trained).toBeGreaterThan(0),
@@ -88,7 +88,7 @@ describe('the need', () => {
 describe('a model that is too large', () => {
   const huge = jobOf('{ width: 16384, hiddenWidth: 65536, layers: 128 }');
 
-  it('is refused by a host before the data are read or a folder is made', async () => {
+  it('is rejected by a host before it reads data or creates a folder', async () => {
     const runs = mkdtempSync(path.join(folder, 'runs-'));
     await expect(openRun({ kind: 'job', job: huge, dataFolder: folder, runs })).rejects.toThrow(
       /The coordinator needs at least 4.4 TB/,
@@ -115,7 +115,7 @@ describe('a model that is too large', () => {
     expect(status).toBe(2);
   });
 
-  it('is explained if an allocation fails all the same', () => {
+  it('is explained if an allocation fails anyway', () => {
     const failure = ((): unknown => {
       try {
         return new ArrayBuffer(2 ** 52);

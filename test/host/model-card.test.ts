@@ -46,7 +46,7 @@ const jobOf = (model: object): Job =>
 const frontMatterOf = (card: string): { co2_eq_emissions: unknown } => parse(card.split('---\n')[1]!);
 
 /** https://huggingface.co/docs/hub/model-cards-co2 names these five keys. */
-it('the model card says emissions as Hugging Face reads them', () => {
+it('reports emissions in the Hugging Face format', () => {
   const card = modelCard(jobOf({}), MODEL, SUMMARY);
   expect(frontMatterOf(card).co2_eq_emissions).toEqual({
     emissions: 2.376e-7,
@@ -55,11 +55,11 @@ it('the model card says emissions as Hugging Face reads them', () => {
     geographical_location: 'Freiburg: "im Breisgau", Germany',
     hardware_used: '2 × cpu with 1 thread',
   });
-  expect(card).toContain('Both together are assumed.');
+  expect(card).toContain('Overall, these figures are assumed.');
   expect(card).toContain('Software Carbon Intensity (ISO/IEC 21031): 2.38 gCO2e for 10⁹ training'); // 0.00000023756 g over 100
 });
 
-it('books of homes stand beside each other, and the making of the machines is in the rate', () => {
+it('lists each accounting method separately, and includes embodied emissions in the carbon intensity', () => {
   const energy = {
     totalWh: 200,
     estimatedWh: 50,
@@ -81,23 +81,23 @@ it('books of homes stand beside each other, and the making of the machines is in
   const card = modelCard(jobOf({}), MODEL, summary);
   expect(frontMatterOf(card).co2_eq_emissions).toMatchObject({
     emissions: 40,
-    source: expect.stringContaining('books of 1 of 2 islands, as they claim'),
+    source: expect.stringContaining('self-reported energy logs of 1 of 2 islands'),
   });
   for (const words of [
     'by source: sun 50 %, grid 25 %, unallocated 25 %',
     'by method: measured 75 %, assumed 25 %',
-    'counterfactual, what training caused: 90 gCO2e; batteries hold 12 Wh less than they would',
-    'marginal intensity, where it is known: 50 gCO2e for 80 Wh of import',
+    'counterfactual (caused by training): 90 gCO2e; batteries hold 12 Wh less than without training',
+    'marginal emissions, where the intensity is known: 50 gCO2e for 80 Wh of extra grid import',
     'where a tariff is known: 0.015 EUR',
     'the network 30 Wh (assumed: 59 Wh/GB',
     // 40 + 60 g over 100 tokens.
-    '1.00e+9 gCO2e for 10⁹ training examples of this run; with 60 gCO2e for the making of 1 of 2 machines',
+    '1.00e+9 gCO2e for 10⁹ training examples of this run; including 60 gCO2e of embodied emissions for 1 of 2 machines',
   ])
     expect(card).toContain(words);
   expect(card).not.toMatch(/zero|neutral|free/i);
 });
 
-it('a base makes it fine-tuning, and what nobody knows is left out', () => {
+it('reports fine-tuning for a base model, and omits unknown fields', () => {
   const { location: _, hardware: __, ...rest } = SUMMARY;
   const { co2_eq_emissions: said } = frontMatterOf(modelCard(jobOf({ base: 'smollm' }), MODEL, rest));
   expect(said).toMatchObject({ training_type: 'fine-tuning' });
@@ -107,14 +107,14 @@ it('a base makes it fine-tuning, and what nobody knows is left out', () => {
   expect(ofHub).not.toContain('hf://');
 });
 
-it('machines that are alike are named once', () => {
+it('groups identical machines', () => {
   const cpu = { host: 'process', device: 'cpu', threads: 4 } as const;
   expect(hardwareOf([cpu, { host: 'tab', device: 'webgpu', threads: 1 }, cpu])).toBe(
     '2 × cpu with 4 threads, 1 × webgpu with 1 thread in a browser tab',
   );
 });
 
-it("users' text stays text, in the body and in the front matter", () => {
+it('escapes user text in the body and the front matter', () => {
   const location = 'a\n---\ntags: [x]\u0085\u007f';
   const job = { ...jobOf({ base: 'b`ase' }), data: { table: ['a`<b>.csv', 'c\n# d.csv'], heldOut: 0.2 } } as Job;
   const card = modelCard(job, MODEL, { ...SUMMARY, name: '_a_', location, trainedParameters: 8 });
@@ -126,14 +126,14 @@ it("users' text stays text, in the body and in the front matter", () => {
   expect(card).not.toMatch(/[\u0085\u007f]/);
 });
 
-it('a model that was trained in simulated homes says so', () => {
+it('labels a model that was trained in simulated homes', () => {
   const card = modelCard(jobOf({}), MODEL, { ...SUMMARY, simulation: simulatedHomes(1440) });
   expect(card).toMatch(/Trained in simulated homes.*simulated machines in accelerated time/s);
   expect(frontMatterOf(card)).toMatchObject({ tags: expect.arrayContaining(['simulated-homes']) });
   expect(modelCard(jobOf({}), MODEL, SUMMARY)).not.toContain('simulated');
 });
 
-it('bundled data are named without the folder of the install', () => {
+it('names bundled data without the install path', () => {
   const job = { ...jobOf({}), data: { paths: [path.resolve('data/austen/*.txt')], heldOut: 0.1 } } as unknown as Job;
   expect(modelCard(job, MODEL, SUMMARY)).toContain(`- Data: \`${path.normalize('data/austen/*.txt')}\`;`);
 });

@@ -9,8 +9,8 @@ it.each([
   [{ inner: { optimizer: 'adamw', slowMomentum: {} } }, /slowMomentum .* inner.optimizer is adamw/],
   [{ ...sharing({}), inner: { optimizer: 'sgd' } }, /shareMomentumEvery .* inner.optimizer is sgd/],
   [sharing({ secureAggregation: {} }), /needs a second sum/],
-  [sharing({ sampling: { sites: 2 } }), /outer.sampling picks some/],
-  [sharing({ strategy: 'async' }), /one by one/],
+  [sharing({ sampling: { sites: 2 } }), /outer.sampling selects only some/],
+  [sharing({ strategy: 'async' }), /one at a time/],
   [sharing({ maxStaleness: 2 }), /maxStaleness is 2/],
   [sharing({ strategy: 'sparseloco' }), /holds most of it back/],
   [{ outer: { strategy: 'fedadam', averaging: 'heloco' } }, /adam keeps none/],
@@ -18,9 +18,9 @@ it.each([
   expect(() => checkOuter(job(file))).toThrow(message);
 });
 
-it('a run that has begun may change how often it shares its momentum, and not whether', () => {
+it('a resumed run may change how often it shares momentum, but not whether it does', () => {
   const every = (shareMomentumEvery?: number) => job({ outer: { shareMomentumEvery } }).outer;
   expect(() => checkContinued(every(3), every(6))).not.toThrow();
-  expect(() => checkContinued(every(3), every())).toThrow(/is left out, and this run was begun with 3/);
-  expect(() => checkContinued(every(), every(3))).toThrow(/is 3, and this run was begun with none/);
+  expect(() => checkContinued(every(3), every())).toThrow(/is not set, but this run was started with 3/);
+  expect(() => checkContinued(every(), every(3))).toThrow(/is 3, but this run was started with none/);
 });

@@ -7,7 +7,7 @@ import { standing } from '../../src/protocol/standing.ts';
 import { readOverride } from '../../src/provider/inputs/manual-override.ts';
 import { type HomeStanding, readStanding } from '../../src/provider/status-file.ts';
 
-/** Steering an island from its run's page, where its home is on the host's own machine. */
+/** Controlling the host machine's own island from the dashboard. */
 
 const SITE = 'location: { latitudeDeg: 48, longitudeDeg: 7.85 } # the attic\npolicy: { mode: always }\n';
 let folder = '';
@@ -29,7 +29,7 @@ function living(change: Partial<HomeStanding> = {}): OwnHome {
 }
 
 describe('the island of this machine’s home', () => {
-  it('is paused, drained and resumed as by its owner’s commands', () => {
+  it('can be paused, drained and resumed, as with the CLI', () => {
     const home = living();
     expect(home.of('attic')).toEqual({ may: ['pause', 'drain', 'mode'], mode: 'always' });
     for (const what of ['pause', 'drain'] as const) {
@@ -41,12 +41,12 @@ describe('the island of this machine’s home', () => {
     expect(readOverride(folder)).toBeNull();
   });
 
-  it('gets another mode in its site file, of which nothing else changes', () => {
+  it('changes only the mode in its site file', () => {
     const home = living();
     home.steer({ kind: 'mode', island: 'attic', mode: 'off' });
     expect(readFileSync(path.join(folder, 'site.yaml'), 'utf8')).toBe(SITE.replace('always', 'off'));
     expect(home.of('attic').mode).toBe('off');
-    // It has no panels.
+    // This site has no solar panels.
     expect(() => home.steer({ kind: 'mode', island: 'attic', mode: 'sun-only' })).toThrow(/no solar panels/);
     expect(home.of('attic').mode).toBe('off');
   });
@@ -57,9 +57,9 @@ it.each<[string, Partial<HomeStanding>]>([
   ['of another run', { part: { run: 'novel-ffff', island: 'attic' } }],
   ['that takes part in none', { part: null }],
   ['that ended an hour ago', { atMs: Date.now() - 3_600_000 }],
-])('an island %s is its owner’s affair', (_, change) => {
+])('an island %s cannot be controlled here', (_, change) => {
   const home = living(change);
   expect(home.of('attic')).toEqual({ may: [], mode: null });
-  expect(() => home.steer({ kind: 'island', island: 'attic', what: 'pause' })).toThrow(/up to its owner/);
+  expect(() => home.steer({ kind: 'island', island: 'attic', what: 'pause' })).toThrow(/controlled by its owner/);
   expect(readOverride(folder)).toBeNull();
 });

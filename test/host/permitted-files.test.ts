@@ -8,7 +8,7 @@ import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { namedData } from '../../src/island/core/data-access.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
 
-/** A run file that somebody sends names what it likes, and a host reads what its operator opened. */
+/** Paths in a submitted run file are confined to the host's data roots. */
 
 const home = realpathSync(mkdtempSync(path.join(tmpdir(), 'heliotrope-data-')));
 afterAll(() => rmSync(home, { recursive: true }));
@@ -42,7 +42,7 @@ const read = (data: unknown, folders: readonly string[] = [at('open'), at('secon
   return found.flatMap(({ files }) => files).map((file) => path.relative(home, file));
 };
 
-describe('what a host reads of what others name', () => {
+describe('paths in a submitted run file', () => {
   it.each<[string, unknown, readonly string[]]>([
     ['a file by its place in the folder', 'a.txt', ['open/a.txt']],
     ['a folder, with what is in it', 'more', ['open/more/b.txt', 'open/more/c.md']],
@@ -53,7 +53,7 @@ describe('what a host reads of what others name', () => {
     ['a link from one of its folders into another', 'to-second.txt', ['second/f.txt']],
     ['a table', { table: 'more/d.csv', target: 'y' }, ['open/more/d.csv']],
     ['images, before their labels', { images: 'a.txt', labels: 'f.txt' }, ['open/a.txt', 'second/f.txt']],
-  ])('reads inside the named folders: %s', (_, data, files) => {
+  ])('are read inside the data roots: %s', (_, data, files) => {
     expect(read(data)).toEqual(files);
   });
 
@@ -81,7 +81,7 @@ describe('what a host reads of what others name', () => {
     ['a table by a glob, as tables have none', { table: '*.csv', target: 'y' }],
     ['images outside', { images: secret, labels: 'a.txt' }],
     ['labels outside', { images: 'a.txt', labels: 'link.txt' }],
-  ])('reads nothing else, whether it is there or not: %s', (_, data) => {
+  ])('are rejected outside the data roots, whether or not they exist: %s', (_, data) => {
     let error: unknown;
     try {
       read(data);
@@ -89,23 +89,23 @@ describe('what a host reads of what others name', () => {
       error = thrown;
     }
     expect(error).toMatchObject({ code: 'HELIO-1007', remedy: expect.stringContaining('serve --data-root FOLDER') });
-    expect((error as Error).message).toMatch(/which is nothing inside .*open, .*second/);
+    expect((error as Error).message).toMatch(/which matches nothing inside .*open, .*second/);
   });
 
-  it('reads nothing at all where the operator opened nothing, and says so without looking', () => {
+  it('are rejected without any file access if there is no data root', () => {
     const fifo = at('fifo.txt');
-    // Whoever opens it waits for ever.
+    // Opening a FIFO would block forever.
     execFileSync('mkfifo', [fifo]);
     for (const data of [fifo, secret, 'a.txt', { table: fifo, target: 'y' }, { images: fifo, labels: fifo }])
-      expect(() => read(data, [])).toThrow(/asks for .* reads no data that others name.*--data-root/);
+      expect(() => read(data, [])).toThrow(/asks for .* has no data folder for submitted runs.*--data-root/);
   });
 
-  it('takes nothing in a folder’s own name for a pattern', () => {
+  it("do not treat a data root's own name as a glob", () => {
     expect(read('e.txt', [at('open', '[x]')])).toEqual(['open/[x]/e.txt']);
     expect(read('*.txt', [at('open', '[x]')])).toEqual(['open/[x]/e.txt']);
   });
 
-  it('shows few of the paths, and none that moves a cursor', () => {
+  it('are truncated in messages and stripped of control characters', () => {
     const many = Array.from({ length: 9 }, (_, i) => `\u001b[2J${i}${'x'.repeat(400)}`);
     const error = (() => {
       try {
@@ -119,7 +119,7 @@ describe('what a host reads of what others name', () => {
     expect(error!.length).toBeLessThan(1_500);
   });
 
-  it('says that a folder is not there', () => {
-    expect(() => read('a.txt', [at('gone')])).toThrow(/--data-root .*gone is not there/);
+  it('report a missing data root', () => {
+    expect(() => read('a.txt', [at('gone')])).toThrow(/--data-root .*gone does not exist/);
   });
 });

@@ -32,7 +32,7 @@ it.each([
   ],
   [{ task: 'regression' }, []],
   [{ task: 'classification' }, []],
-])('numbers that are taken as classes are told, unless that is asked for: %o', async (task, notices) => {
+])('warns when a numeric target is treated as classes, unless the task is explicit: %o', async (task, notices) => {
   const folder = scratch();
   const rows = Array.from({ length: 120 }, (_, i) => `${i},${1 + (i % 12)}`);
   writeFileSync(path.join(folder, 'homes.csv'), ['size,rooms', ...rows].join('\n'));
@@ -42,8 +42,8 @@ it.each([
   expect((await prepareRun(readRunFile(file).job, folder)).notices).toEqual(notices);
 });
 
-describe('a tokenizer that is trained here', () => {
-  it('has as many tokens as a short text supports, and that is said', async () => {
+describe('a newly trained tokenizer', () => {
+  it('shrinks to the vocabulary that a short text supports, with a notice', async () => {
     const { tokenizer, notices } = await prepare(scratch(), NOVEL.slice(0, 6_000));
     expect(tokenizer!.vocabularySize).toBeGreaterThan(400);
     expect(tokenizer!.vocabularySize).toBeLessThan(1_024);
@@ -52,12 +52,12 @@ describe('a tokenizer that is trained here', () => {
     ]);
   });
 
-  it('has the usual size where the text is long enough, without a word', async () => {
+  it('has the default size for a long enough text, without a notice', async () => {
     const { tokenizer, notices } = await prepare(scratch(), NOVEL);
     expect([tokenizer!.vocabularySize, notices]).toEqual([1_024, []]);
   });
 
-  it('is not needed where the run file names one: the file, or its folder', async () => {
+  it('is skipped if the run file names a tokenizer file or folder', async () => {
     const qwen = path.resolve(import.meta.dirname, '../fixtures/tokenizers/qwen');
     for (const place of [qwen, path.join(qwen, 'tokenizer.json')]) {
       const { tokenizer } = await prepare(scratch(), NOVEL.slice(0, 6_000), { tokenizer: { path: place } });
@@ -65,14 +65,14 @@ describe('a tokenizer that is trained here', () => {
     }
   });
 
-  it('is refused where the run file asks for more than there is', async () => {
+  it('is rejected if the requested vocabulary is larger than the text supports', async () => {
     const more = { tokenizer: { vocabularySize: 1_024 } };
     await expect(prepare(scratch(), NOVEL.slice(0, 6_000), more)).rejects.toThrow(/vocabularySize 1024 is more/);
   });
 });
 
-describe('what a step trains on, by which its time is estimated', () => {
-  it('is a whole batch of a text', async () => {
+describe('the target tokens per step, used for time estimates', () => {
+  it('are the whole batch for plain text', async () => {
     const { targets, trainingTokens } = await prepare(scratch(), NOVEL);
     expect(targets).toEqual({ perStep: 2 * 16, perEpoch: trainingTokens });
   });
@@ -80,9 +80,9 @@ describe('what a step trains on, by which its time is estimated', () => {
   it.each([
     ['rows of their own, whatever is left of the context', false],
     ['packed rows', true],
-  ])('is the completions alone of prompts in %s', async (_, packing) => {
+  ])('are only the completions for prompts in %s', async (_, packing) => {
     const folder = scratch();
-    // Letter by letter: eight of a prompt, three of a completion, and the end of text.
+    // Character tokens: eight for the prompt, three for the completion, and the end-of-text token.
     const line = JSON.stringify({ prompt: 'abcdefgh', completion: 'xyz' });
     writeFileSync(path.join(folder, 'asked.jsonl'), `${line}\n`.repeat(200));
     const more = { data: { paths: 'asked.jsonl', packing }, tokenizer: { vocabularySize: 257 }, context: 48 };
@@ -92,7 +92,7 @@ describe('what a step trains on, by which its time is estimated', () => {
   });
 });
 
-it('a tokenizer beside that of a base is refused: its weights know no other', async () => {
+it('rejects tokenizer settings when the base model has its own', async () => {
   const base = scratch();
   cpSync(path.resolve(import.meta.dirname, '../fixtures/transformers-llama'), base, { recursive: true });
   await expect(prepare(scratch(), NOVEL, { model: { base } })).rejects.toThrow(
@@ -101,12 +101,12 @@ it('a tokenizer beside that of a base is refused: its weights know no other', as
   cpSync(path.resolve(import.meta.dirname, '../fixtures/tokenizers/qwen'), base, { recursive: true });
   for (const tokenizer of [{ vocabularySize: 300 }, { path: 'other.json' }])
     await expect(prepare(scratch(), NOVEL, { model: { base }, tokenizer })).rejects.toThrow(
-      /tokenizer\.\w+ is set, and the base .* has a tokenizer of its own.*Leave tokenizer out/,
+      /tokenizer\.\w+ is set, but the base model .* has its own tokenizer.*Remove the tokenizer section/,
     );
 });
 
 describe('the prompt of the report', () => {
-  it('is the first words of the held-out text, which islands are not told', async () => {
+  it('defaults to the first words of the held-out text, and is not sent to islands', async () => {
     const { job } = await prepare(scratch(), NOVEL);
     const words = NOVEL.split(/\s+/u).join(' ');
     const { prompt } = job.sample;
@@ -116,14 +116,14 @@ describe('the prompt of the report', () => {
     expect(sharedJob(job).sample).toEqual({ tokens: 100, temperature: 0.8 });
   });
 
-  it('is what the run file says', async () => {
+  it('can be set in the run file', async () => {
     const { job } = await prepare(scratch(), NOVEL, { sample: { prompt: 'Anne' } });
     expect(job.sample.prompt).toBe('Anne');
   });
 });
 
 describe('a base', () => {
-  it('is read, and nothing is drawn that it would replace', async () => {
+  it('replaces random initialization', async () => {
     const folder = scratch();
     const { model } = await prepare(scratch(), NOVEL, { tokenizer: { vocabularySize: 300 } });
     saveWeights(path.join(folder, 'base'), { model, parameters: initializeParameters(parametersOf(model), 5) });
@@ -136,16 +136,16 @@ describe('a base', () => {
 });
 
 describe('a run without a model', () => {
-  it('is under way, or has to be gone on with', () => {
+  it('is reported as in progress, or with the command that resumes it', () => {
     const folder = scratch();
     const name = path.basename(folder);
     expect(() => requireWeights(folder)).toThrow(`heliotrope serve --resume ${name}`);
     const unlock = lockRun(folder);
-    expect(() => requireWeights(folder)).toThrow(/its run is under way.*heliotrope status/s);
+    expect(() => requireWeights(folder)).toThrow(/the run is still in progress.*heliotrope status/s);
     unlock();
   });
 
-  it('is not there where its config found room on the disk, and its weights did not', () => {
+  it('is detected when config.json was written but the weights were not', () => {
     const folder = scratch();
     for (const name of ['run.yaml', 'config.json']) writeFileSync(path.join(folder, name), '');
     expect(() => requireWeights(folder)).toThrow('has no model yet: its run has not ended');
@@ -154,7 +154,7 @@ describe('a run without a model', () => {
   });
 });
 
-it('what was exported is shown as it was named', () => {
+it('shows an export path as the user gave it', () => {
   expect(shownPlace('/elsewhere/model.gguf', '/elsewhere/model.gguf')).toBe('/elsewhere/model.gguf');
   expect(shownPlace(path.resolve('runs/a.gguf'), undefined)).toBe(path.join('runs', 'a.gguf'));
 });

@@ -10,13 +10,13 @@ const read = (file: string) => resolveJob(parseRunFile(file, 'ages.yaml'), 'ages
 describe('a run file with a question', () => {
   const job = read('question: { columns: { age: { range: [0, 120], bins: 12 }, sex: { categories: [f, m, 1] } } }');
 
-  it('is a run of one round, whose numbers are added up under masks', () => {
+  it('becomes a one-round run with secure aggregation', () => {
     expect(job.stop.steps).toBe(1);
     expect(job.outer.secureAggregation).toEqual({ minSites: 3, range: 1, whole: true });
     expect(job.data).toEqual({ private: true });
   });
 
-  it('is the same after it was written into the folder of its run', () => {
+  it('round-trips through the stored run file', () => {
     expect(read(writeRunFile(job))).toEqual(job);
   });
 
@@ -37,7 +37,7 @@ describe('a run file with a question', () => {
     expect(() => read(file)).toThrow(reason);
   });
 
-  it('is not taken from a coordinator who would see the numbers of one site, or ask for them twice', () => {
+  it('is rejected by a site if the coordinator could see its numbers or ask twice', () => {
     const { secureAggregation: _, ...inTheClear } = job.outer;
     const fewer = { ...job.outer, secureAggregation: { minSites: 3, range: 1 } };
     for (const changed of [{ outer: inTheClear }, { outer: fewer }, { stop: { steps: 2 } }])
@@ -46,7 +46,7 @@ describe('a run file with a question', () => {
   });
 });
 
-describe('an answer for people', () => {
+describe('a formatted answer', () => {
   const exact = (value: number | null) => ({ value, plusMinus: 0 });
   const answer: Answer = {
     sites: 3,
@@ -65,7 +65,7 @@ describe('an answer for people', () => {
     ],
   };
 
-  it('says what is not shown, and leaves out what nobody has', () => {
+  it('marks suppressed counts and omits empty rows', () => {
     const lines = answerLines(answer);
     expect(lines[0]).toMatch(/3 sites, without noise; counts below 10 are not shown/);
     expect(lines.slice(3).map((line) => line.trim().replace(/ {2,}/g, ' · '))).toEqual([
@@ -75,7 +75,7 @@ describe('an answer for people', () => {
     ]);
   });
 
-  it('is no formula to a spreadsheet, and no markup to a browser', () => {
+  it('is escaped against CSV formula injection and HTML', () => {
     expect(answerCsv(answer).split('\n')[1]).toBe(`"'=cmd|""x""",count,,,1200,0`);
     expect(answerPage('ages', answer)).toContain('<th>&lt;b&gt;</th>');
     expect(answerPage('ages', answer)).not.toContain('<b>');

@@ -17,7 +17,7 @@ const progress = (island: string, atS: number, sentBytes: unknown, receivedBytes
 });
 
 describe('the costs of a run without costs.json', () => {
-  it('add up over processes that each counted from zero', async () => {
+  it('are summed over processes that each counted from zero', async () => {
     const folder = folderWith(
       progress('attic', 10, 100, 1_000),
       progress('barn', 50, 7, 70),

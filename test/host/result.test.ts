@@ -132,7 +132,7 @@ describe('the result of a federation', { timeout: 120_000 }, () => {
       await expect(evaluate(model, {}, context)).rejects.toMatchObject({ remedy: expect.stringContaining('--data') });
   });
 
-  it('is served again by --linger, only to sites that joined', async () => {
+  it('is served again with --linger, only to sites that joined', async () => {
     const end = new AbortController();
     const listening = Promise.withResolvers<void>();
     const over = serve({
@@ -154,7 +154,7 @@ describe('the result of a federation', { timeout: 120_000 }, () => {
 });
 
 describe('a review', () => {
-  it('names the strategy, and is not shown to the host as a site that is gone', () => {
+  it('names the strategy, and is not logged as a site that left', () => {
     expect(contract).toMatch(/method +fedavg combines the updates/);
     const log = readFileSync(path.join(folder, 'events.log'), 'utf8');
     expect(log).toContain('visitor has reviewed the run, and has not joined yet');
@@ -162,7 +162,7 @@ describe('a review', () => {
   });
 });
 
-describe('a download of a result', () => {
+describe('a result download', () => {
   it('is signed for one run and one day', async () => {
     const identity = await newIdentity();
     const header = await resultAuthorization(identity, 'a-0123abcd', 1_000_000);

@@ -5,7 +5,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import { type Hosting, writeHosting } from '../../src/run/folder/hosting-file.ts';
 import { openingCommand, resumeCommand } from '../../src/run/folder/resume-command.ts';
 
-/** The folder of a run, as whoever hosted it left it. */
+/** A run folder as its last host left it. */
 function folderOf({ hosting, islands = false }: { hosting?: Hosting; islands?: boolean }): string {
   const folder = path.join(mkdtempSync(path.join(tmpdir(), 'heliotrope-resume-')), 'sun');
   onTestFinished(() => rmSync(path.dirname(folder), { recursive: true }));
@@ -15,16 +15,16 @@ function folderOf({ hosting, islands = false }: { hosting?: Hosting; islands?: b
   return folder;
 }
 
-it('a run is gone on with by the command that suits how it was begun', () => {
+it('the resume command matches how the run was started', () => {
   expect(resumeCommand(folderOf({ islands: true }))).toBe('heliotrope train --resume sun');
   expect(resumeCommand(folderOf({}))).toBe('heliotrope serve --resume sun');
-  // Of a host of many runs: it goes on with what was under way, and takes up what was not.
+  // A multi-run host resumes live runs on restart, and others on request.
   expect(resumeCommand(folderOf({ hosting: { stage: 'live' } }))).toBe('heliotrope serve');
   for (const stage of ['paused', 'over'] as const)
     expect(resumeCommand(folderOf({ hosting: { stage } }))).toBe('heliotrope run resume sun');
 });
 
-it('what opens a host to other machines does not make a host of one run of a host of many', () => {
+it('the command that opens a host to the network keeps a multi-run host multi-run', () => {
   expect(openingCommand(folderOf({}))).toBe('heliotrope serve --resume sun --host 0.0.0.0');
   expect(openingCommand(folderOf({ hosting: { stage: 'live' } }))).toBe('heliotrope serve --host 0.0.0.0');
 });

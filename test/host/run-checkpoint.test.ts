@@ -40,7 +40,7 @@ const FRAGMENTS = fragmentsOf([tensor('a', 3, 7), tensor('b#1', 5)], [tensor('c'
 const settingsOf = (strategy: Strategy): AggregationSettings =>
   STRATEGIES[strategy]({ islands: 1, steps: 100, inner: 'adamw' });
 
-/** After a few merges, so that nothing is zero any more. */
+/** An aggregator after a few merges, so that no state is zero. */
 function trained(fragments: readonly Fragment[], settings: AggregationSettings, rounds = 3): Aggregation {
   const aggregation = new Aggregation(fragments, settings, {});
   for (let round = 0; round < rounds; round++) {
@@ -75,7 +75,7 @@ async function begun(fragments: readonly Fragment[], settings: AggregationSettin
   return aggregation;
 }
 
-/** As checkpoints were until version 0.3: one file a part, tensors in the model's order. */
+/** The checkpoint format up to version 0.3: one file per part, with tensors in model order. */
 async function savedWhole(state: AggregationState, fragments: readonly Fragment[]) {
   const named: Record<string, string> = {};
   const put = async (part: string, bytes: Uint8Array): Promise<void> => {
@@ -94,28 +94,25 @@ async function savedWhole(state: AggregationState, fragments: readonly Fragment[
 }
 
 describe('the tensors of a run’s checkpoint', () => {
-  it.each(Object.keys(STRATEGIES) as Strategy[])(
-    'are the same bits again, in blobs of any size: %s',
-    async (strategy) => {
-      const settings = settingsOf(strategy);
-      const saved = trained(FRAGMENTS, settings);
-      await fc.assert(
-        fc.asyncProperty(fc.integer({ min: 1, max: 200 }), async (elements) => {
-          const named = await saveCheckpoint(blobs, faceOf(saved), 4 * elements);
-          for (const hash of Object.values(named)) {
-            const { tensors } = decodeSafetensors(await blobs.get(hash), hash);
-            const held = [...tensors.values()].reduce((sum, { data }) => sum + data.length, 0);
-            expect(held).toBeLessThanOrEqual(elements);
-          }
-          const resumed = await begun(FRAGMENTS, settings, await openCheckpoint(blobs, named, FRAGMENTS));
-          expect(resumed.state()).toEqual(saved.state());
-        }),
-        { numRuns: cases(6) },
-      );
-    },
-  );
+  it.each(Object.keys(STRATEGIES) as Strategy[])('round-trip bit for bit with any blob size: %s', async (strategy) => {
+    const settings = settingsOf(strategy);
+    const saved = trained(FRAGMENTS, settings);
+    await fc.assert(
+      fc.asyncProperty(fc.integer({ min: 1, max: 200 }), async (elements) => {
+        const named = await saveCheckpoint(blobs, faceOf(saved), 4 * elements);
+        for (const hash of Object.values(named)) {
+          const { tensors } = decodeSafetensors(await blobs.get(hash), hash);
+          const held = [...tensors.values()].reduce((sum, { data }) => sum + data.length, 0);
+          expect(held).toBeLessThanOrEqual(elements);
+        }
+        const resumed = await begun(FRAGMENTS, settings, await openCheckpoint(blobs, named, FRAGMENTS));
+        expect(resumed.state()).toEqual(saved.state());
+      }),
+      { numRuns: cases(6) },
+    );
+  });
 
-  it('are one file a part where they fit, with the bytes of one that is made whole', async () => {
+  it('are one file per part if they fit, byte-identical to the unsplit format', async () => {
     const settings = settingsOf('diloco');
     const saved = trained(FRAGMENTS, settings);
     expect(await saveCheckpoint(blobs, faceOf(saved))).toMatchObject(
@@ -125,7 +122,7 @@ describe('the tensors of a run’s checkpoint', () => {
     );
   });
 
-  it.each(Object.keys(STRATEGIES) as Strategy[])('are read as earlier versions saved them: %s', async (strategy) => {
+  it.each(Object.keys(STRATEGIES) as Strategy[])('are read from the earlier format: %s', async (strategy) => {
     const settings = settingsOf(strategy);
     const saved = trained(FRAGMENTS, settings);
     const named = await savedWhole(saved.state(), FRAGMENTS);
@@ -133,7 +130,7 @@ describe('the tensors of a run’s checkpoint', () => {
     expect(resumed.state()).toEqual(saved.state());
   });
 
-  it('go through a thread of its own, and are handed over at the end', async () => {
+  it('round-trip through the aggregation worker', async () => {
     const settings = settingsOf('diloco');
     const saved = trained(FRAGMENTS, settings);
     const named = await saveCheckpoint(blobs, faceOf(saved), 40);
@@ -146,7 +143,7 @@ describe('the tensors of a run’s checkpoint', () => {
     await whole.close();
   });
 
-  it('are refused when a blob of them is not there, or they are another model’s', async () => {
+  it('are rejected if a blob is missing or the model differs', async () => {
     const settings = settingsOf('diloco');
     const saved = trained(FRAGMENTS, settings);
     const { 'parameters.0': _, ...rest } = await saveCheckpoint(blobs, faceOf(saved), 40);
@@ -164,7 +161,7 @@ describe('the tensors of a run’s checkpoint', () => {
     );
   });
 
-  it('lose what settings that have changed since do not keep', async () => {
+  it('drop optimizer state that changed settings do not use', async () => {
     const saved = trained(FRAGMENTS, settingsOf('diloco'));
     const named = await saveCheckpoint(blobs, faceOf(saved));
     const adam = { ...settingsOf('diloco'), optimizer: 'adam' as const };
@@ -178,7 +175,7 @@ describe('the tensors of a run’s checkpoint', () => {
     ).toBe(true);
   });
 
-  it('begin a run as arrays by name, each asked for once', () => {
+  it('are initialized from named arrays, each read once', () => {
     const asked: string[] = [];
     const arrays = new Map(
       FRAGMENTS.flatMap((f) => f.tensors.map((t) => [t.name, new Float32Array(t.elements)] as const)),

@@ -11,7 +11,7 @@ beforeEach(() => {
   folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-host-'));
 });
 afterEach(() => {
-  // Left behind where the process was killed.
+  // A killed process leaves the mount behind.
   spawnSync('umount', ['-l', path.join(folder, 'runs/victim')]);
   rmSync(folder, { recursive: true, force: true });
 });
@@ -39,7 +39,7 @@ describe('of two runs on one host, one', { timeout: 300_000 }, () => {
     ['loses its store', 'store gone', /Could not (write|delete) .*victim.blobs/, /Fix the cause/],
     ['has a state machine that throws', 'state machine throws', /nobody foresaw \(TypeError/, /run resume victim/],
     ['has a bug in a callback', 'uncaught error', /nobody foresaw \(Error: a bug in a callback/, /run resume victim/],
-    ['is paused', 'pause', /Its islands wait/, /run resume victim/],
+    ['is paused', 'pause', /The islands are waiting/, /run resume victim/],
   ])(
     '%s: it says so, the other trains on, and it goes on when it is resumed',
     async ([, fault, what, fix], { skip }) => {

@@ -19,7 +19,7 @@ afterEach(() => {
   rmSync(folder, { recursive: true, force: true });
 });
 
-/** A process that does this, says what came of it in one line, and stays. */
+/** Starts a process that runs `program`, prints the outcome on one line, and stays alive. */
 function another(program: string): { readonly child: ChildProcess; readonly said: Promise<string> } {
   const text = `
     const { lockRun } = await import(${JSON.stringify(path.join(SOURCE, 'run-lock.ts'))});
@@ -29,7 +29,7 @@ function another(program: string): { readonly child: ChildProcess; readonly said
     try { ${program}; console.log('has it'); } catch (error) { console.log(error.code ?? String(error)); }
     setInterval(() => {}, 1000);
   `;
-  // At the same moment, however long each of them took to begin.
+  // A common start time, regardless of each process's startup delay.
   const at = Math.ceil(Date.now() / 2_000) * 2_000 + 2_000;
   const child = spawn(process.execPath, ['--input-type=module', '-e', text, String(at)], {
     stdio: ['ignore', 'pipe', 'inherit'],
@@ -48,7 +48,7 @@ const killed = (child: ChildProcess): Promise<void> =>
   });
 
 describe('the lock of a run', () => {
-  it('says who has it, and is free again once that process was killed', async () => {
+  it('names its holder, and is released when that process is killed', async () => {
     const { child, said } = another(`globalThis.unlock = lockRun(${JSON.stringify(folder)})`);
     expect(await said).toBe('has it');
     const refused = expect.objectContaining({
@@ -66,7 +66,7 @@ describe('the lock of a run', () => {
     expect(existsSync(path.join(folder, 'run.lock'))).toBe(false);
   }, 60_000);
 
-  it('is not held by a file that names a living process', () => {
+  it('is not held just because run.lock names a live process', () => {
     for (const content of [String(process.ppid), '1', JSON.stringify({ pid: 1, host: 'a', since: 'b' }), '']) {
       writeFileSync(path.join(folder, 'run.lock'), content);
       refuseIfHosted(folder);
@@ -74,13 +74,13 @@ describe('the lock of a run', () => {
     }
   });
 
-  it('is held by one of several that take it at the same moment', async () => {
+  it('is won by exactly one of several concurrent processes', async () => {
     const all = Array.from({ length: 4 }, () => another(`globalThis.unlock = lockRun(${JSON.stringify(folder)})`));
     const said = await Promise.all(all.map((one) => one.said));
     expect(said.toSorted()).toEqual(['HELIO-1005', 'HELIO-1005', 'HELIO-1005', 'has it']);
   }, 60_000);
 
-  it('is held by a coordinator of version 0.1 too, whose database is in use, and nothing of it is touched', async () => {
+  it("respects a version 0.1 coordinator's database lock and changes none of its files", async () => {
     const runs = path.join(folder, 'runs');
     const run = path.join(runs, 'a');
     mkdirSync(run, { recursive: true });
@@ -99,7 +99,7 @@ describe('the lock of a run', () => {
     lockRun(run)();
   }, 60_000);
 
-  it('is not disturbed by those who look', () => {
+  it('is not released by probes', () => {
     const unlock = lockRun(folder);
     for (let i = 0; i < 3; i++) expect(() => refuseIfHosted(folder)).toThrow(/HELIO|trained/);
     expect(() => lockRun(folder)).toThrow(/being trained/);
@@ -107,7 +107,7 @@ describe('the lock of a run', () => {
     lockRun(folder)();
   });
 
-  it('is there from the moment in which a folder is made, and no folder is moved aside under its host', async () => {
+  it("is held from the folder's creation, and a hosted folder is never renamed", async () => {
     const runs = path.join(folder, 'runs');
     mkdirSync(path.join(runs, 'a'), { recursive: true });
     writeFileSync(path.join(runs, 'a', 'old'), '');

@@ -109,7 +109,7 @@ describe("a run's secrets", () => {
     expect(leaksIn(folder, secrets)).toEqual([]);
     expect(existsSync(path.join(folder, 'run.admin'))).toBe(false);
     expect(statSync(findSecrets(folder)!).mode & 0o777).toBe(0o700);
-    // The search finds them where they are.
+    // Control: the search finds them in the old layout.
     toOldLayout(folder);
     expect(leaksIn(folder, secrets)).toHaveLength(5);
   });
@@ -128,7 +128,7 @@ describe("a run's secrets", () => {
     expect(readSecret(folder, 'islands/island-1/island.key')).toBe('key of an island');
   });
 
-  it('stay in an old folder, with a warning, when nothing can be written beside it', async () => {
+  it('stay in an old folder, with a warning, if its parent is not writable', async () => {
     const runs = newRuns();
     const { folder, identity } = await serveOnce(runs, newRun(runs));
     toOldLayout(folder);
@@ -181,7 +181,7 @@ describe("a run's secrets", () => {
     expect(readdirSync(path.join(runs, '.secrets'))).toEqual(['.gitignore']);
   });
 
-  it('are never replaced when missing: resuming says what to do, and both remedies work', async () => {
+  it('are never replaced when missing: the error gives two remedies, and both work', async () => {
     const [runs, other] = [newRuns(), newRuns()];
     const { folder, identity } = await serveOnce(runs, newRun(runs));
     const key = await runPublicKeyOf(folder);
@@ -205,7 +205,7 @@ describe("a run's secrets", () => {
 });
 
 describe('run.admin in the folder of a served run', () => {
-  it('is a token for scripts on this machine, and for nobody who was sent the folder', async () => {
+  it('is a token that works only on this machine', async () => {
     const runs = newRuns();
     let token = '';
     const { folder, identity } = await serveOnce(runs, newRun(runs), async (live) => {

@@ -12,7 +12,7 @@ export const filesBelow = (folder: string): readonly string[] =>
     .filter((name) => statSync(path.join(folder, name), { throwIfNoEntry: false })?.isFile() === true)
     .toSorted();
 
-/** The keys and the token of a run, by file name. Of a PEM file, the end of its first line: that is the key. */
+/** A run's keys and token by file name. For a PEM file, the end of its first line, which holds key material. */
 export function secretTexts(folder: string): Record<string, string> {
   const secrets = findSecrets(folder)!;
   const names = filesBelow(secrets).filter((name) => /\.(key|pem|admin)$/.test(name));

@@ -5,7 +5,7 @@ import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { HostPort } from '../../src/run/network/port.ts';
 
-it('a link names each host before the second address of one, however many interfaces it has', async () => {
+it('a link lists one address of each host before the second address of any', async () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-port-'));
   const own = Array.from({ length: 12 }, (_, i) => ({ address: `172.17.${i}.1`, family: 'IPv4', internal: false }));
   const interfaces = vi.spyOn(os, 'networkInterfaces').mockReturnValue({ bridges: own } as never);

@@ -6,19 +6,19 @@ import { sharedJob } from '../../src/run/prepare/shared-job.ts';
 const told = (data: unknown, more: object = {}) =>
   sharedJob(resolveJob(parseRunFile(JSON.stringify({ data, ...more }), 'r.yaml'), 'r'));
 
-describe('what islands are told of where a host keeps its things', () => {
+describe('the job that islands receive', () => {
   it.each<[string, unknown]>([
     ['a file', '/mnt/secret/a.txt'],
     ['files and globs', { paths: ['../secret/x.txt', '/mnt/b/*.secret'], field: 'body', packing: false }],
     ['a table', { table: ['../t/secret.csv'], target: 'y' }],
     ['images', { images: '/m/secret/i.gz', labels: '/m/secret.gz' }],
-  ])('of data nothing, but how they are read: %s', (_, data) => {
+  ])('has the data format but no data path: %s', (_, data) => {
     const job = told(data);
     expect(JSON.stringify(job)).not.toContain('secret');
     expect(readJob(job)).toEqual({ job, unknown: [] });
   });
 
-  it('of a base and a tokenizer, their names alone', () => {
+  it('has only the names of the base model and the tokenizer', () => {
     const job = told('a.txt', {
       tokenizer: { path: '/home/host/tokens/tokenizer.json' },
       model: { architecture: 'gpt2', base: '../../models/gpt2' },
@@ -27,7 +27,7 @@ describe('what islands are told of where a host keeps its things', () => {
     expect(JSON.stringify(job)).not.toContain('host/');
   });
 
-  it('nothing of what it would pay for them', () => {
+  it('has no market prices', () => {
     expect(told('a.txt', { market: { maxPrice: 0.02 } })).not.toHaveProperty('market');
   });
 });

@@ -45,7 +45,7 @@ describe('a run of simulate', () => {
     expect(worldLines(world, outcome)[1]).toMatch(/^Simulated run: .*kWh.* simulated machines in accelerated time/);
     const answer = await answerOf(folder);
     expect(answer.simulation).toEqual(simulation);
-    expect(answer.sentence).toBe('The simulated run is over, after 60 min 00 s and 500 Wh.');
+    expect(answer.sentence).toBe('The simulated run finished after 60 min 00 s and 500 Wh.');
     rmSync(path.join(folder, 'summary.json'));
     expect(simulationOf({ folder })).toEqual(simulation);
   });

@@ -18,21 +18,21 @@ it('reads a file as text', () => {
   expect(readSource(file, KIND)).toBe('name: café\n');
 });
 
-it('of a file that is not there says where one is found; of a folder, to name a file', () => {
+it('gives a remedy for a missing file and for a folder', () => {
   expect(() => readSource('nowhere.yaml', KIND)).toThrow(
     expect.objectContaining({
       code: 'HELIO-1011',
       message: 'The site file nowhere.yaml cannot be read (ENOENT). Write one.',
     }),
   );
-  expect(() => readSource(folder, KIND)).toThrow(/\(EISDIR\)\. Name a file in it\./);
+  expect(() => readSource(folder, KIND)).toThrow(/\(EISDIR\)\. Specify a file, not a folder\./);
 });
 
 it.each([
   ['a run file', readRunFile, 'HELIO-1001', /The run file nowhere\.yaml .*heliotrope train --help/],
   ['a site file', readSiteFile, 'HELIO-1011', /The site file nowhere\.yaml .*heliotrope provide/],
   ['a homes file', readHomes, 'HELIO-1011', /The homes file nowhere\.yaml .*examples\/homes\.yaml/],
-])('%s that is not there says so with its code', (_, read: (file: string) => unknown, code, message) => {
+])('%s that is missing is reported with its error code', (_, read: (file: string) => unknown, code, message) => {
   expect(() => read('nowhere.yaml')).toThrow(
     expect.objectContaining({ code, message: expect.stringMatching(message) }),
   );

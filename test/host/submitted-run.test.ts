@@ -33,16 +33,16 @@ afterAll(() => {
 const jobOf = (base: string) =>
   submittedJob({ file: `data: a.txt\nmodel: { base: ${base} }`, name: 'x' }, [texts, models]);
 
-describe('the base of a run that is submitted', () => {
+describe('the base model of a submitted run', () => {
   it.each([
     ['a model of the Hub, by the name that everybody gives it', 'sun/small', 'hf://sun/small'],
     ['one in another of the opened folders than the text', 'own/base', path.join(models, 'own/base')],
-  ])('is %s; its rate and context are those for its sizes', async (_, base, found) => {
+  ])('can be %s, and sets the default learning rate and context', async (_, base, found) => {
     const { model, inner, context } = await jobOf(base);
     expect([model.base, inner.rate, context]).toEqual([found, 0.00025, 64]);
   });
 
-  it('is nothing outside of the opened folders', async () => {
+  it('cannot be outside the data roots', async () => {
     await expect(jobOf(path.join(closed, 'own/secret'))).rejects.toThrow(/asks for .*secret.* nothing inside/);
     await expect(jobOf('../closed/own/secret')).rejects.toThrow(/nothing inside/);
   });

@@ -32,7 +32,8 @@ function prepare(table: string, more = '') {
 
 it('learns from gaps and dates, given only a file and a target', async () => {
   const random = seededRandom(40);
-  // A patient is ill if the dose is missing, or the visit is in the second half of the year. No single column tells that.
+  // A patient is ill if the dose is missing or the visit is in the second half of the year. No single column predicts
+  // that.
   const rows = Array.from({ length: 400 }, (_, i) => {
     const [month, hasDose] = [1 + random.integer(12), random.uniform() < 0.7];
     const outcome = !hasDose || month > 6 ? ['ill', 'ILL'] : ['well', 'Well'];
@@ -59,7 +60,7 @@ it('learns from gaps and dates, given only a file and a target', async () => {
   for (let step = 0; step < job.stop.steps; step++) await trainer.step(data.batches(step));
   const { correct, tokens } = await trainer.evaluate(data.heldOut);
   await trainer.release();
-  // The better column alone is right for 85 % of the rows.
+  // The better column alone gives 85 % accuracy.
   expect(correct! / tokens).toBeGreaterThan(0.95);
 });
 

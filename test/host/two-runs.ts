@@ -10,8 +10,8 @@ import { islandPath } from '../../src/protocol/messages.ts';
 import { hostOptions } from './host-options.ts';
 
 /**
- * A process that hosts two runs, each with an island that trains. To one of them something happens; what came of both is written to stdout. Errors that nobody
- * catches are among it: they would end a process that runs tests.
+ * Hosts two training runs, injects a fault into one, and prints the outcome of both. It is a separate process because
+ * uncaught errors would kill the test runner.
  */
 const [fault, folder] = process.argv.slice(2) as [Fault, string];
 export type Fault = 'full disk' | 'store gone' | 'state machine throws' | 'uncaught error' | 'pause';
@@ -88,7 +88,7 @@ const act = async (kind: 'pause' | 'resume'): Promise<void> => (await host.find(
 await Promise.all([merges('victim', 3), merges('witness', 3)]);
 const own = path.join(runs, 'victim');
 if (fault === 'full disk') {
-  // On a disk of its own, which is small.
+  // Move the run to a small file system.
   await act('pause');
   renameSync(own, `${own}.before`);
   mkdirSync(own);
@@ -106,7 +106,7 @@ const filling = setInterval(() => {
   try {
     for (;;) appendFileSync(disk, new Uint8Array(4_096));
   } catch {
-    // It is full.
+    // The disk is full.
   }
 }, 20);
 if (fault === 'store gone') {
@@ -124,7 +124,7 @@ clearInterval(filling);
 const { state, standing } = await now('victim');
 await merges('witness', 5);
 
-// Mended, it goes on where it was, and its island finds it.
+// After the repair, the run resumes and its island reconnects.
 rmSync(disk, { force: true });
 if (fault === 'store gone') {
   rmSync(blobs);

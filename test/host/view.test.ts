@@ -3,7 +3,7 @@ import { emptyView, fold, leftS, speedOf, stepsDone, type View } from '../../src
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
 
-/** What the page and the terminal say of a run's pace. */
+/** Throughput and time estimates for the dashboard and the terminal. */
 
 const phase = (name: View['phase'], atS: number): LiveRecord => ({ kind: 'phase', phase: name, reason: 'a test', atS });
 const island = (name: string, status: 'training' | 'gone', atS: number): LiveRecord => ({
@@ -16,18 +16,18 @@ const begun: readonly LiveRecord[] = [island('a', 'training', 1), island('b', 't
 const seen = (records: readonly LiveRecord[], at: Partial<View> = {}): View =>
   [...begun, ...records].reduce(fold, emptyView(100, at));
 
-describe('the time that is left', () => {
-  it('is by the pace of the islands that train', () => {
+describe('the remaining time', () => {
+  it('follows the step rate of the training islands', () => {
     const view = seen([progress('a', 20, 19), progress('b', 30, 20)]);
     expect([stepsDone(view), leftS(view)]).toEqual([25, 30]);
     expect(stepsDone(fold(view, island('a', 'gone', 21)))).toBe(30);
   });
 
-  it('is by what was trained since, where a run goes on', () => {
+  it('counts only steps since the resume', () => {
     expect(leftS(seen([progress('a', 20, 19), progress('b', 30, 20)], { runStep: 20 }))).toBeCloseTo(150);
   });
 
-  it('is by the last minutes, and not by a pause', () => {
+  it('follows the last minutes and ignores pauses', () => {
     const view = seen([
       ...[progress('a', 20, 20), progress('b', 20, 20), phase('paused', 21), phase('training', 10_000)],
       ...[progress('a', 30, 10_010), progress('b', 30, 10_010)],
@@ -38,21 +38,21 @@ describe('the time that is left', () => {
     expect(leftS(seen([island('b', 'gone', 11), progress('a', 10, 20), ...slow]))).toBeCloseTo(80 * 600);
   });
 
-  it('is not told while nobody trains', () => {
+  it('is unknown while no island trains', () => {
     expect(leftS(emptyView(100))).toBeNull();
     expect(leftS(seen([progress('a', 20, 20), phase('paused', 21)]))).toBeNull();
   });
 });
 
-describe('the speed of an island', () => {
-  it('is what it has trained in the last seconds, with all that it waited for', () => {
+describe('the throughput of an island', () => {
+  it('is its recent token rate, including waiting time', () => {
     const steady = Array.from({ length: 100 }, (_, i) => progress('a', i, 10 + i));
     expect(speedOf(seen(steady), 'a')).toBeCloseTo(100);
-    // It begins anew with its counters after a crash.
+    // Its counters restart after a crash.
     expect(speedOf(seen([...steady, progress('a', 0, 111), progress('a', 4, 113)]), 'a')).toBeCloseTo(200);
   });
 
-  it('is not told of one that is gone, or silent', () => {
+  it('is unknown for an island that has left or is silent', () => {
     const view = seen([progress('a', 1, 11), progress('a', 2, 12)]);
     expect(speedOf(view, 'a')).toBeCloseTo(100);
     expect(speedOf(view, 'a', 100)).toBeNull();

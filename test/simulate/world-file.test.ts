@@ -70,7 +70,9 @@ describe('heliotrope simulate', () => {
     const outer = '{ strategy: streaming, sampling: { sites: 3 } }';
     const source = `run: { parameters: 1e6, steps: 60, tokensPerStep: 100, outer: ${outer} }\nislands: [{ name: a, count: 6, tokensPerS: 50 }]`;
     const read = parseWorld(source, 'w.yaml');
-    expect(() => 'train' in read || describeWorld(read, 'w.yaml')).toThrow(/sampling is for rounds of the whole model/);
+    expect(() => 'train' in read || describeWorld(read, 'w.yaml')).toThrow(
+      /sampling needs synchronous rounds of the whole model/,
+    );
   });
 
   const base = 'run: { parameters: 1e6, steps: 10, tokensPerStep: 100 }\nislands:\n';

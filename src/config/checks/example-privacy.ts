@@ -1,38 +1,38 @@
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Rule } from './rule.ts';
 
-/** What contradicts `inner.differentialPrivacy`, the protection of single examples. */
+/** Settings that conflict with example-level differential privacy (`inner.differentialPrivacy`). */
 export function examplePrivacyRules({ inner, outer, model, data }: Job): readonly Rule[] {
   if (inner.differentialPrivacy === undefined) return [];
   return [
     {
       broken: model.architecture === 'external',
-      what: 'inner.differentialPrivacy clips the gradient of each example, and with model.architecture external the islands have training loops of their own.',
-      remedy: 'Leave it out, and use Opacus in the loop; or have Heliotrope train one of its own models.',
+      what: 'inner.differentialPrivacy clips the gradient of each example, but with model.architecture external the islands run their own training loops.',
+      remedy: "Remove it and use Opacus in your loop, or train one of Heliotrope's built-in models.",
     },
     {
       broken: outer.secureAggregation !== undefined && inner.differentialPrivacy.noise !== undefined,
-      what: 'With inner.differentialPrivacy.noise a site may have spent its ε before the run ends, and one that trains no more hides no update of the others.',
-      remedy: 'Leave noise out: each site then makes as much as lasts for the run.',
+      what: "With inner.differentialPrivacy.noise a site may spend its ε before the run ends. It then stops training and no longer hides the other sites' updates in the secure sum.",
+      remedy: 'Remove noise, so that each site calibrates it to last for the whole run.',
     },
     {
       broken: 'packing' in data && data.packing,
-      what: 'inner.differentialPrivacy protects examples, and with data.packing documents are laid end to end: no row is one of them.',
-      remedy: 'Set data.packing to false: a document is then an example, cut to the context.',
+      what: 'inner.differentialPrivacy protects examples, but data.packing concatenates documents, so a row is not one example.',
+      remedy: 'Set data.packing to false. Each document is then one example, truncated to the context.',
     },
     {
       broken: inner.precision !== 'float32',
-      what: `inner.differentialPrivacy has to know how long each gradient is, and inner.precision ${inner.precision} is too coarse for that.`,
-      remedy: 'Leave inner.precision out.',
+      what: `inner.differentialPrivacy needs accurate gradient norms, and inner.precision ${inner.precision} is too coarse for that.`,
+      remedy: 'Remove inner.precision.',
     },
   ];
 }
 
-/** Told before the run starts. How much noise an island makes follows from how many examples it has: it says that itself. */
+/** Notice at the start of a run. Each island reports its own noise level, which depends on its number of examples. */
 export function examplePrivacyNotices({ inner }: Job): readonly string[] {
   if (inner.differentialPrivacy === undefined) return [];
   const { epsilon, delta } = inner.differentialPrivacy;
   return [
-    `differential privacy of each example: ε ${epsilon} at δ ${delta} at most; an island that gets there trains no more on its data. The fewer examples one has, the more noise it makes`,
+    `example-level differential privacy: at most ε ${epsilon} at δ ${delta}; an island that reaches this budget stops training. Islands with fewer examples add more noise`,
   ];
 }

@@ -1,58 +1,62 @@
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Rule } from './rule.ts';
 
-/** Contradictions of a run file that `outer-checks.ts` refuses: what SCAFFOLD and parts of a model that stay on their islands cannot go together with. */
+/** Settings that conflict with SCAFFOLD or with personal layers. */
 
-/** Islands see the mean of all gradients in how the model moves from one merge to the next: it has to move along that mean, and nothing else. */
+/**
+ * Islands infer the mean gradient from the model's change between merges, so the outer step must be exactly the mean
+ * update.
+ */
 export function scaffoldRules({ outer, inner, model }: Job): readonly Rule[] {
   if (outer.strategy !== 'scaffold') return [];
-  const leftOut = (key: string): string => `Leave outer.${key} out, or choose another strategy.`;
+  const remove = (key: string): string => `Remove outer.${key}, or choose another strategy.`;
   const late = (['overlapSteps', 'exactOverlap', 'localShare', 'carryOver', 'oneStepDelay', 'maxStaleness'] as const)
     .filter((key) => Number(outer[key]) > 0)
     .at(0);
   return [
     {
       broken: model.architecture === 'external',
-      what: 'outer.strategy scaffold corrects each inner step, and with model.architecture external those are the affair of its islands.',
+      what: 'outer.strategy scaffold corrects each inner step, but with model.architecture external the islands run their own training loops.',
       remedy: 'Choose outer.strategy fedavg.',
     },
     {
       broken: inner.optimizer !== 'sgd' || inner.sgdMomentum > 0,
-      what: `outer.strategy scaffold learns an island's mean gradient from where its plain steps lead, and inner.optimizer is ${inner.optimizer}${inner.optimizer === 'sgd' ? ` with a momentum of ${inner.sgdMomentum}` : ''}.`,
-      remedy: 'Leave inner.optimizer and inner.sgdMomentum out, or choose outer.strategy fedprox, which takes any.',
+      what: `outer.strategy scaffold estimates an island's mean gradient from plain SGD steps, but inner.optimizer is ${inner.optimizer}${inner.optimizer === 'sgd' ? ` with a momentum of ${inner.sgdMomentum}` : ''}.`,
+      remedy:
+        'Remove inner.optimizer and inner.sgdMomentum, or choose outer.strategy fedprox, which works with any optimizer.',
     },
     {
       broken:
         outer.rate !== 1 ||
         outer.momentum > 0 ||
         !['nesterov', 'delayed-nesterov', 'momentum'].includes(outer.optimizer),
-      what: `outer.strategy scaffold needs the plain mean of its islands, and outer.optimizer ${outer.optimizer} with rate ${outer.rate} and momentum ${outer.momentum} makes another step of it.`,
-      remedy: 'Leave outer.optimizer, outer.rate and outer.momentum out.',
+      what: `outer.strategy scaffold needs the plain mean of the updates, but outer.optimizer ${outer.optimizer} with rate ${outer.rate} and momentum ${outer.momentum} takes a different step.`,
+      remedy: 'Remove outer.optimizer, outer.rate and outer.momentum.',
     },
     {
       broken: outer.averaging !== 'mean',
-      what: `outer.strategy scaffold needs the plain mean of its islands, and outer.averaging is ${outer.averaging}.`,
-      remedy: leftOut('averaging'),
+      what: `outer.strategy scaffold needs the plain mean of the updates, but outer.averaging is ${outer.averaging}.`,
+      remedy: remove('averaging'),
     },
     {
       broken: outer.upCodec !== 'f32' || outer.downCodec !== 'f32',
-      what: `outer.strategy scaffold would take what ${outer.upCodec === 'f32' ? `outer.downCodec ${outer.downCodec}` : `outer.upCodec ${outer.upCodec}`} rounds for a part of the gradient.`,
-      remedy: 'Leave outer.upCodec and outer.downCodec out.',
+      what: `outer.strategy scaffold would mistake the rounding error of ${outer.upCodec === 'f32' ? `outer.downCodec ${outer.downCodec}` : `outer.upCodec ${outer.upCodec}`} for part of the gradient.`,
+      remedy: 'Remove outer.upCodec and outer.downCodec.',
     },
     {
       broken: outer.fragments > 1,
-      what: `outer.strategy scaffold is for rounds of the whole model, and outer.fragments is ${outer.fragments}.`,
-      remedy: leftOut('fragments'),
+      what: `outer.strategy scaffold needs rounds of the whole model, but outer.fragments is ${outer.fragments}.`,
+      remedy: remove('fragments'),
     },
     {
       broken: outer.pull === 'due' || outer.stepsBySpeed || late !== undefined,
-      what: `outer.strategy scaffold is for islands that take as many steps from the same model, and outer.${outer.pull === 'due' ? 'pull is due' : `${outer.stepsBySpeed ? 'stepsBySpeed' : late} is set`}.`,
-      remedy: leftOut(outer.pull === 'due' ? 'pull' : outer.stepsBySpeed ? 'stepsBySpeed' : (late ?? '')),
+      what: `outer.strategy scaffold needs all islands to take the same number of steps from the same model, but outer.${outer.pull === 'due' ? 'pull is due' : `${outer.stepsBySpeed ? 'stepsBySpeed' : late} is set`}.`,
+      remedy: remove(outer.pull === 'due' ? 'pull' : outer.stepsBySpeed ? 'stepsBySpeed' : (late ?? '')),
     },
     {
       broken: outer.proximal > 0,
-      what: `outer.strategy scaffold keeps islands from drifting apart, and so does outer.proximal ${outer.proximal}, which it would take for a part of the gradient.`,
-      remedy: leftOut('proximal'),
+      what: `outer.strategy scaffold already corrects drift, and would mistake the term of outer.proximal ${outer.proximal} for part of the gradient.`,
+      remedy: remove('proximal'),
     },
   ];
 }
@@ -62,13 +66,13 @@ export function personalRules({ model, data, outer }: Job): readonly Rule[] {
   return [
     {
       broken: !data.private,
-      what: `model.personal ${model.personal} fits each site to data of its own, and here all islands have parts of the same data.`,
-      remedy: 'Set data.private to true, and let each site join with `--data`; or leave model.personal out.',
+      what: `model.personal ${model.personal} adapts to each site's own data, but here all islands train on shards of the same data.`,
+      remedy: 'Set data.private to true and have each site join with `--data`, or remove model.personal.',
     },
     {
       broken: outer.proximal > 0,
-      what: `outer.proximal ${outer.proximal} pulls towards the global model, which has no ${model.personal} of its own with model.personal.`,
-      remedy: 'Leave one of them out.',
+      what: `outer.proximal ${outer.proximal} pulls toward the global model, but with model.personal there is no global ${model.personal}.`,
+      remedy: 'Remove one of them.',
     },
   ];
 }

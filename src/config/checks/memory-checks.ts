@@ -10,11 +10,11 @@ import { requireMemory } from '../../ml/engine/machine-memory.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { placeOfModel } from '../hub/model.ts';
 
-/** Refuses a run that cannot fit this machine. The `folder` is where the job's relative paths start. */
+/** Rejects a run that does not fit in this machine's memory. `folder` is the base of the job's relative paths. */
 
 const SMALLER = 'Choose a smaller model, train adapters on a base (model.lora), or use a machine with more memory.';
 
-/** Without reading the data. Undefined for a base that is not downloaded yet. */
+/** Parameter counts, estimated without reading the data. Undefined if the base model is not downloaded yet. */
 function countsOf(job: Job, folder: string): ParameterCounts | undefined {
   const { base, config } = job.model;
   if (base === undefined || config !== undefined) return minParameterCounts(job);
@@ -45,8 +45,7 @@ export function checkCoordinatorMemory(job: Job, folder: string, trained = count
 }
 
 /**
- * A coordinator and its islands, each in a process of its own.
- *
+ * Checks the memory for a coordinator and its local islands, each in its own process.
  * @param islands how many are certain to train in this machine's RAM
  * @throws HelioError HELIO-2003
  */

@@ -3,7 +3,7 @@ import { isExternal } from '../../protocol/run-file/external.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Rule } from './rule.ts';
 
-/** Contradictions of a run file that `outer-checks.ts` refuses: what settings of Muon's momentum cannot go with. */
+/** Settings that conflict with the options for Muon's momentum. */
 
 export const slowMomentumRules = (job: Job): readonly Rule[] =>
   job.inner.slowMomentum === undefined ? [] : needsMuon(job, 'inner.slowMomentum');
@@ -20,28 +20,37 @@ export function sharedMomentumRules(job: Job): readonly Rule[] {
   });
   return [
     ...needsMuon(job, setting),
-    against(outer.secureAggregation !== undefined, 'needs a second sum, and outer.secureAggregation opens one a round'),
-    against(model.personal !== undefined, 'sends gradients of all matrices, and model.personal keeps a layer at home'),
-    against(outer.sampling !== undefined, 'is for islands that train every round, and outer.sampling picks some'),
-    against(outer.pull === 'due', 'averages over islands, and outer.pull due merges them one by one'),
+    against(
+      outer.secureAggregation !== undefined,
+      'needs a second sum, but outer.secureAggregation reveals only one per round',
+    ),
+    against(
+      model.personal !== undefined,
+      'sends gradients of all matrices, but model.personal keeps one layer private',
+    ),
+    against(
+      outer.sampling !== undefined,
+      'needs every island to train every round, but outer.sampling selects only some',
+    ),
+    against(outer.pull === 'due', 'averages over islands, but outer.pull due merges them one at a time'),
     against(
       outer.maxStaleness > 0,
-      `needs differences to one average, and outer.maxStaleness is ${outer.maxStaleness}`,
+      `needs differences from a common average, but outer.maxStaleness is ${outer.maxStaleness}`,
     ),
-    against(sparse !== undefined, `needs all of a momentum at once, and the codec ${sparse} holds most of it back`),
-    against(outer.fragments === 1_000, 'takes a fragment of its own, and outer.fragments 1000 leaves none'),
+    against(sparse !== undefined, `needs the whole momentum at once, but the codec ${sparse} holds most of it back`),
+    against(outer.fragments === 1_000, 'needs one extra fragment, but outer.fragments 1000 is already the maximum'),
   ];
 }
 
 const needsMuon = (job: Job, setting: string): readonly Rule[] => [
   {
     broken: isExternal(job),
-    what: `${setting} is about the inner optimizer, and with model.architecture external that is the affair of its islands.`,
-    remedy: `Leave ${setting} out.`,
+    what: `${setting} configures the inner optimizer, but with model.architecture external the islands run their own.`,
+    remedy: `Remove ${setting}.`,
   },
   {
     broken: job.inner.optimizer !== 'muon',
-    what: `${setting} is about Muon's momentum, and inner.optimizer is ${job.inner.optimizer}.`,
-    remedy: `Set inner.optimizer to muon, or leave ${setting} out.`,
+    what: `${setting} configures Muon's momentum, but inner.optimizer is ${job.inner.optimizer}.`,
+    remedy: `Set inner.optimizer to muon, or remove ${setting}.`,
   },
 ];

@@ -13,9 +13,11 @@ import { sharedMomentumRules, slowMomentumRules } from './momentum-checks.ts';
 import type { Rule } from './rule.ts';
 import { samplingRules } from './sampling-checks.ts';
 
-/** Checks of outer settings: contradictions are refused, surprises reported. None is changed silently. */
+/**
+ * Checks the `outer` settings. Conflicts are errors and surprising effects are notices. No setting is changed silently.
+ */
 
-/** @throws HelioError HELIO-1001 naming the first contradiction */
+/** @throws HelioError HELIO-1001 for the first conflict */
 export function checkOuter(job: Job): void {
   const { outer, inner, islands } = job;
   const {
@@ -39,7 +41,7 @@ export function checkOuter(job: Job): void {
     },
     {
       broken: overlapSteps >= innerSteps,
-      what: `outer.overlapSteps ${overlapSteps} is no less than outer.innerSteps ${innerSteps}: merges would overtake each other.`,
+      what: `outer.overlapSteps ${overlapSteps} must be less than outer.innerSteps ${innerSteps}, or merges would overtake each other.`,
       remedy: `Choose at most ${innerSteps - 1}.`,
     },
     {
@@ -49,63 +51,63 @@ export function checkOuter(job: Job): void {
     },
     {
       broken: localShare > 0 && overlapSteps === 0 && !exactOverlap,
-      what: `outer.localShare ${localShare} mixes in what an island trained during a merge, and outer.overlapSteps is 0.`,
+      what: `outer.localShare ${localShare} mixes in what an island trained during a merge, but outer.overlapSteps is 0.`,
       remedy: 'Set outer.overlapSteps, or outer.localShare to 0.',
     },
     {
       broken: oneStepDelay && localShare > 0,
-      what: `outer.localShare ${localShare} mixes on arrival, and with outer.oneStepDelay nothing is taken on arrival.`,
+      what: `outer.localShare ${localShare} applies when a merge arrives, but with outer.oneStepDelay merges are not applied on arrival.`,
       remedy: 'Set outer.localShare to 0, or outer.oneStepDelay to false.',
     },
     {
       broken: carryOver && localShare > 0,
-      what: `outer.carryOver keeps all that an island trained during a merge, and outer.localShare ${localShare} a share of it.`,
+      what: `outer.carryOver keeps everything that an island trained during a merge, but outer.localShare ${localShare} keeps only a share.`,
       remedy: 'Set outer.localShare to 0, or outer.carryOver to false.',
     },
     {
       broken: carryOver && oneStepDelay,
-      what: 'outer.carryOver is about what is taken on arrival, and with outer.oneStepDelay nothing is.',
+      what: 'outer.carryOver applies when a merge arrives, but with outer.oneStepDelay merges are not applied on arrival.',
       remedy: 'Choose one of them.',
     },
     {
       broken: exactOverlap && oneStepDelay,
-      what: 'outer.exactOverlap says when what was merged is written, and outer.oneStepDelay that it is with the next contribution.',
+      what: 'outer.exactOverlap applies a merge at a fixed step, but outer.oneStepDelay applies it with the next update.',
       remedy: 'Choose one of them.',
     },
     {
       broken: exactOverlap && pull === 'due',
-      what: 'outer.exactOverlap is a timetable for islands that train side by side, and outer.pull due is for islands one by one.',
+      what: 'outer.exactOverlap is a schedule for synchronous islands, but outer.pull due merges islands one at a time.',
       remedy: 'Choose one of them.',
     },
     {
       broken: oneStepDelay && maxStaleness === 0,
-      what: 'outer.oneStepDelay makes contributions whose base is one merge behind, and outer.maxStaleness 0 leaves those out.',
+      what: 'outer.oneStepDelay produces updates that are one merge stale, but outer.maxStaleness 0 excludes them.',
       remedy: 'Set outer.maxStaleness to 1.',
     },
     {
       broken: oneStepDelay && pull === 'due',
-      what: 'outer.oneStepDelay is for rounds together, and outer.pull due is for islands one by one.',
+      what: 'outer.oneStepDelay needs synchronous rounds, but outer.pull due merges islands one at a time.',
       remedy: 'Choose one of them.',
     },
     {
       broken: outer.momentumPeriod > 1 && outer.optimizer !== 'delayed-nesterov',
-      what: `outer.momentumPeriod ${outer.momentumPeriod} is delayed Nesterov's, and outer.optimizer is ${outer.optimizer}.`,
-      remedy: 'Set outer.optimizer to delayed-nesterov, or leave outer.momentumPeriod out.',
+      what: `outer.momentumPeriod ${outer.momentumPeriod} applies only to delayed-nesterov, but outer.optimizer is ${outer.optimizer}.`,
+      remedy: 'Set outer.optimizer to delayed-nesterov, or remove outer.momentumPeriod.',
     },
     {
       broken: outer.averaging === 'heloco' && (outer.optimizer === 'adam' || outer.optimizer === 'yogi'),
-      what: `outer.averaging heloco compares updates with a momentum that adds them up, and outer.optimizer ${outer.optimizer} keeps none.`,
-      remedy: 'Set outer.optimizer to nesterov, or leave outer.averaging out.',
+      what: `outer.averaging heloco compares updates with a momentum buffer that sums them, but outer.optimizer ${outer.optimizer} has none.`,
+      remedy: 'Set outer.optimizer to nesterov, or remove outer.averaging.',
     },
     {
       broken: outer.strategy === 'muloco' && inner.optimizer !== 'muon',
-      what: `outer.strategy muloco has Muon inside, and inner.optimizer is ${inner.optimizer}.`,
-      remedy: 'Leave inner.optimizer out, or choose outer.strategy diloco.',
+      what: `outer.strategy muloco uses Muon as its inner optimizer, but inner.optimizer is ${inner.optimizer}.`,
+      remedy: 'Remove inner.optimizer, or choose outer.strategy diloco.',
     },
     {
       broken: outer.errorFeedback === false && sparse !== undefined,
-      what: `The codec ${sparse} holds most of an update back for later, and with outer.errorFeedback false that is never sent.`,
-      remedy: 'Leave outer.errorFeedback out, or choose a codec that keeps every number, such as int2.',
+      what: `The codec ${sparse} holds most of an update back for later, but with outer.errorFeedback false that part is never sent.`,
+      remedy: 'Remove outer.errorFeedback, or choose a dense codec such as int2.',
     },
     ...butterflyRules(job),
     ...samplingRules(job),
@@ -121,60 +123,63 @@ export function checkOuter(job: Job): void {
   if (broken !== undefined) throw new HelioError('HELIO-1001', broken.what, broken.remedy);
 }
 
-/** How many times as much as another an island may count where their updates hide one another (`island/secure-site.ts`). */
-const MOST_APART = 8;
+/**
+ * Maximum ratio between island weights under secure aggregation. A much heavier update would not be hidden by the
+ * others.
+ */
+const MAX_WEIGHT_RATIO = 8;
 
-const weightsApart = (siteWeights: OuterSettings['siteWeights'] = {}): number => {
+const weightRatio = (siteWeights: OuterSettings['siteWeights'] = {}): number => {
   const weights = [1, ...Object.values(siteWeights)];
   return Math.max(...weights) / Math.min(...weights);
 };
 
-/** What cannot go together with secure aggregation, as the coordinator would have to see single updates for it. */
+/** Settings that conflict with secure aggregation, mostly because the coordinator would need individual updates. */
 function secureRules({ outer, model, islands }: Job): readonly Rule[] {
   const { secureAggregation, averaging, upCodec, pull, fragments, maxStaleness, sampling, siteWeights } = outer;
   if (secureAggregation === undefined) return [];
   const { minSites, committee } = secureAggregation;
-  const most = committee === 'all' ? MAX_COMPLETE_SITES : MAX_SUM_SITES;
+  const maxSites = committee === 'all' ? MAX_COMPLETE_SITES : MAX_SUM_SITES;
   return [
     {
       broken: averaging !== 'mean',
-      what: `outer.averaging ${averaging} compares the updates of single islands, and with outer.secureAggregation nobody sees them.`,
-      remedy: 'Leave outer.averaging out: under masks only a weighted mean can be made.',
+      what: `outer.averaging ${averaging} compares individual updates, but outer.secureAggregation hides them.`,
+      remedy: 'Remove outer.averaging: secure aggregation supports only a weighted mean.',
     },
     {
       broken: upCodec !== 'f32',
-      what: `outer.upCodec ${upCodec} has a scale for each island's numbers, and with outer.secureAggregation they are added up as they are.`,
-      remedy: 'Leave outer.upCodec out. outer.downCodec may be any.',
+      what: `outer.upCodec ${upCodec} scales each island's values differently, but outer.secureAggregation sums them without decoding.`,
+      remedy: 'Remove outer.upCodec. Any outer.downCodec is allowed.',
     },
     {
       broken: pull === 'due',
-      what: 'outer.pull due merges islands one by one, and outer.secureAggregation is to hide single ones.',
+      what: 'outer.pull due merges islands one at a time, but outer.secureAggregation must hide individual updates.',
       remedy: 'Choose a strategy with rounds, such as fedavg or diloco.',
     },
     {
       broken: fragments > 1 || maxStaleness > 0,
-      what: `outer.secureAggregation is for islands that train from the same model, and with outer.${fragments > 1 ? `fragments ${fragments}` : `maxStaleness ${maxStaleness}`} they do not: a host could single one out.`,
+      what: `outer.secureAggregation needs all islands to train from the same model, but with outer.${fragments > 1 ? `fragments ${fragments}` : `maxStaleness ${maxStaleness}`} they do not: a host could single one out.`,
       remedy: 'Choose a strategy with rounds of the whole model, such as fedavg or diloco.',
     },
     {
-      broken: islands < minSites || (sampling === undefined && islands > most),
-      what: `outer.secureAggregation${committee === 'all' ? ' with committee all' : ''} is for ${minSites} to ${most} islands, and there are ${islands}.`,
+      broken: islands < minSites || (sampling === undefined && islands > maxSites),
+      what: `outer.secureAggregation${committee === 'all' ? ' with committee all' : ''} needs ${minSites} to ${maxSites} islands, but there are ${islands}.`,
       remedy:
         islands < minSites
-          ? `Invite more: set islands to at least ${minSites}.`
+          ? `Invite more sites, and set islands to at least ${minSites}.`
           : islands <= MAX_SUM_SITES
-            ? 'Leave outer.secureAggregation.committee out: then some of them hold shares, and all watch what is opened.'
-            : 'Let some of them train each round: outer.sampling.',
+            ? 'Remove outer.secureAggregation.committee. A subset of the islands then holds the shares, and all islands check what is revealed.'
+            : 'Select a subset for each round with outer.sampling.',
     },
     {
-      broken: weightsApart(siteWeights) > MOST_APART && sampling?.by !== 'weight',
-      what: `outer.siteWeights are up to ${Number(weightsApart(siteWeights).toPrecision(3))} times apart, and beside those that count for little, outer.secureAggregation hides nobody.`,
-      remedy: `Choose weights that are ${MOST_APART} times apart at most; who is not named has 1.`,
+      broken: weightRatio(siteWeights) > MAX_WEIGHT_RATIO && sampling?.by !== 'weight',
+      what: `outer.siteWeights differ by a factor of up to ${Number(weightRatio(siteWeights).toPrecision(3))}, so outer.secureAggregation cannot hide a heavy site among light ones.`,
+      remedy: `Choose weights within a factor of ${MAX_WEIGHT_RATIO}. Sites that are not listed have weight 1.`,
     },
     {
       broken: model.architecture === 'external' && model.tokensPerStep === undefined,
-      what: 'outer.secureAggregation has to know how much an island can weigh, and model.tokensPerStep is missing.',
-      remedy: 'Say how many tokens or examples a step has at most.',
+      what: "outer.secureAggregation needs an upper bound on an island's weight, but model.tokensPerStep is missing.",
+      remedy: 'Set it to the maximum number of tokens or examples per step.',
     },
   ];
 }
@@ -186,30 +191,29 @@ function privacyRules({ outer }: Job): readonly Rule[] {
   return [
     {
       broken: secureAggregation === undefined,
-      what: 'outer.differentialPrivacy has each island add a part of the noise, which hides nothing but their sum.',
+      what: 'With outer.differentialPrivacy each island adds only a share of the noise, which protects the sum but not individual updates.',
       remedy: 'Add outer.secureAggregation: {}.',
     },
     {
       broken: siteWeights !== undefined && sampling?.by !== 'weight',
-      what: 'With outer.differentialPrivacy all islands count alike, and outer.siteWeights would change nothing.',
-      remedy: 'Leave outer.siteWeights out, or pick islands by them: outer.sampling.by weight.',
+      what: 'With outer.differentialPrivacy all islands have equal weight, so outer.siteWeights would have no effect.',
+      remedy: 'Remove outer.siteWeights, or sample islands by them: outer.sampling.by weight.',
     },
     {
       broken: epsilonOf(differentialPrivacy, 1) > epsilon,
-      what: `outer.differentialPrivacy.noise ${noise} spends ε ${epsilonOf(differentialPrivacy, 1).toFixed(2)} with the first merge, and epsilon is ${epsilon}.`,
-      remedy: 'Leave noise out: it then fits to epsilon and the length of the run.',
+      what: `outer.differentialPrivacy.noise ${noise} spends ε ${epsilonOf(differentialPrivacy, 1).toFixed(2)} in the first merge, but epsilon is ${epsilon}.`,
+      remedy: 'Remove noise, so that it is calibrated to epsilon and the length of the run.',
     },
   ];
 }
 
 /**
- * What a run that has begun cannot change: its islands, its merges and what its optimizer remembers are cut so, and kept so.
- *
- * @param before as of its last session; of an earlier version some may be missing
+ * Rejects changes on resume to settings that determine the layout of the stored fragments and optimizer state.
+ * @param before the settings of the last session; earlier versions may lack some
  * @throws HelioError HELIO-1001
  */
 export function checkContinued(before: Partial<OuterSettings>, now: OuterSettings): void {
-  // Of one whose code is gone nobody knows what it kept.
+  // An optimizer that is no longer registered may have kept a second buffer.
   const mayKeep = (name: string): boolean => !OUTER_OPTIMIZERS.names.includes(name) || keepsSecond(name);
   const second = (name: string): string | false => mayKeep(name) && name.replace(/^yogi$/, 'adam');
   const changed = (['fragments', 'fragmentation', 'optimizer', 'shareMomentumEvery'] as const).find((key) => {
@@ -217,19 +221,22 @@ export function checkContinued(before: Partial<OuterSettings>, now: OuterSetting
     if (key === 'shareMomentumEvery') return (was === undefined) !== (now[key] === undefined);
     if (was === undefined || was === now[key]) return false;
     if (key === 'fragmentation') return now.fragments > 1;
-    // A sum of differences is no second moment: of one optimizer it is taken for the other's.
+    // The second buffer means different things to different optimizers and must not be reinterpreted.
     const [old, own] = [second(before.optimizer ?? now.optimizer), second(now.optimizer)];
     return key === 'fragments' || (old !== false && own !== false && old !== own);
   });
   if (changed === undefined) return requireSamePrivacy(before, now);
   throw new HelioError(
     'HELIO-1001',
-    `outer.${changed} is ${now[changed] ?? 'left out'}, and this run was begun with ${before[changed] ?? 'none'}.`,
-    `${before[changed] === undefined ? 'Leave it out' : `Set it back to ${before[changed]}`} in its run.yaml, or start another run. Nothing was changed.`,
+    `outer.${changed} is ${now[changed] ?? 'not set'}, but this run was started with ${before[changed] ?? 'none'}.`,
+    `${before[changed] === undefined ? 'Remove it' : `Set it back to ${before[changed]}`} in its run.yaml, or start another run. Nothing was changed.`,
   );
 }
 
-/** What was said of each island is counted in sums of one noise: with another, or others in them, ε would not be what it is said to be. */
+/**
+ * The privacy accountant assumes the same noise and sampling in every sum. Changing them would make the reported ε
+ * wrong.
+ */
 function requireSamePrivacy(before: Partial<OuterSettings>, now: OuterSettings): void {
   const [old, own] = [before.differentialPrivacy, now.differentialPrivacy];
   if (old === undefined) return;
@@ -238,18 +245,18 @@ function requireSamePrivacy(before: Partial<OuterSettings>, now: OuterSettings):
   if (own !== undefined && key === undefined && !isSampled) return;
   const [what, was] =
     own === undefined
-      ? ['differentialPrivacy is left out', 'it']
+      ? ['differentialPrivacy is not set', 'it']
       : key === undefined
-        ? [`sampling is ${now.sampling === undefined ? 'left out' : 'new'}`, 'differential privacy']
+        ? [`sampling is ${now.sampling === undefined ? 'not set' : 'new'}`, 'differential privacy']
         : [`differentialPrivacy.${key} is ${own[key]}`, String(old[key])];
   throw new HelioError(
     'HELIO-1001',
-    `outer.${what}, and this run was begun with ${was}: its ε could not be counted any more.`,
+    `outer.${what}, but this run was started with ${was}: its ε could no longer be accounted for.`,
     'Set it back in its run.yaml, or start another run. Nothing was changed.',
   );
 }
 
-/** What the settings make of a run that its owner may not expect, a sentence each. */
+/** Notices about effects of the settings that the user may not expect. */
 export function outerNotices({ outer, inner, model, islands, stop }: Job): readonly string[] {
   const { strategy, innerSteps, fragments, averaging, faultyShare, momentum } = outer;
   const { steps } = stop;
@@ -261,11 +268,11 @@ export function outerNotices({ outer, inner, model, islands, stop }: Job): reado
   return [
     ...when(
       outer.secureAggregation !== undefined,
-      'outer.secureAggregation hides updates from everybody: nobody can see either when an island that lies spoils a merge. Invite only islands that you trust.',
+      'outer.secureAggregation hides individual updates, so a malicious island can corrupt a merge undetected. Invite only islands that you trust.',
     ),
     ...when(
       model.personal !== undefined,
-      'model.personal: each island trains a last layer of its own, and the model that this run leaves here has none that was trained. Losses are those of the islands’ own models.',
+      'model.personal: each island trains its own last layer, so the last layer of the model saved here is untrained. Losses are those of the islands’ own models.',
     ),
     ...when(
       innerSteps > steps,
@@ -273,27 +280,27 @@ export function outerNotices({ outer, inner, model, islands, stop }: Job): reado
     ),
     ...when(
       !isEndless(steps) && innerSteps < steps && steps % innerSteps !== 0,
-      `stop.steps ${steps} is no multiple of outer.innerSteps ${innerSteps}: the last round has only ${steps % innerSteps} steps.`,
+      `stop.steps ${steps} is not a multiple of outer.innerSteps ${innerSteps}: the last round has only ${steps % innerSteps} steps.`,
     ),
     ...when(
       innerSteps % fragments !== 0,
-      `outer.innerSteps ${innerSteps} is no multiple of outer.fragments ${fragments}: fragments are due at steps ${dueSteps.join(', ')} of a round.`,
+      `outer.innerSteps ${innerSteps} is not a multiple of outer.fragments ${fragments}: fragments are due at steps ${dueSteps.join(', ')} of a round.`,
     ),
     ...when(
       outer.downCodec !== 'f32' && sendsWhole(outer),
-      `outer.downCodec ${outer.downCodec} carries differences, and with outer.${outer.pull === 'due' ? 'pull due' : 'sampling'} an island misses merges: merged fragments come back whole, in f32.`,
+      `outer.downCodec ${outer.downCodec} encodes differences, but with outer.${outer.pull === 'due' ? 'pull due' : 'sampling'} islands skip merges: merged fragments are sent in full, in f32.`,
     ),
     ...when(
       averaging.endsWith('krum') && islands <= 2 * faulty + 2,
-      `outer.averaging ${averaging} promises to survive ${faulty} of more than ${2 * faulty + 2} islands, and there are ${islands}: here it is a heuristic.`,
+      `outer.averaging ${averaging} needs more than ${2 * faulty + 2} islands to tolerate ${faulty} malicious, but there are ${islands}: here it is a heuristic.`,
     ),
     ...when(
       inner.optimizer === 'muon' && hasMomentum && momentum >= 0.9,
-      `outer.momentum ${momentum} is the papers', who have AdamW inside; with Muon inside it overshoots. Say inner.optimizer adamw, or an outer.momentum of 0.7 at most.`,
+      `outer.momentum ${momentum} comes from papers that use AdamW as the inner optimizer, and overshoots with Muon. Set inner.optimizer to adamw, or outer.momentum to at most 0.7.`,
     ),
     ...when(
       strategy === 'auto' && sparse !== undefined && momentum > 0.3,
-      `outer.momentum ${momentum} runs on without what ${sparse} holds back, and such runs may diverge: left out, it is 0 beside that codec.`,
+      `outer.momentum ${momentum} keeps pushing while ${sparse} holds back part of each update, so the run may diverge. The default with that codec is 0.`,
     ),
   ];
 }

@@ -1,4 +1,4 @@
-/** A contradiction of settings that is refused: what is wrong, and what to do. */
+/** A rule against conflicting settings: whether it is violated, the problem and the remedy. */
 export interface Rule {
   readonly broken: boolean;
   readonly what: string;

@@ -4,11 +4,10 @@ import { Tally } from '../../data/images/tally.ts';
 import { filesOf } from '../../data/text/corpus-files.ts';
 
 /**
- * Reads `data: FOLDER` as `data: { images: FOLDER }` where the folder has images, and either it has no text or the model
- * is one for images. This looks at the disk, so it is for local run files only, never for submitted ones.
- *
+ * Reads `data: FOLDER` as `data: { images: FOLDER }` if the folder has images, and either it has no text or the model
+ * is an image model. This accesses the disk, so it must never be used for submitted run files.
  * @param file the YAML document before validation
- * @param base the folder that relative paths start from
+ * @param base the base of relative paths
  */
 export function withImageShorthand(file: unknown, base: string): unknown {
   const { data, model } = (file ?? {}) as { data?: unknown; model?: { architecture?: unknown } | null };

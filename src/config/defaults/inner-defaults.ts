@@ -2,11 +2,14 @@ import { isEndless } from '../../protocol/run-file/endless.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import type { Job, RunFile } from '../../protocol/run-file/run-file.ts';
 
-/** What a run file leaves open of `inner`. */
+/** Defaults for the `inner` settings of a run file. */
 
 type Optimizer = Job['inner']['optimizer'];
 
-/** Muon costs as much for each step of a large model as thousands of tokens: a base, which has learned with AdamW, goes on with that. */
+/**
+ * Muon by default. Full fine-tuning uses AdamW, as the base model did, because a Muon step on a large model costs as
+ * much as thousands of tokens.
+ */
 export function optimizerOf(file: RunFile): Optimizer {
   if (file.inner.optimizer !== undefined) return file.inner.optimizer;
   if (file.outer.strategy === 'scaffold') return 'sgd';
@@ -14,10 +17,9 @@ export function optimizerOf(file: RunFile): Optimizer {
 }
 
 /**
- * `inner` with the choices that depend on the rest of the run.
- *
- * @param twoBits H of a run in two bits, whose inner optimizer was tuned with them; undefined of all others
- * @param baseWidth of the base, where there is one and it can be read
+ * Fills in the `inner` settings that depend on the rest of the run.
+ * @param twoBits the inner steps of a run with 2-bit updates, which has its own tuned defaults; otherwise undefined
+ * @param baseWidth width of the base model, if there is a readable one
  */
 export function resolveInner(file: RunFile, twoBits: { readonly innerSteps: number } | undefined, baseWidth = NARROW) {
   const { steps } = file.stop;
@@ -28,69 +30,76 @@ export function resolveInner(file: RunFile, twoBits: { readonly innerSteps: numb
     rate,
     adamRate: ADAM_SHARE * rate,
     schedule: isEndless(steps) ? 'inverse-time' : 'cosine',
-    // A rate that rises to the end of a short run would never be the one that was chosen.
+    // In a short run, a full-length warm-up would never reach the chosen learning rate.
     warmUpSteps: Math.min(WARM_UP_STEPS, Math.floor(steps / 2)),
-    // Its rates are so much higher that the decay of the others would eat the model.
+    // SGD's learning rate is so high that the usual weight decay would shrink the weights too fast.
     ...(optimizer === 'sgd' ? { weightDecay: 0 } : {}),
     ...(file.outer.strategy === 'scaffold' ? SCAFFOLD_INNER : {}),
-    ...(twoBits === undefined ? {} : besideTwoBits(file, twoBits.innerSteps, usualRate)),
+    ...(twoBits === undefined ? {} : twoBitInnerDefaults(file, twoBits.innerSteps, usualRate)),
     ...file.inner,
     optimizer,
   };
 }
 
-/** Measured in docs/decisions/0025-default-rule.md, at widths of 64 and 128. */
-function besideTwoBits(file: RunFile, innerSteps: number, ofLength: number) {
+/** Inner settings for 2-bit updates, tuned at widths of 64 and 128 (docs/decisions/0025-default-rule.md). */
+function twoBitInnerDefaults(file: RunFile, innerSteps: number, lengthRate: number) {
   const { inner, stop, batch } = file;
   const { width = NARROW } = file.model;
   const narrowness = Math.min(2, Math.max(1, NARROW / width));
-  const ofWidth = ofLength * Math.sqrt(narrowness);
-  // A larger batch has less noise, and bears a longer step. That was measured from 8 to 32 sequences; without an end it does not pay.
+  const widthRate = lengthRate * Math.sqrt(narrowness);
+  // A larger batch has less noise and tolerates a higher learning rate. Measured for 8 to 32 sequences; it does not
+  // help an endless run.
   const forBatch = isEndless(stop.steps) ? 1 : Math.cbrt(Math.min(4, Math.max(1, batch / 8)));
-  const { rate = twoDigits(ofWidth * forBatch) } = inner;
-  // The embedding's best rate goes by the width, and not by the run's length. Who lowers inner.rate wants all to be lower.
-  const byWidth = Math.min(MOST_ADAM, ADAM_TIMES_WIDTH / width) * Math.min(1, rate / twoDigits(ofWidth));
+  const { rate = twoDigits(widthRate * forBatch) } = inner;
+  // The best embedding learning rate depends on the width, not on the run's length. A lowered inner.rate lowers it too.
+  const byWidth = Math.min(MAX_ADAM_RATE, ADAM_TIMES_WIDTH / width) * Math.min(1, rate / twoDigits(widthRate));
   return {
     rate,
     adamRate: Number(Math.max(ADAM_SHARE * rate, byWidth).toPrecision(3)),
-    // What an island remembers beyond a round is mostly its own noise.
+    // Momentum carried beyond one round is mostly the island's own noise.
     muonMomentum: innerSteps < 10 ? 0.7 : 0.8,
-    // Momentum outside repeats the decay of a round, as it does all that islands agree on.
+    // Outer momentum amplifies weight decay, like everything that islands agree on.
     weightDecay: { matrix: 0.05, embedding: 0 },
-    // And it takes some rounds to build up, which is a warm-up of its own.
+    // Outer momentum takes several rounds to build up, which already acts as a warm-up.
     warmUpSteps: Math.min(WARM_UP_STEPS / 2, Math.floor(stop.steps / 2)),
-    ...(isEndless(stop.steps) ? WITHOUT_END : {}),
+    ...(isEndless(stop.steps) ? ENDLESS_INNER : {}),
   };
 }
-/** A rate that falls sooner is too low after some thousand steps: docs/decisions/0023-no-end-date.md. */
-const WITHOUT_END = { holdSteps: 300, weightDecay: { matrix: 0.025, embedding: 0 } } as const;
+/**
+ * If the learning rate decays sooner, it is too low after a few thousand steps (docs/decisions/0023-no-end-date.md).
+ */
+const ENDLESS_INNER = { holdSteps: 300, weightDecay: { matrix: 0.025, embedding: 0 } } as const;
 const twoDigits = (rate: number): number => Number(rate.toPrecision(2));
-const MOST_ADAM = 0.05;
+const MAX_ADAM_RATE = 0.05;
 const ADAM_TIMES_WIDTH = 3.2;
 
-/** Control variates are means of plain gradients. Those of a single island need not be short where the mean of all is nothing. */
+/**
+ * Control variates are means of plain gradients. One island's gradient can be large even where the mean is zero, so
+ * clipping is loose.
+ */
 const SCAFFOLD_INNER = { sgdMomentum: 0, clipNorm: 10 } as const;
 
 /**
- * Muon's falls with the root of the run's length, and AdamW beside it has a share of it: docs/decisions/0012-inner-optimizer.md. A base has
- * learned already, and is not to unlearn that: the wider it is, the lower its rate (docs/decisions/0015-fine-tuning-rates.md).
+ * The default learning rate. Muon's falls with the square root of the run's length
+ * (docs/decisions/0012-inner-optimizer.md). Fine-tuning uses lower rates for wider base models, to limit forgetting
+ * (docs/decisions/0015-fine-tuning-rates.md).
  */
 function defaultRate(optimizer: Job['inner']['optimizer'], { model, stop, outer }: RunFile, baseWidth: number): number {
-  if (model.base !== undefined && model.lora !== undefined) return ADAPTERS[optimizer];
-  if (model.base !== undefined) return twoDigits(WHOLE[optimizer] * Math.min(1, NARROW / baseWidth));
+  if (model.base !== undefined && model.lora !== undefined) return ADAPTER_RATES[optimizer];
+  if (model.base !== undefined) return twoDigits(FULL_TUNING_RATES[optimizer] * Math.min(1, NARROW / baseWidth));
   const { steps } = stop;
-  if (optimizer === 'muon' && isEndless(steps)) return MOST_MUON;
+  if (optimizer === 'muon' && isEndless(steps)) return MAX_MUON_RATE;
   if (optimizer === 'muon') {
-    const rate = Math.min(MOST_MUON, Math.max(0.004, twoDigits(0.6 / Math.sqrt(steps))));
-    // The mean of single steps is shorter than each of them, and nothing has drifted apart yet.
+    const rate = Math.min(MAX_MUON_RATE, Math.max(0.004, twoDigits(0.6 / Math.sqrt(steps))));
+    // The mean of single steps has a smaller norm than each step, and islands have not drifted apart.
     return outer.strategy === 'data-parallel' ? 2 * rate : rate;
   }
   return optimizer === 'adamw' ? 0.004 : 0.05;
 }
-const MOST_MUON = 0.03;
-const ADAPTERS = { muon: 0.005, adamw: 0.002, sgd: 0.05 } as const;
-/** At a width of {@link NARROW}. */
-const WHOLE = { muon: 0.002, adamw: 0.0005, sgd: 0.005 } as const;
+const MAX_MUON_RATE = 0.03;
+const ADAPTER_RATES = { muon: 0.005, adamw: 0.002, sgd: 0.05 } as const;
+/** Full fine-tuning learning rates at a width of {@link NARROW}. */
+const FULL_TUNING_RATES = { muon: 0.002, adamw: 0.0005, sgd: 0.005 } as const;
 const NARROW = 128;
 const ADAM_SHARE = 0.8;
 const WARM_UP_STEPS = 20;

@@ -5,12 +5,11 @@ import { isEndless } from '../../protocol/run-file/endless.ts';
 import { type RunFile, USUAL_MERGES } from '../../protocol/run-file/run-file.ts';
 import { optimizerOf } from './inner-defaults.ts';
 
-/** What a run file leaves open of `outer`. */
+/** Defaults for the `outer` settings of a run file. */
 
 /**
- * A strategy's settings under what the file says.
- *
- * @param twoBits as {@link suitsTwoBits} says
+ * The strategy's settings, overridden by those in the file.
+ * @param twoBits the result of {@link suitsTwoBits}
  */
 export function resolveOuter(file: RunFile, twoBits: boolean) {
   const { strategy, ...given } = file.outer;
@@ -19,59 +18,62 @@ export function resolveOuter(file: RunFile, twoBits: boolean) {
   const { innerSteps = usual.innerSteps, startSteps = usual.startSteps } = given;
   const { innerStepsGrowth = usual.innerStepsGrowth } = given;
   const rounds = roundsIn(steps, { innerSteps, innerStepsGrowth, startSteps });
-  // A small model has fewer layers than a strategy has fragments, and short rounds fewer steps.
+  // Limit the strategy's fragments to the model's layers and to the steps in a round.
   const { layers = usual.fragments } = file.model;
   return {
     strategy,
     ...usual,
     tailAverage: tailAverageOf(steps, rounds, twoBits),
     fragments: Math.min(usual.fragments, layers, innerSteps),
-    ...underMasks(file),
+    ...secureAggregationDefaults(file),
     ...given,
     innerSteps,
-    differentialPrivacy: withNoise(given.differentialPrivacy, sumsOfOne(file, rounds)),
+    differentialPrivacy: withNoise(given.differentialPrivacy, sumsPerIsland(file, rounds)),
   };
 }
 
-/** γ of the mean of merges that a run ends with: docs/decisions/0023-no-end-date.md and 0025-default-rule.md. */
+/** γ of the weight average that a run ends with (docs/decisions/0023-no-end-date.md and 0025-default-rule.md). */
 function tailAverageOf(steps: number, rounds: number, twoBits: boolean): number {
-  // In two bits the rate stays high for longer, and there is more noise to average out.
+  // With 2-bit updates the learning rate stays high for longer, so there is more noise to average out.
   if (isEndless(steps)) return twoBits ? 10 : 16;
-  // A short planned run gains next to nothing. And whoever measures the mean is sent it whole: as many bytes as eight rounds.
+  // A short run gains almost nothing, and sending the average for validation costs as many bytes as eight rounds.
   return twoBits && steps >= 1_600 && rounds >= 100 ? 16 : 0;
 }
 
-/** Numbers are added up as they are there: other codecs have a scale for each block. */
-const underMasks = ({ outer }: RunFile) => (outer.secureAggregation === undefined ? {} : ({ upCodec: 'f32' } as const));
+/** Secure aggregation sums values without decoding, which rules out codecs with per-block scales. */
+const secureAggregationDefaults = ({ outer }: RunFile) =>
+  outer.secureAggregation === undefined ? {} : ({ upCodec: 'f32' } as const);
 
 function shapeOf(file: RunFile): RunShape {
   const { innerSteps, upCodec, downCodec } = file.outer;
   const run = { islands: file.islands, steps: file.stop.steps, inner: optimizerOf(file) };
-  return { ...run, innerSteps, upCodec, downCodec, ...underMasks(file) };
+  return { ...run, innerSteps, upCodec, downCodec, ...secureAggregationDefaults(file) };
 }
 
 /**
- * Whether the default rule sends in two bits. That was measured for a new language model with Muon, in plain rounds. Two bits without error feedback shorten an update and
- * coarsen it: so whoever says how updates travel, are averaged or are stepped along keeps four, which do to them what is said.
+ * Whether the default strategy uses 2-bit updates. They were measured only for a new language model with Muon in plain
+ * rounds. Without error feedback they shrink and coarsen an update, so a file that sets a codec, averaging rule or
+ * outer optimizer gets 4 bits, where those settings behave as specified.
  */
 export function suitsTwoBits(file: RunFile): boolean {
   const shape = shapeOf(file);
   const { model, inner } = file;
   const { strategy, ...given } = file.outer;
   const isNew = (model.architecture === 'llama' || model.architecture === 'gpt2') && model.base === undefined;
-  // int2 has no code for zero: rows of an untied embedding that no token has touched would drift.
+  // int2 cannot encode zero, so unused rows of an untied embedding would drift.
   const isTied = model.tied !== false;
   const ruled: Readonly<Record<string, unknown>> = { ...chooseSettings({ ...shape, twoBits: true }) };
-  // To write out what the rule chooses changes nothing. But codecs and rules of averaging are named to be compared, and so all are in four bits.
+  // Spelling out a default changes nothing, except for codecs and averaging rules: users set those to compare them, so
+  // all use 4 bits.
   const isPlain = Object.entries(given).every(
-    ([key, value]) => BESIDE_TWO_BITS.has(key) || (value === ruled[key] && !/Codec$|^averaging$/.test(key)),
+    ([key, value]) => TWO_BIT_COMPATIBLE_KEYS.has(key) || (value === ruled[key] && !/Codec$|^averaging$/.test(key)),
   );
   const isMuon = shape.inner === 'muon' && inner.differentialPrivacy === undefined;
   return strategy === 'auto' && isNew && isTied && isPlain && isMuon;
 }
 
-/** Of `outer`: when islands are merged and who counts, and what is kept beside the model. */
-const BESIDE_TWO_BITS: ReadonlySet<string> = new Set<keyof RunFile['outer']>([
+/** `outer` keys that are compatible with 2-bit updates: merge timing, island weighting and weight averaging. */
+const TWO_BIT_COMPATIBLE_KEYS: ReadonlySet<string> = new Set<keyof RunFile['outer']>([
   'innerSteps',
   'innerStepsGrowth',
   'startSteps',
@@ -84,7 +86,10 @@ const BESIDE_TWO_BITS: ReadonlySet<string> = new Set<keyof RunFile['outer']>([
   'tailAverage',
 ]);
 
-/** Of a run in two bits whose rounds are shorter for that: to validate and to save is not to take twice the time. */
+/**
+ * With the shorter rounds of 2-bit updates, validates and checkpoints half as often per merge, so that their cost does
+ * not double.
+ */
 export function asOftenInShortRounds(file: RunFile, innerSteps: number) {
   const isShorter = file.outer.innerSteps === undefined && innerSteps < chooseSettings(shapeOf(file)).innerSteps;
   if (!isShorter) return {};
@@ -94,11 +99,11 @@ export function asOftenInShortRounds(file: RunFile, innerSteps: number) {
   };
 }
 
-/** How many sums any one island is in. */
-const sumsOfOne = ({ outer: { sampling }, islands }: RunFile, rounds: number): number =>
+/** The maximum number of sums that one island contributes to. */
+const sumsPerIsland = ({ outer: { sampling }, islands }: RunFile, rounds: number): number =>
   sampling === undefined ? rounds : roundsOfOne(sampling, islands, rounds);
 
-/** As much noise as lets ε last for all merges of the run. */
+/** Calibrates the noise so that ε lasts for all merges of the run. */
 function withNoise(privacy: RunFile['outer']['differentialPrivacy'], rounds: number): DifferentialPrivacy | undefined {
   if (privacy === undefined) return undefined;
   return { ...privacy, noise: privacy.noise ?? noiseFor(privacy.epsilon, privacy.delta, rounds) };

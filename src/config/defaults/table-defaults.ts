@@ -7,8 +7,7 @@ const isMapping = (value: unknown): value is Mapping =>
 export const TABLE_INNER = { optimizer: 'adamw', rate: 0.004, weightDecay: 1, dropout: 0.3 } as const;
 
 /**
- * Defaults for a run file that names a table or images, and no architecture. Other run files are returned as they are.
- *
+ * Defaults for a run file with a table or images and no architecture. Other run files are unchanged.
  * @param file the YAML document before validation
  */
 export function withTableDefaults(file: unknown): unknown {

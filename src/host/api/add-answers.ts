@@ -14,8 +14,8 @@ import type { Api, ApiOptions } from './environment.ts';
 import { problem } from './problem.ts';
 import { ANSWERS, OTHERS } from './routes.ts';
 
-/** A curve is asked for by every page that is open: it is drawn once a second. */
-const CURVE_MS = 1_000;
+/** Every open dashboard polls the curves, so each is computed at most once a second. */
+const CURVE_CACHE_MS = 1_000;
 
 export function addAnswers(app: Api, { runs, version, market }: Pick<ApiOptions, 'runs' | 'version' | 'market'>): void {
   app.openapi(ANSWERS.session, (c) => c.json({ ...c.get('visitor'), version, hasMarket: market !== undefined }, 200));
@@ -41,7 +41,7 @@ export function addAnswers(app: Api, { runs, version, market }: Pick<ApiOptions,
   app.openapi(ANSWERS.places, async (c) => c.json(placesOf(await askedRun(c, runs)), 200));
   app.openapi(ANSWERS.replay, async (c) => {
     const source = await askedRun(c, runs);
-    return c.json(await remembered(source, 'replay', CURVE_MS, () => replayOf(source)), 200);
+    return c.json(await remembered(source, 'replay', CURVE_CACHE_MS, () => replayOf(source)), 200);
   });
   app.openapi(ANSWERS.island, async (c) => {
     const source = await askedRun(c, runs);
@@ -54,12 +54,15 @@ export function addAnswers(app: Api, { runs, version, market }: Pick<ApiOptions,
   app.openapi(ANSWERS.curve, async (c) => {
     const source = await askedRun(c, runs);
     const { points } = c.req.valid('query');
-    return c.json(await remembered(source, `curve ${points}`, CURVE_MS, () => curveOf(source, points)), 200);
+    return c.json(await remembered(source, `curve ${points}`, CURVE_CACHE_MS, () => curveOf(source, points)), 200);
   });
   app.openapi(ANSWERS.energy, async (c) => {
     const source = await askedRun(c, runs);
     const { points } = c.req.valid('query');
-    return c.json(await remembered(source, `energy ${points}`, CURVE_MS, () => energyCurveOf(source, points)), 200);
+    return c.json(
+      await remembered(source, `energy ${points}`, CURVE_CACHE_MS, () => energyCurveOf(source, points)),
+      200,
+    );
   });
   app.openapi(ANSWERS.timeline, async (c) =>
     c.json(await timelineOf(await askedRun(c, runs), c.req.valid('query')), 200),
@@ -73,12 +76,12 @@ export function addAnswers(app: Api, { runs, version, market }: Pick<ApiOptions,
     return c.json(c.get('visitor').role === 'operator' ? readRental(folder) : null, 200);
   });
   app.openapi(OTHERS.offer, async (c) => {
-    // Whoever asks is nobody yet: his invitation is looked at.
+    // This route needs no sign-in: the invitation is verified instead.
     const { run } = c.req.valid('param');
     const source = await runs.find(run);
     if (source === undefined)
-      return problem(c, 404, `There is no run ${run} here any more.`, {
-        remedy: 'Ask its host for another one to join.',
+      return problem(c, 404, `The run ${run} is no longer on this host.`, {
+        remedy: "Ask the host's operator for an invitation to another run.",
       }) as never;
     return c.json(await offerOf(source, c.req.valid('header')['x-invitation'], Date.now() / 1000), 200);
   });

@@ -9,9 +9,9 @@ import { addressOf, socketOf } from './guard.ts';
 import { MARKET } from './market-routes.ts';
 import { problem } from './problem.ts';
 
-const WINDOWS_MS = 10_000;
+const WINDOWS_CACHE_MS = 10_000;
 
-/** Paths of the market that need no token: there, people are known by their keys. */
+/** Market routes that need no token. Participants authenticate by signing requests with their keys. */
 export const OPEN_MARKET = /^(?:GET|POST) \/v1\/market(?:\/(?!operator(?:\/|$)).*)?$/;
 
 export function addMarket(app: Api, market: MarketHost, { onKnown }: Pick<ApiOptions, 'onKnown'>): void {
@@ -24,9 +24,9 @@ export function addMarket(app: Api, market: MarketHost, { onKnown }: Pick<ApiOpt
     const { flopPerToken = null } = c.req.valid('query');
     return c.json([...(await market.look((rows, nowS) => offersOf(rows, flopPerToken, nowS)))], 200);
   });
-  // Everybody may ask, and with thousands of offers it costs a moment.
+  // Cached, because the route is public and is slow with thousands of offers.
   app.openapi(MARKET.windows, async (c) =>
-    c.json(await remembered(market, 'windows', WINDOWS_MS, () => market.look(windowsOf)), 200),
+    c.json(await remembered(market, 'windows', WINDOWS_CACHE_MS, () => market.look(windowsOf)), 200),
   );
   app.openapi(MARKET.plan, async (c) => {
     const wants = c.req.valid('json');
@@ -42,7 +42,7 @@ export function addMarket(app: Api, market: MarketHost, { onKnown }: Pick<ApiOpt
   });
   app.openapi(MARKET.mine, async (c) => {
     const by = await reader(c);
-    // Whoever has credits or leases here is no stranger, and keeps his connection.
+    // A participant with credits or leases is exempt from the limits on unauthenticated connections.
     const socket = socketOf(c);
     if (socket !== undefined && (await market.isParticipant(by))) onKnown?.(socket);
     return c.json(await market.mine(by, c.req.valid('query').after, addressOf(c)), 200);
@@ -66,15 +66,19 @@ export function addMarket(app: Api, market: MarketHost, { onKnown }: Pick<ApiOpt
     if (!isOperator(c)) return refused(c) as never;
     const { id, command } = c.req.valid('json');
     if (!OPERATORS.has(command.kind))
-      return problem(c, 400, `${command.kind} is for participants, who sign it.`) as never;
+      return problem(
+        c,
+        400,
+        `${command.kind} is a participant command and must be signed by the participant.`,
+      ) as never;
     return c.json({ id: await market.operate(command, id) }, 200);
   });
 }
 
-/** Of the whole host: whoever operates one run has no say about money. */
+/** Requires an operator of the whole host. An operator of a single run has no access to funds. */
 function isOperator(c: Context<ApiEnvironment>): boolean {
   const { role, run } = c.get('visitor');
   return role === 'operator' && run === null;
 }
 
-const refused = (c: Context): Response => problem(c, 403, 'Only the operator of this market does that.');
+const refused = (c: Context): Response => problem(c, 403, 'Only the operator of this market can do this.');

@@ -24,7 +24,7 @@ export function addOthers(app: Api, { runs, whyNotReady }: ApiOptions, streams: 
   });
   app.openapi(OTHERS.events, async (c) => {
     const { run } = c.req.valid('query');
-    // `latest` is the newest at that moment: a page watches one run.
+    // Resolve `latest` once, so that the stream stays on one run.
     const name = run === undefined ? undefined : (await askedRun(c, runs, run)).run;
     return streams.listen(c, c.get('visitor'), name) as never;
   });

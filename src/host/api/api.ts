@@ -15,17 +15,18 @@ import { Streams } from './streams.ts';
 
 export interface HostApi {
   readonly app: Api;
-  /** Ends the streams. */
+  /** Closes all event streams. */
   close(): void;
 }
 
-/** Whoever is not signed in may sign in, ask whether the host lives, read what it answers, and show an invitation. */
-const OPEN = /^(?:POST|DELETE) \/v1\/session$|^GET \/(?:healthz|readyz|v1\/openapi\.json|v1\/runs\/[^/]+\/offer)$/;
+/** Routes that need no authentication: sign-in, health checks, the OpenAPI document and a run's offer. */
+const PUBLIC_ROUTES =
+  /^(?:POST|DELETE) \/v1\/session$|^GET \/(?:healthz|readyz|v1\/openapi\.json|v1\/runs\/[^/]+\/offer)$/;
 
-const NOT_SIGNED_IN = 'Nobody is signed in.';
-const NOT_VALID = 'This token is not valid here: it has expired, was revoked, or is of another host.';
+const NOT_SIGNED_IN = 'You are not signed in.';
+const NOT_VALID = 'This token is not valid here: it has expired, was revoked, or belongs to another host.';
 
-/** All that a host answers over HTTP. */
+/** Builds the host's HTTP API and serves the dashboard. */
 export function hostApi(options: ApiOptions): HostApi {
   const { runs, version, onFault, onKnown } = options;
   const app: Api = new OpenAPIHono<ApiEnvironment>({
@@ -33,22 +34,22 @@ export function hostApi(options: ApiOptions): HostApi {
   });
   app.onError((error, c) => {
     if (error instanceof HelioError) return problemOf(c, error);
-    // JSON that is none, for example.
+    // For example, malformed JSON.
     if (error instanceof HTTPException && error.status < 500) return problem(c, 400, error.message);
     onFault(error, `${c.req.method} ${c.req.path}`);
-    return problem(c, 500, 'It failed, and the host has written down why.');
+    return problem(c, 500, "Internal error. The host's log has the details.");
   });
   const guard = new Guard(options.known, () => performance.now());
   app.use('*', guard.check);
   addElsewhere(app, options, guard);
   const signedIn = async (c: Parameters<typeof guard.check>[0], next: () => Promise<void>) => {
-    const asked = `${c.req.method} ${c.req.path}`;
-    if (OPEN.test(asked) || OPEN_MARKET.test(asked)) return next();
+    const route = `${c.req.method} ${c.req.path}`;
+    if (PUBLIC_ROUTES.test(route) || OPEN_MARKET.test(route)) return next();
     const visitor = visitorOf(c, options, guard);
     if (visitor instanceof Response) return visitor;
     if (visitor === undefined)
       return problem(c, 401, c.req.header('authorization') === undefined ? NOT_SIGNED_IN : NOT_VALID, {
-        remedy: 'Open the link that `heliotrope dashboard` prints; programs need a token: `heliotrope token make`.',
+        remedy: 'Open the link that `heliotrope dashboard` prints. Programs need a token: `heliotrope token make`.',
       });
     c.set('visitor', visitor);
     const socket = socketOf(c);
@@ -66,15 +67,15 @@ export function hostApi(options: ApiOptions): HostApi {
     type: 'http',
     scheme: 'bearer',
     description:
-      'Of `heliotrope token make`; for one run also the text of its `run.admin` (`heliotrope runs secrets RUN`).',
+      'A token from `heliotrope token make`. For a single run, the content of its `run.admin` file also works (`heliotrope runs secrets RUN`).',
   });
   app.openAPIRegistry.registerComponent('securitySchemes', 'cookie', {
     type: 'apiKey',
     in: 'cookie',
     name: 'heliotrope',
-    description: 'Of a browser that opened a link; its name ends with the port.',
+    description: 'Session cookie of a browser that opened a sign-in link. The cookie name ends with the port.',
   });
-  // Made once: it costs a hundred times what a request costs, and anybody may ask for it.
+  // Cached: the route is public, and generating the document costs as much as a hundred requests.
   let description: string | undefined;
   app.get('/v1/openapi.json', (c) => {
     const about = {
@@ -85,14 +86,14 @@ export function hostApi(options: ApiOptions): HostApi {
     description ??= JSON.stringify(app.getOpenAPI31Document(about));
     return c.body(description, 200, { 'content-type': 'application/json' });
   });
-  // One that is under way answers itself.
+  // Fallback: the coordinator of a live run handles these paths itself.
   app.all('/v1/runs/:run/coordinator/*', (c) => {
     const run = c.req.param('run');
-    const remedy = `To go on with it: \`heliotrope run resume ${run}\`.`;
-    return problem(c, 404, `${run} is not under way here.`, { code: 'HELIO-1005', remedy });
+    const remedy = `To resume the run: \`heliotrope run resume ${run}\`.`;
+    return problem(c, 404, `${run} is not running on this host.`, { code: 'HELIO-1005', remedy });
   });
-  app.all('/v1/*', (c) => problem(c, 404, 'There is nothing here. See /v1/openapi.json.'));
+  app.all('/v1/*', (c) => problem(c, 404, 'No such route. See /v1/openapi.json.'));
   addPages(app, options.pages);
-  app.notFound((c) => problem(c, 404, 'There is nothing here. See /v1/openapi.json.'));
+  app.notFound((c) => problem(c, 404, 'No such route. See /v1/openapi.json.'));
   return { app, close: () => streams.close() };
 }

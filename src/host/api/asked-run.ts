@@ -5,9 +5,8 @@ import { maySee } from '../auth/visitor.ts';
 import type { ApiEnvironment } from './environment.ts';
 
 /**
- * The run that a path names, for whoever may see it.
- *
- * @throws HelioError HELIO-1005 where there is none, which is also what others are told of one that they may not see
+ * Finds the run named in the request path.
+ * @throws HelioError HELIO-1005 if the run does not exist or the visitor may not see it
  */
 export async function askedRun(
   c: Context<ApiEnvironment>,
@@ -16,5 +15,5 @@ export async function askedRun(
 ): Promise<RunSource> {
   const source = await runs.find(name);
   if (source !== undefined && maySee(c.get('visitor'), source.run)) return source;
-  throw new HelioError('HELIO-1005', `There is no run ${name}.`, '`heliotrope run list` lists those that there are.');
+  throw new HelioError('HELIO-1005', `There is no run ${name}.`, 'List the runs with `heliotrope run list`.');
 }

@@ -7,7 +7,7 @@ import { isOfModel } from '../../run/folder/model-files.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
 import { HelioError } from '../../util/errors.ts';
 
-/** A checkpoint as other programs take it, written as it is read: no copy of a model is made, on disk or in memory. */
+/** A checkpoint in an export format. It is streamed, without a copy on disk or in memory. */
 
 export interface Download {
   readonly name: string;
@@ -15,17 +15,17 @@ export interface Download {
   readonly stream: ReadableStream<Uint8Array>;
 }
 
-/** What belongs to a model in Hugging Face's layout. */
-const isShown = (file: string): boolean => isOfModel(file) || /^(preparation\.json|README\.md)$/.test(file);
+/** Whether a file belongs to a model in the Hugging Face layout. */
+const isDownloadable = (file: string): boolean => isOfModel(file) || /^(preparation\.json|README\.md)$/.test(file);
 
-/** Each reads a model from the disk. */
-const MOST_AT_ONCE = 4;
+/** Each download reads a whole model from disk. */
+const MAX_CONCURRENT_DOWNLOADS = 4;
 let open = 0;
 
-/** @throws HelioError HELIO-1005 when there is no such checkpoint, HELIO-3006 when many are being downloaded */
+/** @throws HelioError HELIO-1005 if the checkpoint does not exist, HELIO-3006 if too many downloads are in progress */
 export async function download(source: RunSource, checkpoint: string, format: 'hf' | 'gguf'): Promise<Download> {
-  if (open >= MOST_AT_ONCE)
-    throw new HelioError('HELIO-3006', `${open} models are being downloaded.`, 'Come again in a minute.');
+  if (open >= MAX_CONCURRENT_DOWNLOADS)
+    throw new HelioError('HELIO-3006', `Too many model downloads are in progress (${open}).`, 'Try again in a minute.');
   const { folder, release } = await source.model(checkpoint);
   open++;
   let isDone = false;
@@ -38,8 +38,8 @@ export async function download(source: RunSource, checkpoint: string, format: 'h
   const name = `${source.run}-${checkpoint}`;
   try {
     return format === 'hf'
-      ? { name: `${name}.tar`, type: 'application/x-tar', stream: closing(folderAsTar(folder, name), done) }
-      : { name: `${name}-f16.gguf`, type: 'application/octet-stream', stream: closing(asGguf(folder, name), done) };
+      ? { name: `${name}.tar`, type: 'application/x-tar', stream: toStream(folderAsTar(folder, name), done) }
+      : { name: `${name}-f16.gguf`, type: 'application/octet-stream', stream: toStream(asGguf(folder, name), done) };
   } catch (error) {
     done();
     throw error;
@@ -47,7 +47,7 @@ export async function download(source: RunSource, checkpoint: string, format: 'h
 }
 
 function folderAsTar(folder: string, name: string): AsyncIterable<Uint8Array> {
-  const files = readdirSync(folder).filter(isShown);
+  const files = readdirSync(folder).filter(isDownloadable);
   return Readable.from(create({ cwd: folder, prefix: name, portable: true }, files));
 }
 
@@ -56,7 +56,7 @@ async function* asGguf(folder: string, name: string): AsyncGenerator<Uint8Array>
   try {
     for (const piece of encodeGguf(trained.model, trained.parameters, trained, name, 'f16')) {
       yield piece;
-      // Heartbeats and others are answered in between.
+      // Yield to the event loop so that heartbeats and other requests are handled.
       await new Promise(setImmediate);
     }
   } finally {
@@ -64,8 +64,8 @@ async function* asGguf(folder: string, name: string): AsyncGenerator<Uint8Array>
   }
 }
 
-/** Reads only as fast as it is taken. */
-function closing(pieces: AsyncIterable<Uint8Array>, done: () => void): ReadableStream<Uint8Array> {
+/** Wraps `pieces` in a stream with backpressure, and calls `done` when the stream ends. */
+function toStream(pieces: AsyncIterable<Uint8Array>, done: () => void): ReadableStream<Uint8Array> {
   const iterator = pieces[Symbol.asyncIterator]();
   return new ReadableStream<Uint8Array>(
     {

@@ -9,39 +9,41 @@ import type { Visitor } from '../auth/visitor.ts';
 export interface ApiOptions {
   readonly version: string;
   readonly runs: Runs;
-  /** Where it has one. */
   readonly market?: MarketHost | undefined;
-  /** Folder of runs. */
+  /** Directory that contains the run folders. */
   readonly folder: string;
   readonly grants: Grants;
-  /** Names that this host is reached by, beside its addresses, and other sites whose pages may ask. */
+  /** Allowed host names (in addition to the host's addresses) and allowed cross-origin sites. */
   readonly known: KnownNames;
-  /** Whether connections are encrypted, here or by a proxy. */
+  /** Whether connections use TLS, terminated here or at a proxy. */
   readonly secure: boolean;
-  /** Whoever reaches this port may look, without a link. */
+  /** Whether unauthenticated clients get the viewer role. */
   readonly isPublic: boolean;
-  /** Why this host can take neither runs nor islands at this moment; null where it can. */
+  /** Readiness check: why the host cannot accept runs or islands right now, or null if it can. */
   readonly whyNotReady?: (() => string | null) | undefined;
-  /** Whom another host of the same runs has signed in, of a request that it hands on. */
+  /** The visitor of a proxied request, as authenticated by the host that forwarded it. */
   readonly introduced?: ((request: IncomingMessage) => Visitor | undefined) | undefined;
-  /** Hands a request on to the host that has the run, or room for a new one; undefined where that is this host, or none. */
+  /**
+   * Returns a proxy to the host that owns the run, or that has capacity for a new one. Undefined: handle the request
+   * here.
+   */
   readonly elsewhere?: ((run: string | undefined) => Promise<HandOnRequest | undefined>) | undefined;
-  /** Where the built pages of the dashboard are. */
+  /** Directory of the built dashboard. */
   readonly pages: string;
-  /** Hears of errors that nobody foresaw. */
+  /** Called on unexpected errors. */
   readonly onFault: (error: unknown, place: string) => void;
-  /** Hears of connections whose visitor is known: they are no strangers' any more. */
+  /** Called when a connection is authenticated, to lift the limits on unauthenticated connections. */
   readonly onKnown?: (socket: IncomingMessage['socket']) => void;
 }
 
-/** @param visitor who is signed in here; null: whoever has the run may know him */
+/** @param visitor the visitor authenticated on this host; if null, the run's owner authenticates the request */
 export type HandOnRequest = (
   request: IncomingMessage,
   response: ServerResponse,
   visitor: Visitor | null,
 ) => Promise<void>;
 
-/** What the routes find in their context. */
+/** Variables of the request context. */
 export interface ApiEnvironment {
   readonly Variables: { readonly visitor: Visitor };
 }

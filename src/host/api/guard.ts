@@ -6,16 +6,16 @@ import { type KnownNames, refusalOf } from '../../net/origin-check.ts';
 import { addressOfRequest, isHandedOn } from '../../net/request-address.ts';
 import { problem } from './problem.ts';
 
-/** What every request has to be before anything is made of it, and what every answer tells the browser that it may do with it. */
+/** Middleware that applies to every request: host and origin checks, rate limits, body limits and security headers. */
 
-/** Of one address: a page asks for a dozen things when it opens. */
-const REQUESTS: Rate = { burst: 400, perS: 40 };
-/** Wrong links, cookies and tokens of one address. */
-const WRONG: Rate = { burst: 20, perS: 0.2 };
-/** A run file is a few kilobytes. */
-const MOST_BODY_BYTES = 256 * 1024;
+/** Request rate limit per client address. A page sends about a dozen requests when it loads. */
+const REQUEST_RATE: Rate = { burst: 400, perS: 40 };
+/** Rate limit per client address for invalid links, cookies and tokens. */
+const FAILED_AUTH_RATE: Rate = { burst: 20, perS: 0.2 };
+/** The largest body is a run file of a few kilobytes. */
+const MAX_BODY_BYTES = 256 * 1024;
 
-/** Scripts and styles are files of ours, and nothing is inline. */
+/** Content security policy: same-origin scripts and styles only, nothing inline. */
 const POLICY = [
   "default-src 'none'",
   "script-src 'self'",
@@ -29,12 +29,12 @@ const POLICY = [
   "form-action 'none'",
   "frame-ancestors 'none'",
 ];
-/** An island in the browser compiles WebAssembly, and its threads need a page that shares no memory with others. */
+/** A browser island compiles WebAssembly. Its threads also need cross-origin isolation (see the COEP header below). */
 const ISLAND_POLICY = POLICY.map((each) => (each.startsWith('script-src') ? `${each} 'wasm-unsafe-eval'` : each));
-const takesIsland = (path: string): boolean =>
+const servesIsland = (path: string): boolean =>
   path === '/join' || path.startsWith('/join/') || path.startsWith('/assets/');
 
-/** Undefined of a request without a connection, as in tests. */
+/** Undefined for a request without a connection, as in tests. */
 export const incomingOf = (c: Context): IncomingMessage | undefined =>
   ((c.env ?? {}) as { readonly incoming?: IncomingMessage }).incoming;
 
@@ -49,8 +49,8 @@ export function addressOf(c: Context): string {
 export class Guard {
   readonly #known: KnownNames;
   readonly #nowMs: () => number;
-  readonly #requests = new RateByAddress(REQUESTS);
-  readonly #wrong = new RateByAddress(WRONG);
+  readonly #requests = new RateByAddress(REQUEST_RATE);
+  readonly #failedAuth = new RateByAddress(FAILED_AUTH_RATE);
 
   constructor(known: KnownNames, nowMs: () => number) {
     this.#known = known;
@@ -58,49 +58,51 @@ export class Guard {
   }
 
   readonly check: MiddlewareHandler = async (c, next) => {
-    headersOf(c);
+    setSecurityHeaders(c);
     const names = { host: c.req.header('host'), origin: c.req.header('origin') };
     const refusal = isHandedOn(incomingOf(c)) ? undefined : refusalOf(names, this.#known);
     if (refusal === 'host')
-      return problem(c, 421, 'This host is not known by that name.', {
-        remedy: 'Open it by its address, or name it with --announce.',
+      return problem(c, 421, 'This host does not accept the host name of the request.', {
+        remedy: 'Open it by IP address, or add the name with --announce.',
       });
-    if (refusal === 'origin') return problem(c, 403, 'A page of another site asks.');
-    if (!this.#requests.take(addressOf(c), this.#nowMs())) return later(c, 1);
+    if (refusal === 'origin') return problem(c, 403, 'Cross-origin requests are not allowed.');
+    if (!this.#requests.take(addressOf(c), this.#nowMs())) return tooManyRequests(c, 1);
     if (!['GET', 'HEAD'].includes(c.req.method)) {
-      const refused = refusedChange(c);
+      const refused = checkMutation(c);
       if (refused !== undefined) return refused;
     }
     return next();
   };
 
-  /** A secret was wrong. @returns what is answered where this address has guessed too often */
+  /** Counts a failed authentication. @returns a 429 response if this address has failed too often */
   wrong(c: Context): Response | undefined {
-    return this.#wrong.take(addressOf(c), this.#nowMs()) ? undefined : later(c, 60);
+    return this.#failedAuth.take(addressOf(c), this.#nowMs()) ? undefined : tooManyRequests(c, 60);
   }
 }
 
-/** A form of another page can send neither JSON nor our own origin. */
-function refusedChange(c: Context): Response | undefined {
+/** CSRF protection: a form on another site can neither send JSON nor claim to be same-origin. */
+function checkMutation(c: Context): Response | undefined {
   const site = c.req.header('sec-fetch-site');
   if (site !== undefined && site !== 'same-origin' && site !== 'none')
-    return problem(c, 403, 'A page of another site asks.');
+    return problem(c, 403, 'Cross-origin requests are not allowed.');
   const type = c.req.header('content-type')?.split(';')[0]?.trim().toLowerCase();
   if (type !== 'application/json')
-    return problem(c, 415, 'Whatever changes something is JSON.', { remedy: 'Send content-type: application/json.' });
+    return problem(c, 415, 'A request that changes state must be JSON.', {
+      remedy: 'Send content-type: application/json.',
+    });
   const length = Number(c.req.header('content-length') ?? (c.req.header('transfer-encoding') === undefined ? 0 : NaN));
-  if (!(length <= MOST_BODY_BYTES))
-    return problem(c, 413, `A body has a content-length of at most ${MOST_BODY_BYTES} bytes.`);
+  if (!(length <= MAX_BODY_BYTES))
+    return problem(c, 413, `The request needs a content-length of at most ${MAX_BODY_BYTES} bytes.`);
   return undefined;
 }
 
-function later(c: Context, afterS: number): Response {
+function tooManyRequests(c: Context, afterS: number): Response {
   c.header('retry-after', String(afterS));
-  return problem(c, 429, `Too many requests of this address. Come again in ${afterS} s.`);
+  return problem(c, 429, `Too many requests from this address. Try again in ${afterS} s.`);
 }
 
-function headersOf(c: Context): void {
-  const hasIsland = takesIsland(c.req.path);
+function setSecurityHeaders(c: Context): void {
+  const hasIsland = servesIsland(c.req.path);
   c.header('content-security-policy', (hasIsland ? ISLAND_POLICY : POLICY).join('; '));
   c.header('x-content-type-options', 'nosniff');
   c.header('x-frame-options', 'DENY');

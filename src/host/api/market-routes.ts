@@ -18,8 +18,8 @@ import {
 import { body, get, json, REFUSALS } from './routes.ts';
 
 /**
- * A host's market. What is public needs nothing, what is somebody's own his signature (`authorization: Heliotrope KEY.SECONDS.SIGNATURE`, docs/market.md), and
- * what is the operator's a token of the host.
+ * OpenAPI definitions of the market routes. Public data needs no authentication. A participant's data needs a signature
+ * (`authorization: Heliotrope KEY.SECONDS.SIGNATURE`, docs/market.md). Operator routes need a host token.
  */
 
 const from = { query: z.object({ after: z.coerce.number().int().min(0).default(0) }) };
@@ -27,26 +27,26 @@ const open = { security: [] };
 
 export const MARKET = {
   about: createRoute({
-    ...get('/v1/market', 'The market: its key, its fee, how much is there.', aboutSchema),
+    ...get('/v1/market', 'Market information: public key, fee and totals.', aboutSchema),
     ...open,
   }),
   offers: createRoute({
     ...get(
       '/v1/market/offers',
-      'All offers, the cheapest first for a model of so much work a token.',
+      'All offers, cheapest first for a model with the given FLOPs per token.',
       z.array(offerLineSchema),
     ),
     ...open,
     request: { query: z.object({ flopPerToken: z.coerce.number().min(1).max(1e18).optional() }) },
   }),
   windows: createRoute({
-    ...get('/v1/market/windows', 'What can be had in the hours to come, and leases for sale.', windowsSchema),
+    ...get('/v1/market/windows', 'Capacity available in the coming hours, and leases for sale.', windowsSchema),
     ...open,
   }),
   plan: createRoute({
     method: 'post',
     path: '/v1/market/plan',
-    summary: 'Which offers fit, and which condition excluded the others. Nothing is ordered.',
+    summary: 'Lists the matching offers and the condition that excluded each of the others. Places no order.',
     ...open,
     request: body(wantsSchema),
     responses: { 200: json(planSchema, 'The offers.'), ...REFUSALS },
@@ -54,56 +54,53 @@ export const MARKET = {
   quote: createRoute({
     method: 'post',
     path: '/v1/market/quote',
-    summary: 'Whom an order would have for exactly its hours, what that costs, and what the next island would.',
+    summary:
+      'Quotes an order: the islands it would get for exactly its hours, their cost, and the cost of one more island.',
     ...open,
     request: body(quoteAskedSchema),
-    responses: { 200: json(quoteSchema, 'The price, and all that fits.'), ...REFUSALS },
+    responses: { 200: json(quoteSchema, 'The price and all matching offers.'), ...REFUSALS },
   }),
   message: createRoute({
     method: 'post',
     path: '/v1/market/messages',
-    summary: 'A command that its sender has signed: `signed` is the JSON text of {market, nonce, atS, command}.',
+    summary: 'Submits a signed command. `signed` is the JSON text of {market, nonce, atS, command}.',
     ...open,
     request: body(messageSchema),
-    responses: { 200: json(doneSchema, 'What was made, or is concerned.'), ...REFUSALS },
+    responses: { 200: json(doneSchema, 'ID of the object that the command created or affected.'), ...REFUSALS },
   }),
   mine: createRoute({
     ...get(
       '/v1/market/mine',
-      'All that is yours. With `after`, the version that you have, it waits for another.',
+      'The state of your account. With `after` set to the version you have, the request waits for a newer one (long polling).',
       mineSchema,
     ),
     ...open,
     request: { query: z.object({ after: z.string().max(64).optional() }) },
   }),
   statement: createRoute({
-    ...get(
-      '/v1/market/statement',
-      'What came into your account and went out, or those of a deployment.',
-      statementSchema,
-    ),
+    ...get('/v1/market/statement', 'Credits and debits of your account or of one deployment.', statementSchema),
     ...open,
     request: { query: z.object({ deployment: idSchema.optional() }) },
   }),
   journal: createRoute({
     ...get(
       '/v1/market/journal',
-      'The chain of all that happened, a page at a time; the text of what concerns you.',
+      'One page of the hash-chained journal. Only entries that concern you include their text.',
       journalSchema,
     ),
     ...open,
     request: from,
   }),
-  desk: createRoute(get('/v1/market/operator/desk', 'What waits for the operator.', deskSchema)),
+  desk: createRoute(get('/v1/market/operator/desk', 'Items that await an operator decision.', deskSchema)),
   wholeJournal: createRoute({
-    ...get('/v1/market/operator/journal', 'The chain with all texts. For operators.', journalSchema),
+    ...get('/v1/market/operator/journal', 'The journal with the text of every entry. Operators only.', journalSchema),
     request: from,
   }),
   operate: createRoute({
     method: 'post',
     path: '/v1/market/operator/commands',
-    summary: 'Confirms payments in and out, and decides disputes. The same id does it once. For operators.',
+    summary: 'Confirms incoming and outgoing payments and decides disputes. Idempotent by `id`. Operators only.',
     request: body(z.strictObject({ id: idSchema, command: commandSchema })),
-    responses: { 200: json(doneSchema, 'What was made, or is concerned.'), ...REFUSALS },
+    responses: { 200: json(doneSchema, 'ID of the object that the command created or affected.'), ...REFUSALS },
   }),
 } as const;

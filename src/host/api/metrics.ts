@@ -3,7 +3,7 @@ import { RUN_STATES } from '../../report/api-schema.ts';
 import type { Runs } from '../../run/views/run-source.ts';
 import { maySee, type Visitor } from '../auth/visitor.ts';
 
-/** All runs for Prometheus: how many there are in each state, and what the coordinators of those that are alive count, each with its label `run`. */
+/** Prometheus metrics: the number of runs in each state, and the coordinator metrics of live runs, labeled by `run`. */
 export async function metricsText(
   runs: Runs,
   visitor: Visitor,
@@ -12,7 +12,7 @@ export async function metricsText(
   const own = new Registry();
   const counts = new Gauge({
     name: 'heliotrope_runs',
-    help: 'Runs of this host by state.',
+    help: 'Number of runs on this host, by state.',
     labelNames: ['state'],
     registers: [own],
   });

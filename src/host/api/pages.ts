@@ -6,9 +6,9 @@ import { gzip } from 'node:zlib';
 import { COMMAND } from '../../util/command-prefix.ts';
 import type { Api } from './environment.ts';
 
-const pack = promisify(gzip);
+const gzipAsync = promisify(gzip);
 
-/** The dashboard's files as Vite has built them. Its pages are one file, which looks at the address itself. */
+/** Serves the dashboard's Vite build. It is a single-page application with client-side routing. */
 
 const TYPES: Readonly<Record<string, string>> = {
   '.html': 'text/html; charset=utf-8',
@@ -25,31 +25,31 @@ const TYPES: Readonly<Record<string, string>> = {
   '.txt': 'text/plain; charset=utf-8',
 };
 const NOT_BUILT =
-  'The pages of the dashboard are being built: this one comes back by itself. If it does not: npm run web\n';
-/** Vite puts a hash of its content into the name of everything in this folder. */
+  'The dashboard is being built, and this page reloads automatically. If it does not load, run: npm run web\n';
+/** Files in this folder have a content hash in their name, so they can be cached forever. */
 const HASHED = /^\/assets\//;
 
-/** Files that are sent packed; the engine of a browser's island has 14 to 27 MB, packed a quarter. */
-const PACKED = /\.(wasm|js|css|json|svg|html)$/;
-const LEAST_PACKED_BYTES = 1_024;
+/** File types served with gzip. It shrinks the browser island's engine (14 to 27 MB) to a quarter. */
+const COMPRESSIBLE = /\.(wasm|js|css|json|svg|html)$/;
+const MIN_COMPRESSED_BYTES = 1_024;
 
 interface Page {
   readonly changedMs: number;
   readonly body: Uint8Array<ArrayBuffer>;
   readonly etag: string;
-  /** By gzip, once somebody has asked for it. */
+  /** The gzipped body, computed on first request. */
   packed?: Promise<Uint8Array<ArrayBuffer>>;
 }
 
 export function addPages(app: Api, folder: string): void {
-  const known = new Map<string, Page>();
+  const cache = new Map<string, Page>();
   const read = (file: string): Page => {
     const changedMs = statSync(file).mtimeMs;
-    const before = known.get(file);
+    const before = cache.get(file);
     if (before?.changedMs === changedMs) return before;
     const body = file.endsWith('.html') ? withCommand(readFileSync(file, 'utf8')) : new Uint8Array(readFileSync(file));
     const page = { changedMs, body, etag: `"${createHash('sha256').update(body).digest('base64url').slice(0, 22)}"` };
-    known.set(file, page);
+    cache.set(file, page);
     return page;
   };
   app.get('*', async (c) => {
@@ -62,22 +62,22 @@ export function addPages(app: Api, folder: string): void {
     c.header('cache-control', HASHED.test(c.req.path) ? 'public, max-age=31536000, immutable' : 'no-cache');
     if (c.req.header('if-none-match') === etag) return c.body(null, 304);
     const type = { 'content-type': TYPES[path.extname(wanted)] ?? 'application/octet-stream' };
-    const isPacked = PACKED.test(wanted) && body.length >= LEAST_PACKED_BYTES;
-    if (!isPacked || !/\bgzip\b/.test(c.req.header('accept-encoding') ?? '')) return c.body(body, 200, type);
-    page.packed ??= pack(body).then((packed) => new Uint8Array(packed));
+    const isCompressible = COMPRESSIBLE.test(wanted) && body.length >= MIN_COMPRESSED_BYTES;
+    if (!isCompressible || !/\bgzip\b/.test(c.req.header('accept-encoding') ?? '')) return c.body(body, 200, type);
+    page.packed ??= gzipAsync(body).then((packed) => new Uint8Array(packed));
     return c.body(await page.packed, 200, { ...type, 'content-encoding': 'gzip' });
   });
 }
 
-/** Commands on a page are to be typed as this program was called: in a clone by a script of npm. */
+/** Tells the page how the CLI was invoked (an npm script in a clone), so that the commands it shows can be pasted. */
 const withCommand = (page: string): Uint8Array<ArrayBuffer> =>
   new TextEncoder().encode(page.replace('<html ', `<html data-command="${COMMAND}" `));
 
-/** A file of that name within the folder, or else the page that all addresses are. */
-function fileFor(folder: string, asked: string): string | undefined {
-  // Whoever joins with a browser needs none of the dashboard.
-  const page = path.join(folder, /^\/join(\/|$)/.test(asked) ? 'join.html' : 'index.html');
-  const file = path.normalize(path.join(folder, asked));
+/** Resolves a request path to a file inside `folder`, falling back to the application's HTML page. */
+function fileFor(folder: string, requestPath: string): string | undefined {
+  // The join page does not load the dashboard.
+  const page = path.join(folder, /^\/join(\/|$)/.test(requestPath) ? 'join.html' : 'index.html');
+  const file = path.normalize(path.join(folder, requestPath));
   const isWithin = file.startsWith(folder + path.sep) && !file.includes('\0');
   if (isWithin && existsSync(file) && statSync(file).isFile()) return file;
   return existsSync(page) ? page : undefined;

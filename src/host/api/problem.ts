@@ -3,21 +3,21 @@ import type { ContentfulStatusCode } from 'hono/utils/http-status';
 import type { Problem } from '../../report/api-schema.ts';
 import type { ErrorCode, HelioError } from '../../util/errors.ts';
 
-/** Errors as RFC 9457 has them, with the code and remedy of a HelioError. */
+/** Error responses in the RFC 9457 format, extended with the code and remedy of a HelioError. */
 
 const TITLES: Readonly<Record<number, string>> = {
-  400: 'That cannot be',
+  400: 'Bad request',
   401: 'Not signed in',
-  403: 'Not allowed',
+  403: 'Forbidden',
   404: 'Not found',
-  405: 'Not done with this method',
-  409: 'Not possible now',
-  413: 'Too long',
-  415: 'Not JSON',
-  421: 'Not the name of this host',
-  429: 'Too much at once',
-  500: 'An error of ours',
-  503: 'Not now',
+  405: 'Method not allowed',
+  409: 'Conflict',
+  413: 'Content too large',
+  415: 'Unsupported media type',
+  421: 'Misdirected request',
+  429: 'Too many requests',
+  500: 'Internal server error',
+  503: 'Service unavailable',
 };
 
 export function problem(
@@ -31,7 +31,7 @@ export function problem(
   return c.body(JSON.stringify(body), status, { 'content-type': 'application/problem+json' });
 }
 
-/** What an error means to who asked over HTTP. */
+/** HTTP status of each error code. */
 const STATUS: Readonly<Partial<Record<ErrorCode, ContentfulStatusCode>>> = {
   'HELIO-1001': 400,
   'HELIO-1002': 400,

@@ -30,7 +30,7 @@ import {
   timelineSchema,
 } from '../../report/api-schema.ts';
 
-/** Every route that can be asked for answers: what it takes, what it gives, and how it fails. */
+/** OpenAPI definitions of the host's routes: parameters, responses and errors. */
 
 export const json = <T extends z.ZodType>(schema: T, description: string) => ({
   description,
@@ -41,26 +41,26 @@ const problem = (description: string) => ({
   content: { 'application/problem+json': { schema: problemSchema } },
 });
 const file = (type: string) => ({ [type]: { schema: z.any().openapi({ type: 'string', format: 'binary' }) } });
-/** Any answer may be one of these. */
+/** Error responses that any route can return. */
 export const REFUSALS = {
-  400: problem('What was asked for cannot be.'),
-  401: problem('Nobody is signed in.'),
-  403: problem('Whoever asks may not do that, or a page of another site asks.'),
+  400: problem('The request is invalid.'),
+  401: problem('Authentication is required.'),
+  403: problem('The role does not allow this, or the request is cross-origin.'),
   404: problem('There is no such run, island or checkpoint.'),
-  409: problem('That is not possible now.'),
-  413: problem('Too long.'),
-  415: problem('What changes something is JSON.'),
-  421: problem('This host is not known by that name.'),
-  429: problem('Too much was asked at once.'),
-  503: problem('The store does not answer, or too many ask.'),
+  409: problem('The request conflicts with the current state.'),
+  413: problem('The request body is too large.'),
+  415: problem('A request that changes state must be JSON.'),
+  421: problem('This host does not accept the host name of the request.'),
+  429: problem('Too many requests.'),
+  503: problem('The store is unavailable, or the host is overloaded.'),
 } as const;
 
-const whole = (most: number, usual: number) => z.coerce.number().int().min(0).max(most).default(usual);
-const moment = z.coerce.number().min(0).max(1e11).optional();
+const intParam = (most: number, fallback: number) => z.coerce.number().int().min(0).max(most).default(fallback);
+const timestamp = z.coerce.number().min(0).max(1e11).optional();
 const text = z.string().max(200).optional();
 
-export const runName = z.string().regex(/^[A-Za-z0-9][A-Za-z0-9._-]{0,95}$/, 'is no name of a run');
-export const islandName = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/, 'is no name of an island');
+export const runName = z.string().regex(/^[A-Za-z0-9][A-Za-z0-9._-]{0,95}$/, 'is not a valid run name');
+export const islandName = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/, 'is not a valid island name');
 const run = z.object({ run: runName });
 const island = run.extend({ island: islandName });
 const points = z.object({ points: z.coerce.number().int().min(1).max(5_000).default(1_000) });
@@ -73,14 +73,14 @@ export const get = <P extends string, R extends z.ZodType>(path: P, summary: str
 });
 
 export const ANSWERS = {
-  session: createRoute(get('/v1/session', 'Who is asking, and what he may do.', sessionSchema)),
-  runs: createRoute(get('/v1/runs', 'All runs, the newest first.', z.array(runLineSchema))),
+  session: createRoute(get('/v1/session', 'The current visitor and role.', sessionSchema)),
+  runs: createRoute(get('/v1/runs', 'All runs, newest first.', z.array(runLineSchema))),
   run: createRoute({
-    ...get('/v1/runs/{run}', 'A run at a glance; `latest` is the newest.', runSchema),
+    ...get('/v1/runs/{run}', 'Overview of a run. `latest` names the newest run.', runSchema),
     request: { params: run },
   }),
   islands: createRoute({
-    ...get('/v1/runs/{run}/islands', 'A page of the list of islands.', islandsSchema),
+    ...get('/v1/runs/{run}/islands', "One page of the run's islands.", islandsSchema),
     request: {
       params: run,
       query: z.object({
@@ -88,33 +88,33 @@ export const ANSWERS = {
         status: islandSchema.shape.status.optional(),
         sort: z.enum(ISLAND_SORTS).default('island'),
         descending: z.stringbool().default(false),
-        from: whole(1_000_000, 0),
-        most: whole(1_000, 100),
+        from: intParam(1_000_000, 0),
+        most: intParam(1_000, 100),
       }),
     },
   }),
   sites: createRoute({
     ...get(
       '/v1/runs/{run}/sites',
-      'How good the model is at each site, as it says. The host sees all, an owner his own.',
+      'Model quality as reported by each federation site. Operators see all sites, and owners see their own.',
       sitesSchema,
     ),
     request: { params: run },
   }),
   places: createRoute({
-    ...get('/v1/runs/{run}/places', 'Where islands are, for the map.', placesSchema),
+    ...get('/v1/runs/{run}/places', 'Island locations, for the map.', placesSchema),
     request: { params: run },
   }),
   replay: createRoute({
-    ...get('/v1/runs/{run}/replay', 'When islands came, trained, rested and went.', replaySchema),
+    ...get('/v1/runs/{run}/replay', 'When islands joined, trained, paused and left.', replaySchema),
     request: { params: run },
   }),
   island: createRoute({
-    ...get('/v1/runs/{run}/islands/{island}', 'One island, with its days.', islandDetailSchema),
+    ...get('/v1/runs/{run}/islands/{island}', 'One island, with its daily energy data.', islandDetailSchema),
     request: { params: island },
   }),
   curve: createRoute({
-    ...get('/v1/runs/{run}/curve', 'The run as columns.', curveSchema),
+    ...get('/v1/runs/{run}/curve', 'Training curves, in columns.', curveSchema),
     request: { params: run, query: points },
   }),
   energy: createRoute({
@@ -122,37 +122,41 @@ export const ANSWERS = {
     request: { params: run, query: points },
   }),
   timeline: createRoute({
-    ...get('/v1/runs/{run}/timeline', 'What islands did, and when was merged.', timelineSchema),
+    ...get('/v1/runs/{run}/timeline', 'Island activity and merges over time.', timelineSchema),
     request: {
       params: run,
       query: z.object({
-        fromS: moment,
-        toS: moment,
+        fromS: timestamp,
+        toS: timestamp,
         island: islandName.optional(),
-        from: whole(1_000_000, 0),
-        most: whole(100, 50),
+        from: intParam(1_000_000, 0),
+        most: intParam(100, 50),
       }),
     },
   }),
   events: createRoute({
-    ...get('/v1/runs/{run}/events', 'What happened, the newest first.', eventsSchema),
+    ...get('/v1/runs/{run}/events', 'The event log, newest first.', eventsSchema),
     request: {
       params: run,
       query: z.object({
         search: text,
         island: islandName.optional(),
         kind: z.enum(RECORD_KINDS as [string, ...string[]]).optional(),
-        before: moment,
+        before: timestamp,
         most: z.coerce.number().int().min(1).max(500).default(100),
       }),
     },
   }),
   checkpoints: createRoute({
-    ...get('/v1/runs/{run}/checkpoints', 'What was saved of the model, the newest first.', z.array(checkpointSchema)),
+    ...get('/v1/runs/{run}/checkpoints', "The run's checkpoints, newest first.", z.array(checkpointSchema)),
     request: { params: run },
   }),
   rental: createRoute({
-    ...get('/v1/runs/{run}/rental', 'The islands that it rents, for operators; null: none.', rentalSchema.nullable()),
+    ...get(
+      '/v1/runs/{run}/rental',
+      'The islands that the run rents, or null if there are none. Operators only.',
+      rentalSchema.nullable(),
+    ),
     request: { params: run },
   }),
 } as const;
@@ -160,45 +164,45 @@ export const ANSWERS = {
 export const body = <T extends z.ZodType>(schema: T) => ({
   body: { content: { 'application/json': { schema } }, required: true as const },
 });
-const done = { 204: { description: 'Done.' }, ...REFUSALS };
+const done = { 204: { description: 'Success.' }, ...REFUSALS };
 const formats = { ...file('application/x-tar'), ...file('application/octet-stream') };
 
-/** What changes something, and what is no JSON. */
+/** Routes that change state. */
 export const CHANGES = {
   open: createRoute({
     method: 'post',
     path: '/v1/session',
-    summary: 'Signs a browser in, with the code of a link that works once.',
+    summary: 'Signs a browser in with the code of a single-use link.',
     security: [],
     request: body(openSchema),
-    responses: { 200: json(sessionSchema, 'A cookie is set.'), ...REFUSALS },
+    responses: { 200: json(sessionSchema, 'The session cookie is set.'), ...REFUSALS },
   }),
-  close: createRoute({ method: 'delete', path: '/v1/session', summary: 'Signs it out.', responses: done }),
+  close: createRoute({ method: 'delete', path: '/v1/session', summary: 'Signs the browser out.', responses: done }),
   link: createRoute({
     method: 'post',
     path: '/v1/links',
-    summary: 'Makes a link that opens another browser, once, within the hour. For operators.',
+    summary: 'Creates a single-use sign-in link that is valid for one hour. Operators only.',
     request: body(linkTermsSchema),
     responses: { 200: json(linkSchema, 'The link.'), ...REFUSALS },
   }),
   command: createRoute({
     method: 'post',
     path: '/v1/runs/{run}/commands',
-    summary: 'Stops, pauses, resumes or removes a run, lets an island in, or steers one.',
+    summary: 'Stops, pauses, resumes or removes a run, or admits or controls an island.',
     request: { params: run, ...body(commandSchema) },
     responses: done,
   }),
   submit: createRoute({
     method: 'post',
     path: '/v1/runs',
-    summary: 'Gives a host a run. For operators of the whole host.',
+    summary: 'Submits a run. Operators of the whole host only.',
     request: body(submissionSchema),
-    responses: { 201: json(submittedSchema, 'Islands may come.'), ...REFUSALS },
+    responses: { 201: json(submittedSchema, 'The run is ready for islands to join.'), ...REFUSALS },
   }),
   invite: createRoute({
     method: 'post',
     path: '/v1/runs/{run}/invitations',
-    summary: 'Makes a link that islands join with. For operators.',
+    summary: 'Creates an invitation link for islands. Operators only.',
     request: { params: run, ...body(invitationTermsSchema) },
     responses: { 200: json(linkSchema, 'The link.'), ...REFUSALS },
   }),
@@ -206,14 +210,14 @@ export const CHANGES = {
 
 export const OTHERS = {
   offer: createRoute({
-    ...get('/v1/runs/{run}/offer', 'What the run asks of an island. For whoever has an invitation.', offerSchema),
+    ...get('/v1/runs/{run}/offer', 'What the run requires of an island. Needs an invitation.', offerSchema),
     security: [],
     request: { params: run, headers: z.object({ 'x-invitation': z.string().max(MAX_INVITATION_CHARS).optional() }) },
   }),
   file: createRoute({
     method: 'get',
     path: '/v1/runs/{run}/file',
-    summary: 'Its run file, as it was resolved: from it anybody can make the same run.',
+    summary: 'The resolved run file, from which the run can be reproduced.',
     request: { params: run },
     responses: {
       200: { description: 'The run file.', content: { 'application/yaml': { schema: z.string() } } },
@@ -223,7 +227,7 @@ export const OTHERS = {
   download: createRoute({
     method: 'get',
     path: '/v1/runs/{run}/checkpoints/{checkpoint}/{format}',
-    summary: "The model: hf is a tar of Hugging Face's layout, gguf is for llama.cpp.",
+    summary: 'Downloads a model. hf is a tar archive in the Hugging Face layout, and gguf is for llama.cpp.',
     request: {
       params: run.extend({ checkpoint: z.string().regex(/^[A-Za-z0-9._-]{1,64}$/), format: z.enum(['hf', 'gguf']) }),
     },
@@ -232,35 +236,38 @@ export const OTHERS = {
   events: createRoute({
     method: 'get',
     path: '/v1/events',
-    summary: 'Server-sent events, at most one a second: a run, or without one the list of runs.',
+    summary: 'Server-sent events, at most one per second, for one run or (without `run`) for the list of runs.',
     request: { query: z.object({ run: runName.optional() }) },
     responses: {
-      200: { description: 'Each event is one of these.', content: { 'text/event-stream': { schema: streamSchema } } },
+      200: { description: 'The schema of each event.', content: { 'text/event-stream': { schema: streamSchema } } },
       ...REFUSALS,
     },
   }),
   metrics: createRoute({
     method: 'get',
     path: '/metrics',
-    summary: "All runs in Prometheus' text format.",
+    summary: 'Metrics of all runs in the Prometheus text format.',
     responses: { 200: { description: 'The metrics.', content: { 'text/plain': { schema: z.string() } } }, ...REFUSALS },
   }),
   health: createRoute({
     method: 'get',
     path: '/healthz',
-    summary: 'Whether the process lives.',
+    summary: 'Liveness check.',
     security: [],
-    responses: { 200: { description: 'It does.', content: { 'text/plain': { schema: z.string() } } }, ...REFUSALS },
+    responses: {
+      200: { description: 'The process is alive.', content: { 'text/plain': { schema: z.string() } } },
+      ...REFUSALS,
+    },
   }),
   ready: createRoute({
     method: 'get',
     path: '/readyz',
-    summary: 'Whether this host takes runs and islands now.',
+    summary: 'Readiness check: whether this host accepts runs and islands now.',
     security: [],
     responses: {
-      200: { description: 'It does.', content: { 'text/plain': { schema: z.string() } } },
+      200: { description: 'The host is ready.', content: { 'text/plain': { schema: z.string() } } },
       ...REFUSALS,
-      503: { description: 'Why not.', content: { 'text/plain': { schema: z.string() } } },
+      503: { description: 'The reason why the host is not ready.', content: { 'text/plain': { schema: z.string() } } },
     },
   }),
 } as const;

@@ -8,42 +8,42 @@ import type { Grants } from '../auth/grants.ts';
 import type { Visitor } from '../auth/visitor.ts';
 import { type Guard, incomingOf } from './guard.ts';
 
-/** Who asks: a browser by its cookie, a program by its token, the command line by the run's operator token. */
+/** Authentication: browsers use a session cookie, programs use a token, and the CLI uses the run's operator token. */
 
 const SESSION_S = 30 * 86_400;
 
 export interface SignInOptions {
   readonly grants: Grants;
-  /** Folder of runs. */
+  /** Directory that contains the run folders. */
   readonly folder: string;
-  /** Whether connections are encrypted, here or by a proxy. */
+  /** Whether connections use TLS, terminated here or at a proxy. */
   readonly secure: boolean;
-  /** Whoever reaches this port may look, without a link. */
+  /** Whether unauthenticated clients get the viewer role. */
   readonly isPublic: boolean;
-  /** Whom another host of the same runs has signed in, of a request that it hands on. */
+  /** The visitor of a proxied request, as authenticated by the host that forwarded it. */
   readonly introduced?: ((request: IncomingMessage) => Visitor | undefined) | undefined;
 }
 
-/** Cookies know no ports: two hosts of one machine must not take each other's. */
+/** Cookies are not scoped by port. The name includes the port so that two hosts on one machine do not collide. */
 function cookieName(c: Context, secure: boolean): string {
   const port = /:(\d+)$/.exec(c.req.header('host') ?? '')?.[1] ?? '';
   return `${secure ? '__Host-' : ''}heliotrope${port}`;
 }
 
-/** @returns undefined where nobody is signed in; a response where what was shown is wrong too often */
+/** @returns the visitor; undefined if unauthenticated; a 429 response after too many invalid credentials */
 export function visitorOf(c: Context, options: SignInOptions, guard: Guard): Visitor | Response | undefined {
   const { grants, secure, isPublic, introduced } = options;
   const incoming = incomingOf(c);
   const known = incoming && introduced?.(incoming);
   if (known !== undefined) return known;
-  const nobody = isPublic ? ({ role: 'viewer', run: null, island: null, name: 'everybody' } as const) : undefined;
+  const anonymous = isPublic ? ({ role: 'viewer', run: null, island: null, name: 'everybody' } as const) : undefined;
   const bearer = /^Bearer (\S{1,200})$/i.exec(c.req.header('authorization') ?? '')?.[1];
   const cookie = getCookie(c, cookieName(c, secure));
-  const shown = bearer ?? cookie;
-  if (shown === undefined) return nobody;
-  const found = bearer === undefined ? grants.find(shown, 'session') : byToken(c, bearer, options);
-  // An old cookie is no attack, and a page that has one may still look.
-  if (found === undefined) return guard.wrong(c) ?? (bearer === undefined ? nobody : undefined);
+  const credential = bearer ?? cookie;
+  if (credential === undefined) return anonymous;
+  const found = bearer === undefined ? grants.find(credential, 'session') : byToken(c, bearer, options);
+  // On a public host, a browser with an expired cookie falls back to the viewer role.
+  if (found === undefined) return guard.wrong(c) ?? (bearer === undefined ? anonymous : undefined);
   return visitorIn(found);
 }
 
@@ -53,12 +53,12 @@ function byToken(c: Context, token: string, { grants, folder }: SignInOptions): 
     return { role: 'operator', run, island: null, name: 'run.admin' };
   const found = grants.find(token, 'token');
   if (found !== undefined || c.req.path !== '/metrics') return found;
-  // Whoever watches one run has its metrics with the token of that run.
+  // A run's operator token also grants access to that run's metrics.
   const own = listRuns(folder).find((each) => isAdminToken(path.join(folder, each), token, incomingOf(c)));
   return own === undefined ? undefined : { role: 'operator', run: own, island: null, name: 'run.admin' };
 }
 
-/** Turns a link that was never used into a cookie. */
+/** Exchanges an unused sign-in link for a session cookie. */
 export function signIn(c: Context, code: string, { grants, secure }: SignInOptions): Visitor | undefined {
   const link = grants.useUp(code);
   if (link === undefined) return undefined;

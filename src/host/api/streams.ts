@@ -6,22 +6,22 @@ import { forViewers, maySee, type Visitor } from '../auth/visitor.ts';
 import { addressOf } from './guard.ts';
 import { problem } from './problem.ts';
 
-/** One stream of server-sent events for each page: at most one a second, and only what has changed. */
+/** Server-sent event streams, one per open page. A frame is sent at most once a second, and only if it has changed. */
 
 const FRAME_MS = 1_000;
-/** A page that hears nothing for longer says that its figures are old. */
+/** Heartbeat interval. A page that receives nothing for longer marks its data as stale. */
 const HEARTBEAT_MS = 4_000;
-/** A browser that reads nothing for so long, as one that sleeps, comes back by itself. */
+/** A client that reads nothing for this long (a sleeping browser) is dropped. It reconnects by itself. */
 const STUCK_MS = 30_000;
-const MOST = 512;
-const MOST_OF_ADDRESS = 32;
+const MAX_STREAMS = 512;
+const MAX_STREAMS_PER_ADDRESS = 32;
 
 interface Listener {
   readonly run: string | undefined;
   readonly visitor: Visitor;
   readonly address: string;
   readonly controller: ReadableStreamDefaultController<Uint8Array>;
-  /** What it was told last, but for the time. */
+  /** The last frame sent, without its timestamp. */
   told: string;
   sentMs: number;
 }
@@ -32,18 +32,20 @@ export class Streams {
   readonly #runs: Runs;
   readonly #listeners = new Set<Listener>();
   #timer: NodeJS.Timeout | undefined;
-  #isTelling = false;
+  #isBroadcasting = false;
 
   constructor(runs: Runs) {
     this.#runs = runs;
   }
 
-  /** @param run the run that is watched; the list of runs where none is */
+  /** @param run the run to watch, or undefined for the list of runs */
   listen(c: Context, visitor: Visitor, run: string | undefined): Response {
     const address = addressOf(c);
-    const ofAddress = [...this.#listeners].filter((each) => each.address === address).length;
-    if (this.#listeners.size >= MOST || ofAddress >= MOST_OF_ADDRESS)
-      return problem(c, 503, 'Too many pages are open.', { remedy: 'Close some; this one tries again by itself.' });
+    const fromAddress = [...this.#listeners].filter((each) => each.address === address).length;
+    if (this.#listeners.size >= MAX_STREAMS || fromAddress >= MAX_STREAMS_PER_ADDRESS)
+      return problem(c, 503, 'Too many pages are open.', {
+        remedy: 'Close some of them. This page retries automatically.',
+      });
     let listener: Listener | undefined;
     const stream = new ReadableStream<Uint8Array>(
       {
@@ -56,8 +58,8 @@ export class Streams {
       },
       new CountQueuingStrategy({ highWaterMark: 4 }),
     );
-    this.#timer ??= setInterval(() => void this.#tell(), FRAME_MS).unref();
-    void this.#tell();
+    this.#timer ??= setInterval(() => void this.#broadcast(), FRAME_MS).unref();
+    void this.#broadcast();
     return c.body(stream, 200, { 'content-type': 'text/event-stream', 'x-accel-buffering': 'no' });
   }
 
@@ -65,9 +67,9 @@ export class Streams {
     for (const listener of this.#listeners) this.#drop(listener);
   }
 
-  async #tell(): Promise<void> {
-    if (this.#isTelling) return;
-    this.#isTelling = true;
+  async #broadcast(): Promise<void> {
+    if (this.#isBroadcasting) return;
+    this.#isBroadcasting = true;
     try {
       const frames = new Map<string, Promise<Frame | 'gone' | undefined>>();
       for (const listener of [...this.#listeners]) {
@@ -75,15 +77,15 @@ export class Streams {
         const frame = frames.get(key) ?? this.#frame(listener.run);
         frames.set(key, frame);
         const told = await frame;
-        // It may have gone while that was read.
+        // The client may have disconnected while the frame was read.
         if (this.#listeners.has(listener)) this.#send(listener, told);
       }
     } finally {
-      this.#isTelling = false;
+      this.#isBroadcasting = false;
     }
   }
 
-  /** Undefined of what cannot be read now: it is told when it can. */
+  /** Returns undefined if the frame cannot be read now. The next tick tries again. */
   async #frame(name: string | undefined): Promise<Frame | 'gone' | undefined> {
     try {
       if (name === undefined) return { runs: await this.#runs.list() };
@@ -96,9 +98,9 @@ export class Streams {
   }
 
   #send(listener: Listener, frame: Frame | 'gone' | undefined): void {
-    // Whoever watches a run that was removed comes back, and is told so.
+    // The run was removed. The client reconnects and gets a 404.
     if (frame === 'gone') return this.#drop(listener);
-    // Silence says that the figures on the page are old.
+    // Send no heartbeat either, so that the page marks its data as stale.
     if (frame === undefined) return;
     const nowMs = performance.now();
     const { controller, visitor } = listener;
@@ -106,7 +108,7 @@ export class Streams {
       if (nowMs - listener.sentMs > STUCK_MS) this.#drop(listener);
       return;
     }
-    const told = JSON.stringify(shownTo(visitor, frame));
+    const told = JSON.stringify(visibleTo(visitor, frame));
     if (told === listener.told) {
       if (nowMs - listener.sentMs < HEARTBEAT_MS) return;
       controller.enqueue(encoder.encode('event: beat\ndata: {}\n\n'));
@@ -121,7 +123,7 @@ export class Streams {
     try {
       listener.controller.close();
     } catch {
-      // It has gone by itself.
+      // The client has already closed the stream.
     }
     this.#forget(listener);
   }
@@ -136,7 +138,7 @@ export class Streams {
 
 type Frame = { readonly run: Run } | { readonly runs: readonly RunLine[] };
 
-function shownTo(visitor: Visitor, frame: Frame): object {
+function visibleTo(visitor: Visitor, frame: Frame): object {
   if ('run' in frame) return { kind: 'run', run: visitor.role === 'operator' ? frame.run : forViewers(frame.run) };
   const runs = frame.runs.filter(({ run }) => maySee(visitor, run));
   return { kind: 'runs', runs };

@@ -8,19 +8,20 @@ import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeWhole } from '../../util/files.ts';
 
 /**
- * Who may see and do what, one file each in `runs/.host/`: whoever may write there is the host's owner. So a command makes and revokes them without asking the process
- * that serves, and they outlast it. Of a secret only its SHA-256 is kept: 192 random bits need no slower hash.
+ * Access grants, stored as one file each in `runs/.host/`. Write access to that folder amounts to owning the host, so
+ * the CLI creates and revokes grants without the server, and grants survive a restart. Only the SHA-256 of a secret is
+ * stored: 192 random bits need no slow hash.
  */
 
 export const MAX_NAME_CHARS = 100;
 
 const grantSchema = z.object({
   id: z.string().regex(/^[a-z0-9]{10}$/),
-  /** A link opens one browser once, and becomes a session; a token is for programs. */
+  /** A link signs in one browser once and becomes a session. A token is for programs. */
   kind: z.enum(['link', 'session', 'token']),
   name: z.string().max(MAX_NAME_CHARS),
   role: roleSchema,
-  /** Only this run, and of an owner his island; null for all. */
+  /** Limits the grant to one run and, for an owner, to one island. Null means no limit. */
   run: z.string().nullable(),
   island: z.string().nullable(),
   sha256: z.string().length(64),
@@ -30,24 +31,24 @@ const grantSchema = z.object({
 export type Grant = z.output<typeof grantSchema>;
 export type Terms = Pick<Grant, 'kind' | 'name' | 'role' | 'run' | 'island'> & { readonly forS: number };
 
-/** What a secret looks like; its first part names the file. */
+/** Format of a secret. Its first part is the grant ID, which is also the file name. */
 const SECRET = /^helio_([a-z0-9]{10})_([A-Za-z0-9_-]{32})$/;
-/** Of each kind; of links and sessions the oldest go. */
-const MOST = 1_000;
+/** Limit per kind of grant. The oldest links and sessions are evicted. */
+const MAX_GRANTS = 1_000;
 
 export class Grants {
   readonly #folder: string;
   readonly #nowS: () => number;
 
-  /** @param runs the folder of runs */
+  /** @param runs the directory that contains the run folders */
   constructor(runs: string, nowS: () => number = () => Date.now() / 1000) {
     this.#folder = hostFolder(runs);
     this.#nowS = nowS;
   }
 
-  /** @returns the secret, which nobody can read again */
+  /** @returns the grant and its secret, which cannot be recovered later */
   make({ forS, ...terms }: Terms): { readonly secret: string; readonly grant: Grant } {
-    this.#makeRoom(terms.kind);
+    this.#evict(terms.kind);
     const id = Array.from(randomBytes(10), (byte) => (byte % 36).toString(36)).join('');
     const secret = `helio_${id}_${randomBytes(24).toString('base64url')}`;
     const createdS = Math.floor(this.#nowS());
@@ -58,7 +59,7 @@ export class Grants {
     return { secret, grant };
   }
 
-  /** What somebody who shows this secret was granted; undefined where it is unknown, of another kind, expired or revoked. */
+  /** Returns the grant of a secret, or undefined if it is unknown, of another kind, expired or revoked. */
   find(secret: string, kind: Grant['kind']): Grant | undefined {
     const [, id] = SECRET.exec(secret) ?? [];
     const grant = id === undefined ? undefined : this.#read(id);
@@ -66,7 +67,7 @@ export class Grants {
     return timingSafeEqual(Buffer.from(sha256(secret)), Buffer.from(grant.sha256)) ? grant : undefined;
   }
 
-  /** Uses a link up: of two who come at once, one is let in. */
+  /** Consumes a single-use link. Of two concurrent requests, only one succeeds. */
   useUp(secret: string): Grant | undefined {
     const grant = this.find(secret, 'link');
     if (grant === undefined) return undefined;
@@ -78,32 +79,39 @@ export class Grants {
     }
   }
 
-  /** @returns whether there was one */
+  /** @returns whether the grant existed */
   revoke(id: string): boolean {
     if (this.#read(id) === undefined) return false;
     rmSync(this.#fileOf(id), { force: true });
     return true;
   }
 
-  /** Those that are valid, the newest first. */
+  /** All valid grants, newest first. */
   list(): readonly Grant[] {
     const valid = this.#all().filter(({ expiresS }) => expiresS > this.#nowS());
     return valid.toSorted((a, b) => b.createdS - a.createdS);
   }
 
-  /** Forgets what has expired, and of too many the oldest. @throws HelioError where tokens are too many: nobody else revokes them */
-  #makeRoom(kind: Grant['kind']): void {
+  /**
+   * Removes expired grants and, at the limit, the oldest links or sessions.
+   * @throws HelioError at the limit of tokens, which are never evicted
+   */
+  #evict(kind: Grant['kind']): void {
     const nowS = this.#nowS();
     const valid: Grant[] = [];
     for (const grant of this.#all()) {
       if (grant.expiresS <= nowS) this.revoke(grant.id);
       else if (grant.kind === kind) valid.push(grant);
     }
-    if (valid.length < MOST) return;
+    if (valid.length < MAX_GRANTS) return;
     if (kind === 'token')
-      throw new HelioError('HELIO-1006', `There are ${MOST} tokens.`, 'Revoke some: `heliotrope token revoke ID`.');
+      throw new HelioError(
+        'HELIO-1006',
+        `This host already has the maximum of ${MAX_GRANTS} tokens.`,
+        'Revoke unused tokens: `heliotrope token revoke ID`.',
+      );
     valid.sort((a, b) => a.createdS - b.createdS);
-    for (const { id } of valid.slice(0, valid.length - MOST + 1)) this.revoke(id);
+    for (const { id } of valid.slice(0, valid.length - MAX_GRANTS + 1)) this.revoke(id);
   }
 
   #all(): readonly Grant[] {

@@ -1,30 +1,30 @@
 import type { Role, Run, RunCommand } from '../../report/api-schema.ts';
 
-/** Whoever asks, and what he may. */
+/** An authenticated API client and the scope of its access. */
 export interface Visitor {
   readonly role: Role;
-  /** Only this run; null for all. */
+  /** The only run that the visitor can access, or null for all runs. */
   readonly run: string | null;
-  /** Of an owner. */
+  /** The owner's island. Null for other roles. */
   readonly island: string | null;
   readonly name: string;
 }
 
-export const maySee = ({ run }: Visitor, asked: string): boolean => run === null || run === asked;
+export const maySee = ({ run }: Visitor, target: string): boolean => run === null || run === target;
 
-/** An owner steers his own island. */
-export function maySteer({ role, island }: Visitor, asked: string): boolean {
-  return role === 'operator' || (role === 'owner' && island === asked);
+/** Operators control every island, and an owner controls only their own. */
+export function maySteer({ role, island }: Visitor, target: string): boolean {
+  return role === 'operator' || (role === 'owner' && island === target);
 }
 
-/** How good the model is for a site's own people is between that site and the host. */
+/** A federation site's model quality is visible only to that site's owner and to operators. */
 export const maySeeQuality = maySteer;
 
-/** What is done to a run is for those who operate the host. */
+/** Commands that apply to a whole run need the operator role. */
 export function mayCommand(visitor: Visitor, command: RunCommand): boolean {
-  const isSteering = command.kind === 'mode' || command.kind === 'island';
-  return isSteering ? maySteer(visitor, command.island) : visitor.role === 'operator';
+  const isIslandCommand = command.kind === 'mode' || command.kind === 'island';
+  return isIslandCommand ? maySteer(visitor, command.island) : visitor.role === 'operator';
 }
 
-/** What only operators are told of a run. */
+/** Removes the fields that only operators may see. */
 export const forViewers = (run: Run): Run => ({ ...run, joinRequests: [], invitation: null, may: [] });

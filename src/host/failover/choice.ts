@@ -1,27 +1,32 @@
+/** Pure failover policy: which runs this host takes over, has lost, or should release. */
+
 import type { Look } from './presence.ts';
 import type { Peer, SharedRun } from './tables.ts';
 
-/** Runs that a host takes at the same time: each reads its data and its checkpoint. Of a hundred that lost their host, the others take a few each, again and again. */
+/**
+ * Maximum concurrent takeovers per host. Each one reads the run's data and checkpoint, so many orphaned runs are taken
+ * over in batches.
+ */
 export const AT_ONCE = 4;
-/** A host with more runs than another leaves a run to that one, for so many looks. */
-const PATIENCE = 3;
+/** A host with more runs than a peer leaves an orphaned run to that peer for this many polls. */
+const DEFER_POLLS = 3;
 
 export interface Standpoint {
-  /** This host. */
+  /** ID of this host. */
   readonly host: string;
-  /** Runs that it has, by the names of their copies. */
+  /** Runs that this host owns, by copy ID. */
   readonly held: ReadonlyMap<string, { readonly term: number }>;
   readonly load: number;
   readonly mostRuns: number;
-  /** Runs that it is taking already. */
+  /** Number of takeovers in progress. */
   readonly taking: number;
-  /** How often a run was seen without a host. */
+  /** For each run, the number of polls that found it without a host. */
   readonly seen: ReadonlyMap<string, number>;
-  /** Runs that this host could not go on with a moment ago. */
+  /** Runs that this host recently failed to resume. */
   readonly avoided: ReadonlySet<string>;
 }
 
-/** Runs that are under way and have no host; also what this one took and has not, as it never heard that it did. */
+/** Unfinished runs without a live host. Includes runs that this host claimed without receiving the database's reply. */
 export function freeRuns(
   { runs, gone }: Look,
   { host, held }: Pick<Standpoint, 'host' | 'held'>,
@@ -30,28 +35,31 @@ export function freeRuns(
   return runs.filter((run) => away.has(run.host) && !held.has(run.copy));
 }
 
-/** Which of them this host takes now. */
-export function runsToTake(look: Look, standpoint: Standpoint): readonly SharedRun[] {
-  const { load, mostRuns, taking, seen, avoided } = standpoint;
-  const room = Math.min(AT_ONCE, mostRuns - load) - taking;
-  const isBusier = look.peers.some((peer) => peer.runs < load + taking && peer.runs < peer.mostRuns);
-  const free = freeRuns(look, standpoint).filter(({ copy }) => !avoided.has(copy));
-  const own = free.filter(({ copy }) => !isBusier || (seen.get(copy) ?? 0) >= PATIENCE);
-  return own.slice(0, Math.max(0, room));
+/** The orphaned runs that this host should take over now. */
+export function runsToTake(snapshot: Look, state: Standpoint): readonly SharedRun[] {
+  const { load, mostRuns, taking, seen, avoided } = state;
+  const capacity = Math.min(AT_ONCE, mostRuns - load) - taking;
+  const isBusier = snapshot.peers.some((peer) => peer.runs < load + taking && peer.runs < peer.mostRuns);
+  const free = freeRuns(snapshot, state).filter(({ copy }) => !avoided.has(copy));
+  const own = free.filter(({ copy }) => !isBusier || (seen.get(copy) ?? 0) >= DEFER_POLLS);
+  return own.slice(0, Math.max(0, capacity));
 }
 
-/** Runs that this host had, and another has taken since. */
+/** Runs that this host owned and that another host has since taken over. */
 export const lostRuns = ({ runs }: Look, { held }: Pick<Standpoint, 'held'>): readonly SharedRun[] =>
   runs.filter((run) => {
     const own = held.get(run.copy);
-    // What was read before this host took it says nothing of now.
+    // Comparing terms ignores snapshots that were read before this host took the run.
     return own !== undefined && run.term > own.term;
   });
 
-/** Whether there is another host that takes runs. */
+/** Whether any peer has capacity for another run. */
 export const isRoomElsewhere = (peers: readonly Peer[]): boolean => peers.some(({ runs, mostRuns }) => runs < mostRuns);
 
-/** Runs that a host whose disk is full leaves to others: here they would go on without logs, and without data for islands that come. */
+/**
+ * Runs to release to peers when the disk is full. Here they would continue without logs and without data for new
+ * islands.
+ */
 export const runsToLeave = <T extends Pick<SharedRun, 'hosting'>>(
   held: Iterable<T>,
   peers: readonly Peer[],

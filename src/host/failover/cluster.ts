@@ -41,47 +41,50 @@ import {
 } from './tables.ts';
 
 export interface ClusterOptions {
-  /** postgres://…, which all hosts name, as well as s3://…: what of a run is in neither, dies with its host. */
+  /**
+   * URLs of the database (postgres://…) and blob store (s3://…) that all hosts share. Run state outside them is lost
+   * with its host.
+   */
   readonly store: string;
   readonly blobs: string;
-  /** Folder of runs. */
+  /** Directory that contains the run folders. */
   readonly runs: string;
   readonly mostRuns: number;
-  /** HOST:PORT where the other hosts reach this one; empty: where it listens. */
+  /** HOST:PORT addresses at which peers reach this host. Empty means the listening addresses. */
   readonly reachedAt: readonly string[];
   readonly say: (sentence: string) => void;
 }
 
 const PULSE_MS = 1_000;
-const LOOKED_UP_MS = 2_000;
-const MOST_LOOKED_UP = 1_000;
-const NO_LOOK: Look = { peers: [], gone: [], runs: [], isOutdated: false };
+const LOOKUP_CACHE_MS = 2_000;
+const MAX_CACHED_LOOKUPS = 1_000;
+const EMPTY_SNAPSHOT: Look = { peers: [], gone: [], runs: [], isOutdated: false };
 
-/** Hosts of one database and one blob store, as one of them sees it: who is there, who has which run, and what this one has. */
+/** One host's view of the hosts that share a database and a blob store: the live peers and the owner of each run. */
 export class Cluster {
-  /** This process. */
+  /** Random ID of this process. */
   readonly host = randomBytes(8).toString('hex');
   readonly options: ClusterOptions;
-  /** By the run's name. */
+  /** Runs that this host owns, by name. */
   readonly held = new Map<string, Held>();
-  /** With which hosts tell each other who asks. */
+  /** Shared HMAC key that signs proxied requests. */
   key = '';
   readonly ask: Ask;
-  /** Where its runs are. */
+  /** Free space in the runs directory. */
   readonly disk: DiskRoom;
   readonly misfits: Misfits;
   readonly #statements: Statements;
-  /** Of its runs' stores. */
+  /** Connection pool for the stores of this host's runs. */
   readonly #sessions: SessionPool;
   readonly #thread: ThreadClient;
   readonly #pulse = new SharedArrayBuffer(4);
-  #beating: NodeJS.Timeout | undefined;
-  #told: Told;
-  #look = NO_LOOK;
+  #pulseTimer: NodeJS.Timeout | undefined;
+  #info: Told;
+  #snapshot = EMPTY_SNAPSHOT;
   readonly #joinedMs = performance.now();
-  #lookedMs = performance.now();
-  readonly #lookedUp = new Map<string, { readonly host: string; readonly untilMs: number }>();
-  #onLook: (look: Look) => void = () => {};
+  #snapshotMs = performance.now();
+  readonly #lookupCache = new Map<string, { readonly host: string; readonly untilMs: number }>();
+  #onSnapshot: (look: Look) => void = () => {};
 
   private constructor(options: ClusterOptions) {
     this.options = options;
@@ -89,22 +92,22 @@ export class Cluster {
     const { mostRuns, runs, blobs } = options;
     this.disk = new DiskRoom(runs);
     this.misfits = new Misfits(options.say);
-    this.#told = { name, version: VERSION, addresses: [], fingerprint: null, blobs, runs: 0, mostRuns };
+    this.#info = { name, version: VERSION, addresses: [], fingerprint: null, blobs, runs: 0, mostRuns };
     this.#statements = new Statements(options.store, `heliotrope runs ${this.host}`);
     this.#sessions = new SessionPool(options.store, `heliotrope ${this.host}`);
     this.ask = async (sql, values) => {
       try {
         return await this.#statements.ask(sql, values);
       } catch (error) {
-        throw explainDatabase(error, placeOf(options.store));
+        throw explainDatabase(error, databaseLabel(options.store));
       }
     };
     this.#thread = new ThreadClient(new URL('./presence-thread', import.meta.url), 'hosts', (look) =>
-      this.#sees(look as Look),
+      this.#receiveSnapshot(look as Look),
     );
   }
 
-  /** @throws HelioError HELIO-3006 when the database or the blobs cannot be used */
+  /** @throws HelioError HELIO-3006 if the database or the blob store is unavailable */
   static async join(options: ClusterOptions): Promise<Cluster> {
     const cluster = new Cluster(options);
     try {
@@ -119,7 +122,10 @@ export class Cluster {
     }
   }
 
-  /** All show one certificate, so that a link is good wherever its run is. @param folder where this host keeps its own */
+  /**
+   * All hosts present the same certificate, so that an invitation stays valid after a failover.
+   * @param folder where this host stores its certificate
+   */
   async shareCertificate(tls: TlsOptions, folder: string): Promise<void> {
     if (tls.tls === undefined) return;
     makeFolder(folder);
@@ -132,121 +138,129 @@ export class Cluster {
     for (const [i, file] of files.entries()) writeWhole(file, pair[i]!, 0o600);
   }
 
-  /** From now on the others know of this host. */
+  /** Starts the heartbeat, which makes this host visible to its peers. */
   async #begin(): Promise<void> {
-    this.#beating = setInterval(() => Atomics.add(new Int32Array(this.#pulse), 0, 1), PULSE_MS).unref();
-    const options = { url: this.options.store, host: this.host, told: this.#told, pulse: this.#pulse };
+    this.#pulseTimer = setInterval(() => Atomics.add(new Int32Array(this.#pulse), 0, 1), PULSE_MS).unref();
+    const options = { url: this.options.store, host: this.host, told: this.#info, pulse: this.#pulse };
     await this.#thread.call('begin', [options]);
   }
 
-  /** @param onLook hears once a second what the database says */
+  /** @param onLook called once a second with a snapshot of the database */
   hear(onLook: (look: Look) => void): void {
-    this.#onLook = onLook;
+    this.#onSnapshot = onLook;
   }
 
-  /** Tells where the others reach this host, and what it shows there. */
+  /** Publishes this host's addresses and certificate fingerprint to its peers. */
   tellPlace({ addresses, fingerprint }: HostPort['place']): void {
     const { reachedAt } = this.options;
-    this.#tell({ addresses: [...(reachedAt.length > 0 ? reachedAt : addresses)], fingerprint });
+    this.#publish({ addresses: [...(reachedAt.length > 0 ? reachedAt : addresses)], fingerprint });
   }
 
   get peers(): readonly Peer[] {
-    return this.#look.peers;
+    return this.#snapshot.peers;
   }
 
-  /** Why nothing can be decided with the others at this moment; null where it can. */
+  /** Why this host cannot coordinate with its peers right now, or null if it can. */
   get whyNotReady(): string | null {
-    const silentMs = performance.now() - this.#lookedMs;
-    return silentMs < SILENT_MS ? null : `the database has not answered for ${Math.round(silentMs / 1000)} s`;
+    const silentMs = performance.now() - this.#snapshotMs;
+    return silentMs < SILENT_MS ? null : `the database has not responded for ${Math.round(silentMs / 1000)} s`;
   }
 
-  /** How many runs this host has under way. */
+  /** Number of active runs on this host. */
   get load(): number {
     return [...this.held.values()].filter(({ isUnderWay }) => isUnderWay).length;
   }
 
-  /** None where a newer version has changed the database, or the disk is full. */
+  /** Zero if a newer version has migrated the database, or if the disk is full. */
   get mostRuns(): number {
-    return this.#look.isOutdated || this.disk.isFull ? 0 : this.options.mostRuns;
+    return this.#snapshot.isOutdated || this.disk.isFull ? 0 : this.options.mostRuns;
   }
 
   get isFull(): boolean {
     return this.load >= this.mostRuns;
   }
 
-  /** Whether another host has room for a run of this one, as far as can be said: the database knows. */
+  /** Whether the latest snapshot shows a peer with capacity. False if the snapshot is stale. */
   get isRoomElsewhere(): boolean {
-    return this.whyNotReady === null && isRoomElsewhere(this.#look.peers);
+    return this.whyNotReady === null && isRoomElsewhere(this.#snapshot.peers);
   }
 
-  /** Who takes a new run in place of this host, where it is full. */
+  /** If this host is full, a peer that can accept a new run. */
   get withRoom(): Peer | undefined {
-    return this.isFull ? this.#look.peers.find(({ runs, mostRuns }) => runs < mostRuns) : undefined;
+    return this.isFull ? this.#snapshot.peers.find(({ runs, mostRuns }) => runs < mostRuns) : undefined;
   }
 
-  /** What the run's store asks for: that it is this host's. */
+  /** The ownership term that the run's store uses for fencing. */
   given(run: string): GivenRun | undefined {
     const held = this.held.get(run);
     return held && { ...held.given, sessions: this.#sessions };
   }
 
-  /** Who has a run that is not here; undefined where nobody has, or knows it. @param called its name, or the identity by which islands ask for its data */
+  /**
+   * The peer that owns a run, or undefined if the run is local, unowned or unknown.
+   * @param called the run's name, or the identity that islands use in data requests
+   */
   async whoHas(called: string): Promise<Peer | undefined> {
     for (const name of new Set([called, nameIn(called)])) {
       if (this.held.has(name)) return undefined;
-      const known = this.#look.runs.find((run) => run.name === name)?.host ?? (await this.#lookUp(name));
-      if (known !== '') return this.#look.peers.find(({ host }) => host === known);
+      const known = this.#snapshot.runs.find((run) => run.name === name)?.host ?? (await this.#lookUp(name));
+      if (known !== '') return this.#snapshot.peers.find(({ host }) => host === known);
     }
     return undefined;
   }
 
-  /** Of a run that is over, or that there is none of: whoever asks again and again asks the database once in a while. */
+  /** Looks up the owner of a finished or unknown run. Results are cached briefly to protect the database. */
   async #lookUp(name: string): Promise<string> {
     const nowMs = performance.now();
-    const before = this.#lookedUp.get(name);
+    const before = this.#lookupCache.get(name);
     if (before !== undefined && nowMs < before.untilMs) return before.host;
     const host = (await runNamed(this.ask, name))?.host ?? '';
-    if (this.#lookedUp.size >= MOST_LOOKED_UP) this.#lookedUp.clear();
-    this.#lookedUp.set(name, { host, untilMs: nowMs + LOOKED_UP_MS });
+    if (this.#lookupCache.size >= MAX_CACHED_LOOKUPS) this.#lookupCache.clear();
+    this.#lookupCache.set(name, { host, untilMs: nowMs + LOOKUP_CACHE_MS });
     return host;
   }
 
-  /** Whether a run is under way, and between two hosts at this moment. @param called as for {@link whoHas} */
+  /**
+   * Whether an unfinished run is in failover, without a host.
+   * @param called as for {@link whoHas}
+   */
   isMoving(called: string): boolean {
     const names = [called, nameIn(called)];
-    return this.#look.runs.some(({ name }) => names.includes(name) && !this.held.has(name));
+    return this.#snapshot.runs.some(({ name }) => names.includes(name) && !this.held.has(name));
   }
 
   /**
-   * Makes room for a new run in the database.
-   *
-   * @returns what the earlier run of that name is called from now on, where there is one
-   * @throws HelioError HELIO-1006 where there is one that is not over, or that another host has
+   * Registers a new run in the database.
+   * @returns the new name of an earlier run that had this name, if there is one
+   * @throws HelioError HELIO-1006 if that run is unfinished or owned by another host
    */
   async add(name: string): Promise<string | undefined> {
     const before = await runNamed(this.ask, name);
-    const keptAs = before === undefined ? undefined : `${name}-${before.copy}`;
+    const renamedTo = before === undefined ? undefined : `${name}-${before.copy}`;
     if (before !== undefined) {
-      const peer = this.#look.peers.find(({ host }) => host === before.host);
-      if (before.hosting.stage !== 'over' || peer !== undefined) throw isTaken(name, peer);
-      await renameRun(this.ask, before, keptAs!);
+      const peer = this.#snapshot.peers.find(({ host }) => host === before.host);
+      if (before.hosting.stage !== 'over' || peer !== undefined) throw nameTakenError(name, peer);
+      await renameRun(this.ask, before, renamedTo!);
       const own = this.held.get(name);
-      if (own !== undefined) this.held.set(keptAs!, own);
-      own?.rename(keptAs!);
+      if (own !== undefined) this.held.set(renamedTo!, own);
+      own?.rename(renamedTo!);
     }
-    if (!(await this.tryAdd(name))) throw isTaken(name, undefined);
-    return keptAs;
+    if (!(await this.tryAdd(name))) throw nameTakenError(name, undefined);
+    return renamedTo;
   }
 
-  /** @returns whether a run of that name is this host's now: false where there is one already */
+  /** @returns whether this host now owns a run of that name; false if the name was taken */
   async tryAdd(name: string): Promise<boolean> {
     const run = { name, copy: randomBytes(4).toString('hex'), host: this.host };
     if (!(await addRun(this.ask, run))) return false;
-    this.#hold({ ...run, term: 1, hosting: { stage: 'preparing' } });
+    this.#own({ ...run, term: 1, hosting: { stage: 'preparing' } });
     return true;
   }
 
-  /** Takes a run whose host is gone, and makes its folder anew. @returns undefined where another host was faster */
+  /**
+   * Takes over a run whose host is down, and restores its folder.
+   * @returns undefined if another host claimed the run first
+   */
   async take(run: SharedRun): Promise<Held | undefined> {
     const term = await takeRun(this.ask, run, this.host);
     if (term === undefined) return undefined;
@@ -256,32 +270,35 @@ export class Cluster {
       const files = await filesOf(this.ask, run.copy);
       const restored = await restoreFolder(folder, run, files, this.#blobsOf(run.copy));
       requireKnown(path.join(folder, 'run.yaml'));
-      return this.#hold(taken, restored);
+      return this.#own(taken, restored);
     } catch (error) {
       await freeRun(this.ask, taken);
       throw error;
     }
   }
 
-  /** A run that is over, and whose host is gone, comes to whoever is asked for it. @returns whether it did */
+  /**
+   * Takes over a finished run on demand if its host is down.
+   * @returns whether this host took the run
+   */
   async fetch(name: string): Promise<boolean> {
-    // Who else is there is known for certain only after a while.
+    // The list of live peers is reliable only after one heartbeat timeout.
     if (this.held.has(name) || this.whyNotReady !== null || performance.now() - this.#joinedMs < SILENT_MS)
       return false;
     const run = await runNamed(this.ask, name);
-    if (run?.hosting.stage !== 'over' || this.#look.peers.some(({ host }) => host === run.host)) return false;
+    if (run?.hosting.stage !== 'over' || this.#snapshot.peers.some(({ host }) => host === run.host)) return false;
     return (await this.take(run)) !== undefined;
   }
 
-  /** As the database has it, whoever its host is. */
+  /** The run's row in the database, regardless of its owner. */
   find(name: string): Promise<SharedRun | undefined> {
     return runNamed(this.ask, name);
   }
 
   /**
-   * Makes the folder anew of a run that another host has, and goes on having.
-   *
-   * @throws HelioError HELIO-1005 when the folder is in use, or of another run by now, HELIO-3002 when the disk has no room for it
+   * Refreshes the local folder of a run that another host owns.
+   * @throws HelioError HELIO-1005 if the folder is in use or now belongs to another run, HELIO-3002 if the disk is too
+   * full
    */
   async copyHere({ name, copy }: SharedRun): Promise<void> {
     const files = await filesOf(this.ask, copy);
@@ -289,13 +306,16 @@ export class Cluster {
     await renewFolder(path.join(this.options.runs, name), copy, files, this.#blobsOf(copy));
   }
 
-  /** A run that never began goes, with all that is there of it. */
+  /** Deletes a run that never started, with its files. */
   async drop(run: SharedRun): Promise<void> {
     const term = await takeRun(this.ask, run, this.host);
     if (term !== undefined) await removeRun(this.ask, { ...run, host: this.host, term });
   }
 
-  /** A run that this host has goes for good. @param before its name goes back to the earlier run that had it */
+  /**
+   * Permanently deletes a run that this host owns.
+   * @param before an earlier run that gets its original name back
+   */
   async remove(name: string, before?: string): Promise<void> {
     await this.held.get(name)?.remove();
     this.forget(name);
@@ -308,83 +328,87 @@ export class Cluster {
     if (own !== undefined) this.held.set(name, own);
   }
 
-  /** It is another's now, or nobody's. */
+  /** Drops the local record of a run that this host no longer owns. */
   forget(name: string): void {
     this.held.delete(name);
-    this.#tell();
+    this.#publish();
   }
 
-  #hold(run: SharedRun, restored?: Restored): Held {
+  #own(run: SharedRun, restored?: Restored): Held {
     const { ask, options } = this;
     const held = new Held(run, { ask, runs: options.runs, blobs: this.#blobsOf(run.copy), restored });
     this.held.set(run.name, held);
-    this.#tell();
+    this.#publish();
     return held;
   }
 
-  #tell(change: Partial<Told> = {}): void {
-    const told = { ...this.#told, ...change, runs: this.load, mostRuns: this.mostRuns };
-    if (JSON.stringify(told) === JSON.stringify(this.#told)) return;
-    this.#told = told;
+  #publish(change: Partial<Told> = {}): void {
+    const told = { ...this.#info, ...change, runs: this.load, mostRuns: this.mostRuns };
+    if (JSON.stringify(told) === JSON.stringify(this.#info)) return;
+    this.#info = told;
     void this.#thread.call('tell', [told]).catch(() => {});
   }
 
-  /** A run's files; those of its coordinator are elsewhere. */
+  /** Blob store for the run's folder. The coordinator's blobs are stored separately. */
   #blobsOf(copy: string): BlobStore {
     return openBlobs(this.options.blobs, '', `files-${copy}`, {});
   }
 
-  /** What lists show of the runs of others; while the database is away, what they showed before. */
+  /** List entries of the peers' runs. Returns the last known entries while the database is unavailable. */
   async lines(): Promise<readonly RunLine[]> {
     const all = await lastKnown(this, 'lines', 0, [], () => linesOfOthers(this.ask, this.host));
-    // Another version may write others.
+    // Skip entries that another version wrote in a different format.
     return all.flatMap(({ name, line }) => {
       const { data } = runLineSchema.safeParse(JSON.parse(line));
       return data === undefined ? [] : [{ ...data, run: name }];
     });
   }
 
-  /** Lets all runs go: another host takes them at once. */
+  /** Releases all runs so that other hosts take them over immediately. */
   async end(): Promise<void> {
-    this.#onLook = () => {};
+    this.#onSnapshot = () => {};
     await Promise.all(
       [...this.held.values()].map((held) =>
-        held.free().catch((error: unknown) => this.options.say(`${held.name} is left to its lease: ${error}`)),
+        held
+          .free()
+          .catch((error: unknown) =>
+            this.options.say(`${held.name} could not be released, so failover waits for its lease to expire: ${error}`),
+          ),
       ),
     );
     await this.#close();
   }
 
   async #close(): Promise<void> {
-    clearInterval(this.#beating);
+    clearInterval(this.#pulseTimer);
     await this.#thread.call('end', []).catch(() => {});
     await this.#thread.end();
     await this.#statements.close();
     await this.#sessions.close();
   }
 
-  #sees(look: Look): void {
-    if (look.isOutdated && !this.#look.isOutdated)
+  #receiveSnapshot(look: Look): void {
+    if (look.isOutdated && !this.#snapshot.isOutdated)
       this.options.say(
-        `This host takes no runs any more: a newer version of Heliotrope has changed the tables of ${placeOf(this.options.store)}. Update it; the runs that it has go on.`,
+        `This host no longer accepts runs: a newer version of Heliotrope has migrated the tables of ${databaseLabel(this.options.store)}. Update this host. Its current runs continue.`,
       );
     void this.disk.look();
-    this.#look = look;
-    this.#lookedMs = performance.now();
-    this.#tell();
-    this.misfits.look(this.#told, look.peers);
-    this.#onLook(look);
+    this.#snapshot = look;
+    this.#snapshotMs = performance.now();
+    this.#publish();
+    this.misfits.look(this.#info, look.peers);
+    this.#onSnapshot(look);
   }
 }
 
-const placeOf = (store: string): string => {
+const databaseLabel = (store: string): string => {
   const { host, pathname } = new URL(store);
   return `postgres://${host}${pathname}`;
 };
 
-const isTaken = (name: string, peer: Peer | undefined): HelioError =>
+const nameTakenError = (name: string, peer: Peer | undefined): HelioError =>
   new HelioError(
     'HELIO-1006',
-    `The hosts of this database have a run ${name} already${peer === undefined ? '' : `, at ${peer.name}`}.`,
-    `Give the new one another name; or end that one and remove it: \`heliotrope run stop ${name}\`, \`heliotrope run remove ${name}\`.`,
+    `A run named ${name} already exists in this database${peer === undefined ? '' : `, at ${peer.name}`}.`,
+    `Rename the new run, or stop and remove the existing one: \`heliotrope run stop ${name}\`, \`heliotrope run remove ${name}\`.`,
   );

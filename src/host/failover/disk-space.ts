@@ -1,17 +1,17 @@
 import { statfs } from 'node:fs/promises';
 import { HelioError } from '../../util/errors.ts';
 
-/** With less than this, a run's folder is soon not whole any more: its costs, its logs, what islands are sent. */
-const LEAST_BYTES = 2 ** 22;
+/** Below this much free space, writes of a run's costs, logs and data shards soon fail. */
+const MIN_FREE_BYTES = 2 ** 22;
 
-/** What is fetched only for whoever may read it here leaves so much to runs that are under way. */
-const KEPT_BYTES = 2 ** 30;
+/** Free space that optional copies of finished runs must leave for active runs. */
+const RESERVED_BYTES = 2 ** 30;
 
-/** Whether there is room where a host keeps its runs. */
+/** Monitors free space in the runs directory. */
 export class DiskRoom {
   readonly #folder: string;
   #isFull = false;
-  #looking: Promise<void> | undefined;
+  #polling: Promise<void> | undefined;
 
   constructor(folder: string) {
     this.#folder = folder;
@@ -21,28 +21,28 @@ export class DiskRoom {
     return this.#isFull;
   }
 
-  /** @throws HelioError HELIO-3002 when that many bytes more would fill the disk */
+  /** @throws HelioError HELIO-3002 if writing `bytes` would use up the reserve */
   async requireRoom(bytes: number): Promise<void> {
     const { bavail, bsize } = await statfs(this.#folder);
-    if (bavail * bsize - bytes > KEPT_BYTES) return;
+    if (bavail * bsize - bytes > RESERVED_BYTES) return;
     throw new HelioError(
       'HELIO-3002',
-      `The disk of ${this.#folder} has no room for ${(bytes / 1e9).toFixed(1)} GB more.`,
-      'Free some.',
+      `The disk of ${this.#folder} does not have space for another ${(bytes / 1e9).toFixed(1)} GB.`,
+      'Free some disk space.',
     );
   }
 
-  /** A disk of the network may take long to answer: nobody waits for it. */
+  /** Refreshes `isFull` in the background, because a network file system can be slow to respond. */
   look(): Promise<void> {
-    this.#looking ??= statfs(this.#folder)
+    this.#polling ??= statfs(this.#folder)
       .then(({ bavail, bsize }) => {
-        this.#isFull = bavail * bsize < LEAST_BYTES;
+        this.#isFull = bavail * bsize < MIN_FREE_BYTES;
       })
-      // Where that is not known, what is written says so.
+      // If statfs fails, the next failed write reports the problem.
       .catch(() => {})
       .finally(() => {
-        this.#looking = undefined;
+        this.#polling = undefined;
       });
-    return this.#looking;
+    return this.#polling;
   }
 }

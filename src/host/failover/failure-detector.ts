@@ -1,56 +1,58 @@
 /**
- * Which hosts are gone, as one that is there sees it. Nobody's clock counts but its own, and only while the database answers it: after a database that was away, all
- * others look as if they had been silent for long.
+ * Detects failed hosts from their heartbeats in the database. Only the local clock is used, and only while the database
+ * responds. Otherwise every peer would appear to have timed out after a database outage.
  */
 
-/** How often a host shows that it is there, and looks for the others. */
+/** Interval at which a host writes its heartbeat and polls those of its peers. */
 export const BEAT_MS = 1_000;
-/** The database has lost its connection, and it makes no other: a process that was killed. */
+/** Timeout for a host whose database connection has closed, such as a killed process. */
 export const DISCONNECTED_MS = 3_000;
-/** It says nothing over a connection that is there: a process that was stopped, a machine without power, a network that was cut. */
+/**
+ * Timeout for a host that is connected but sends no heartbeat: a suspended process, a power loss or a network
+ * partition.
+ */
 export const SILENT_MS = 10_000;
-/** Looks that are further apart than this have a gap between them in which nobody was heard. */
+/** A longer interval between polls is treated as a database outage and resets all timeouts. */
 const GAP_MS = 3 * BEAT_MS;
 
-/** What the database says of a host. */
+/** A host's heartbeat, as read from the database. */
 export interface Heard {
   readonly host: string;
-  /** Rises while it is there. */
+  /** Counter that increases with each heartbeat. */
   readonly beat: number;
   readonly isConnected: boolean;
 }
 
 interface Known {
   readonly beat: number;
-  /** When its beat was seen to change, and its connection to be there. */
+  /** When the counter was last seen to change, and when the connection was last seen open. */
   readonly beatMs: number;
   readonly connectedMs: number;
 }
 
 export class SilenceWatch {
   #known = new Map<string, Known>();
-  #lookedMs = Number.NEGATIVE_INFINITY;
+  #polledMs = Number.NEGATIVE_INFINITY;
 
   /**
-   * Takes in one look at the database.
-   *
-   * @param nowMs of a clock that only goes forward
-   * @returns hosts that are gone
+   * Processes one poll of the database.
+   * @param nowMs time on a monotonic clock
+   * @returns the hosts that are down
    */
   look(all: readonly Heard[], nowMs: number): ReadonlySet<string> {
-    const isGap = nowMs - this.#lookedMs > GAP_MS;
-    this.#lookedMs = nowMs;
+    const isGap = nowMs - this.#polledMs > GAP_MS;
+    this.#polledMs = nowMs;
     const before = isGap ? new Map<string, Known>() : this.#known;
     this.#known = new Map(
       all.map(({ host, beat, isConnected }) => {
         const known = before.get(host);
-        const hasBeaten = known === undefined || known.beat !== beat;
+        const hasNewBeat = known === undefined || known.beat !== beat;
         return [
           host,
           {
             beat,
-            beatMs: hasBeaten ? nowMs : known.beatMs,
-            connectedMs: hasBeaten || isConnected ? nowMs : known.connectedMs,
+            beatMs: hasNewBeat ? nowMs : known.beatMs,
+            connectedMs: hasNewBeat || isConnected ? nowMs : known.connectedMs,
           },
         ];
       }),
@@ -62,19 +64,23 @@ export class SilenceWatch {
   }
 }
 
-/** Longest until a host whose database is back has a connection again: the others may have theirs before. */
+/** Longest time that a host needs to reconnect after a database outage. Its peers may reconnect sooner. */
 const RECONNECTED_MS = 6 * BEAT_MS;
 
 /**
- * Whether the database is away for one host alone. Others say that it answers them also in the first seconds after it has gone for everybody, and before this host has found it
- * again: only who hears so for a while without a break is alone.
+ * Detects that only this host has lost the database. Peers also report ready in the first seconds of a general outage,
+ * and before this host has reconnected, so their reports must persist for a while.
  */
 export class AloneWatch {
   #sinceMs: number | undefined;
 
-  /** Takes in what others say while the database does not answer this host. @param nowMs of a clock that only goes forward */
-  look(answersOthers: boolean, nowMs: number): boolean {
-    this.#sinceMs = answersOthers ? (this.#sinceMs ?? nowMs) : undefined;
+  /**
+   * Records whether any peer can reach the database while this host cannot.
+   * @param nowMs time on a monotonic clock
+   * @returns whether this host is partitioned
+   */
+  look(peersReachDatabase: boolean, nowMs: number): boolean {
+    this.#sinceMs = peersReachDatabase ? (this.#sinceMs ?? nowMs) : undefined;
     return this.#sinceMs !== undefined && nowMs - this.#sinceMs >= RECONNECTED_MS;
   }
 }

@@ -26,20 +26,23 @@ import { makeFolder } from '../../util/files.ts';
 import type { SharedRun } from './tables.ts';
 
 /**
- * A run's folder, as far as another host needs it to go on: what is small, and what is secret, lies in the database; the rest in pieces among the blobs. Events, merges and
- * checkpoints are in the run's stores anyway.
+ * Replicates the files that another host needs to resume a run. Small files and secrets go into the database, and
+ * larger files go into the blob store in chunks. Events, merges and checkpoints are already in the run's stores.
  */
 
-const PIECE_BYTES = 2 ** 22;
+const CHUNK_BYTES = 2 ** 22;
 const SMALL_BYTES = 2 ** 15;
-/** Logs grow all the time. They are copied before each checkpoint: whoever goes on from there writes down what was merged since. */
+/**
+ * Logs grow constantly, so they are copied only before a checkpoint. A host that resumes from it logs the later merges
+ * again.
+ */
 const isLog = (file: string): boolean => /\.(jsonl|log)$/.test(file) && file !== 'invitations.jsonl';
 
-const BESIDE = /^(run\.admin|invitations\.jsonl|(members|checks|homes|rental|recipients)\.json)$/;
-const placeOf = (folder: string, file: string): string =>
+const AUXILIARY_FILES = /^(run\.admin|invitations\.jsonl|(members|checks|homes|rental|recipients)\.json)$/;
+const pathOf = (folder: string, file: string): string =>
   isRunSecret(file) ? secretFile(folder, file) : path.join(folder, file);
 const isCopied = (file: string): boolean =>
-  !/^(history\.json|blobs\/.*)$/.test(file) && (isOfModel(file) || isOfRun(file, true) || BESIDE.test(file));
+  !/^(history\.json|blobs\/.*)$/.test(file) && (isOfModel(file) || isOfRun(file, true) || AUXILIARY_FILES.test(file));
 
 const contentSchema = z.union([
   z.object({ text: z.base64() }),
@@ -47,11 +50,11 @@ const contentSchema = z.union([
 ]);
 type Content = z.output<typeof contentSchema>;
 
-/** Files by name, and what each was made of. */
+/** The restored files by name, each with its stored content. */
 export type Restored = ReadonlyMap<string, Content>;
 
 interface Copied {
-  /** Of the file as it was. */
+  /** Inode, modification time and size of the file when it was copied. */
   readonly mark: string;
   readonly inode: number;
   readonly content: Content;
@@ -59,47 +62,45 @@ interface Copied {
 
 export interface CopyTarget {
   readonly blobs: BlobStore;
-  /** @returns false where the run is another's by now */
+  /** @returns false if another host now owns the run */
   readonly write: (file: string, content: string) => Promise<boolean>;
 }
 
-/** Keeps the copy of a folder as the folder is. */
+/** Keeps the replica of a run folder up to date. */
 export class FolderCopy {
   readonly #target: CopyTarget;
   readonly #copied: Map<string, Copied>;
   #last: Promise<void> = Promise.resolve();
 
-  /** @param restored what the folder was made of, where it was: that is copied already */
+  /** @param restored files that were restored from the replica and need not be copied again */
   constructor(folder: string, target: CopyTarget, restored: Restored = new Map()) {
     this.#target = target;
     this.#copied = new Map(
-      [...restored].map(([file, content]) => [file, { ...markOf(placeOf(folder, file))!, content }]),
+      [...restored].map(([file, content]) => [file, { ...markOf(pathOf(folder, file))!, content }]),
     );
   }
 
   /**
-   * Copies what has changed.
-   *
-   * @param folder where the run is now
-   * @param withLogs also logs
-   * @throws HelioError where a store does not take it
+   * Copies the files that have changed.
+   * @param folder the run's current folder
+   * @throws HelioError if a store rejects a write
    */
   look(folder: string, withLogs: boolean): Promise<void> {
-    const mine = this.#last.then(() => this.#look(folder, withLogs));
+    const mine = this.#last.then(() => this.#copyChanged(folder, withLogs));
     this.#last = mine.catch(() => {});
     return mine;
   }
 
-  async #look(folder: string, withLogs: boolean): Promise<void> {
+  async #copyChanged(folder: string, withLogs: boolean): Promise<void> {
     for (const file of filesIn(folder))
       if (isCopied(file) && (withLogs || !isLog(file))) await this.#copy(folder, file);
   }
 
   async #copy(folder: string, file: string): Promise<void> {
-    const place = placeOf(folder, file);
+    const place = pathOf(folder, file);
     const now = markOf(place);
     const before = this.#copied.get(file);
-    // It may have been renamed since it was listed.
+    // The file may have been renamed since it was listed.
     if (now === undefined || before?.mark === now.mark) return;
     const known = before?.inode === now.inode && isLog(file) ? piecesOf(before.content) : [];
     const content =
@@ -109,19 +110,19 @@ export class FolderCopy {
     if (!(await this.#target.write(file, JSON.stringify(content)))) return;
     this.#copied.set(file, { ...now, content });
     if (before === undefined) return;
-    const kept = new Set([...this.#copied.values()].flatMap((each) => piecesOf(each.content)));
-    for (const hash of piecesOf(before.content)) if (!kept.has(hash)) await this.#target.blobs.delete(hash);
+    const referenced = new Set([...this.#copied.values()].flatMap((each) => piecesOf(each.content)));
+    for (const hash of piecesOf(before.content)) if (!referenced.has(hash)) await this.#target.blobs.delete(hash);
   }
 
-  /** @param known pieces of a log that has only grown since: all but the last are as they were */
+  /** @param known chunks of an append-only log from the previous copy; only the last can have changed */
   async #store(place: string, isSecret: boolean, known: readonly string[]): Promise<Content> {
     const descriptor = openSync(place, 'r');
     try {
       const { size } = fstatSync(descriptor);
       if (isSecret || size <= SMALL_BYTES) return textOf(readAt(descriptor, 0, size));
       const pieces = known.slice(0, -1);
-      for (let at = pieces.length * PIECE_BYTES; at < size; at += PIECE_BYTES) {
-        const bytes = readAt(descriptor, at, Math.min(PIECE_BYTES, size - at));
+      for (let at = pieces.length * CHUNK_BYTES; at < size; at += CHUNK_BYTES) {
+        const bytes = readAt(descriptor, at, Math.min(CHUNK_BYTES, size - at));
         const hash = hashOf(bytes);
         await this.#target.blobs.put(hash, bytes);
         pieces.push(hash);
@@ -154,21 +155,22 @@ function filesIn(folder: string): readonly string[] {
   const names = readdirSync(folder);
   const adapter = names.includes('adapter') ? readdirSync(path.join(folder, 'adapter')) : [];
   const secrets = readdirSync(findSecrets(folder) ?? folder).filter(isRunSecret);
-  // Secrets first: a copy that has run.yaml counts as whole.
+  // Secrets come first, because a replica counts as complete once it has run.yaml.
   return [...new Set([...secrets, ...names, ...adapter.map((name) => `adapter/${name}`)])];
 }
 
-/** With paths that hold wherever the folder is. */
+/** The run file with absolute paths, which stay valid wherever the folder is restored. */
 function portableRunFile(folder: string): string {
   const { job } = readRunFile(path.join(folder, 'run.yaml'));
   return writeRunFile(movePaths(job, (file) => path.resolve(folder, file)));
 }
 
 /**
- * Brings a run's folder to what its copy says. What this host left there of the same run stays beside it; another run of that name is kept under the next free number.
- *
- * @returns what the files were made of; nothing where this host had the run last, and its own folder is newer
- * @throws HelioError HELIO-1005 when another process hosts the folder, HELIO-3001 when the copy is not whole, HELIO-3002 to 3006 where it cannot be read or written
+ * Restores a run's folder from its replica. Other local files of the same run are kept. A different run with the same
+ * name is moved to the next free number.
+ * @returns the restored files; none if this host was the last owner, because its folder is newer
+ * @throws HelioError HELIO-1005 if another process hosts the folder, HELIO-3001 if the replica is incomplete,
+ * HELIO-3002 to HELIO-3006 on read or write errors
  */
 export async function restoreFolder(
   folder: string,
@@ -179,8 +181,8 @@ export async function restoreFolder(
   if (!files.has('run.yaml'))
     throw new HelioError(
       'HELIO-3001',
-      `The database has no whole copy of ${path.basename(folder)}: its host ended while it began.`,
-      'Submit it again.',
+      `The database has an incomplete copy of ${path.basename(folder)}: its host exited while the run was starting.`,
+      'Submit the run again.',
     );
   const before = existsSync(folder) ? readHosting(folder) : undefined;
   if (existsSync(folder)) refuseIfHosted(folder);
@@ -190,9 +192,9 @@ export async function restoreFolder(
 }
 
 /**
- * The same of a run that is over, and that another host has: nobody else may use the folder meanwhile.
- *
- * @throws HelioError HELIO-1005 when somebody does, or it is another run's by now; as {@link restoreFolder}
+ * Refreshes the local folder of a finished run that another host owns. The folder is locked meanwhile.
+ * @throws HelioError HELIO-1005 if the folder is locked or now belongs to another run; otherwise as {@link
+ * restoreFolder}
  */
 export async function renewFolder(
   folder: string,
@@ -203,20 +205,20 @@ export async function renewFolder(
   const unlock = lockFolder(folder);
   try {
     if (readHosting(folder)?.copy !== copy)
-      throw new HelioError('HELIO-1005', `${folder} is another run's by now.`, 'Name that one otherwise.');
+      throw new HelioError('HELIO-1005', `${folder} now belongs to another run.`, 'Rename that run.');
     await writeFiles(folder, files, blobs);
-    // Not whose it is: who takes it over begins with what the database has by then.
+    // The owner is omitted so that a later takeover restores the folder from the database.
     writeHosting(folder, { stage: 'over', copy });
   } finally {
     unlock();
   }
 }
 
-/** So much the files of a copy may take. */
+/** Upper bound on the disk space that a replica's files need. */
 export const mostBytesOf = (files: ReadonlyMap<string, string>): number =>
   [...files.values()].reduce((bytes, text) => {
     const pieces = piecesOf(contentSchema.parse(JSON.parse(text))).length;
-    return bytes + (pieces === 0 ? text.length : pieces * PIECE_BYTES);
+    return bytes + (pieces === 0 ? text.length : pieces * CHUNK_BYTES);
   }, 0);
 
 async function writeFiles(folder: string, files: ReadonlyMap<string, string>, blobs: BlobStore): Promise<Restored> {
@@ -227,13 +229,13 @@ async function writeFiles(folder: string, files: ReadonlyMap<string, string>, bl
     throw explainSystemError(error, `write ${folder}`);
   }
   separateSecrets(folder, 'recreate');
-  // That it is finished is said last: whoever reads that finds its model.
+  // Write summary.json last, so that a reader who sees a finished run also finds its model.
   const inOrder = [...files].toSorted(([a], [b]) => Number(a === 'summary.json') - Number(b === 'summary.json'));
   for (const [file, text] of inOrder) {
-    // Whoever may write into the database names no file outside of the folder.
+    // File names from the database are untrusted and must not escape the folder.
     if (!isCopied(file)) continue;
     const content = contentSchema.parse(JSON.parse(text));
-    const place = placeOf(folder, file);
+    const place = pathOf(folder, file);
     const part = `${place}.part`;
     try {
       makeFolder(path.dirname(place));
@@ -252,20 +254,19 @@ async function writeFiles(folder: string, files: ReadonlyMap<string, string>, bl
 }
 
 /**
- * Its host has understood the run file: where this one does not, that one is newer.
- *
- * @throws HelioError HELIO-3007
+ * Checks that this version can parse a run file that the previous owner accepted.
+ * @throws HelioError HELIO-3007 if it cannot, which means that the previous owner was a newer version
  */
 export function requireKnown(runFile: string): void {
   try {
     readRunFile(runFile);
   } catch (error) {
-    // What else is wrong is said by whoever goes on with it.
+    // Other errors are reported when the run resumes.
     if (!(error instanceof HelioError && error.code === 'HELIO-1001')) return;
     throw new HelioError(
       'HELIO-3007',
-      `Another version of Heliotrope had the run: ${error.what}`,
-      'Update this host; until then a newer one goes on with it.',
+      `Another version of Heliotrope started this run: ${error.what}`,
+      'Update this host. Until then, only a newer host can resume the run.',
     );
   }
 }

@@ -7,27 +7,27 @@ import type { Hosting } from '../../run/folder/hosting-file.ts';
 import { FolderCopy, type Restored } from './folder-copy.ts';
 import { type Ask, freeRun, removeRun, type SharedRun, writeFile, writeLine, writeStage } from './tables.ts';
 
-const TELL_MS = 10_000;
+const FINAL_SYNC_TIMEOUT_MS = 10_000;
 
 export interface HeldOptions {
   readonly ask: Ask;
-  /** Folder of runs. */
+  /** Directory that contains the run folders. */
   readonly runs: string;
-  /** Of its files. */
+  /** Blob store for the replica of the run's folder. */
   readonly blobs: BlobStore;
-  /** What its folder was made of, where another host had it. */
+  /** Files restored from the replica, if the run was taken over from another host. */
   readonly restored?: Restored | undefined;
 }
 
-/** A run that this host has: what it is told to the database, and what the others need to go on with it. */
+/** A run that this host owns. Replicates the stage and files that another host needs for a failover. */
 export class Held {
   readonly given: Given;
-  /** Others see the run so. */
+  /** The stage that is published to other hosts. */
   hosting: SharedRun['hosting'];
   readonly #options: HeldOptions;
   readonly #copy: FolderCopy;
   #name: string;
-  #isTold = true;
+  #isStagePublished = true;
   #line = '';
 
   constructor({ name, copy, host, term, hosting }: SharedRun, options: HeldOptions) {
@@ -43,7 +43,7 @@ export class Held {
     return this.#name;
   }
 
-  /** One that is over makes room for another of its name. */
+  /** Renames a finished run so that a new run can use its name. */
   rename(name: string): void {
     this.#name = name;
   }
@@ -52,49 +52,53 @@ export class Held {
     return path.join(this.#options.runs, this.#name);
   }
 
-  /** Whether the others do not know yet what has become of it, or of it at all. */
+  /** Whether the stage or the list entry has yet to be published. */
   get hasNews(): boolean {
-    return !this.#isTold || this.#line === '';
+    return !this.#isStagePublished || this.#line === '';
   }
 
   get isUnderWay(): boolean {
     return this.hosting.stage === 'live' || this.hosting.stage === 'preparing';
   }
 
-  /** The others hear of it with the next {@link sync}. */
+  /** Sets the stage, which the next {@link sync} publishes. */
   enter(hosting: Hosting): void {
     this.hosting = hosting;
-    this.#isTold = false;
+    this.#isStagePublished = false;
   }
 
   /**
-   * Tells the database what has changed: files first, so that whoever reads that a run is over finds its model.
-   *
-   * @param line what lists show of it
-   * @throws HelioError where a store does not take it
+   * Publishes changes to the database. Files go first, so that a reader who sees a finished run also finds its model.
+   * @param line the run's entry in run lists, as JSON
+   * @throws HelioError if a store rejects a write
    */
   async sync(line?: string): Promise<void> {
     const { hosting } = this;
-    // Its run file is still being read.
+    // The run is still being prepared and has no folder yet.
     if (!existsSync(this.folder)) return;
-    await this.#copy.look(this.folder, !this.#isTold);
-    if (!this.#isTold) await writeStage(this.#options.ask, { ...this.given, hosting });
-    this.#isTold ||= hosting === this.hosting;
+    await this.#copy.look(this.folder, !this.#isStagePublished);
+    if (!this.#isStagePublished) await writeStage(this.#options.ask, { ...this.given, hosting });
+    this.#isStagePublished ||= hosting === this.hosting;
     if (line === undefined || line === this.#line) return;
     await writeLine(this.#options.ask, this.given, line);
     this.#line = line;
   }
 
-  /** Whoever goes on from the checkpoint that is about to be begins with these logs. @throws HelioError where a store does not take them */
+  /**
+   * Replicates the logs before a checkpoint, for a host that resumes from it.
+   * @throws HelioError if a store rejects a write
+   */
   copyLogs(): Promise<void> {
     return this.#copy.look(this.folder, true);
   }
 
-  /** Whoever has room takes it. One that is under way goes on without the newest logs, where they cannot be copied in time. */
+  /**
+   * Releases the run to any host with capacity. An active run is released even if copying its latest logs times out.
+   */
   async free(): Promise<void> {
-    const told = this.copyLogs().then(() => this.sync());
-    if (this.isUnderWay) await within(told, TELL_MS).catch(() => {});
-    else await told;
+    const synced = this.copyLogs().then(() => this.sync());
+    if (this.isUnderWay) await within(synced, FINAL_SYNC_TIMEOUT_MS).catch(() => {});
+    else await synced;
     await freeRun(this.#options.ask, this.given);
   }
 

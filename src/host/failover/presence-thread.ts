@@ -3,7 +3,7 @@ import { callerPort } from '../../util/threads.ts';
 import { Presence, type PresenceOptions } from './presence.ts';
 import type { Told } from './tables.ts';
 
-/** In a thread of its own: a host that writes a large model is busy for seconds, and not gone. */
+/** Heartbeats run in a worker thread, because writing a large model can block the main thread for seconds. */
 
 const port = callerPort();
 let presence: Presence | undefined;

@@ -3,20 +3,20 @@ import { BEAT_MS, type Heard, SilenceWatch } from './failure-detector.ts';
 import { Statements } from './statements.ts';
 import { type Ask, type Peer, runsUnderWay, type SharedRun, type Told, toldSchema } from './tables.ts';
 
-/** A host whose main thread has done nothing for so long hangs: another is to take its runs. */
-const HANGS_MS = 60_000;
-/** Rows of hosts that were gone for longer are removed. */
+/** Heartbeats stop when the main thread has been blocked for this long, so that another host takes over. */
+const HANG_TIMEOUT_MS = 60_000;
+/** Rows of hosts that have been down for longer than this are deleted. */
 const FORGET_S = 86_400;
 
-/** What one look at the database shows. */
+/** The cluster's state from one poll of the database. */
 export interface Look {
-  /** Hosts that are there, without this one. */
+  /** Live hosts, excluding this one. */
   readonly peers: readonly Peer[];
-  /** Hosts that are gone. */
+  /** Hosts that are down. */
   readonly gone: readonly string[];
-  /** Runs that are not over. */
+  /** Unfinished runs. */
   readonly runs: readonly SharedRun[];
-  /** Whether a newer version has changed the tables that runs are kept in: they are for hosts of that version. */
+  /** Whether a newer version has migrated the run tables. If so, this host must not accept runs. */
   readonly isOutdated: boolean;
 }
 
@@ -24,41 +24,44 @@ export interface PresenceOptions {
   readonly url: string;
   readonly host: string;
   readonly told: Told;
-  /** Its only number changes as long as the main thread works. */
+  /** A counter that the main thread increments while its event loop is responsive. */
   readonly pulse: SharedArrayBuffer;
 }
 
-/** Shows the others that a host is there, once a second, and sees who else is. */
+/** Writes this host's heartbeat to the database once a second, and polls those of its peers. */
 export class Presence {
   readonly #statements: Statements;
   readonly #host: string;
   readonly #pulse: Int32Array;
-  readonly #onLook: (look: Look) => void;
-  readonly #watch = new SilenceWatch();
-  #told: Told;
-  #felt = { pulse: 0, ms: performance.now() };
+  readonly #onSnapshot: (look: Look) => void;
+  readonly #detector = new SilenceWatch();
+  #info: Told;
+  #lastPulse = { pulse: 0, ms: performance.now() };
   #timer: NodeJS.Timeout | undefined;
   #isEnded = false;
 
-  constructor({ url, host, told, pulse }: PresenceOptions, onLook: (look: Look) => void) {
+  constructor({ url, host, told, pulse }: PresenceOptions, onSnapshot: (look: Look) => void) {
     this.#statements = new Statements(url, `heliotrope host ${host}`);
     this.#host = host;
-    this.#told = told;
+    this.#info = told;
     this.#pulse = new Int32Array(pulse);
-    this.#onLook = onLook;
+    this.#onSnapshot = onSnapshot;
   }
 
-  /** The first time by itself, so that what is wrong with the database is said. @throws the driver's error */
+  /**
+   * Awaits the first heartbeat so that database errors reach the caller.
+   * @throws the driver's error
+   */
   async begin(): Promise<void> {
     await this.#beat();
-    this.#later();
+    this.#schedule();
   }
 
   tell(told: Told): void {
-    this.#told = told;
+    this.#info = told;
   }
 
-  /** The others need not wait until it is gone. */
+  /** Deletes this host's row, so that peers need not wait for the heartbeat timeout. */
   async end(): Promise<void> {
     this.#isEnded = true;
     clearTimeout(this.#timer);
@@ -66,19 +69,19 @@ export class Presence {
     await this.#statements.close();
   }
 
-  #later(): void {
+  #schedule(): void {
     this.#timer = setTimeout(() => {
-      const work = this.#hangs() ? Promise.resolve() : this.#beat();
-      // A database that is away is asked again: until then nobody is gone, and no run changes hands.
-      void work.catch(() => {}).then(() => this.#isEnded || this.#later());
+      const work = this.#isMainThreadHung() ? Promise.resolve() : this.#beat();
+      // Errors are retried at the next heartbeat. During a database outage no host is declared down and no run moves.
+      void work.catch(() => {}).then(() => this.#isEnded || this.#schedule());
     }, BEAT_MS);
   }
 
-  #hangs(): boolean {
+  #isMainThreadHung(): boolean {
     const nowMs = performance.now();
     const pulse = Atomics.load(this.#pulse, 0);
-    if (pulse !== this.#felt.pulse) this.#felt = { pulse, ms: nowMs };
-    return nowMs - this.#felt.ms > HANGS_MS;
+    if (pulse !== this.#lastPulse.pulse) this.#lastPulse = { pulse, ms: nowMs };
+    return nowMs - this.#lastPulse.ms > HANG_TIMEOUT_MS;
   }
 
   async #beat(): Promise<void> {
@@ -88,25 +91,25 @@ export class Presence {
       `INSERT INTO helio_hosts (host, beat, session, told, beaten_s) VALUES ($1, 1, pg_backend_pid(), $2, ${nowS})
         ON CONFLICT (host) DO UPDATE SET beat = helio_hosts.beat + 1, session = EXCLUDED.session, told = EXCLUDED.told, beaten_s = EXCLUDED.beaten_s
         RETURNING (SELECT value FROM helio_meta WHERE name = 'schema') AS tables`,
-      [this.#host, JSON.stringify(this.#told)],
+      [this.#host, JSON.stringify(this.#info)],
     );
-    // Before the hosts: whoever has a run is among them, or has ended since.
+    // Read runs before hosts, so that every owner is either in the host list or has exited since.
     const runs = await runsUnderWay(ask);
     const rows = await ask(
       `SELECT host, beat, told, beaten_s < ${nowS} - ${FORGET_S} AS is_old,
         EXISTS (SELECT 1 FROM pg_stat_activity WHERE pid = session) AS is_connected FROM helio_hosts WHERE host <> $1`,
       [this.#host],
     );
-    const heard = rows.map(
+    const heartbeats = rows.map(
       (row): Heard => ({
         host: String(row.host),
         beat: Number(row.beat),
         isConnected: row.is_connected === true,
       }),
     );
-    const gone = this.#watch.look(heard, performance.now());
-    const known = new Set(heard.map(({ host }) => host));
-    // One that ended in good order has no row any more.
+    const gone = this.#detector.look(heartbeats, performance.now());
+    const known = new Set(heartbeats.map(({ host }) => host));
+    // A host that shut down cleanly has no row.
     const left = runs.flatMap(({ host }) => (host === '' || host === this.#host || known.has(host) ? [] : [host]));
     for (const { host, is_old } of rows)
       if (is_old === true && gone.has(String(host)))
@@ -116,6 +119,6 @@ export class Presence {
       return data === undefined || gone.has(String(host)) ? [] : [{ host: String(host), ...data }];
     });
     const isOutdated = Number(own?.tables) > SCHEMA_VERSION;
-    this.#onLook({ peers, gone: [...gone, ...new Set(left)], runs, isOutdated });
+    this.#onSnapshot({ peers, gone: [...gone, ...new Set(left)], runs, isOutdated });
   }
 }

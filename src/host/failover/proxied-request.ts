@@ -4,14 +4,17 @@ import { z } from 'zod';
 import { roleSchema } from '../../report/api-schema.ts';
 import type { Visitor } from '../auth/visitor.ts';
 
-/** What a host says of a request that it hands on to the one that has the run: from where it came, and who asks. Only hosts of one database know the key that signs it. */
+/**
+ * Header of a request that is proxied to a run's owner. It carries the client's address and identity, signed with a key
+ * that only hosts of the same database know.
+ */
 
 export const HANDED_ON = 'heliotrope-handed-on';
 
 const nullable = z.string().max(200).nullable();
-const wordSchema = z.object({
+const claimsSchema = z.object({
   address: z.string().max(64),
-  /** Null: nobody is signed in there; whoever has the run may know him. */
+  /** Null if the proxying host did not authenticate the client. The run's owner may still do so. */
   visitor: z.object({ role: roleSchema, run: nullable, island: nullable, name: z.string().max(200) }).nullable(),
 });
 export interface Word {
@@ -19,22 +22,22 @@ export interface Word {
   readonly visitor: Visitor | null;
 }
 
-type Asked = Pick<IncomingMessage, 'method' | 'url'>;
+type RequestLine = Pick<IncomingMessage, 'method' | 'url'>;
 
-export function signWord(key: string, { method, url }: Asked, word: Word): string {
-  const body = Buffer.from(JSON.stringify(word)).toString('base64url');
+export function signWord(key: string, { method, url }: RequestLine, claims: Word): string {
+  const body = Buffer.from(JSON.stringify(claims)).toString('base64url');
   return `${body}.${signature(key, `${method} ${url} ${body}`)}`;
 }
 
-/** Undefined where there is none, or nobody who knows the key has said it of this very request. */
-export function readWord(key: string, { method, url, headers }: Asked & Pick<IncomingMessage, 'headers'>) {
-  const said = headers[HANDED_ON];
-  if (typeof said !== 'string') return undefined;
-  const [body = '', signed = ''] = said.split('.');
-  const [given, right] = [Buffer.from(signed), Buffer.from(signature(key, `${method} ${url} ${body}`))];
-  if (given.length !== right.length || !timingSafeEqual(given, right)) return undefined;
+/** Returns undefined if the header is missing or its signature is not valid for this request. */
+export function readWord(key: string, { method, url, headers }: RequestLine & Pick<IncomingMessage, 'headers'>) {
+  const header = headers[HANDED_ON];
+  if (typeof header !== 'string') return undefined;
+  const [body = '', signed = ''] = header.split('.');
+  const [given, expected] = [Buffer.from(signed), Buffer.from(signature(key, `${method} ${url} ${body}`))];
+  if (given.length !== expected.length || !timingSafeEqual(given, expected)) return undefined;
   try {
-    return wordSchema.safeParse(JSON.parse(Buffer.from(body, 'base64url').toString())).data as Word | undefined;
+    return claimsSchema.safeParse(JSON.parse(Buffer.from(body, 'base64url').toString())).data as Word | undefined;
   } catch {
     return undefined;
   }

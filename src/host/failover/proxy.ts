@@ -6,101 +6,116 @@ import { HelioError } from '../../util/errors.ts';
 import { HANDED_ON } from './proxied-request.ts';
 import type { Peer } from './tables.ts';
 
-/** Hands on what somebody asks of a run that another host has: whoever joins or looks needs one address, of any of them. */
+/** Proxies requests and WebSockets to the host that owns a run, so that clients need the address of only one host. */
 
-const CONNECT_MS = 5_000;
+const CONNECT_TIMEOUT_MS = 5_000;
 
-/** Of one connection, and of no other (RFC 9110, 7.6.1). */
-const HOP = new Set(['connection', 'keep-alive', 'proxy-connection', 'te', 'trailer', 'transfer-encoding', 'upgrade']);
+/** Hop-by-hop headers (RFC 9110, 7.6.1). */
+const HOP_BY_HOP = new Set([
+  'connection',
+  'keep-alive',
+  'proxy-connection',
+  'te',
+  'trailer',
+  'transfer-encoding',
+  'upgrade',
+]);
 
-/** A request and its answer, as they come. @param word what this host says of it @throws HelioError HELIO-3005 where nobody was reached, and nothing is answered yet */
+/**
+ * Streams a request to `peer`, and its response back.
+ * @param claims the signed value of the proxy header
+ * @throws HelioError HELIO-3005 if the peer is unreachable; no response has been sent then
+ */
 export async function handOnRequest(
   request: IncomingMessage,
   response: ServerResponse,
   peer: Peer,
-  word: string,
+  claims: string,
 ): Promise<void> {
   const socket = await connectTo(peer);
-  // A body without a length goes on in pieces again.
+  // A body without a content length is forwarded in chunked encoding.
   const chunked = request.headers['transfer-encoding'] === undefined ? {} : { 'transfer-encoding': 'chunked' };
-  const headers = { ...withoutHop(request.headers), ...chunked, [HANDED_ON]: word, connection: 'close' };
+  const headers = { ...withoutHop(request.headers), ...chunked, [HANDED_ON]: claims, connection: 'close' };
   const { method, url: path } = request;
   await new Promise<void>((resolve) => {
-    const asked: ClientRequest = httpRequest({ method, path, headers, createConnection: () => socket });
+    const outgoing: ClientRequest = httpRequest({ method, path, headers, createConnection: () => socket });
     const end = (): void => {
-      asked.destroy();
-      // Half an answer is none.
+      outgoing.destroy();
+      // Abort a partial response so that the client does not take it for complete.
       if (!response.writableEnded) response.destroy();
       resolve();
     };
-    asked.on('response', (answer) => {
+    outgoing.on('response', (answer) => {
       response.writeHead(answer.statusCode ?? 502, withoutHop(answer.headers));
       answer.on('error', end).pipe(response).on('finish', resolve);
     });
-    asked.on('error', end);
+    outgoing.on('error', end);
     request.on('error', end);
     response.on('close', end);
-    request.pipe(asked);
+    request.pipe(outgoing);
   });
 }
 
-/** An island whose run cannot be reached at this moment asks again, and finds the next host. Where that one is, is no matter of a stranger's. */
+/** Responds with 503, so that the island retries and finds the next owner. The peer's address is not disclosed. */
 export function answerLater(response: ServerResponse, error: unknown): void {
   if (!(error instanceof HelioError) || response.headersSent) throw error;
   response.writeHead(503, { 'content-type': 'application/json', 'retry-after': '1', connection: 'close' });
-  response.end(`${JSON.stringify({ error: 'The run is between two hosts.' })}\n`);
+  response.end(`${JSON.stringify({ error: 'The run is moving to another host.' })}\n`);
 }
 
-/** Whether a host can decide with the others at this moment, as it says itself. */
+/** Calls a peer's readiness check. */
 export async function isReady(peer: Peer): Promise<boolean> {
   const socket = await connectTo(peer).catch(() => undefined);
   if (socket === undefined) return false;
   return new Promise<boolean>((resolve) => {
     const headers = { host: 'localhost', connection: 'close' };
-    // A socket that was made already has no deadline of the request's.
-    const signal = AbortSignal.timeout(CONNECT_MS);
-    const asked = httpRequest({ path: '/readyz', headers, signal, createConnection: () => socket });
-    asked.on('error', () => resolve(false));
-    asked.on('response', (answer) => {
+    // The request's timeout option does not apply to an existing socket.
+    const signal = AbortSignal.timeout(CONNECT_TIMEOUT_MS);
+    const outgoing = httpRequest({ path: '/readyz', headers, signal, createConnection: () => socket });
+    outgoing.on('error', () => resolve(false));
+    outgoing.on('response', (answer) => {
       answer.resume();
       resolve(answer.statusCode === 200);
     });
-    asked.end();
+    outgoing.end();
   });
 }
 
-/** A WebSocket: its first request, and then every byte both ways. */
+/** Forwards a WebSocket upgrade request, then pipes bytes in both directions. */
 export async function handOnSocket(
   request: IncomingMessage,
   socket: Duplex,
   head: Buffer,
   peer: Peer,
-  word: string,
+  claims: string,
 ): Promise<void> {
-  const there = await connectTo(peer);
-  // It may have ended meanwhile, and says so only once.
-  if (socket.destroyed) return void there.destroy();
+  const upstream = await connectTo(peer);
+  // The client may have disconnected meanwhile, and `close` does not fire again.
+  if (socket.destroyed) return void upstream.destroy();
   const lines = [`${request.method} ${request.url} HTTP/1.1`];
   for (let i = 0; i < request.rawHeaders.length; i += 2)
     if (request.rawHeaders[i]!.toLowerCase() !== HANDED_ON)
       lines.push(`${request.rawHeaders[i]}: ${request.rawHeaders[i + 1]}`);
-  there.write(`${[...lines, `${HANDED_ON}: ${word}`].join('\r\n')}\r\n\r\n`);
-  there.write(head);
+  upstream.write(`${[...lines, `${HANDED_ON}: ${claims}`].join('\r\n')}\r\n\r\n`);
+  upstream.write(head);
   const end = (): void => {
-    there.destroy();
+    upstream.destroy();
     socket.destroy();
   };
-  for (const each of [there, socket]) each.on('error', end).on('close', end);
-  there.pipe(socket);
-  socket.pipe(there);
+  for (const each of [upstream, socket]) each.on('error', end).on('close', end);
+  upstream.pipe(socket);
+  socket.pipe(upstream);
 }
 
 const withoutHop = (headers: IncomingMessage['headers']) =>
-  Object.fromEntries(Object.entries(headers).filter(([name]) => !HOP.has(name) && name !== HANDED_ON));
+  Object.fromEntries(Object.entries(headers).filter(([name]) => !HOP_BY_HOP.has(name) && name !== HANDED_ON));
 
-/** The first address that answers, with the certificate that the host told the others. @throws HelioError HELIO-3005 where none does */
+/**
+ * Connects to the first address that responds with the certificate that the peer published.
+ * @throws HelioError HELIO-3005 if none does
+ */
 async function connectTo({ addresses, fingerprint, name }: Peer): Promise<Socket> {
-  let why: unknown = new Error('it has told no address');
+  let why: unknown = new Error('it has published no address');
   for (const address of addresses) {
     const [, host = '', port = ''] = /^(.*):(\d+)$/.exec(address) ?? [];
     try {
@@ -111,8 +126,8 @@ async function connectTo({ addresses, fingerprint, name }: Peer): Promise<Socket
   }
   throw new HelioError(
     'HELIO-3005',
-    `The run is at another host, ${name}, which does not answer at ${addresses.join(', ')} (${why}).`,
-    'If that host is gone, another takes the run within seconds: ask again then. If it runs, name where it is reached: `heliotrope serve --reached-at HOST:PORT`, on that host.',
+    `The run is on another host, ${name}, which does not respond at ${addresses.join(', ')} (${why}).`,
+    'If that host is down, another takes over within seconds, so try again. If it is running, set its address there: `heliotrope serve --reached-at HOST:PORT`.',
   );
 }
 
@@ -123,14 +138,14 @@ function open(host: string, port: number, fingerprint: string | null): Promise<S
     fingerprint === null
       ? connectPlain({ host, port })
       : connectSecure({ host, port, rejectUnauthorized: false, ...servername });
-  const timer = setTimeout(() => socket.destroy(new Error('no answer')), CONNECT_MS);
+  const timer = setTimeout(() => socket.destroy(new Error('connection timed out')), CONNECT_TIMEOUT_MS);
   socket.on('error', reject);
-  socket.on('close', () => reject(new Error('it was closed')));
+  socket.on('close', () => reject(new Error('connection closed')));
   socket.once(fingerprint === null ? 'connect' : 'secureConnect', () => {
     clearTimeout(timer);
-    const shown = fingerprint === null ? null : fingerprintOf(socket as TLSSocket);
-    // Nothing was said yet.
-    if (shown !== fingerprint) socket.destroy(new Error('it shows another certificate than its own'));
+    const presented = fingerprint === null ? null : fingerprintOf(socket as TLSSocket);
+    // No data has been sent yet.
+    if (presented !== fingerprint) socket.destroy(new Error('its certificate differs from the one it published'));
     else resolve(socket.setNoDelay(true));
   });
   return promise;

@@ -10,16 +10,16 @@ import type { Look } from './presence.ts';
 import { isReady } from './proxy.ts';
 import type { SharedRun } from './tables.ts';
 
-/** How often the database is told what has changed of a run, and the lines of lists. */
+/** Intervals at which run changes and list entries are written to the database. */
 const SYNC_MS = 2_000;
 const LINE_MS = 5_000;
-/** A run that this host cannot go on with is left to the others for so long. */
+/** A run that this host failed to resume is left to other hosts for this long. */
 const AVOID_MS = 60_000;
-/** One of a newer version: this host is to be updated first. */
+/** The same for a run of a newer version, which this host cannot resume until it is updated. */
 const AVOID_NEWER_MS = 3_600_000;
-const ENDS_MS = 10_000;
-/** What is wrong with a host, and not with a run: data or a disk that another may have. */
-const OF_THE_HOST: ReadonlySet<ErrorCode> = new Set([
+const SHUTDOWN_GRACE_MS = 10_000;
+/** Errors caused by the host rather than the run, such as missing data or a full disk. Another host may succeed. */
+const HOST_SPECIFIC_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'HELIO-1003',
   'HELIO-1005',
   'HELIO-1007',
@@ -29,22 +29,22 @@ const OF_THE_HOST: ReadonlySet<ErrorCode> = new Set([
   'HELIO-3006',
 ]);
 
-/** What is done here with the runs that change hands. */
+/** Callbacks with which failover controls the runs on this host. */
 export interface RunsHere {
-  /** Goes on with a run whose folder is there. @returns whether it does: why not is told */
+  /** Resumes a run whose folder has been restored. @returns whether it resumed; the callee reports failures */
   readonly begin: (held: Held) => Promise<boolean>;
-  /** Ends one that another host has now. */
+  /** Abandons a run that another host now owns. */
   readonly lose: (name: string, why: HelioError) => void;
-  /** Ends one that this host can do no more for: {@link RunTaking.failed} hears of it. */
+  /** Fails a run that this host cannot continue. This leads to a call of `failed`. */
   readonly fail: (name: string, why: HelioError) => void;
-  /** What lists show of it; rejects where that cannot be read at this moment. */
+  /** The run's list entry as JSON. Rejects if it cannot be read right now. */
   readonly line: (name: string) => Promise<string | undefined>;
 }
 
-/** Takes runs that have no host, lets those go that another has, and keeps the database up to date with the rest. */
+/** Takes over runs that have no host, abandons runs that another host took, and replicates the rest to the database. */
 export class RunTaking {
   readonly #cluster: Cluster;
-  readonly #here: RunsHere;
+  readonly #local: RunsHere;
   readonly #seen = new Map<string, { readonly looks: number; readonly sinceMs: number }>();
   readonly #avoidedMs = new Map<string, number>();
   readonly #taking = new Set<string>();
@@ -52,27 +52,27 @@ export class RunTaking {
   #syncMs = 0;
   #lineMs = 0;
   #isFailing = false;
-  #isAsking = false;
-  readonly #alone = new AloneWatch();
+  #isProbingPeers = false;
+  readonly #partition = new AloneWatch();
 
   readonly #takes: boolean;
 
-  /** @param takes whether this host takes runs of others: one that was begun for a single run does not */
-  constructor(cluster: Cluster, here: RunsHere, takes: boolean) {
+  /** @param takes whether to take over other hosts' runs; false for a host that serves a single run */
+  constructor(cluster: Cluster, local: RunsHere, takes: boolean) {
     this.#cluster = cluster;
-    this.#here = here;
+    this.#local = local;
     this.#takes = takes;
   }
 
-  /** Once a second. */
-  see(look: Look): void {
+  /** Called once a second with the latest snapshot. */
+  see(snapshot: Look): void {
     const { host, mostRuns, load, disk, options } = this.#cluster;
     const nowMs = performance.now();
     const held = new Map([...this.#cluster.held.values()].map(({ given }) => [given.copy, given]));
-    for (const run of lostRuns(look, { held })) this.#lose(run, look);
-    for (const { name } of runsToLeave(this.#cluster.held.values(), look.peers, disk.isFull))
-      this.#here.fail(name, isFull(options.runs));
-    const free = freeRuns(look, { host, held });
+    for (const run of lostRuns(snapshot, { held })) this.#lose(run, snapshot);
+    for (const { name } of runsToLeave(this.#cluster.held.values(), snapshot.peers, disk.isFull))
+      this.#local.fail(name, diskFullError(options.runs));
+    const free = freeRuns(snapshot, { host, held });
     const gone = new Set(this.#seen.keys());
     for (const { copy } of free) {
       const before = this.#seen.get(copy) ?? { looks: 0, sinceMs: nowMs };
@@ -81,7 +81,7 @@ export class RunTaking {
     }
     for (const copy of gone) this.#seen.delete(copy);
     for (const [copy, untilMs] of this.#avoidedMs) if (untilMs <= nowMs) this.#avoidedMs.delete(copy);
-    const chosen = runsToTake(look, {
+    const chosen = runsToTake(snapshot, {
       host,
       held,
       load,
@@ -95,29 +95,33 @@ export class RunTaking {
   }
 
   /**
-   * Called once a second as well, whether the database answers or not. Where it answers others, and not this host, they have its runs by now or will: islands that are still here
-   * would wait for merges that nobody can commit.
+   * Called once a second, even during a database outage. Abandons all runs if peers can reach the database and this
+   * host cannot. The peers will take them over, and islands that stayed here would wait for merges that cannot be
+   * committed.
    */
   async stepDown(): Promise<void> {
     const { held, peers, whyNotReady } = this.#cluster;
-    if (whyNotReady === null) this.#alone.look(false, performance.now());
-    if (this.#isAsking || whyNotReady === null || held.size === 0) return;
-    this.#isAsking = true;
+    if (whyNotReady === null) this.#partition.look(false, performance.now());
+    if (this.#isProbingPeers || whyNotReady === null || held.size === 0) return;
+    this.#isProbingPeers = true;
     const ready = await Promise.all(peers.map(isReady)).finally(() => {
-      this.#isAsking = false;
+      this.#isProbingPeers = false;
     });
-    if (!this.#alone.look(ready.includes(true), performance.now()) || this.#cluster.whyNotReady === null) return;
+    if (!this.#partition.look(ready.includes(true), performance.now()) || this.#cluster.whyNotReady === null) return;
     for (const [name, { hosting, given }] of [...held]) {
       if (hosting.stage === 'over') continue;
       this.#cluster.forget(name);
-      // What is left of it here is to end first.
-      this.#avoid(given.copy, ENDS_MS);
-      const what = `The run ${name} is left to other hosts: ${whyNotReady} here, and it does there.`;
-      this.#here.lose(name, new HelioError('HELIO-3006', what, 'Look at the way from this host to its database.'));
+      // Let the local instance shut down before taking the run again.
+      this.#avoid(given.copy, SHUTDOWN_GRACE_MS);
+      const what = `The run ${name} is left to other hosts: ${whyNotReady} on this host, but they can reach it.`;
+      this.#local.lose(
+        name,
+        new HelioError('HELIO-3006', what, 'Check the network between this host and its database.'),
+      );
     }
   }
 
-  /** Tells the database what has changed. Where it takes nothing, that is said once, and tried again. */
+  /** Writes changes to the database. A failure is logged once and retried. */
   sync(): Promise<void> {
     this.#syncing ??= this.#sync().finally(() => {
       this.#syncing = undefined;
@@ -127,20 +131,24 @@ export class RunTaking {
   }
 
   /**
-   * A run has failed here.
-   *
-   * @returns whether it is the others' now: it failed for what is wrong with this host, and one of them has room; or only a newer host can go on with it, or one that has its tensors
+   * Handles a run that failed on this host.
+   * @returns whether the run was released to other hosts: the failure is specific to this host and a peer has capacity,
+   * or the run needs a newer version or another blob store
    */
   failed(name: string, error: HelioError): boolean {
     const { held, peers, options, misfits } = this.#cluster;
     const run = held.get(name);
-    const isOfHost = isRoomElsewhere(peers) && OF_THE_HOST.has(error.code);
-    const isOfStore = misfits.isApart && error.code === 'HELIO-3001';
-    if (run === undefined || !(isOfHost || isOfStore || isOfNewer(error))) return false;
+    const isHostSpecific = isRoomElsewhere(peers) && HOST_SPECIFIC_ERRORS.has(error.code);
+    const isInOtherStore = misfits.isApart && error.code === 'HELIO-3001';
+    if (run === undefined || !(isHostSpecific || isInOtherStore || needsNewerVersion(error))) return false;
     this.#avoid(run.given.copy, avoidMs(error));
     this.#cluster.forget(name);
     options.say(`${name} is left to another host: ${error.what}`);
-    run.free().catch((why: unknown) => options.say(`${name} is left to its lease: ${String(why)}`));
+    run
+      .free()
+      .catch((why: unknown) =>
+        options.say(`${name} could not be released, so failover waits for its lease to expire: ${String(why)}`),
+      );
     return true;
   }
 
@@ -149,14 +157,14 @@ export class RunTaking {
     if (withLines) this.#lineMs = performance.now();
     let why: unknown;
     for (const held of [...this.#cluster.held.values()]) {
-      const line = withLines || held.hasNews ? await this.#here.line(held.name).catch(() => undefined) : undefined;
-      // What is wrong with one is no reason to say nothing of the others.
+      const line = withLines || held.hasNews ? await this.#local.line(held.name).catch(() => undefined) : undefined;
+      // One run's failure must not stop the others from being synced.
       await held.sync(line).catch((error: unknown) => {
         why ??= error;
       });
     }
     if (why !== undefined && !this.#isFailing)
-      this.#cluster.options.say(`What other hosts need to go on is not up to date: ${String(why)}`);
+      this.#cluster.options.say(`Could not replicate the run state that failover needs: ${String(why)}`);
     this.#isFailing = why !== undefined;
   }
 
@@ -164,7 +172,7 @@ export class RunTaking {
     const { options } = this.#cluster;
     this.#taking.add(run.copy);
     try {
-      // Its host ended while it began: whoever submitted it was told so.
+      // The host exited while the run was being prepared, so its submission has already failed.
       if (run.hosting.stage === 'preparing') return await this.#cluster.drop(run);
       const held = await this.#cluster.take(run);
       if (held === undefined) return;
@@ -172,13 +180,15 @@ export class RunTaking {
       if (status === 'finished') return held.enter({ stage: 'over' });
       const nowMs = performance.now();
       const sinceMs = this.#seen.get(run.copy)?.sinceMs ?? nowMs;
-      if (await this.#here.begin(held))
+      if (await this.#local.begin(held))
         options.say(
-          `${run.name} had no host any more: it is here now, ${((performance.now() - sinceMs) / 1000).toFixed(1)} s later`,
+          `${run.name} lost its host: failed over to this host in ${((performance.now() - sinceMs) / 1000).toFixed(1)} s`,
         );
     } catch (error) {
       this.#avoid(run.copy, avoidMs(error));
-      options.say(`${run.name} does not go on here: ${error instanceof HelioError ? error.message : String(error)}`);
+      options.say(
+        `${run.name} could not be resumed on this host: ${error instanceof HelioError ? error.message : String(error)}`,
+      );
     } finally {
       this.#taking.delete(run.copy);
     }
@@ -191,26 +201,26 @@ export class RunTaking {
   #lose({ name, copy, host }: SharedRun, { peers }: Look): void {
     const by = peers.find((peer) => peer.host === host)?.name ?? 'another host';
     this.#cluster.forget(name);
-    // What is left of it here is to end first.
-    this.#avoid(copy, ENDS_MS);
-    this.#here.lose(
+    // Let the local instance shut down before taking the run again.
+    this.#avoid(copy, SHUTDOWN_GRACE_MS);
+    this.#local.lose(
       name,
       new HelioError(
         'HELIO-3005',
-        `The run ${name} was taken over by ${by}: this host was not heard of for a while.`,
-        'It goes on there, and its islands find it. Nothing that this host decided since is committed.',
+        `The run ${name} was taken over by ${by}, because this host missed its heartbeats.`,
+        'The run continues there, and its islands reconnect. No decision that this host made after the takeover was committed.',
       ),
     );
   }
 }
 
-const isFull = (runs: string): HelioError =>
+const diskFullError = (runs: string): HelioError =>
   new HelioError(
     'HELIO-3002',
     `No space left on the disk of ${runs}.`,
-    'Free some: until then this host takes no runs.',
+    'Free some disk space. Until then, this host accepts no runs.',
   );
 
-const isOfNewer = (error: unknown): boolean => error instanceof HelioError && error.code === 'HELIO-3007';
+const needsNewerVersion = (error: unknown): boolean => error instanceof HelioError && error.code === 'HELIO-3007';
 
-const avoidMs = (error: unknown): number => (isOfNewer(error) ? AVOID_NEWER_MS : AVOID_MS);
+const avoidMs = (error: unknown): number => (needsNewerVersion(error) ? AVOID_NEWER_MS : AVOID_MS);

@@ -4,13 +4,15 @@ import type { Cluster } from './cluster.ts';
 import { BEAT_MS } from './failure-detector.ts';
 import { runNamed } from './tables.ts';
 
-/** What came of waiting: nobody has begun the run yet; its host is gone, and its folder is here; it is over. */
+/**
+ * Outcome of standby. `new`: no host had started the run. `taken`: its host is down and its folder has been restored
+ * here.
+ */
 export type StoodBy = 'new' | 'taken' | 'over' | 'stopped';
 
 /**
- * Waits until one run is this host's, wherever its host is. A database that is away is waited for as well: it may be away for the run's host, too.
- *
- * @param onWait told once who has it
+ * Waits as a standby until this host owns the run. Also waits out database outages, which may affect the owner too.
+ * @param onWait called once with the name of the current owner
  */
 export async function standByRun(
   cluster: Cluster,
@@ -27,9 +29,9 @@ export async function standByRun(
     const run = await runNamed(cluster.ask, name);
     if (run?.hosting.stage === 'over') return 'over';
     if (run === undefined) {
-      // Of several that begin at once one does, and the others wait.
+      // If several hosts start at once, one wins and the others stand by.
       if (await cluster.tryAdd(name)) return 'new';
-      // Its own is what it took, and never heard that it did.
+      // The owner can be this host if the reply to an earlier takeover was lost.
     } else if (gone.has(run.host) || run.host === cluster.host) {
       if (run.hosting.stage === 'preparing') await cluster.drop(run);
       else if ((await cluster.take(run)) !== undefined) return 'taken';
@@ -40,16 +42,16 @@ export async function standByRun(
     }
     return undefined;
   };
-  let isAway = false;
+  let isDatabaseDown = false;
   while (!signal.aborted) {
     try {
-      const came = await look();
-      if (came !== undefined) return came;
-      isAway = false;
+      const outcome = await look();
+      if (outcome !== undefined) return outcome;
+      isDatabaseDown = false;
     } catch (error) {
       if (!(error instanceof HelioError && error.code === 'HELIO-3006')) throw error;
-      if (!isAway) cluster.options.say(`${error.what} This host waits for it.`);
-      isAway = true;
+      if (!isDatabaseDown) cluster.options.say(`${error.what} This host waits for the database.`);
+      isDatabaseDown = true;
     }
     await wait(BEAT_MS, undefined, { signal }).catch(() => {});
   }

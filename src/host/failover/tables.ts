@@ -4,13 +4,16 @@ import { META_TABLE } from '../../coordinator/store/migrations.ts';
 import { type Hosting, hostingSchema } from '../../run/folder/hosting-file.ts';
 
 /**
- * What hosts of one database know together: which of them are there, and who has which run. Each statement stands alone, and may be sent again: a run changes hands by one UPDATE
- * that says whose it was. Its term, which only rises, is what the run's own store checks (`coordinator/store/fencing.ts`).
+ * The tables that hosts share: live hosts, run ownership and replicated files. Every statement is independent and
+ * idempotent. Ownership changes by a single compare-and-swap UPDATE that increments the run's term, which the run's
+ * store uses as a fencing token.
  */
 
 export type Ask = (sql: string, values?: readonly Value[]) => Promise<readonly Row[]>;
 
-/** Together they are one transaction. The lock: PostgreSQL's IF NOT EXISTS knows nothing of a table that another is making. */
+/**
+ * Runs as one transaction. The lock is needed because PostgreSQL's IF NOT EXISTS races with a concurrent CREATE TABLE.
+ */
 const TABLES = `SELECT pg_advisory_xact_lock(hashtextextended('heliotrope tables', 0));
   ${META_TABLE};
   CREATE TABLE IF NOT EXISTS helio_hosts (host TEXT PRIMARY KEY, beat BIGINT NOT NULL, session BIGINT NOT NULL, told TEXT NOT NULL,
@@ -21,18 +24,18 @@ const TABLES = `SELECT pg_advisory_xact_lock(hashtextextended('heliotrope tables
 
 export const makeTables = async (ask: Ask): Promise<void> => void (await ask(TABLES));
 
-/** What a host says of itself to the others. */
+/** The information that a host publishes to its peers. */
 export const toldSchema = z.object({
-  /** Process and machine, for people. */
+  /** Human-readable process and machine name. */
   name: z.string().max(300),
   version: z.string().max(50),
-  /** HOST:PORT, where the other hosts reach it. */
+  /** HOST:PORT addresses at which peers reach the host. */
   addresses: z.array(z.string().max(300)).max(64),
-  /** Of its certificate, in hex; null where connections are not encrypted. */
+  /** Certificate fingerprint in hex, or null without TLS. */
   fingerprint: z.string().max(64).nullable(),
-  /** Where it keeps what of runs is not in the database; older versions do not say. */
+  /** URL of the host's blob store. Older versions omit it. */
   blobs: z.string().max(1_000).optional(),
-  /** Runs that it has, and takes at most. */
+  /** Current and maximum number of runs. */
   runs: z.int().min(0),
   mostRuns: z.int().min(0),
 });
@@ -42,12 +45,12 @@ export interface Peer extends Told {
   readonly host: string;
 }
 
-/** A run as the database has it. */
+/** A run's row in the database. */
 export interface SharedRun {
   readonly name: string;
-  /** Under which its files are kept: the name may change. */
+  /** Stable ID under which the run's files are stored. The name can change. */
   readonly copy: string;
-  /** Who has it; empty: nobody. */
+  /** ID of the owning host, or empty if there is none. */
   readonly host: string;
   readonly term: number;
   readonly hosting: Hosting | { readonly stage: 'preparing' };
@@ -55,24 +58,24 @@ export interface SharedRun {
 
 const sharedHosting = z.union([hostingSchema, z.object({ stage: z.literal('preparing') })]);
 
-/** What is not understood was written by a newer version: it is not for this one. */
+/** Skips rows that do not parse, which a newer version wrote. */
 function runIn({ name, copy, host, term, hosting }: Row): readonly SharedRun[] {
   const { data } = sharedHosting.safeParse(JSON.parse(String(hosting)));
   if (data === undefined) return [];
   return [{ name: String(name), copy: String(copy), host: String(host), term: Number(term), hosting: data }];
 }
 const RUN = 'name, copy, host, term, hosting';
-/** Under this name, which is no copy's, the removed ones are kept. */
+/** Reserved copy ID under which the tombstones of removed runs are stored. */
 const REMOVED = 'removed';
 
-/** Runs that are not over: they are looked at once a second. */
+/** Unfinished runs. Polled once a second. */
 export const runsUnderWay = async (ask: Ask): Promise<readonly SharedRun[]> =>
   (await ask(`SELECT ${RUN} FROM helio_runs WHERE hosting NOT LIKE '{"stage":"over"%'`)).flatMap(runIn);
 
 export const runNamed = async (ask: Ask, name: string): Promise<SharedRun | undefined> =>
   (await ask(`SELECT ${RUN} FROM helio_runs WHERE name = $1`, [name])).flatMap(runIn)[0];
 
-/** A new run, where nobody has one of that name. @returns whether it is this host's now */
+/** Inserts a run unless its name is taken. @returns whether this host now owns it */
 export async function addRun(ask: Ask, { name, copy, host }: Pick<SharedRun, 'name' | 'copy' | 'host'>) {
   const rows = await ask(
     `INSERT INTO helio_runs (name, copy, host, term, hosting) VALUES ($1, $2, $3, 1, '{"stage":"preparing"}')
@@ -82,11 +85,11 @@ export async function addRun(ask: Ask, { name, copy, host }: Pick<SharedRun, 'na
   return rows.length > 0;
 }
 
-/** A run that is over makes room for a new one of its name. */
+/** Renames a finished run so that a new run can use its name. */
 export const renameRun = async (ask: Ask, { name, copy }: SharedRun, to: string): Promise<void> =>
   void (await ask('UPDATE helio_runs SET name = $3 WHERE name = $1 AND copy = $2', [name, copy, to]));
 
-/** Takes a run from whoever had it, unless another has taken it since. @returns its new term; undefined where one has */
+/** Takes over a run from its previous owner. @returns the new term, or undefined if another host took the run first */
 export async function takeRun(ask: Ask, { copy, host, term }: SharedRun, by: string): Promise<number | undefined> {
   const [taken] = await ask(
     `UPDATE helio_runs SET host = $4, term = $3::BIGINT + 1
@@ -96,7 +99,7 @@ export async function takeRun(ask: Ask, { copy, host, term }: SharedRun, by: str
   return taken === undefined ? undefined : Number(taken.term);
 }
 
-/** Says what becomes of a run. @returns false where it is not this host's any more */
+/** Updates a run's stage. @returns false if this host no longer owns the run */
 export async function writeStage(ask: Ask, { copy, host, term, hosting }: Omit<SharedRun, 'name'>): Promise<boolean> {
   const rows = await ask('UPDATE helio_runs SET hosting = $4 WHERE copy = $1 AND host = $2 AND term = $3 RETURNING 1', [
     copy,
@@ -107,11 +110,11 @@ export async function writeStage(ask: Ask, { copy, host, term, hosting }: Omit<S
   return rows.length > 0;
 }
 
-/** Lets a run go: whoever has room takes it. */
+/** Releases a run to any host with capacity. */
 export const freeRun = async (ask: Ask, { copy, host, term }: Pick<SharedRun, 'copy' | 'host' | 'term'>) =>
   void (await ask("UPDATE helio_runs SET host = '' WHERE copy = $1 AND host = $2 AND term = $3", [copy, host, term]));
 
-/** That a run was removed stays: hosts that had it before have a folder of it, and may be away. */
+/** Deletes a run and leaves a tombstone, because earlier owners still have its folder and may be offline. */
 export async function removeRun(ask: Ask, { copy, host, term }: Pick<SharedRun, 'copy' | 'host' | 'term'>) {
   await ask(
     `WITH gone AS (DELETE FROM helio_runs WHERE copy = $1 AND host = $2 AND term = $3 RETURNING copy),
@@ -121,7 +124,7 @@ export async function removeRun(ask: Ask, { copy, host, term }: Pick<SharedRun, 
   );
 }
 
-/** Those of some copies that were removed. */
+/** Those of `copies` that have a tombstone. */
 export const removedOf = async (ask: Ask, copies: readonly string[]): Promise<ReadonlySet<string>> =>
   new Set(
     (
@@ -132,7 +135,7 @@ export const removedOf = async (ask: Ask, copies: readonly string[]): Promise<Re
     ).map(({ file }) => String(file)),
   );
 
-/** What lists of runs show of each, for the other hosts. */
+/** Publishes a run's list entry to the other hosts. */
 export const writeLine = async (ask: Ask, { copy, host, term }: Omit<SharedRun, 'name' | 'hosting'>, line: string) =>
   void (await ask('UPDATE helio_runs SET line = $4 WHERE copy = $1 AND host = $2 AND term = $3', [
     copy,
@@ -147,14 +150,14 @@ export const linesOfOthers = async (ask: Ask, host: string): Promise<readonly { 
     line: String(line),
   }));
 
-/** A file of a run, as text; only whoever has the run writes it. @returns whether he does */
+/** Stores one file of a run as text, if this host owns the run. @returns whether it does */
 export async function writeFile(
   ask: Ask,
   { copy, host, term }: Omit<SharedRun, 'name' | 'hosting'>,
   file: string,
   content: string,
 ): Promise<boolean> {
-  // The row is locked: whoever takes the run at this moment waits, and reads what was written.
+  // The row lock makes a concurrent takeover wait, so that the new owner reads this write.
   const rows = await ask(
     `WITH mine AS (SELECT copy FROM helio_runs WHERE copy = $1 AND host = $2 AND term = $3 FOR SHARE)
       INSERT INTO helio_files (copy, file, content) SELECT copy, $4, $5 FROM mine
@@ -172,7 +175,7 @@ export const filesOf = async (ask: Ask, copy: string): Promise<ReadonlyMap<strin
     ]),
   );
 
-/** What all hosts have in common, as the first of them wrote it. */
+/** Reserved copy ID for cluster-wide values. The first write wins. */
 const COMMON = '';
 
 export async function agreeOn(ask: Ask, what: string, offered: string): Promise<string> {

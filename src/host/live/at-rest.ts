@@ -4,20 +4,20 @@ import type { RunAction, RunNow, RunSource } from '../../run/views/run-source.ts
 import { HelioError } from '../../util/errors.ts';
 import { invitationOf, type Stage } from '../run-supervisor.ts';
 
-/** A run that its host does not train now, as the API needs it: read from its folder, with what the host knows of it. */
+/** The API's view of a run that is not training: its folder's content, overlaid with its stage on this host. */
 
-/** The same source is the same run: answers about it are remembered. */
-const known = new WeakMap<RunSource, { readonly stage: Stage | undefined; readonly source: RunSource }>();
+/** Keeps the wrapper's identity stable, because responses are memoized by source. */
+const wrappers = new WeakMap<RunSource, { readonly stage: Stage | undefined; readonly source: RunSource }>();
 
 export type ChangeAtRest = 'resume' | 'stop' | 'remove';
 
-/** @param stage undefined: this process has not hosted it */
+/** @param stage undefined if this process has not hosted the run */
 export function atRest(
   ended: RunSource,
   stage: Stage | undefined,
   change: (what: ChangeAtRest) => Promise<void>,
 ): RunSource {
-  const before = known.get(ended);
+  const before = wrappers.get(ended);
   if (before !== undefined && before.stage === stage) return before.source;
   const possible = (): readonly RunAction[] => {
     const { state, endedAtS } = ended.now();
@@ -38,25 +38,25 @@ export function atRest(
       if ((kind === 'resume' || kind === 'stop' || kind === 'remove') && possible().includes(kind)) return change(kind);
       throw new HelioError(
         'HELIO-1006',
-        `${ended.run} is not under way, so that there is nothing to ${kind}.`,
-        whatElse(ended.run, possible(), ended.now().state),
+        `Cannot ${kind} ${ended.run}: it is not running.`,
+        remedyFor(ended.run, possible(), ended.now().state),
       );
     },
   };
-  known.set(ended, { stage, source });
+  wrappers.set(ended, { stage, source });
   return source;
 }
 
-function whatElse(run: string, possible: readonly RunAction[], state: string): string {
-  if (possible.includes('resume')) return `To go on with it: \`heliotrope run resume ${run}\`.`;
+function remedyFor(run: string, possible: readonly RunAction[], state: string): string {
+  if (possible.includes('resume')) return `To resume the run: \`heliotrope run resume ${run}\`.`;
   if (state === 'finished')
-    return 'It is over. To train its model further, name its folder in a new run file: model.base.';
-  return `See what becomes of it: \`heliotrope status ${run}\`.`;
+    return 'The run has finished. To train its model further, set model.base to its folder in a new run file.';
+  return `Check its status: \`heliotrope status ${run}\`.`;
 }
 
-/** What its host says of it, where that is more than its folder does. */
+/** The state and status implied by the run's stage, if they override those in its folder. */
 export function standingAtRest(run: string, stage: Stage): Partial<Pick<RunNow, 'state' | 'standing'>> {
-  const told = (state: string, reason: string, what: string, fix: string | null): Standing => ({
+  const status = (state: string, reason: string, what: string, fix: string | null): Standing => ({
     state,
     reason,
     next: { what, atS: null },
@@ -66,32 +66,32 @@ export function standingAtRest(run: string, stage: Stage): Partial<Pick<RunNow, 
     case 'preparing':
       return {
         state: 'preparing',
-        standing: told('preparing', 'is-prepared', 'It reads its data, and begins by itself.', null),
+        standing: status('preparing', 'is-prepared', 'The run is reading its data and starts automatically.', null),
       };
     case 'awaiting':
       return {
         state: 'preparing',
-        standing: told(
+        standing: status(
           'preparing',
           'awaits-model',
-          'Its first island gives the model, and it begins by itself.',
+          'The run starts automatically once the first island uploads the model.',
           `heliotrope invite ${run}`,
         ),
       };
     case 'paused':
       return {
         state: 'suspended',
-        standing: told(
+        standing: status(
           'suspended',
           'paused-by-operator',
-          'Its islands wait, and go on where they were when it is resumed.',
+          'The islands are waiting and continue when the run is resumed.',
           `heliotrope run resume ${run}`,
         ),
       };
     case 'failed':
       return {
         state: 'failed',
-        standing: told('failed', 'host-error', stage.error.what, stage.error.remedy),
+        standing: status('failed', 'host-error', stage.error.what, stage.error.remedy),
       };
     case 'live':
     case 'over':

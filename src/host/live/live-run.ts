@@ -22,10 +22,10 @@ import { integer } from '../../util/format.ts';
 import { OwnHome } from './own-home.ts';
 import { emptyView, fold, leftS, speedOf, type View } from './view.ts';
 
-/** What an operator does to a run as a whole. */
+/** Operator commands that apply to a whole run. */
 export type RunChange = Extract<RunCommand['kind'], 'stop' | 'pause' | 'resume' | 'remove'>;
 
-/** A run that is hosted here, as the API needs it: from its coordinator's state at this moment, and from its store. */
+/** The API's view of a live run, read from the coordinator's current state and from its store. */
 export class LiveRun implements RunSource {
   readonly run: string;
   readonly folder: string;
@@ -33,39 +33,39 @@ export class LiveRun implements RunSource {
   readonly parameters: number;
   readonly history: RunSource['history'];
   readonly metrics: NonNullable<RunSource['metrics']>;
-  readonly #life: RunLife;
+  readonly #handle: RunLife;
   readonly #change: (what: RunChange) => Promise<void>;
   readonly #ownHome: OwnHome;
-  /** What its state does not say: how fast it goes, and why it is in its phase. */
+  /** Throughput and the reason for the current phase, which the coordinator's state does not contain. */
   #view: View;
-  #sawMs = performance.now();
+  #lastRecordMs = performance.now();
   #reason = '';
 
-  /** @param home folder of this machine's own, whose island its page steers */
-  constructor(run: string, life: RunLife, home: string, change: (what: RunChange) => Promise<void>) {
-    const { prepared, folder } = life.opened;
+  /** @param home folder of this machine's home, whose island the dashboard can control */
+  constructor(run: string, handle: RunLife, home: string, change: (what: RunChange) => Promise<void>) {
+    const { prepared, folder } = handle.opened;
     this.run = run;
     this.folder = folder;
     this.job = prepared.job;
     this.parameters = prepared.parameterCount;
-    this.history = life.store;
-    this.metrics = life.server.metrics.registry;
-    const { state } = life.server;
+    this.history = handle.store;
+    this.metrics = handle.server.metrics.registry;
+    const { state } = handle.server;
     this.#view = emptyView(this.job.stop.steps, { runStep: runStepOf(state), phase: state.phase });
-    this.#life = life;
+    this.#handle = handle;
     this.#change = change;
-    this.#ownHome = new OwnHome(home, life.served.run);
+    this.#ownHome = new OwnHome(home, handle.served.run);
   }
 
-  /** Told everything that happens. */
+  /** Called with every record of the run. */
   saw(record: LiveRecord): void {
     this.#view = fold(this.#view, record);
-    this.#sawMs = performance.now();
+    this.#lastRecordMs = performance.now();
     if (record.kind === 'phase') this.#reason = record.reason;
   }
 
   now(): RunNow {
-    const { server, costs, invitation, served } = this.#life;
+    const { server, costs, invitation, served } = this.#handle;
     const { state } = server;
     const { startedAt, wallS } = costs.now();
     const counts = { training: 0, away: 0, joining: 0, gone: 0 };
@@ -78,14 +78,14 @@ export class LiveRun implements RunSource {
       if (own > 0) trained++;
       const { sentBytes, receivedBytes } = server.trafficOf(island.name);
       sent += sentBytes + receivedBytes;
-      const pace = this.#speedOf(island.name);
-      if (pace !== null) tokensPerS = (tokensPerS ?? 0) + pace;
+      const throughput = this.#speedOf(island.name);
+      if (throughput !== null) tokensPerS = (tokensPerS ?? 0) + throughput;
     }
     const runStep = runStepOf(state);
     const left = leftS(this.#view);
     return {
       state: state.phase,
-      standing: this.#standing(state),
+      standing: this.#status(state),
       startedAtS: Date.parse(startedAt) / 1000,
       endedAtS: null,
       runStep,
@@ -101,8 +101,8 @@ export class LiveRun implements RunSource {
       endsAtS: left === null ? null : Date.now() / 1000 + left,
       bytes: {
         sentPerIsland: sent / Math.max(1, trained),
-        // Every float32 gradient up, and every sum down, at each step.
-        dataParallelPerIsland: 2 * 4 * this.#life.opened.prepared.trainedCount * runStep,
+        // Data-parallel baseline: each step uploads float32 gradients and downloads their sum.
+        dataParallelPerIsland: 2 * 4 * this.#handle.opened.prepared.trainedCount * runStep,
       },
       energy: server.energy,
       joinRequests: [...server.joinRequests],
@@ -112,7 +112,7 @@ export class LiveRun implements RunSource {
   }
 
   islands(): readonly IslandView[] {
-    const { server } = this.#life;
+    const { server } = this.#handle;
     const { state } = server;
     const { machines, links } = server;
     const all = allIslands(state.islands);
@@ -125,7 +125,7 @@ export class LiveRun implements RunSource {
   }
 
   sites(): readonly Site[] {
-    return allIslands(this.#life.server.state.islands).flatMap(({ name, measured }) =>
+    return allIslands(this.#handle.server.state.islands).flatMap(({ name, measured }) =>
       measured === undefined ? [] : [{ island: name, ...measured }],
     );
   }
@@ -136,23 +136,27 @@ export class LiveRun implements RunSource {
   }
 
   checkpoints(): Promise<readonly Checkpoint[]> {
-    return this.#life.checkpoints.list();
+    return this.#handle.checkpoints.list();
   }
 
   model(checkpoint: string): ReturnType<RunSource['model']> {
-    return this.#life.checkpoints.model(checkpoint);
+    return this.#handle.checkpoints.model(checkpoint);
   }
 
   possible(): readonly RunAction[] {
-    return isOver(this.#life.server.state.phase) ? [] : ['stop', 'pause', 'admit', 'invite'];
+    return isOver(this.#handle.server.state.phase) ? [] : ['stop', 'pause', 'admit', 'invite'];
   }
 
   async act(command: RunCommand): Promise<void> {
     switch (command.kind) {
       case 'admit': {
         const { island, letIn, key } = command;
-        if (this.#life.server.answerJoinRequest(island, letIn, key)) return;
-        throw new HelioError('HELIO-1005', `No island ${island} asks to join.`, 'It may have given up: look again.');
+        if (this.#handle.server.answerJoinRequest(island, letIn, key)) return;
+        throw new HelioError(
+          'HELIO-1005',
+          `No island ${island} is waiting to join.`,
+          'It may have withdrawn its request. Refresh the list.',
+        );
       }
       case 'island':
       case 'mode':
@@ -163,7 +167,7 @@ export class LiveRun implements RunSource {
   }
 
   async invite({ uses, expiresS }: { readonly uses: number; readonly expiresS: number }): Promise<string> {
-    const { served, identity } = this.#life;
+    const { served, identity } = this.#handle;
     const terms = { id: newInvitationId(), uses, expiresAt: Math.floor(Date.now() / 1000 + expiresS) };
     const link = await inviteTo(served, identity, terms);
     noteIssued(this.folder, { ...terms, by: 'invite' });
@@ -171,28 +175,28 @@ export class LiveRun implements RunSource {
   }
 
   #forecastOf(island: string): IslandHome['forecast'] {
-    const { plan } = this.#life.server;
+    const { plan } = this.#handle.server;
     const own = plan?.islands.find((budget) => budget.island === island);
     if (plan === undefined || own === undefined) return null;
     return { startS: plan.startMs / 1000, sunWh: [...own.sunWh], gridWh: [...own.gridWh] };
   }
 
-  /** By the clock of its records. */
+  /** The current time on the coordinator's clock. */
   get atS(): number {
-    return this.#view.atS + (performance.now() - this.#sawMs) / 1000;
+    return this.#view.atS + (performance.now() - this.#lastRecordMs) / 1000;
   }
 
   #speedOf(island: string): number | null {
     return speedOf(this.#view, island, this.atS);
   }
 
-  #standing(state: RunState): Standing {
+  #status(state: RunState): Standing {
     const { phase } = state;
     const fix = phase === 'gathering' || phase === 'paused' ? `heliotrope invite ${this.run}` : null;
-    // Who trained when it began to is said of its start; islands have come and gone since.
+    // The reason for entering `training` names the islands at that time and may be stale.
     const what =
       phase === 'training'
-        ? `Its next merge is at step ${integer(nextMergeStepOf(state))}.`
+        ? `The next merge is at step ${integer(nextMergeStepOf(state))}.`
         : this.#reason === ''
           ? NEXT[phase]
           : this.#reason;
@@ -200,7 +204,7 @@ export class LiveRun implements RunSource {
   }
 
   #viewOf(island: Island, state: RunState, machine: Machine | undefined, merged: number): IslandView {
-    const { server, opened } = this.#life;
+    const { server, opened } = this.#handle;
     const total = totalProgress(island) ?? NO_PROGRESS;
     const { sentBytes, receivedBytes } = server.trafficOf(island.name);
     return {
@@ -212,7 +216,7 @@ export class LiveRun implements RunSource {
       tokens: total.tokens,
       tokensPerS: this.#speedOf(island.name),
       share: merged === 0 ? 0 : total.tokens / merged,
-      // Sent and received are the island's here, and the coordinator's there.
+      // The coordinator counts traffic from its own side, so swap the directions.
       sentBytes: receivedBytes,
       receivedBytes: sentBytes,
       timeS: { compute: total.computeS, exchange: total.exchangeS, wait: total.waitS, evaluate: total.evaluateS },
@@ -222,11 +226,11 @@ export class LiveRun implements RunSource {
 }
 
 const NEXT: Readonly<Record<Exclude<RunState['phase'], 'training'>, string>> = {
-  gathering: 'It begins as soon as enough islands are there.',
-  measuring: 'It is measured before it goes on.',
-  paused: 'It goes on as soon as an island trains.',
-  concluding: 'Its model is saved.',
-  finished: 'It is over.',
-  interrupted: 'It was stopped.',
-  failed: 'It is over.',
+  gathering: 'Training starts when enough islands have joined.',
+  measuring: 'The model is being evaluated before training continues.',
+  paused: 'The run continues when an island resumes training.',
+  concluding: 'The model is being saved.',
+  finished: 'The run has finished.',
+  interrupted: 'The run was stopped.',
+  failed: 'The run has failed.',
 };

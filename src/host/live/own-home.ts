@@ -10,75 +10,76 @@ import type { IslandDetail, RunCommand } from '../../report/api-schema.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /**
- * The island that lives by the home of this machine: its owner's word and his site file lie here, so that its page steers it as `heliotrope pause`, `resume`, `drain`
- * and `provide --mode` do. What other islands do only their own machines know.
+ * Lets the dashboard control the island of this machine's home, like `heliotrope pause`, `resume`, `drain` and `provide
+ * --mode`. Its override and site files are local. Other islands can be controlled only on their own machines.
  */
 export class OwnHome {
   readonly #folder: string;
-  /** The run's identity, as its islands know it. */
+  /** The run identity that islands use. */
   readonly #run: string;
 
-  /** @param folder of this machine's home, `siteFolder` */
+  /** @param folder the folder of this machine's home (`siteFolder`) */
   constructor(folder: string, run: string) {
     this.#folder = folder;
     this.#run = run;
   }
 
-  /** What can be done with an island here, and in which mode it is; nothing of one that lives elsewhere, or by another user's home. */
+  /** The island's available commands and its mode. Empty for an island of another machine or another user. */
   of(island: string): Pick<IslandDetail, 'may' | 'mode'> {
-    const standing = this.#standingOf(island);
-    if (standing === undefined) return { may: [], mode: null };
-    const word = readOverride(this.#folder);
-    const mode = modeIn(standing.siteFile);
-    const isHeld = word !== null && word.kind !== 'resume';
+    const status = this.#statusOf(island);
+    if (status === undefined) return { may: [], mode: null };
+    const override = readOverride(this.#folder);
+    const mode = modeIn(status.siteFile);
+    const isOverridden = override !== null && override.kind !== 'resume';
     return {
       may: [
-        ...(isHeld ? (['resume'] as const) : (['pause', 'drain'] as const)),
+        ...(isOverridden ? (['resume'] as const) : (['pause', 'drain'] as const)),
         ...(mode === null ? [] : (['mode'] as const)),
       ],
       mode,
     };
   }
 
-  /** @throws HelioError HELIO-1006 when it does not live here, HELIO-1011 when its home has nothing for a mode */
+  /** @throws HelioError HELIO-1006 if the island is not local, HELIO-1011 if its site file does not support the mode */
   steer(command: RunCommand & { readonly kind: 'island' | 'mode' }): void {
-    const standing = this.#standingOf(command.island);
-    if (standing === undefined)
+    const status = this.#statusOf(command.island);
+    if (status === undefined)
       throw new HelioError(
         'HELIO-1006',
-        `What ${command.island} does is up to its owner, whose home is not on this machine.`,
-        'On its own: `heliotrope pause`, `heliotrope resume` or `heliotrope provide --mode`.',
+        `${command.island} is controlled by its owner, and its home is not on this machine.`,
+        'On that machine, run `heliotrope pause`, `heliotrope resume` or `heliotrope provide --mode`.',
       );
-    if (command.kind === 'island') return writeOverride(this.#folder, wordOf(command.what));
-    if (standing.siteFile !== null) changeMode(standing.siteFile, modeOf(command.mode)!);
+    if (command.kind === 'island') return writeOverride(this.#folder, overrideFor(command.what));
+    if (status.siteFile !== null) changeMode(status.siteFile, modeOf(command.mode)!);
   }
 
-  #standingOf(island: string): HomeStanding | undefined {
-    const standing = readStanding(this.#folder);
-    const { part = null } = standing ?? {};
-    if (standing === undefined || part?.run !== this.#run || part.island !== island) return undefined;
-    return isRunning(standing, Date.now()) && isWritable(this.#folder) ? standing : undefined;
+  #statusOf(island: string): HomeStanding | undefined {
+    const status = readStanding(this.#folder);
+    const { part = null } = status ?? {};
+    if (status === undefined || part?.run !== this.#run || part.island !== island) return undefined;
+    return isRunning(status, Date.now()) && isWritable(this.#folder) ? status : undefined;
   }
 }
 
-/** Resuming takes back what was said before: the policy decides again. */
-const wordOf = (what: Override['kind']): Override | null => (what === 'resume' ? null : { kind: what, untilMs: null });
+/** Resuming clears the override, so that the energy policy decides again. */
+const overrideFor = (what: Override['kind']): Override | null =>
+  what === 'resume' ? null : { kind: what, untilMs: null };
 
-/** Null where nobody may change it from here. */
+/** Returns null if the mode cannot be changed from here. */
 function modeIn(file: string | null): PlainMode | null {
   if (file === null || !isWritable(file)) return null;
   try {
     const { mode } = parseSite(decodeYaml(readFileSync(file), { name: file, code: 'HELIO-1011' }), file).policy;
     return (Object.keys(PLAIN_MODES) as PlainMode[]).find((plain) => PLAIN_MODES[plain] === mode) ?? null;
   } catch {
-    // Its owner is changing it.
+    // The owner may be editing the file.
     return null;
   }
 }
 
-function isWritable(place: string): boolean {
+function isWritable(target: string): boolean {
   try {
-    accessSync(place, constants.W_OK);
+    accessSync(target, constants.W_OK);
     return true;
   } catch {
     return false;

@@ -5,43 +5,46 @@ import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { LiveRecord } from '../../report/records.ts';
 import { type Growth, grown, perS } from './growth.ts';
 
-/** What a run does now: folded from its records, so that its page and every terminal say the same of it. */
+/** A run's current progress, folded from its records, so that the dashboard and every terminal show the same values. */
 export interface View {
   readonly phase: Phase;
   readonly totalSteps: number;
   readonly runStep: number;
-  /** Of the newest record, by its coordinator's clock. */
+  /** Time of the latest record, on the coordinator's clock. */
   readonly atS: number;
   readonly islands: PersistentMap<IslandRow>;
-  /** Of the islands that train: how many, and the sum of their steps. */
+  /** The number of training islands and the sum of their steps. */
   readonly training: { readonly islands: number; readonly steps: number };
-  /** The newest validations. */
+  /** The most recent validation losses. */
   readonly validation: readonly { readonly runStep: number; readonly loss: number }[];
-  /** Of its steps while it trains. */
+  /** Step rate while the run is training. */
   readonly pace: Growth | null;
 }
 
 export interface IslandRow {
   readonly status: string;
   readonly step: number;
-  /** Or examples. */
+  /** Tokens, or examples for non-text data. */
   readonly tokens: number;
   readonly loss: number | null;
   readonly sentBytes: number;
-  /** When it last said something of its progress. */
+  /** Time of the island's last progress report. */
   readonly heardS: number;
-  /** Of its tokens while it trains. */
+  /** Token rate while the island is training. */
   readonly pace: Growth | null;
 }
 
-/** Over how long the pace of an island is taken, and that of the run: it comes merge by merge, and is asked what it will be for hours. */
-const ISLAND_S = 20;
-const RUN_S = 600;
-/** An island that says nothing for so long has no pace. */
-const SILENT_S = 60;
-const MOST_VALIDATIONS = 60;
+/**
+ * Rate windows for an island and for the run. The run's is longer, because it advances merge by merge and is
+ * extrapolated over hours.
+ */
+const ISLAND_WINDOW_S = 20;
+const RUN_WINDOW_S = 600;
+/** An island has no throughput once it has reported nothing for this long. */
+const STALE_AFTER_S = 60;
+const MAX_VALIDATIONS = 60;
 
-/** @param at where a run stands that was begun before */
+/** @param at the step and phase of a resumed run */
 export const emptyView = (totalSteps: number, at: Partial<Pick<View, 'runStep' | 'phase'>> = {}): View => ({
   phase: 'gathering',
   totalSteps,
@@ -72,28 +75,28 @@ export function fold(before: View, record: LiveRecord): View {
       return {
         ...view,
         phase: record.phase,
-        pace: record.phase === 'training' ? grown(null, atS, stepsDone(view), RUN_S) : null,
+        pace: record.phase === 'training' ? grown(null, atS, stepsDone(view), RUN_WINDOW_S) : null,
       };
     case 'island':
       return withIsland(view, record, { status: record.status, pace: null });
     case 'progress': {
       const { step, tokens } = record.progress;
       const { pace } = entryOf(view.islands, record.island) ?? NEW_ROW;
-      return paced(
+      return withStepRate(
         withIsland(view, record, {
           step,
           tokens,
           loss: toldLoss(record.progress),
           heardS: atS,
-          pace: grown(pace, atS, tokens, ISLAND_S),
+          pace: grown(pace, atS, tokens, ISLAND_WINDOW_S),
         }),
       );
     }
     case 'merge':
-      return paced({ ...view, runStep: Math.max(view.runStep, record.runStep) });
+      return withStepRate({ ...view, runStep: Math.max(view.runStep, record.runStep) });
     case 'evaluation': {
       const { runStep, loss } = record;
-      return { ...view, validation: [...view.validation, { runStep, loss }].slice(-MOST_VALIDATIONS) };
+      return { ...view, validation: [...view.validation, { runStep, loss }].slice(-MAX_VALIDATIONS) };
     }
     case 'evaluation-given-up':
     case 'agreement':
@@ -129,29 +132,28 @@ function withIsland(
   return { ...view, training, islands: withEntry(view.islands, island, after) };
 }
 
-const paced = (view: View): View =>
-  view.phase === 'training' ? { ...view, pace: grown(view.pace, view.atS, stepsDone(view), RUN_S) } : view;
+const withStepRate = (view: View): View =>
+  view.phase === 'training' ? { ...view, pace: grown(view.pace, view.atS, stepsDone(view), RUN_WINDOW_S) } : view;
 
 const countOf = ({ status, step }: IslandRow): View['training'] =>
   status === 'training' ? { islands: 1, steps: step } : { islands: 0, steps: 0 };
 
-/** Of the islands that train, on average; never less than is merged. */
+/** Mean step of the training islands, and at least the merged step. */
 export function stepsDone({ training, totalSteps, runStep }: View): number {
   const mean = training.islands === 0 ? runStep : training.steps / training.islands;
   return Math.min(totalSteps, Math.max(mean, runStep));
 }
 
 /**
- * What an island trains a second, waiting and exchanging included.
- *
- * @param nowS by the coordinator's clock
+ * An island's throughput in tokens per second, including time spent waiting and communicating.
+ * @param nowS time on the coordinator's clock
  */
 export function speedOf({ islands, atS }: View, island: string, nowS = atS): number | null {
   const { status, heardS, pace, tokens } = entryOf(islands, island) ?? NEW_ROW;
-  return status !== 'training' || pace === null || nowS - heardS > SILENT_S ? null : perS(pace, heardS, tokens);
+  return status !== 'training' || pace === null || nowS - heardS > STALE_AFTER_S ? null : perS(pace, heardS, tokens);
 }
 
-/** Seconds until the last step, at the pace of the last minutes; null while there is no pace. */
+/** Estimated seconds until the last step, at the recent rate. Null until a rate is known. */
 export function leftS(view: View): number | null {
   if (isEndless(view.totalSteps)) return null;
   const done = stepsDone(view);

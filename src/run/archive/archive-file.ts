@@ -7,14 +7,14 @@ import { makeFolder } from '../../util/files.ts';
 import { isOfModel } from '../folder/model-files.ts';
 
 /**
- * The file of an exported run. It may come from a stranger: only known names are taken from it, as plain files of bounded size, and nothing that says
- * where the run's stores are or who hosts it.
+ * Unpacks an exported run. The archive is untrusted: only regular files with known names and bounded sizes are
+ * extracted, and none that configure the run's stores or host.
  */
 
 export const HISTORY = 'history.json';
 export const BLOBS = 'blobs';
 
-const OF_A_RUN: readonly RegExp[] = [
+const RUN_FILES: readonly RegExp[] = [
   /^run\.(yaml|id)$/,
   /^history\.json$/,
   /^blobs\/[0-9a-f]{64}$/,
@@ -27,18 +27,21 @@ const OF_A_RUN: readonly RegExp[] = [
   /^receipts\.jsonl$/,
   /^(README\.md|report\.html)$/,
 ];
-/** Secret files of the host: whoever has them is the host. */
+/** The host's secrets, which are enough to impersonate it. */
 const SECRET = /^(run\.key|tls\.(key|cert)\.pem)$/;
 
-/** Code of a stranger is no part of a run. @param name relative to the run's folder, with slashes */
+/**
+ * Whether a file belongs in an archive. Python files are excluded, because they would be untrusted code.
+ * @param name relative to the run's folder, with forward slashes
+ */
 export const isOfRun = (name: string, withKeys: boolean): boolean =>
   (isOfModel(name) && !name.endsWith('.py')) ||
-  OF_A_RUN.some((each) => each.test(name)) ||
+  RUN_FILES.some((each) => each.test(name)) ||
   (withKeys && SECRET.test(name));
 
-const MOST_FILES = 100_000;
-/** Of files that are read whole. */
-const MOST_BYTES: Readonly<Record<string, number>> = {
+const MAX_FILES = 100_000;
+/** Size limits for files that are read into memory. */
+const MAX_BYTES: Readonly<Record<string, number>> = {
   'run.yaml': 2 ** 20,
   'run.id': 64,
   'run.key': 2 ** 16,
@@ -48,22 +51,23 @@ const MOST_BYTES: Readonly<Record<string, number>> = {
   'costs.json': 2 ** 26,
   'history.json': 400 * 2 ** 20,
 };
-/** A run's numbers hardly get smaller; what unpacks to more than this many times its size, beyond a gibibyte, is no run. */
-const MOST_RATIO = 20;
+/**
+ * Decompression bomb limit. Tensors barely compress, so an archive may expand to this multiple of its size plus 1 GiB.
+ */
+const MAX_RATIO = 20;
 const FREE_BYTES = 2 ** 30;
 
 export interface Unpacked {
-  /** Whether it holds keys of a host. */
+  /** Whether the archive contains the host's keys. */
   readonly hasKeys: boolean;
-  /** Files that no run has, and that were left where they are. */
+  /** Number of unknown files that were skipped. */
   readonly others: number;
 }
 
 /**
- * Unpacks what a run has into an empty folder.
- *
- * @param withKeys also the host's keys
- * @throws HelioError HELIO-1005 when there is no such file, HELIO-3001 when it is not an exported run, or holds what an archive of one does not
+ * Unpacks an exported run into an empty folder.
+ * @param withKeys whether to extract the host's keys
+ * @throws HelioError HELIO-1005 if the file does not exist, HELIO-3001 if it is not a valid archive of a run
  */
 export async function unpackRun(file: string, into: string, withKeys: boolean): Promise<Unpacked> {
   const size = sizeOf(file);
@@ -74,9 +78,9 @@ export async function unpackRun(file: string, into: string, withKeys: boolean): 
     failure ??= error;
   });
   parser.on('entry', (entry: ReadEntry) => unpacking.take(entry));
-  let isWhole = false;
+  let isComplete = false;
   parser.on('eof', () => {
-    isWhole = true;
+    isComplete = true;
   });
   const source = createReadStream(file);
   const unzipped = source.pipe(createGunzip({ chunkSize: 2 ** 18 }));
@@ -85,12 +89,13 @@ export async function unpackRun(file: string, into: string, withKeys: boolean): 
   try {
     for await (const chunk of unzipped as AsyncIterable<Buffer>) {
       bytes += chunk.length;
-      if (bytes > FREE_BYTES + MOST_RATIO * size) throw unpacking.foreign('it unpacks to far more than a run is');
-      // What comes after the end is only counted.
-      if (!isWhole) parser.write(chunk);
+      if (bytes > FREE_BYTES + MAX_RATIO * size)
+        throw unpacking.foreign('it expands to far more data than a run would');
+      // Data after the end marker only counts toward the size limit.
+      if (!isComplete) parser.write(chunk);
       if (failure !== undefined) throw failure;
     }
-    if (!isWhole) throw unpacking.foreign('it was cut off');
+    if (!isComplete) throw unpacking.foreign('it is truncated');
   } catch (error) {
     if (error instanceof HelioError) throw error;
     if (typeof (error as NodeJS.ErrnoException).syscall === 'string') throw explainSystemError(error, `unpack ${file}`);
@@ -111,7 +116,7 @@ class Unpacking {
   #entries = 0;
   #others = 0;
   #hasKeys = false;
-  /** What is being written. */
+  /** Descriptor of the file being written. */
   #open: number | undefined;
 
   constructor(file: string, into: string, withKeys: boolean) {
@@ -123,26 +128,26 @@ class Unpacking {
   take(entry: ReadEntry): void {
     const name = entry.path.replace(/^(\.\/)+/, '').replace(/\/+$/, '');
     if (entry.type === 'Directory') return void entry.resume();
-    if (entry.type !== 'File' && entry.type !== 'OldFile') throw this.foreign(`${shown(name)} is no plain file in it`);
+    if (entry.type !== 'File' && entry.type !== 'OldFile') throw this.foreign(`${quoted(name)} is not a regular file`);
     if (path.isAbsolute(name) || /[\\\0]/.test(name) || name.split('/').includes('..'))
-      throw this.foreign(`it names a file outside of itself, ${shown(name)}`);
-    if (++this.#entries > MOST_FILES) throw this.foreign(`it holds more than ${MOST_FILES} files`);
+      throw this.foreign(`it contains a path outside the archive, ${quoted(name)}`);
+    if (++this.#entries > MAX_FILES) throw this.foreign(`it contains more than ${MAX_FILES} files`);
     if (SECRET.test(name)) this.#hasKeys = true;
     if (!isOfRun(name, this.#withKeys)) {
       if (!SECRET.test(name)) this.#others++;
       return void entry.resume();
     }
-    if (this.#names.has(name)) throw this.foreign(`it holds ${name} twice`);
+    if (this.#names.has(name)) throw this.foreign(`it contains ${name} twice`);
     this.#names.add(name);
-    if (entry.size > (MOST_BYTES[name] ?? Number.POSITIVE_INFINITY))
-      throw this.foreign(`${name} has ${entry.size} bytes in it`);
+    if (entry.size > (MAX_BYTES[name] ?? Number.POSITIVE_INFINITY))
+      throw this.foreign(`${name} is too large (${entry.size} bytes)`);
     this.#write(entry, name);
   }
 
-  /** @throws HelioError HELIO-3001 when something is missing that every run has */
+  /** @throws HelioError HELIO-3001 if a required file is missing */
   result(): Unpacked {
     for (const needed of ['run.yaml', 'run.id', HISTORY])
-      if (!this.#names.has(needed)) throw this.foreign(`it holds no ${needed}`);
+      if (!this.#names.has(needed)) throw this.foreign(`it contains no ${needed}`);
     return { hasKeys: this.#hasKeys, others: this.#others };
   }
 
@@ -155,7 +160,7 @@ class Unpacking {
     return new HelioError(
       'HELIO-3001',
       `${this.#file} is not an exported run: ${why}.`,
-      'Name what `heliotrope runs export` wrote, whole.',
+      'Pass the complete file that `heliotrope runs export` wrote.',
     );
   }
 
@@ -174,8 +179,8 @@ class Unpacking {
 function sizeOf(file: string): number {
   const stat = statSync(file, { throwIfNoEntry: false });
   if (stat?.isFile() === true) return stat.size;
-  throw new HelioError('HELIO-1005', `${file} does not exist.`, 'Name what `runs export` wrote.');
+  throw new HelioError('HELIO-1005', `${file} does not exist.`, 'Pass the file that `heliotrope runs export` wrote.');
 }
 
-/** A name from outside, for a message. */
-const shown = (name: string): string => JSON.stringify(name.slice(0, 100));
+/** Quotes and truncates an untrusted name for a message. */
+const quoted = (name: string): string => JSON.stringify(name.slice(0, 100));

@@ -4,7 +4,9 @@ import { recover } from '../../coordinator/recovery.ts';
 import type { History } from '../../coordinator/store/run-store.ts';
 import { HelioError } from '../../util/errors.ts';
 
-/** A run's history in an archive. It may come from anybody, so its form is validated, and its events have to lead to its merges. */
+/**
+ * A run's history in an archive. It is untrusted, so its schema is validated and its events must replay to its merges.
+ */
 
 const count = z.int().min(0);
 const hash = z.string().regex(/^[0-9a-f]{64}$/);
@@ -45,35 +47,35 @@ const historySchema = z.object({
   sessions: z.array(z.object({ seq: count, settings: z.looseObject({}) })).min(1),
 });
 
-/** @throws HelioError HELIO-3001 when it is none, or does not lead to what it says was merged */
+/** @throws HelioError HELIO-3001 if the history is malformed or does not replay to the recorded merges */
 export function readHistory(file: string): History {
-  const foreign = (why: string): HelioError =>
+  const invalid = (why: string): HelioError =>
     new HelioError(
       'HELIO-3001',
       `The archive is not an exported run: its history ${why}.`,
-      'Name what `heliotrope runs export` wrote, whole.',
+      'Pass the complete file that `heliotrope runs export` wrote.',
     );
   let json: unknown;
   try {
     json = JSON.parse(readFileSync(file, 'utf8'));
   } catch {
-    throw foreign('is not JSON');
+    throw invalid('is not JSON');
   }
   const { data, error } = historySchema.safeParse(json);
-  if (error !== undefined) throw foreign(`has another form: ${z.prettifyError(error).slice(0, 500)}`);
+  if (error !== undefined) throw invalid(`is malformed: ${z.prettifyError(error).slice(0, 500)}`);
   const history = data as unknown as History;
   try {
     recover(history);
   } catch (cause) {
-    // What the machine cannot follow may be of any form inside.
-    throw foreign(`leads nowhere: ${cause instanceof HelioError ? cause.what : 'it is none of a run'}`);
+    // Events are only loosely validated, so the state machine may throw any error.
+    throw invalid(`cannot be replayed: ${cause instanceof HelioError ? cause.what : 'it contains invalid events'}`);
   }
   return history;
 }
 
 /**
- * Without anyone's keys: islands' names are free for the keys that are let in at the new host. Nothing may come after that, nor before it what a
- * replay leaves out.
+ * Appends an event that clears the islands' keys, so that their names can be reused at the new host. Events that a
+ * replay would skip are dropped first.
  */
 export function withoutKeys(history: History): History {
   const recovery = recover(history);

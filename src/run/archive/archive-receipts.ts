@@ -8,9 +8,9 @@ import { RECEIPTS_FILE, readReceipts, receiptLine } from '../../report/receipt-l
 import { writeWhole } from '../../util/files.ts';
 import { runPublicKeyOf } from '../folder/run-key.ts';
 
-/** Receipts are part of an archive, so that they can be checked wherever the run is. */
+/** Archives include receipts, so that they can be verified wherever the run is imported. */
 
-/** For an archive. */
+/** Streams a run's receipts as JSON lines. */
 export async function receiptsOf(store: RunStore, folder: string): Promise<Readable> {
   const publicKey = await runPublicKeyOf(folder);
   return Readable.from(
@@ -21,7 +21,9 @@ export async function receiptsOf(store: RunStore, folder: string): Promise<Reada
   );
 }
 
-/** Of an archive with the host's keys: his receipts are in the store again. Those of another host stay as they came, in the run's folder. */
+/**
+ * Imports the receipts signed with this run's key into the store. Receipts of another host stay in the run's folder.
+ */
 export async function takeReceipts(folder: string, store: RunStore): Promise<void> {
   const file = path.join(folder, RECEIPTS_FILE);
   if (!existsSync(file)) return;

@@ -8,10 +8,9 @@ import { openCheckpoint } from './run-checkpoint.ts';
 import { savePreparation, saveTrained } from './trained-model.ts';
 
 /**
- * Writes the model that a checkpoint holds into an empty folder, as a run's end does.
- *
- * @param named the checkpoint's blobs by part
- * @throws HelioError HELIO-3001 when one of them is gone or damaged
+ * Writes a checkpoint's model to an empty folder, in the same layout as a finished run.
+ * @param named the checkpoint's blob hashes by part
+ * @throws HelioError HELIO-3001 if a blob is missing or damaged
  */
 export async function writeCheckpointModel(
   folder: string,
@@ -25,7 +24,7 @@ export async function writeCheckpointModel(
     ({ tensors }) => new Float32Array(tensors.reduce((sum, { elements }) => sum + elements, 0)),
   );
   const { pieces } = await openCheckpoint(blobs, ended, fragments);
-  // What a run ends with is θ, or the mean that it keeps beside θ.
+  // The final model is θ plus `tail`, the offset to the weight average, if the run keeps one.
   for await (const { fragment, offset, data } of pieces) {
     const into = packed[fragment]!.subarray(offset);
     for (let i = 0; i < data.length; i++) into[i] = into[i]! + data[i]!;

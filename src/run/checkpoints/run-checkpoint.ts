@@ -15,22 +15,22 @@ import { inMemory, type TensorSource } from '../../ml/tensor/tensor-source.ts';
 import { type Fragment, shapeOf, type TensorLayout } from '../../outer/fragments.ts';
 
 /**
- * The tensors of a run's checkpoint: for each part (θ, the outer optimizer's v …) one safetensors file by the model's own names and shapes,
- * or several where it is large. A tensor that does not fit into what is left of a file goes on in the next one, as `NAME#BEGIN`, flat.
+ * Checkpoint format. Each part (θ, the outer optimizer's velocity, …) is stored as one or more safetensors files with
+ * the model's tensor names and shapes. A tensor that is split across files is stored flat, as `NAME#BEGIN`.
  */
 
-/** Bytes of one blob's numbers at most. */
+/** Maximum tensor bytes per blob. */
 const BLOB_BYTES = 2 ** 27;
 
-/** What belongs to whole fragments is in files of this name: codecs' memories by the fragment's number, and outer steps. */
+/** Name of the files with per-fragment state: codec memory by fragment index, and outer step counts. */
 const FRAGMENTS = 'fragments';
 const fileOf = (part: StatePart): string => (part === 'memory' ? FRAGMENTS : part);
 
-/** What of the aggregation a checkpoint is made of. */
+/** The parts of the aggregator that a checkpoint reads. */
 export type Checkpointed = Pick<WorkerAggregation, 'fragments' | 'elements' | 'read' | 'steps'>;
 
-/** A stretch of a fragment's array that goes into a file, under the name of its tensor. */
-interface Stretch {
+/** A slice of a fragment's array, stored under its tensor's name. */
+interface Slice {
   readonly fragment: number;
   readonly begin: number;
   readonly end: number;
@@ -39,9 +39,8 @@ interface Stretch {
 }
 
 /**
- * Puts one blob after the other; of the tensors no more than a blob is held here.
- *
- * @returns the blobs that it is in, by part
+ * Writes a checkpoint one blob at a time, so that at most one blob of tensors is held in memory.
+ * @returns the blob hashes by part
  */
 export async function saveCheckpoint(
   blobs: BlobStore,
@@ -51,10 +50,10 @@ export async function saveCheckpoint(
   const named: Record<string, string> = {};
   const steps = JSON.stringify(await aggregation.steps());
   for (const part of STATE_PARTS) {
-    const files = intoFiles(await stretchesOf(aggregation, part), blobBytes / 4);
+    const files = intoFiles(await slicesOf(aggregation, part), blobBytes / 4);
     if (part === 'memory' && files.length === 0) files.push([]);
-    for (const [i, stretches] of files.entries()) {
-      const bytes = await encode(aggregation, part, stretches, part === 'memory' ? { steps } : undefined);
+    for (const [i, slices] of files.entries()) {
+      const bytes = await encode(aggregation, part, slices, part === 'memory' ? { steps } : undefined);
       const hash = await sha256(bytes);
       await blobs.put(hash, bytes);
       named[files.length === 1 ? fileOf(part) : `${fileOf(part)}.${i}`] = hash;
@@ -63,8 +62,8 @@ export async function saveCheckpoint(
   return named;
 }
 
-async function stretchesOf(aggregation: Checkpointed, part: StatePart): Promise<readonly Stretch[]> {
-  const all: Stretch[] = [];
+async function slicesOf(aggregation: Checkpointed, part: StatePart): Promise<readonly Slice[]> {
+  const all: Slice[] = [];
   for (const [fragment, { tensors }] of aggregation.fragments.entries()) {
     const length = await aggregation.elements(part, fragment);
     if (length === 0) continue;
@@ -80,21 +79,21 @@ async function stretchesOf(aggregation: Checkpointed, part: StatePart): Promise<
   return all;
 }
 
-/** Fills one file after the other. */
-function intoFiles(all: readonly Stretch[], most: number): Stretch[][] {
-  const files: Stretch[][] = [];
-  let room = 0;
+/** Packs slices into files of at most `maxElements`, splitting tensors as needed. */
+function intoFiles(all: readonly Slice[], maxElements: number): Slice[][] {
+  const files: Slice[][] = [];
+  let remaining = 0;
   for (const whole of all) {
     for (let begin = whole.begin; begin < whole.end; ) {
-      if (room === 0) {
+      if (remaining === 0) {
         files.push([]);
-        room = most;
+        remaining = maxElements;
       }
-      const end = Math.min(whole.end, begin + room);
+      const end = Math.min(whole.end, begin + remaining);
       const isWhole = end - begin === whole.end - whole.begin;
       const cut = { ...whole, begin, end, name: `${whole.name}#${begin - whole.begin}`, shape: [end - begin] };
       files.at(-1)!.push(isWhole ? whole : cut);
-      room -= end - begin;
+      remaining -= end - begin;
       begin = end;
     }
   }
@@ -104,17 +103,17 @@ function intoFiles(all: readonly Stretch[], most: number): Stretch[][] {
 async function encode(
   aggregation: Checkpointed,
   part: StatePart,
-  stretches: readonly Stretch[],
+  slices: readonly Slice[],
   metadata: Readonly<Record<string, string>> | undefined,
 ): Promise<Uint8Array<ArrayBuffer>> {
   const tensors = new Map<string, TensorSource>();
-  for (const { fragment, begin, end, name, shape } of stretches)
+  for (const { fragment, begin, end, name, shape } of slices)
     tensors.set(name, inMemory(shape, await aggregation.read(part, fragment, begin, end)));
   const layout = layOutSafetensors(tensors, metadata);
   return layout.subarray(0, layout.length);
 }
 
-/** On another thread than this one, which has heartbeats to answer. */
+/** WebCrypto hashes off the main thread, which must keep answering heartbeats. */
 async function sha256(bytes: Uint8Array<ArrayBuffer>): Promise<string> {
   return Buffer.from(await crypto.subtle.digest('SHA-256', bytes)).toString('hex');
 }
@@ -122,9 +121,8 @@ async function sha256(bytes: Uint8Array<ArrayBuffer>): Promise<string> {
 const FILE = /^(parameters|velocity|second|residual|tail|fragments)(?:\.(\d+))?$/;
 
 /**
- * What a run goes on from, blob by blob as it is asked for.
- *
- * @throws HelioError HELIO-3001 when a blob is missing or damaged, or of another model
+ * Opens a checkpoint. Blobs are read lazily.
+ * @throws HelioError HELIO-3001 if a blob is missing, damaged or belongs to another model
  */
 export async function openCheckpoint(
   blobs: BlobStore,
@@ -157,25 +155,25 @@ async function* piecesIn(
   }
 }
 
-/** NAME, or NAME#BEGIN where the name alone is none. */
-function cutName(name: string): readonly [string, number] {
+/** Splits `NAME#BEGIN` into name and offset. A plain name has offset 0. */
+function splitName(name: string): readonly [string, number] {
   const at = name.lastIndexOf('#');
   return at < 0 ? [name, 0] : [name.slice(0, at), Number(name.slice(at + 1))];
 }
 
 function memoryPiece(name: string, data: Float32Array<ArrayBuffer>): StatePiece {
-  const [fragment, offset] = cutName(name);
+  const [fragment, offset] = splitName(name);
   return { part: 'memory', fragment: Number(fragment), offset, data };
 }
 
-/** Of a tensor that the run does not have: nothing. */
+/** Yields nothing for a tensor that the run does not have. */
 function* parameterPiece(
   places: ReturnType<typeof placesOf>,
   part: StatePart,
   name: string,
   data: Float32Array<ArrayBuffer>,
 ): Generator<StatePiece> {
-  const [own, begin] = places.has(name) ? [name, 0] : cutName(name);
+  const [own, begin] = places.has(name) ? [name, 0] : splitName(name);
   const place = places.get(own);
   if (place === undefined) return;
   const isPart = own !== name && begin + data.length <= place.elements;

@@ -3,7 +3,10 @@ import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
 import { type GenerateOptions, generate } from '../../ml/training/generate.ts';
 import { loadLanguageModel } from './trained-model.ts';
 
-/** Lets the model of a folder continue a prompt, beside a run and behind it: `sampler.ts` starts this and reads what it prints. */
+/**
+ * Low-priority child process that generates a text sample from a model folder. `sampler.ts` starts it and reads its
+ * output.
+ */
 
 setPriority(constants.priority.PRIORITY_BELOW_NORMAL);
 const [, , folder, options] = process.argv as unknown as [string, string, string, string];

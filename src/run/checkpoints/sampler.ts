@@ -3,10 +3,10 @@ import { existsSync } from 'node:fs';
 import path from 'node:path';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 
-/** How long a sample may take; what takes longer is left out. */
-const MOST_MS = 600_000;
-const MOST_TOKENS = 120;
-const MOST_CHARACTERS = 2_000;
+/** A sample that takes longer is dropped. */
+const TIMEOUT_MS = 600_000;
+const MAX_TOKENS = 120;
+const MAX_CHARACTERS = 2_000;
 
 const PROCESS = [
   path.join(import.meta.dirname, 'sample-process.ts'),
@@ -14,19 +14,18 @@ const PROCESS = [
 ];
 
 /**
- * What a model writes, in a process of its own with a low priority: an engine would block this one, which has heartbeats to answer.
- *
- * @returns undefined where it took too long, failed, or was not wanted any more
+ * Generates a text sample in a low-priority child process, so that inference does not block heartbeats.
+ * @returns undefined on timeout, failure or abort
  */
 export function sampleModel(folder: string, { sample, seed }: Job, signal: AbortSignal): Promise<string | undefined> {
   const { prompt = '', chat, tokens, temperature } = sample;
-  const options = JSON.stringify({ prompt, chat, tokens: Math.min(tokens, MOST_TOKENS), temperature, seed });
+  const options = JSON.stringify({ prompt, chat, tokens: Math.min(tokens, MAX_TOKENS), temperature, seed });
   const script = PROCESS.find((file) => existsSync(file))!;
   return new Promise((resolve) => {
     execFile(
       process.execPath,
       [...process.execArgv, script, folder, options],
-      { timeout: MOST_MS, killSignal: 'SIGKILL', signal, maxBuffer: 2 ** 20 },
+      { timeout: TIMEOUT_MS, killSignal: 'SIGKILL', signal, maxBuffer: 2 ** 20 },
       (error, text) => resolve(error === null ? textOf(text)?.slice(prompt.length) : undefined),
     );
   });
@@ -34,7 +33,7 @@ export function sampleModel(folder: string, { sample, seed }: Job, signal: Abort
 
 function textOf(printed: string): string | undefined {
   try {
-    return String(JSON.parse(printed)).slice(0, MOST_CHARACTERS);
+    return String(JSON.parse(printed)).slice(0, MAX_CHARACTERS);
   } catch {
     return undefined;
   }

@@ -29,13 +29,16 @@ import { isHosted } from '../folder/run-lock.ts';
 import { saveExternal } from '../prepare/external/save-external.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 
-/** Writes how data become numbers: for text in Hugging Face layout, for other data as they are sent to islands. What PyTorch reads is its islands' affair. */
+/**
+ * Saves the data preprocessing: the tokenizer in the Hugging Face layout, or `preparation.json` for other data.
+ * External models have none.
+ */
 export function savePreparation(folder: string, { model, preparation, tokenizer }: PreparedRun): void {
   if (model === null || preparation.kind === 'external') return;
   if (preparation.kind !== 'text')
     writeWhole(path.join(folder, 'preparation.json'), `${JSON.stringify(preparation, null, 2)}\n`);
   else if (isLanguage(model) && tokenizer !== undefined) {
-    // First, so that no folder has a tokenizer to resume with and lacks the reader's version.
+    // Written first, so that a folder with a tokenizer always has the reader version too.
     const { kind, reader } = preparation;
     if (reader !== undefined)
       writeWhole(path.join(folder, 'preparation.json'), `${JSON.stringify({ kind, reader })}\n`);
@@ -44,8 +47,8 @@ export function savePreparation(folder: string, { model, preparation, tokenizer 
 }
 
 /**
- * Writes what a run trained: the whole model in Hugging Face layout, with adapters folded in and predictions in the targets' own units, and the
- * adapters beside it in PEFT's.
+ * Saves the trained model in the Hugging Face layout, with adapters merged and regression outputs in the target's
+ * units. Adapters are also saved separately in the PEFT layout.
  */
 export function saveTrained(folder: string, prepared: PreparedRun, parameters: ParameterArrays): void {
   const { model, tokenizer, job, preparation } = prepared;
@@ -62,13 +65,15 @@ export function saveTrained(folder: string, prepared: PreparedRun, parameters: P
     saveAdapter(path.join(folder, 'adapter'), model, parameters, nameOfModel(job.model.base ?? ''));
 }
 
-/** A language model of a run or a folder in Hugging Face layout, and its tokenizer. */
+/** A language model and its tokenizer, from a run or a folder in the Hugging Face layout. */
 export interface TrainedLanguageModel extends SavedModel, FolderTokenizer {
   readonly folder: string;
   readonly model: LanguageConfig;
 }
 
-/** @throws HelioError HELIO-1005 when there is no such run, HELIO-1006 when it is no language model, or one that only PyTorch knows */
+/**
+ * @throws HelioError HELIO-1005 if the run does not exist, HELIO-1006 if its model is external or not a language model
+ */
 export function loadLanguageModel(runs: string, run: string): TrainedLanguageModel {
   const { parameters, close, ...trained } = openLanguageModel(runs, run);
   try {
@@ -78,7 +83,7 @@ export function loadLanguageModel(runs: string, run: string): TrainedLanguageMod
   }
 }
 
-/** The same, and each tensor is read when it is asked for. @throws HelioError as {@link loadLanguageModel} */
+/** Like {@link loadLanguageModel}, but tensors are read lazily. */
 export function openLanguageModel(runs: string, run: string): TrainedLanguageModel & OpenedModel {
   const folder = findRun(runs, run);
   requireWeights(folder);
@@ -89,8 +94,8 @@ export function openLanguageModel(runs: string, run: string): TrainedLanguageMod
       return { folder, model: asUsed(folder, model), parameters, close, ...loadFolderTokenizer(folder) };
     throw new HelioError(
       'HELIO-1006',
-      `${folder} is a ${model.architecture}, which writes no text.`,
-      'Name a run that trained a language model. For others there are `heliotrope predict`, `heliotrope eval` and `heliotrope export RUN --format onnx`.',
+      `${folder} is a ${model.architecture}, which does not generate text.`,
+      'Choose a run that trained a language model. For other models, use `heliotrope predict`, `heliotrope eval` or `heliotrope export RUN --format onnx`.',
     );
   } catch (error) {
     close();
@@ -98,64 +103,70 @@ export function openLanguageModel(runs: string, run: string): TrainedLanguageMod
   }
 }
 
-/** Positions of a foreign model that are used: whoever reads text with it pays for all of them. */
-const FOREIGN_CONTEXT = 1024;
+/** Context length for a model that was not trained here. It is capped because every position costs compute. */
+const DEFAULT_CONTEXT = 1024;
 
-/** A language model at the context that its run trained it at, which may be shorter than its base's; any other model as it is. */
+/**
+ * Limits a language model's context to the length it was trained with, which may be shorter than the base model's.
+ * Other models are unchanged.
+ */
 export function asUsed<M extends ModelConfig>(folder: string, model: M): M {
   if (!isLanguage(model)) return model;
   const file = path.join(folder, 'run.yaml');
-  const context = existsSync(file) ? keptJobOf(folder).context : FOREIGN_CONTEXT;
+  const context = existsSync(file) ? keptJobOf(folder).context : DEFAULT_CONTEXT;
   return withContext(model, Math.min(model.contextLength, context)) as M;
 }
 
 const WEIGHTS = ['model.safetensors', 'model.safetensors.index.json'] as const;
 
-/** Whether a run has come to its end, or a folder is a model. A run writes its config.json before its weights, which may find no room. */
+/**
+ * Whether a folder holds a model. A run's config.json is not enough: it is written before the weights, which may fail
+ * on a full disk.
+ */
 export const hasModel = (folder: string): boolean =>
   [...WEIGHTS, ...(existsSync(path.join(folder, 'run.yaml')) ? [] : ['config.json'])].some((name) =>
     existsSync(path.join(folder, name)),
   );
 
-/** Whether a folder is of a run whose model only PyTorch knows. */
+/** Whether a folder belongs to a run with an external (PyTorch) model. */
 export function isExternalRun(folder: string): boolean {
   const file = path.join(folder, 'run.yaml');
   return existsSync(file) && isExternal(keptJobOf(folder));
 }
 
-/** @throws HelioError HELIO-1006 for a model that nothing here can compute */
+/** @throws HelioError HELIO-1006 for an external model, which the built-in engine cannot run */
 export function requireOwnModel(folder: string): void {
   if (!isExternalRun(folder)) return;
   const name = path.basename(folder);
   throw new HelioError(
     'HELIO-1006',
-    `The model of ${name} was trained in PyTorch, and only PyTorch can compute it.`,
-    `Write it as files: \`heliotrope export ${name}\`; then load them with transformers, or into the module that you trained.`,
+    `The model of ${name} was trained in PyTorch, and only PyTorch can run it.`,
+    `Export it with \`heliotrope export ${name}\`, then load the files with transformers or into the module that you trained.`,
   );
 }
 
-/** Why the model of a folder is not whole; undefined where it is. */
+/** Why a folder's model is incomplete, or undefined if it is complete. */
 export function whyPartial(folder: string): string | undefined {
   const file = path.join(folder, 'run.yaml');
   if (!existsSync(file) || keptJobOf(folder).model.personal === undefined) return undefined;
-  return `The last layer of ${path.basename(folder)} is as it was at first: each site has trained one of its own (model.personal).`;
+  return `The last layer of ${path.basename(folder)} is untrained, because each site trained its own (model.personal).`;
 }
 
-/** A run that has not come to its end has no model yet. */
+/** @throws HelioError HELIO-1005 if the run has not written its model yet */
 export function requireWeights(folder: string): void {
   if (hasModel(folder)) return;
   if (isHosted(folder)) {
     throw new HelioError(
       'HELIO-1005',
-      `${folder} has no model yet: its run is under way.`,
-      `Wait for its end (\`heliotrope status ${path.basename(folder)}\` says where it is), or stop it with Ctrl-C, which saves the model of then.`,
+      `${folder} has no model yet: the run is still in progress.`,
+      `Wait for it to end (\`heliotrope status ${path.basename(folder)}\` shows its progress), or stop it with Ctrl-C, which saves the current model.`,
     );
   }
   if (readHosting(folder)?.copy !== undefined)
     throw new HelioError(
       'HELIO-1005',
-      `${folder} has no model yet. Hosts of one database share this run, and another may have it.`,
-      `Ask how far it is: \`heliotrope status ${path.basename(folder)}\`. Once it is over, its model comes here by itself, while a host runs here.`,
+      `${folder} has no model yet. The run belongs to a cluster and may be on another host.`,
+      `Check its progress: \`heliotrope status ${path.basename(folder)}\`. When it ends, a host running on this machine copies the model here.`,
     );
   throw new HelioError(
     'HELIO-1005',

@@ -10,9 +10,9 @@ import { LOCAL_TOKEN_PREFIX, secretFile } from './run-secrets.ts';
 /**
  * Checks a run's operator token.
  *
- * The token itself is among the run's secrets. Scripts written for version 0.1.0 read `run.admin` in the run folder,
- * and a symbolic link would not do for them: `zip -r` and `scp -r` follow links. So while the run is hosted, that
- * file holds a derived token that is accepted only from the host's own machine, and only while the file exists.
+ * The token is stored with the run's secrets. Scripts written for version 0.1.0 read `run.admin` in the run folder, and
+ * a symbolic link would leak the token because `zip -r` and `scp -r` follow links. While the run is hosted, that file
+ * therefore holds a derived token that is accepted only from the host's machine, and only while the file exists.
  */
 
 const MIN_TOKEN_CHARS = 32;
@@ -28,7 +28,7 @@ export const readAdminToken = (folder: string): string => readFileSync(secretFil
 /** Writes the same-machine token into the run folder. */
 export function writeLocalToken(folder: string): void {
   const token = adminTokenOf(folder);
-  // A folder whose secrets could not be moved has the token itself there.
+  // If the secrets could not be moved, the folder holds the real token, which must not be overwritten.
   if (secretFile(folder, 'run.admin') !== localFile(folder)) writeWhole(localFile(folder), localTokenOf(token), 0o600);
 }
 
@@ -36,7 +36,7 @@ export function removeLocalToken(folder: string): void {
   try {
     if (readFileSync(localFile(folder), 'utf8').startsWith(LOCAL_TOKEN_PREFIX)) rmSync(localFile(folder));
   } catch {
-    // There is none, or the folder is gone.
+    // The file or the folder does not exist.
   }
 }
 

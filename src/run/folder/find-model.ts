@@ -3,9 +3,9 @@ import { readRunFile } from '../../config/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { findRun } from './run-folder.ts';
 
-/** What is named, and may have to be fetched from the Hub first. */
+/** Resolves model names, downloading from the Hugging Face Hub if needed. */
 
-/** The folder of a model: of a run, as given, or of one of the Hub. */
+/** The folder of a model given as a run name, a path or a Hub name. */
 export async function findModel(runs: string, named: string): Promise<string> {
   try {
     return findRun(runs, named);
@@ -18,11 +18,14 @@ export async function findModel(runs: string, named: string): Promise<string> {
   }
 }
 
-/** Some models of the Hub are known by half of their name, such as gpt2. */
+/** Some Hub models, such as gpt2, are commonly known without their owner. */
 const withHub = ({ code, what, remedy }: HelioError): HelioError =>
   new HelioError(code, what, `${remedy} A model of the Hugging Face Hub is named OWNER/NAME.`);
 
-/** A run file with its base, from which defaults follow. @throws HelioError as {@link readRunFile} */
+/**
+ * Reads a run file after downloading its base model, on which some defaults depend.
+ * @throws HelioError as {@link readRunFile}
+ */
 export async function readRunFileAndBase(file: string, islands?: number): Promise<ReturnType<typeof readRunFile>> {
   const { base } = readRunFile(file).job.model;
   if (base !== undefined) await fetchHubModel(base);

@@ -9,7 +9,7 @@ interface InFolder {
   readonly folder: string;
 }
 
-/** An open page asks once a second, and these files can have megabytes. */
+/** Cached, because the dashboard polls once a second and these files can be several megabytes. */
 const recorded = new WeakMap<InFolder, Simulation | undefined>();
 
 /** @returns undefined for a run in which nothing is simulated */

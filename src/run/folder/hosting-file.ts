@@ -4,7 +4,7 @@ import { ERROR_CODES, type ErrorCode } from '../../util/errors.ts';
 import { writeWhole } from '../../util/files.ts';
 import { readJson } from './run-folder.ts';
 
-/** What a host is to do with a run when it begins anew. Runs that were never submitted to one, and those that are over, have none. */
+/** `hosting.json`: the stage in which a restarted host restores a run. Only multi-run hosts write this file. */
 export const hostingSchema = z.discriminatedUnion('stage', [
   z.object({ stage: z.literal('live') }),
   z.object({ stage: z.literal('paused') }),
@@ -18,7 +18,10 @@ export const hostingSchema = z.discriminatedUnion('stage', [
 ]);
 export type Hosting = z.output<typeof hostingSchema>;
 
-/** Where hosts share their runs: under which name the database has this one, which says what becomes of it, and which process had it here. */
+/**
+ * In a cluster, `copy` is the run's ID in the database, which is authoritative, and `host` is the process that last
+ * owned it here.
+ */
 const fileSchema = hostingSchema.and(z.object({ copy: z.string().optional(), host: z.string().optional() }));
 type HostingFile = z.output<typeof fileSchema>;
 

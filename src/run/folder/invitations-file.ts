@@ -5,13 +5,13 @@ import { explainSystemError } from '../../util/errors.ts';
 import { secretFile } from './run-secrets.ts';
 
 /**
- * Invitations that were made here, so that they can be revoked even if nobody noted the ID. The coordinator knows only invitations with which an
- * island has joined.
+ * An issued invitation. Each is recorded so that it can be revoked before use: the coordinator knows only the
+ * invitations that islands have joined with.
  */
 export interface Issued extends Pick<Invitation, 'id' | 'uses' | 'expiresAt'> {
-  /** What made it. */
+  /** The command that created it. */
   readonly by: 'serve' | 'invite';
-  /** Of islands that are paid: the chance that a contribution of theirs is computed again. */
+  /** For paid islands, the probability that an update is verified by recomputation. */
   readonly checked?: number | undefined;
 }
 
@@ -34,7 +34,7 @@ export function noteIssued(folder: string, { id, uses, expiresAt, by, checked }:
   }
 }
 
-/** By ID. A line that is none, as of a process that was killed, is left out. */
+/** The issued invitations by ID. Malformed lines, as left by a killed process, are skipped. */
 export function issuedIn(folder: string): ReadonlyMap<string, Issued> {
   let text: string;
   try {
@@ -54,11 +54,11 @@ export function issuedIn(folder: string): ReadonlyMap<string, Issued> {
   );
 }
 
-/** How long the link that `serve` prints is good: thirty days; in the last ten a new one is made. */
-const STANDING_S = 30 * 86_400;
+/** The link that `serve` prints is valid for thirty days, and is renewed during the last ten. */
+const LIFETIME_S = 30 * 86_400;
 const RENEW_S = 10 * 86_400;
 
-/** The link that `serve` prints: the one of before while it is good, so that a restart makes no link that people have worth less. */
+/** The invitation that `serve` prints. It is reused while valid, so that a restart prints the same link. */
 export function standingInvitation(
   folder: string,
   revoked: Readonly<Record<string, true>>,
@@ -69,7 +69,7 @@ export function standingInvitation(
     ({ id, by, expiresAt }) => by === 'serve' && !Object.hasOwn(revoked, id) && expiresAt > nowS + RENEW_S,
   );
   if (before !== undefined) return before;
-  const made = { id: newId(), uses: 1_000_000, expiresAt: Math.floor(nowS) + STANDING_S, by: 'serve' } as const;
+  const made = { id: newId(), uses: 1_000_000, expiresAt: Math.floor(nowS) + LIFETIME_S, by: 'serve' } as const;
   noteIssued(folder, made);
   return made;
 }

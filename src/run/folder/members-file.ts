@@ -4,11 +4,14 @@ import { HelioError } from '../../util/errors.ts';
 import { writeWhole } from '../../util/files.ts';
 import { secretFile } from './run-secrets.ts';
 
-/** From where islands of a run were let in: these come first when strangers use up the connections. Nobody else may read it. */
+/**
+ * Addresses of admitted islands, which have priority when unauthenticated clients exhaust the connections. The file is
+ * private.
+ */
 const fileIn = (folder: string): string => secretFile(folder, 'members.json');
 const schema = z.array(z.string().max(64)).max(20_000);
 
-/** What is damaged, or not there, counts as nothing: it only decides who comes first. */
+/** A missing or damaged file counts as empty, because it only affects connection priority. */
 export function readMembers(folder: string): readonly string[] {
   try {
     return schema.parse(JSON.parse(readFileSync(fileIn(folder), 'utf8')));
@@ -17,7 +20,7 @@ export function readMembers(folder: string): readonly string[] {
   }
 }
 
-/** @returns writes them down. Where that fails, it is said once until it works again: no run ends for it */
+/** @returns a function that saves the addresses. A failure is reported once and does not stop the run. */
 export function membersWriter(folder: string, say: (sentence: string) => void): (addresses: readonly string[]) => void {
   let failed = false;
   return (addresses) => {
@@ -26,7 +29,7 @@ export function membersWriter(folder: string, say: (sentence: string) => void): 
       failed = false;
     } catch (error) {
       const why = error instanceof HelioError ? error.what : String(error);
-      if (!failed) say(`From where islands came is not kept for a restart: ${why} The run goes on.`);
+      if (!failed) say(`Could not save the islands' addresses for the next restart: ${why} The run continues.`);
       failed = true;
     }
   };

@@ -1,5 +1,5 @@
-/** What lies beside a model's weights and belongs to it: what `transformers` writes, and code that a model brings along. */
-const BESIDE: readonly RegExp[] = [
+/** Files that accompany a model's weights: those that `transformers` writes, and custom model code. */
+const COMPANION_FILES: readonly RegExp[] = [
   /^(config|adapter_config|generation_config|tokenizer|tokenizer_config|special_tokens_map|added_tokens|vocab|chat_template)\.json$/,
   /^(preprocessor|processor|image_processor|video_preprocessor|feature_extractor)_config\.json$/,
   /^(merges|vocab)\.txt$/,
@@ -9,7 +9,7 @@ const BESIDE: readonly RegExp[] = [
 ];
 const WEIGHTS = /^(adapter_)?model(-\d+-of-\d+)?\.safetensors(\.index\.json)?$/;
 
-export const isBesideWeights = (name: string): boolean => BESIDE.some((each) => each.test(name));
+export const isBesideWeights = (name: string): boolean => COMPANION_FILES.some((each) => each.test(name));
 
-/** @param name in a folder in Hugging Face layout */
+/** @param name a file name in a folder with the Hugging Face layout */
 export const isOfModel = (name: string): boolean => WEIGHTS.test(name) || isBesideWeights(name);

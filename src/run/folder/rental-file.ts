@@ -3,18 +3,18 @@ import { type Mine, type Rental, rentalSchema } from '../../market/server/schema
 import { writeWhole } from '../../util/files.ts';
 import { readJson } from './run-folder.ts';
 
-/** What a run rents, in its folder: its host shows it on the run's page, and asks no market for that. */
+/** `rental.json`: the islands that a run rents. The dashboard shows them without querying the market. */
 const fileOf = (folder: string): string => path.join(folder, 'rental.json');
 
-/** What concerns one deployment. Links that let islands in stay with the market. */
+/** Saves one deployment with its bids and leases. Invitation links are not stored. */
 export function writeRental(folder: string, deployment: string, { deployments, orders, bids, leases }: Mine): void {
   const own = deployments.find(({ id }) => id === deployment);
   if (own === undefined) return;
-  const asked = new Set(orders.filter((order) => order.deployment === deployment).map(({ id }) => id));
+  const orderIds = new Set(orders.filter((order) => order.deployment === deployment).map(({ id }) => id));
   const names = new Map(bids.map(({ id, name }) => [id, name]));
   const rental = {
     deployment: own,
-    bids: bids.filter(({ order, standing }) => asked.has(order) && standing.state === 'open'),
+    bids: bids.filter(({ order, standing }) => orderIds.has(order) && standing.state === 'open'),
     leases: leases
       .filter((lease) => lease.deployment === deployment)
       .map((lease) => ({ ...lease, name: names.get(lease.id) ?? lease.provider })),
@@ -22,7 +22,7 @@ export function writeRental(folder: string, deployment: string, { deployments, o
   writeWhole(fileOf(folder), JSON.stringify(rentalSchema.parse(rental)), 0o600);
 }
 
-/** @returns null where it rents nothing */
+/** @returns null if the run rents no islands */
 export function readRental(folder: string): Rental | null {
   const { success, data } = rentalSchema.safeParse(readJson(fileOf(folder)));
   return success ? data : null;

@@ -19,18 +19,17 @@ import { separateSecrets } from './run-secrets.ts';
 
 export interface NewRunFolder {
   readonly folder: string;
-  /** Where an earlier run of that name went. */
+  /** New path of an earlier run with the same name. */
   readonly keptAs: string | undefined;
-  /** Lets the folder go, of which this process is the host from the beginning on. */
+  /** Releases the lock, which is held from the folder's creation. */
   readonly unlock: () => void;
 }
 
 /**
- * Makes an empty folder for a run, hosted by this process. One that has the name already is kept under the next free number, `NAME-1`,
- * `NAME-2` …
- *
- * @param keepAs the name for the earlier one, in place of that
- * @throws HelioError HELIO-1005 when another process hosts the run of that name
+ * Creates and locks an empty run folder. An existing run with that name is renamed to the next free number: `NAME-1`,
+ * `NAME-2`, …
+ * @param keepAs the new name for the existing run, instead of a number
+ * @throws HelioError HELIO-1005 if another process hosts the existing run
  */
 export function createRunFolder(runs: string, name: string, keepAs?: string): NewRunFolder {
   const folder = path.join(runs, name);
@@ -49,17 +48,17 @@ export function createRunFolder(runs: string, name: string, keepAs?: string): Ne
     return { folder, keptAs, unlock };
   } catch (error) {
     if (!/^(EEXIST|ENOENT|ENOTEMPTY)$/.test(String((error as NodeJS.ErrnoException).code)))
-      throw explainSystemError(error, `make the run's folder ${folder}`);
+      throw explainSystemError(error, `create the run folder ${folder}`);
     throw new HelioError(
       'HELIO-1005',
-      `The run in ${folder} is being begun by another process at this moment.`,
+      `Another process is starting a run in ${folder} right now.`,
       'Give this run another name.',
       { cause: error },
     );
   }
 }
 
-/** Whoever made that folder a moment ago has not locked it yet, or finds it gone: of several that begin at once one is left. */
+/** Renames a run folder while holding its lock. If several processes start the same run at once, only one succeeds. */
 export function moveAside(folder: string, keepAs?: string): string {
   const unlock = lockFolder(folder);
   try {
@@ -73,7 +72,7 @@ export function moveAside(folder: string, keepAs?: string): string {
   }
 }
 
-/** Where a run is: a folder as given, or a name under `runs`. */
+/** Finds a run's folder, given a path or a name under `runs`. */
 export function findRun(runs: string, run: string): string {
   const candidates = [path.join(runs, run), path.resolve(run)];
   const found = candidates.find(
@@ -96,7 +95,7 @@ export function listRuns(runs: string): readonly string[] {
     .sort();
 }
 
-/** Its names, the run that was begun last first. */
+/** Run names, newest first. */
 export function newestRuns(runs: string): readonly string[] {
   const begunMs = (name: string): number => statSync(path.join(runs, name, 'run.yaml')).birthtimeMs;
   return listRuns(runs)
@@ -105,7 +104,7 @@ export function newestRuns(runs: string): readonly string[] {
     .map(({ name }) => name);
 }
 
-/** The run that `latest` names; where that one was removed, the newest that is left. */
+/** The run that `latest` points to or, if that run was removed, the newest remaining one. */
 export function latestRun(runs: string): string | undefined {
   const all = newestRuns(runs);
   try {
@@ -116,7 +115,7 @@ export function latestRun(runs: string): string | undefined {
   }
 }
 
-/** @returns the parsed file, or undefined when it is not there or not whole */
+/** @returns the parsed file, or undefined if it is missing or malformed */
 export function readJson<T>(file: string): T | undefined {
   try {
     return JSON.parse(readFileSync(file, 'utf8')) as T;
@@ -131,6 +130,6 @@ function pointLatest(runs: string, name: string): void {
     rmSync(link, { force: true });
     symlinkSync(name, link);
   } catch {
-    // A file system without symbolic links only lacks the convenience.
+    // The link is only a convenience, and some file systems have no symbolic links.
   }
 }

@@ -5,8 +5,8 @@ import { writeWhole } from '../../util/files.ts';
 import { secretFile } from './run-secrets.ts';
 
 /**
- * Name and a random number that tells runs of one name apart: islands keep checkpoints under it, and must not take
- * those of an earlier run for this one's.
+ * The run's name plus a random suffix. Islands store checkpoints under it, so that they never load those of an earlier
+ * run with the same name.
  */
 export function runIdentity(name: string, folder: string): string {
   const file = path.join(folder, 'run.id');
@@ -14,10 +14,10 @@ export function runIdentity(name: string, folder: string): string {
   return `${name}-${readFileSync(file, 'utf8').trim()}`;
 }
 
-/** What a run is called that islands know by its identity. */
+/** Strips the random suffix from a run identity. */
 export const nameIn = (identity: string): string => identity.replace(/-[0-9a-f]{8}$/, '');
 
-/** The host's token for the run's HTTP API; created on first use, among the run's secrets. */
+/** The operator token for the run's HTTP API. It is created on first use and stored with the run's secrets. */
 export function adminTokenOf(folder: string): string {
   const file = secretFile(folder, 'run.admin');
   if (!existsSync(file)) writeWhole(file, randomBytes(24).toString('base64url'), 0o600);

@@ -28,7 +28,7 @@ export async function runKeyOf(folder: string): Promise<Identity> {
   return identity;
 }
 
-/** The public key of a run's host, also of a folder whose secrets are on another machine. */
+/** The run's public key. Also works for a folder whose secrets are on another machine. */
 export async function runPublicKeyOf(folder: string): Promise<string> {
   const hasKey = findSecrets(folder) !== undefined && existsSync(secretFile(folder, 'run.key'));
   return (hasKey ? undefined : recordedPublicKey(folder)) ?? (await runKeyOf(folder)).publicKey;

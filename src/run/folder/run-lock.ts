@@ -7,24 +7,24 @@ import { isLocked, lockFile } from '../../util/file-lock.ts';
 import { writeWhole } from '../../util/files.ts';
 
 /**
- * A run's folder has one host, which has the lock on `run.lock.sqlite`: a process id that another process has by now would mean nothing. The file stays where it
- * is, as removing it would let two have a lock of that name. `run.lock` beside it only says to a reader who the host is. A coordinator of version 0.1 knows nothing
- * of that lock: its database of the run is held.
+ * Ensures that one process at a time hosts a run folder, through a lock on `run.lock.sqlite` (process IDs get reused).
+ * The file is never deleted, because two processes could then lock different files of that name. `run.lock` only
+ * identifies the holder in messages. Version 0.1 does not take this lock, so its lock on the run's database is checked
+ * too.
  */
 const lockIn = (folder: string): string => path.join(folder, 'run.lock.sqlite');
 const databaseIn = (folder: string): string => path.join(folder, 'run.sqlite');
-const signIn = (folder: string): string => path.join(folder, 'run.lock');
+const holderFileIn = (folder: string): string => path.join(folder, 'run.lock');
 
-/** Who hosts a run, for messages. */
-interface Sign {
+/** Identifies the lock holder in messages. */
+interface LockHolder {
   readonly pid: number;
   readonly host: string;
   readonly since: string;
 }
 
 /**
- * Refuses a folder in which another process is hosting a run: two would write over each other.
- *
+ * Rejects a folder that another process is hosting, because two hosts would overwrite each other.
  * @throws HelioError HELIO-1005
  */
 export function refuseIfHosted(folder: string): void {
@@ -32,7 +32,7 @@ export function refuseIfHosted(folder: string): void {
   refuseIfLocked(databaseIn(folder), folder);
 }
 
-/** Whether some process hosts it now. */
+/** Whether any process currently hosts the run. */
 export function isHosted(folder: string): boolean {
   try {
     refuseIfHosted(folder);
@@ -42,44 +42,43 @@ export function isHosted(folder: string): boolean {
   }
 }
 
-/** A look changes nothing, and only a lock is a reason here. */
+/** Probes a file read-only. Errors of the run's database other than a lock are ignored. */
 function refuseIfLocked(file: string, folder: string): void {
   if (!existsSync(file)) return;
-  let look: DatabaseSync | undefined;
+  let probe: DatabaseSync | undefined;
   try {
-    look = new DatabaseSync(file, { readOnly: true });
-    look.prepare('SELECT COUNT(*) FROM sqlite_master').get();
+    probe = new DatabaseSync(file, { readOnly: true });
+    probe.prepare('SELECT COUNT(*) FROM sqlite_master').get();
   } catch (error) {
     if (file === lockIn(folder) || isLocked(error)) throw explainLock(error, folder);
   } finally {
-    look?.close();
+    probe?.close();
   }
 }
 
 /**
- * Makes this process the host of a folder.
- *
- * @returns lets it go
- * @throws HelioError HELIO-1005 when another process hosts it
+ * Locks a run folder for this process.
+ * @returns a function that releases the lock
+ * @throws HelioError HELIO-1005 if another process hosts the run
  */
 export function lockRun(folder: string): () => void {
   const unlock = lockFolder(folder);
-  const sign: Sign = { pid: process.pid, host: hostname(), since: new Date().toISOString() };
-  writeWhole(signIn(folder), JSON.stringify(sign));
+  const holder: LockHolder = { pid: process.pid, host: hostname(), since: new Date().toISOString() };
+  writeWhole(holderFileIn(folder), JSON.stringify(holder));
   return () => {
-    rmSync(signIn(folder), { force: true });
+    rmSync(holderFileIn(folder), { force: true });
     unlock();
   };
 }
 
-/** The same for the moment in which a folder is moved: nobody is told. */
+/** Locks a folder briefly, as for a rename, without recording the holder. */
 export function lockFolder(folder: string): () => void {
   let unlock: (() => void) | undefined;
   try {
     const { ino } = statSync(folder);
     unlock = lockFile(lockIn(folder));
-    // One who waited for the lock of a folder that was moved aside meanwhile has the lock of that one.
-    if (statSync(folder).ino !== ino) throw new Error('database is locked: the folder is another now');
+    // If the folder was renamed while this process waited, the lock is on the wrong folder.
+    if (statSync(folder).ino !== ino) throw new Error('database is locked: the folder was replaced');
     refuseIfLocked(databaseIn(folder), folder);
     return unlock;
   } catch (error) {
@@ -101,10 +100,10 @@ function explainLock(error: unknown, folder: string): HelioError {
 
 function hostOf(folder: string): string {
   try {
-    const { pid, host, since } = JSON.parse(readFileSync(signIn(folder), 'utf8')) as Sign;
+    const { pid, host, since } = JSON.parse(readFileSync(holderFileIn(folder), 'utf8')) as LockHolder;
     return `process ${pid} on ${host} since ${since}`;
   } catch {
-    // It has not written who it is yet.
+    // The holder has not written `run.lock` yet.
     return 'another process';
   }
 }

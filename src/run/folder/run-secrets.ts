@@ -16,11 +16,11 @@ import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder, writeWhole } from '../../util/files.ts';
 
 /**
- * Keeps a run's secrets out of its folder, so that sending or zipping the folder leaks none.
+ * Keeps a run's secrets out of its folder, so that sending or zipping the folder does not leak them.
  *
- * They are in `.secrets/ID/` beside the folder, on the same volume: containers and services persist nothing else.
- * The folder's `secrets.json` names ID, which is random. (`run.id` would not do: islands know it, and an imported
- * archive chooses it.) A folder without `secrets.json` holds its secrets itself, as in version 0.1.0.
+ * They are in `.secrets/ID/` next to the folder, on the same volume, because containers and services persist nothing
+ * else. The folder's `secrets.json` holds the random ID. (`run.id` is unsuitable: islands know it, and an imported
+ * archive chooses it.) A folder without `secrets.json` holds its own secrets, as in version 0.1.0.
  */
 
 const SECRETS_FOLDER = '.secrets';
@@ -44,7 +44,7 @@ export const LOCAL_TOKEN_PREFIX = 'local.';
 
 const pointerSchema = z.object({
   id: z.string().regex(/^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/),
-  /** The parent of the run folder when it was last hosted: finds the secrets after a move on the same machine. */
+  /** The run folder's parent when it was last hosted. Used to find the secrets after a move on the same machine. */
   runs: z.string(),
 });
 type Pointer = z.output<typeof pointerSchema>;
@@ -79,7 +79,7 @@ export function findSecrets(folder: string): string | undefined {
   return pointer === undefined ? folder : locate(folder, pointer);
 }
 
-/** The error for a run whose secrets, or one file of them, cannot be found. */
+/** The error for a run whose secrets folder, or one file in it, is missing. */
 export function missingSecrets(folder: string, name = ''): HelioError {
   const id = readPointer(folder)?.id ?? 'ID';
   const expected = findSecrets(folder) ?? secretsIn(parentOf(folder), id);
@@ -92,9 +92,9 @@ export function missingSecrets(folder: string, name = ''): HelioError {
 }
 
 /**
- * Where one of a run's secrets is read and written. A file inside the run folder wins: it has not been moved yet.
- *
- * @throws HelioError HELIO-3001 when the run's secrets are not on this machine
+ * The path of one of a run's secrets. A file still inside the run folder takes precedence, because it has not been
+ * moved yet.
+ * @throws HelioError HELIO-3001 if the run's secrets are not on this machine
  */
 export function secretFile(folder: string, name: SecretName): string {
   if (isInFolder(folder, name)) return path.join(folder, name);
@@ -152,7 +152,7 @@ export function separateSecrets(folder: string, ifMissing: 'fail' | 'recreate' =
     for (const name of secretsInFolder(folder)) moveSecret(path.join(folder, name), path.join(secrets, name));
     return secrets;
   } catch (error) {
-    throw explainSystemError(error, `keep the run's keys in ${path.join(runs, SECRETS_FOLDER)}`);
+    throw explainSystemError(error, `store the run's keys in ${path.join(runs, SECRETS_FOLDER)}`);
   }
 }
 
@@ -168,14 +168,17 @@ function createSecrets(folder: string, copyOf: string | undefined): string {
   return id;
 }
 
-/** Both exist after an older version has hosted the run and made new keys. Those are in use; the others are kept. */
+/**
+ * Both files exist if an older version hosted the run and created new keys. The new keys win, and the old are backed
+ * up.
+ */
 function moveSecret(from: string, to: string): void {
   makeFolder(path.dirname(to));
   if (existsSync(to)) renameSync(to, `${to}.replaced-${randomBytes(4).toString('hex')}`);
   renameSync(from, to);
 }
 
-/** Whether another folder beside this one names the same secrets. */
+/** Whether a sibling folder refers to the same secrets. */
 function isShared(folder: string, id: string): boolean {
   const own = realpathSync(folder);
   return readdirSync(path.dirname(own), { withFileTypes: true }).some((entry) => {
@@ -197,10 +200,9 @@ export function removeRunFolder(folder: string): void {
 }
 
 /**
- * {@link separateSecrets} for a run that is resumed: a folder whose secrets cannot be moved still works.
- *
- * @returns what its operator should know, if anything
- * @throws HelioError HELIO-3001 when the secrets are missing
+ * {@link separateSecrets} for a resumed run, which still works if its secrets cannot be moved.
+ * @returns a notice for the operator, if there is one
+ * @throws HelioError HELIO-3001 if the secrets are missing
  */
 export function separateSecretsOnResume(folder: string): string | undefined {
   const hadSecrets = secretsInFolder(folder).length > 0;

@@ -12,18 +12,17 @@ import { writeWhole } from '../../util/files.ts';
 import { readJson } from './run-folder.ts';
 import { findSecrets, secretFile } from './run-secrets.ts';
 
-/** A run's stores. Where none is named, it is in the run's own folder. */
+/** URLs of a run's database and blob store. Each defaults to the run's folder. */
 export interface StorePlaces {
   readonly store: string | undefined;
   readonly blobs: string | undefined;
 }
 
 /**
- * Opens a run's stores: as named, or as they were named when the run began.
- *
- * @param retry how long they are waited for, and who hears of it
- * @param given where several hosts share their runs out: that this one has it
- * @throws HelioError HELIO-1006 when a place is of no known kind, HELIO-3001 to 3006 when it cannot be used
+ * Opens a run's stores at the given URLs, or at those that the run was started with.
+ * @param retry how long to retry an unavailable store, and where to report it
+ * @param given in a cluster, this host's ownership term
+ * @throws HelioError HELIO-1006 for an unsupported URL, HELIO-3001 to HELIO-3006 if a store is unusable
  */
 export async function openStores(
   named: StorePlaces,
@@ -37,10 +36,8 @@ export async function openStores(
   const blobs = openBlobs(places.blobs, folder, run, retry);
   if (blobs instanceof S3Blobs) await blobs.requireCredentials();
   const store = await openStore(places.store, folder, run, retry, given);
-  // The run is this process's now. What others left half-written costs room, and is no reason not to begin.
-  await blobs
-    .tidy()
-    .catch((error: Error) => retry.say?.(`What was left half-written could not be removed: ${error.message}`));
+  // Partial files from earlier processes only waste space, so a failed cleanup does not stop the run.
+  await blobs.tidy().catch((error: Error) => retry.say?.(`Could not remove partially written blobs: ${error.message}`));
   if (places.store !== undefined || places.blobs !== undefined) writePlaces(places, folder);
   return { store, blobs };
 }
@@ -57,12 +54,15 @@ async function openStore(
     return SqlRunStore.open(await openPostgres(place, run, retry, given), run);
   throw new HelioError(
     'HELIO-1006',
-    `--store ${place} is no address of a database.`,
-    'Give postgres://USER@HOST:PORT/DATABASE, or leave it out for one in the run’s folder.',
+    `--store ${place} is not a database URL.`,
+    'Use postgres://USER@HOST:PORT/DATABASE, or omit the option to use a database in the run folder.',
   );
 }
 
-/** @param run under whose name they are @throws HelioError HELIO-1006 when the place is of no known kind */
+/**
+ * @param run the prefix under which the blobs are stored
+ * @throws HelioError HELIO-1006 for an unsupported URL
+ */
 export function openBlobs(
   place: string | undefined,
   folder: string,
@@ -73,15 +73,15 @@ export function openBlobs(
   if (place.startsWith('s3://') && URL.canParse(place)) return new S3Blobs(s3Options(place, process.env), run, retry);
   throw new HelioError(
     'HELIO-1006',
-    `--blobs ${place} is no address of a blob store.`,
-    'Give s3://BUCKET/PREFIX, or leave it out for files in the run’s folder.',
+    `--blobs ${place} is not a blob store URL.`,
+    'Use s3://BUCKET/PREFIX, or omit the option to use files in the run folder.',
   );
 }
 
 const placesFile = (folder: string): string => path.join(folder, 'stores.json');
 
 function writePlaces({ store, blobs }: StorePlaces, folder: string): void {
-  keepCredentials(store, folder);
+  saveCredentials(store, folder);
   const shareable = { store: withoutCredentials(store), blobs: withoutBlobCredentials(blobs) };
   writeWhole(placesFile(folder), `${JSON.stringify(shareable, null, 2)}\n`);
 }
@@ -91,7 +91,7 @@ const CREDENTIAL = /password|secret|token/i;
 const credentialsIn = (place: string): [string, string][] =>
   [...new URL(place).searchParams].filter(([name]) => CREDENTIAL.test(name));
 
-/** The password in `user:password@` is stored nowhere: it belongs in PGPASSWORD. */
+/** The password in `user:password@` is never stored. Set it in PGPASSWORD instead. */
 function withoutCredentials(place: string | undefined): string | undefined {
   if (place === undefined) return undefined;
   const url = new URL(place);
@@ -100,26 +100,26 @@ function withoutCredentials(place: string | undefined): string | undefined {
   return url.href;
 }
 
-/** S3 keys come from the environment. Any in the address are unused. */
+/** S3 credentials come from the environment. Any in the URL are unused. */
 const withoutBlobCredentials = (place: string | undefined): string | undefined =>
   place?.replace(/^s3:\/\/[^/]*@/, 's3://').replace(/\?.*$/, '');
 
-/** Credentials in query parameters are remembered for a resume, among the run's secrets. */
-function keepCredentials(place: string | undefined, folder: string): void {
+/** Stores query-parameter credentials with the run's secrets, for a later resume. */
+function saveCredentials(place: string | undefined, folder: string): void {
   if (place === undefined || credentialsIn(place).length === 0 || findSecrets(folder) === undefined) return;
-  const kept = { store: withoutCredentials(place), parameters: Object.fromEntries(credentialsIn(place)) };
-  writeWhole(secretFile(folder, 'store-credentials.json'), JSON.stringify(kept), 0o600);
+  const saved = { store: withoutCredentials(place), parameters: Object.fromEntries(credentialsIn(place)) };
+  writeWhole(secretFile(folder, 'store-credentials.json'), JSON.stringify(saved), 0o600);
 }
 
 function withCredentials(place: string | undefined, folder: string): string | undefined {
   if (place === undefined || findSecrets(folder) === undefined) return place;
-  const kept = readJson<{ readonly store: string; readonly parameters: Readonly<Record<string, string>> }>(
+  const saved = readJson<{ readonly store: string; readonly parameters: Readonly<Record<string, string>> }>(
     secretFile(folder, 'store-credentials.json'),
   );
-  // They are never sent to another database than the one that they were given for.
-  if (kept?.store !== place) return place;
+  // Credentials are only ever sent to the database that they were given for.
+  if (saved?.store !== place) return place;
   const url = new URL(place);
-  for (const [name, value] of Object.entries(kept.parameters)) url.searchParams.set(name, value);
+  for (const [name, value] of Object.entries(saved.parameters)) url.searchParams.set(name, value);
   return url.href;
 }
 

@@ -4,7 +4,10 @@ import { islandShareSchema, runEnergySchema } from '../../coordinator/run-energy
 import { siteQualitySchema } from '../../coordinator/site-quality.ts';
 import { readJson } from './run-folder.ts';
 
-/** What is shown of a run's `summary.json`: it may be of an earlier version, or come from somebody else. */
+/**
+ * The fields of `summary.json` that are displayed. Validated, because the file may be from an earlier version or an
+ * imported archive.
+ */
 
 const amount = z.number();
 const known = amount.nullable();
@@ -13,7 +16,7 @@ const summarySchema = z.object({
   status: z.enum(['finished', 'interrupted', 'failed']),
   reason: z.string(),
   startedAt: z.string().refine((text) => !Number.isNaN(Date.parse(text))),
-  /** When it ended by the clock of its world, where it was simulated; else the file's age says it. */
+  /** End time on the simulated clock. For a real run, the file's modification time is used. */
   simulated: z.object({ endedAt: z.iso.datetime() }).optional(),
   islands: z.int(),
   parameters: z.int(),
@@ -47,6 +50,6 @@ const summarySchema = z.object({
 });
 export type EndedSummary = z.output<typeof summarySchema>;
 
-/** @returns undefined where there is none that can be read: the run's records tell as much */
+/** @returns undefined if the file is missing or invalid; the run's records then provide the same information */
 export const readSummary = (folder: string): EndedSummary | undefined =>
   summarySchema.safeParse(readJson(path.join(folder, 'summary.json'))).data;

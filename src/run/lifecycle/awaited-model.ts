@@ -14,20 +14,20 @@ import type { AwaitedRun } from './open-run.ts';
 import { announcedOf, Refused, receiveModel } from './receive-model.ts';
 import { type DescriptionAnswer, partIn, requireInvited, takeDescription } from './take-description.ts';
 
-/** When islands are to ask again: while nobody gives the model, and while one does. */
-const AGAIN_S = 3;
-const GIVEN_AGAIN_S = 10;
-const LONGEST_TIMER_MS = 2 ** 31 - 1;
+/** Retry delays for islands: while no island is uploading the model, and while one is. */
+const RETRY_AFTER_S = 3;
+const UPLOADING_RETRY_AFTER_S = 10;
+const MAX_TIMER_MS = 2 ** 31 - 1;
 
-/** A run that has all but its model, which its first island gives: `PUT /v1/runs/RUN/model`, a safetensors file. */
+/** A run that waits for its first island to upload the model as a safetensors file (`PUT /v1/runs/RUN/model`). */
 export class AwaitedModel {
-  /** A link that islands join with: the first of them is told what is missing. */
+  /** The invitation link. The first island to use it is asked for the model. */
   readonly invitation: string;
   readonly #opened: AwaitedRun;
   readonly #port: HostPort;
   readonly #run: string;
   readonly #hostKey: string;
-  readonly #patienceMs: number;
+  readonly #timeoutMs: number;
   readonly #given = Promise.withResolvers<PreparedRun | undefined>();
   #timer: NodeJS.Timeout | undefined;
   #isReceiving = false;
@@ -39,48 +39,51 @@ export class AwaitedModel {
     this.#run = run;
     this.#hostKey = hostKey;
     this.invitation = link;
-    this.#patienceMs = Math.min(LONGEST_TIMER_MS, 1000 * waitS);
+    this.#timeoutMs = Math.min(MAX_TIMER_MS, 1000 * waitS);
     this.#wait();
   }
 
-  /** @param waitS how long an island is waited for */
+  /** @param waitS how long to wait for an island */
   static async begin(opened: AwaitedRun, port: HostPort, waitS: number): Promise<AwaitedModel> {
     const { folder, awaits } = opened;
     const run = runIdentity(awaits.name, folder);
     const identity = await runKeyOf(folder);
-    // Commands on this machine ask for the run with it.
+    // Creates the operator token, which local CLI commands need.
     adminTokenOf(folder);
     if (port.isAnnounced) removeLocalToken(folder);
     else writeLocalToken(folder);
-    // A process that was killed leaves what it had received.
+    // A killed process may have left a partial upload.
     rmSync(partIn(folder), { force: true });
     const link = await standingLink(folder, port.served(run, path.basename(folder)), identity);
     return new AwaitedModel(opened, port, run, identity.publicKey, link, waitS);
   }
 
-  /** The run with its model; undefined when it is not awaited here any more. Rejects with HELIO-5001 when patience is over. */
+  /** Resolves with the prepared run, or with undefined after {@link end}. Rejects with HELIO-5001 on timeout. */
   get given(): Promise<PreparedRun | undefined> {
     return this.#given.promise;
   }
 
-  /** What an island is told that looks for the run. */
+  /** The error returned to an island that connects before the model is uploaded. */
   get absence(): HelioError {
     return new RefusedForNow(
-      `The run ${this.#opened.awaits.name} awaits its model from its first island${this.#isReceiving ? ', which sends it now' : ''}.`,
-      'A PyTorch island gives it by itself: docs/pytorch.md.',
-      this.#isReceiving ? GIVEN_AGAIN_S : AGAIN_S,
+      `The run ${this.#opened.awaits.name} is waiting for its first island to upload the model${this.#isReceiving ? ' (upload in progress)' : ''}.`,
+      'A PyTorch island uploads it automatically. See docs/pytorch.md.',
+      this.#isReceiving ? UPLOADING_RETRY_AFTER_S : RETRY_AFTER_S,
       MODEL_AWAITED,
     );
   }
 
-  /** The wait is over here, and goes on where the run is resumed. */
+  /** Stops waiting in this process. A resumed run waits again. */
   end(): void {
     clearTimeout(this.#timer);
     removeLocalToken(this.#opened.folder);
     this.#given.resolve(undefined);
   }
 
-  /** Takes the parameters of an island that was invited, and does not describe its model. @throws Refused why not: the run waits on */
+  /**
+   * Accepts the parameters of an invited island that sends no model description.
+   * @throws Refused if the upload is rejected; the run keeps waiting
+   */
   take(request: IncomingMessage): Promise<void> {
     const { folder, awaits } = this.#opened;
     return this.#receive(request, async () => {
@@ -89,7 +92,7 @@ export class AwaitedModel {
         const announced = await announcedOf(request, folder);
         this.#port.listener.expectBody(request.socket);
         await receiveModel(request, announced, part);
-        const prepared = prepareGiven(awaits, folder, part);
+        const prepared = prepareUploaded(awaits, folder, part);
         // Left by a host that was killed before it had accepted a description.
         rmSync(matchedModelIn(folder), { force: true });
         renameSync(part, givenModelIn(folder));
@@ -100,7 +103,7 @@ export class AwaitedModel {
     });
   }
 
-  /** The same for an island that describes its model. */
+  /** Like {@link take}, for an island that describes its model. */
   describe(request: IncomingMessage): Promise<DescriptionAnswer> {
     const { folder, awaits } = this.#opened;
     return this.#receive(request, () =>
@@ -121,7 +124,7 @@ export class AwaitedModel {
     this.#given.resolve(prepared);
   }
 
-  /** One island at a time; the run's timeout stops meanwhile. */
+  /** Accepts one upload at a time. The timeout is suspended during an upload. */
   async #receive<T>(request: IncomingMessage, receive: () => Promise<T>): Promise<T> {
     await requireInvited(request, this.#hostKey, this.#run);
     if (this.#isReceiving) throw anotherIslandSends();
@@ -137,12 +140,12 @@ export class AwaitedModel {
 
   #wait(): void {
     const { name } = this.#opened.awaits;
-    const late = new HelioError(
+    const timeout = new HelioError(
       'HELIO-5001',
-      `No island gave the model of ${name} within ${this.#patienceMs / 1000} s.`,
-      `Wait for one again: \`heliotrope serve --resume ${path.basename(this.#opened.folder)}\`; or name the weights in the run file: model.weights.`,
+      `No island uploaded the model of ${name} within ${this.#timeoutMs / 1000} s.`,
+      `Wait again with \`heliotrope serve --resume ${path.basename(this.#opened.folder)}\`, or set model.weights in the run file.`,
     );
-    this.#timer = setTimeout(() => this.#given.reject(late), this.#patienceMs).unref();
+    this.#timer = setTimeout(() => this.#given.reject(timeout), this.#timeoutMs).unref();
   }
 }
 
@@ -150,13 +153,13 @@ export const anotherIslandSends = (): Refused =>
   new Refused(
     409,
     MODEL_AWAITED,
-    'Another island sends the model at this moment.',
-    'Join as soon as it is there.',
-    GIVEN_AGAIN_S,
+    'Another island is uploading the model.',
+    'Join when the upload has finished.',
+    UPLOADING_RETRY_AFTER_S,
   );
 
-/** Everything that is wrong with it shows before it is the run's. */
-function prepareGiven(job: AwaitedRun['awaits'], folder: string, place: string): PreparedRun {
+/** Validates an uploaded model before the run adopts it. */
+function prepareUploaded(job: AwaitedRun['awaits'], folder: string, place: string): PreparedRun {
   try {
     return prepareExternal(job, folder, { place, origin: 'parameters' });
   } catch (error) {
@@ -165,27 +168,27 @@ function prepareGiven(job: AwaitedRun['awaits'], folder: string, place: string):
   }
 }
 
-/** How long whoever was refused may go on sending: some read an answer only after that. */
-const SENDS_ON_MS = 10_000;
+/** How long a rejected client may keep sending. Some clients read the response only after sending the whole body. */
+const DRAIN_TIMEOUT_MS = 10_000;
 
-/** Answers an island that gives a model: 201, 200 with the answer to a description, or a problem (RFC 9457). */
+/** Responds to a model upload: 201, 200 with the reply to a description, or a problem document (RFC 9457). */
 export async function answerGift(
   request: IncomingMessage,
   response: ServerResponse,
-  taking: Promise<DescriptionAnswer | undefined>,
+  upload: Promise<DescriptionAnswer | undefined>,
 ): Promise<void> {
   try {
-    const answer = await taking;
+    const answer = await upload;
     if (answer === undefined) response.writeHead(201).end();
     else response.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify(answer));
   } catch (error) {
     if (!(error instanceof Refused)) throw error;
     const { status, code, what, remedy, retryAfterS } = error;
-    if (!request.complete) setTimeout(() => request.complete || request.destroy(), SENDS_ON_MS).unref();
+    if (!request.complete) setTimeout(() => request.complete || request.destroy(), DRAIN_TIMEOUT_MS).unref();
     response.writeHead(status, {
       'content-type': 'application/problem+json',
       ...(retryAfterS === undefined ? {} : { 'retry-after': String(retryAfterS) }),
     });
-    response.end(JSON.stringify({ type: 'about:blank', title: 'Not taken', status, detail: what, code, remedy }));
+    response.end(JSON.stringify({ type: 'about:blank', title: 'Upload rejected', status, detail: what, code, remedy }));
   }
 }

@@ -21,15 +21,15 @@ export interface Beginning {
   readonly store: RunStore;
   readonly blobs: BlobStore;
   readonly settings: RunSettings;
-  /** Whether there is to be something to go on from. */
+  /** Whether the store must already contain the run. */
   readonly resume: boolean;
 }
 
 export interface Begun {
   readonly state: RunState;
-  /** Training time so far of a run that goes on. */
+  /** Training time so far, for a resumed run. */
   readonly recoveredMs: number | undefined;
-  /** Merges since the newest checkpoint, as they were recorded or should have been. */
+  /** Records replayed since the latest checkpoint. The previous process may not have logged them. */
   readonly records: readonly RunRecord[];
   readonly aggregation: WorkerAggregation;
 }
@@ -38,10 +38,10 @@ export interface Begun {
 export class AlreadyFinished extends HelioError {}
 
 /**
- * A run's state and tensors: of a new one as it begins, of another as its store has them, from the newest checkpoint and every merge that was
- * committed after it.
- *
- * @throws HelioError HELIO-1001 when its run file was changed in what cannot be, HELIO-1005 when the run is finished, HELIO-3001 when something of it is damaged
+ * Builds a run's state and tensors. A resumed run is restored from its latest checkpoint and the merges committed after
+ * it.
+ * @throws HelioError HELIO-1001 if the run file changed incompatibly, HELIO-1005 if the run is finished, HELIO-3001 if
+ * stored data is damaged
  */
 export async function beginRun({ prepared, folder, store, blobs, settings, resume }: Beginning): Promise<Begun> {
   const history = await store.history();
@@ -50,21 +50,21 @@ export async function beginRun({ prepared, folder, store, blobs, settings, resum
     throw new AlreadyFinished(
       'HELIO-1005',
       `${folder} is finished: it is at ${stepText(runStepOf(recovery.state), settings.steps)}.`,
-      `To train longer, raise ${ruleOf(settings)} in its run.yaml and resume again.`,
+      `To train longer, raise ${stopKeysOf(settings)} in its run.yaml and resume again.`,
     );
   }
   if (recovery === undefined && resume) {
     throw new HelioError(
       'HELIO-3001',
-      `The store of ${folder} knows nothing of this run.`,
-      'Restore it from a copy, or start the run afresh: `heliotrope train` with its run.yaml.',
+      `The store of ${folder} has no history of this run.`,
+      'Restore the store from a backup, or start the run again: `heliotrope train` with its run.yaml.',
     );
   }
   const last = history.sessions.at(-1);
   if (last !== undefined) checkContinued(last.settings.outer, settings.outer);
-  // Only here for a resumed run: a finished one is served without loading its weights.
+  // Checked this late for a resumed run, because a finished run is served without loading its weights.
   checkCoordinatorMemory(prepared.job, prepared.dataFolder, prepared.trainedCount);
-  // A checkpoint from before the first merge may also be from before an island described the model, and have other tensors.
+  // A checkpoint from before the first merge may predate the model description, and so have different tensors.
   const isInitial =
     prepared.model === null && history.checkpoint?.state.fragments.every(({ version }) => version === 0);
   const from =
@@ -94,12 +94,12 @@ export async function beginRun({ prepared, folder, store, blobs, settings, resum
   }
 }
 
-/** Whether a run would end as soon as it went on. */
+/** Whether a run would finish immediately if it were resumed. */
 const isFinished = (settings: RunSettings, { state, trainedMs }: Recovery): boolean =>
   state.phase === 'finished' && react(settings, state, { kind: 'recovered', trainedMs }, 0).state.phase === 'finished';
 
-/** What of a run file ends the run. */
-function ruleOf({ steps, stop }: RunSettings): string {
+/** The run-file keys that stop the run. */
+function stopKeysOf({ steps, stop }: RunSettings): string {
   const { tokens, loss, patience, minutes } = stop;
   const rules = { steps: isEndless(steps) ? undefined : steps, minutes, tokens, patience, loss };
   return Object.entries(rules)
@@ -107,19 +107,19 @@ function ruleOf({ steps, stop }: RunSettings): string {
     .join(' or ');
 }
 
-/** Whether a finished run has its report: one that was killed before gets it now. */
+/** Whether a finished run has written its summary. A run that was killed before that writes it on resume. */
 const isReported = (folder: string): boolean =>
   readJson<Summary>(path.join(folder, 'summary.json'))?.status === 'finished';
 
 /**
- * A process that was killed may have left blobs that nothing refers to. They are listed first: what refers to them is told only to whoever still has the run, so that none of the
- * list are of a process that has taken it since.
+ * Deletes unreferenced blobs that a killed process left. Blobs are listed before references are read. That read is
+ * fenced, so the list cannot contain blobs of a process that has since taken over the run.
  */
 export async function forgetUnreferred(
   store: Pick<RunStore, 'blobs'>,
   blobs: Pick<BlobStore, 'list' | 'delete'>,
 ): Promise<void> {
-  const there = await blobs.list();
-  const referred = new Set(await store.blobs());
-  for (const blob of there) if (!referred.has(blob)) await blobs.delete(blob);
+  const stored = await blobs.list();
+  const referenced = new Set(await store.blobs());
+  for (const blob of stored) if (!referenced.has(blob)) await blobs.delete(blob);
 }

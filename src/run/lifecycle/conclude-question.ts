@@ -10,7 +10,10 @@ import { writeWhole } from '../../util/files.ts';
 import { byProductWarning } from '../../util/optional-output.ts';
 import { NUMBERS } from '../prepare/prepare-question.ts';
 
-/** Writes the answer into the run's folder: as JSON, for a spreadsheet, and as a page. @returns undefined where no sum was opened */
+/**
+ * Writes the answer to the run's folder as JSON, CSV and HTML.
+ * @returns undefined if no secure sum was completed
+ */
 export function concludeQuestion(
   folder: string,
   { name, question }: Asking,

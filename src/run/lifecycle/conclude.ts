@@ -16,7 +16,7 @@ import type { CostCounter } from './costs.ts';
 import type { OpenedRun } from './open-run.ts';
 import { sampleBoth, summarize } from './summarize.ts';
 
-/** Writes what a run leaves behind: model, summary, card and report. */
+/** Writes a run's outputs: the model, summary, model card and report. */
 export async function conclude(
   { prepared, folder }: OpenedRun,
   server: RunServer,

@@ -7,27 +7,27 @@ import { placeSchema } from '../../protocol/place.ts';
 import { writeWhole } from '../../util/files.ts';
 
 /**
- * What hosting a run has cost so far, over all processes that hosted it: a run that was resumed has cost what each of them did. Islands count their
- * own work, and the coordinator's state keeps it; this is the rest.
+ * The cost of hosting a run so far, summed over every process that hosted it. Islands count their own work, which is
+ * kept in the coordinator's state.
  */
 export interface Costs {
-  /** When the first of the processes began, ISO 8601. */
+  /** When the first process started, in ISO 8601. */
   readonly startedAt: string;
   /** Seconds for which the run was hosted. */
   readonly wallS: number;
   /** CPU seconds of the coordinator. */
   readonly cpuS: number;
-  /** By island; sent and received are the coordinator's. */
+  /** Traffic by island, counted from the coordinator's side. */
   readonly traffic: ReadonlyMap<string, Traffic>;
-  /** With relays, and with whoever is no island of the run. */
+  /** Traffic with relays and other clients that are not islands of the run. */
   readonly otherTraffic: Traffic;
-  /** What each island computed with. */
+  /** Each island's hardware. */
   readonly machines: ReadonlyMap<string, Machine>;
 }
 
 const FILE = 'costs.json';
-/** A process that is killed loses what it counted since. */
-const EVERY_MS = 20_000;
+/** Save interval. A killed process loses the costs counted since its last save. */
+const SAVE_EVERY_MS = 20_000;
 
 const amount = z.number().nonnegative();
 const trafficSchema = z.object({ sentBytes: amount, receivedBytes: amount });
@@ -53,11 +53,11 @@ const costsSchema = z.object({
     .default([]),
 });
 
-/** From when on a run's costs are counted here. */
+/** The point from which this process counts a run's costs. */
 export interface Since {
   readonly date: Date;
   readonly ms: number;
-  /** CPU seconds of this process that are this run's. */
+  /** This process's CPU seconds that are attributed to the run. */
   cpuS(): number;
 }
 
@@ -67,14 +67,14 @@ export const countFromNow = (cpuS = new SharedCpu().begin()): Since => ({
   cpuS,
 });
 
-/** A process's CPU time, in equal parts for the runs that it hosts at a time: nobody measures which callback was whose. */
+/** Splits the process's CPU time equally among its concurrent runs, because it is not measured per run. */
 export class SharedCpu {
   #runs = 0;
-  /** What a run has cost that was there from the beginning. */
+  /** CPU seconds attributed to a run that has been active since the process started. */
   #eachS = 0;
   #before = process.cpuUsage();
 
-  /** One run more. @returns what it has cost since */
+  /** Adds a run. @returns a function that gives the run's CPU seconds since this call */
   begin(): () => number {
     this.#count();
     this.#runs++;
@@ -101,14 +101,14 @@ export class SharedCpu {
 export interface CostCounterOptions {
   readonly folder: string;
   readonly since: Since;
-  /** Names of the run's islands, and what each exchanged in all. */
+  /** Total traffic by island name. */
   readonly traffic: () => Iterable<readonly [string, Traffic]>;
   readonly otherTraffic: () => Traffic;
   readonly machines: () => Iterable<readonly [string, Machine]>;
   readonly say: (sentence: string) => void;
 }
 
-/** Counts on from what earlier processes wrote down, and writes down what this one adds. */
+/** Adds this process's costs to those of earlier processes, and saves the total periodically. */
 export class CostCounter {
   readonly #options: CostCounterOptions;
   readonly #earlier: Costs | undefined;
@@ -118,7 +118,7 @@ export class CostCounter {
   constructor(options: CostCounterOptions, earlier: Costs | undefined) {
     this.#options = options;
     this.#earlier = earlier;
-    this.#timer = setInterval(() => this.#write(), EVERY_MS).unref();
+    this.#timer = setInterval(() => this.#write(), SAVE_EVERY_MS).unref();
   }
 
   now(): Costs {
@@ -138,7 +138,7 @@ export class CostCounter {
     return this.#write();
   }
 
-  /** A failed write is reported once, and the run goes on: a report is not worth a run. */
+  /** A failed write is reported once and does not stop the run. */
   #write(): Costs {
     const { folder, say } = this.#options;
     const costs = this.now();
@@ -147,17 +147,20 @@ export class CostCounter {
       writeWhole(path.join(folder, FILE), JSON.stringify({ ...rest, traffic: [...traffic], machines: [...machines] }));
       this.#isFailing = false;
     } catch (error) {
-      if (!this.#isFailing) say(`What this run costs could not be written down: ${String(error)}`);
+      if (!this.#isFailing) say(`Could not save the run's costs: ${String(error)}`);
       this.#isFailing = true;
     }
     return costs;
   }
 }
 
-/** Whether a run has been hosted for long enough to have cost something. */
+/** Whether the run has saved its costs at least once. */
 export const hasCosts = (folder: string): boolean => existsSync(path.join(folder, FILE));
 
-/** What earlier processes wrote down; nothing of a run that begins. What cannot be read is set aside, as a figure of a report is not worth a run. */
+/**
+ * The costs saved by earlier processes, or undefined for a new run. A damaged file is set aside and does not fail the
+ * run.
+ */
 export function earlierCosts(folder: string, say: (sentence: string) => void): Costs | undefined {
   const file = path.join(folder, FILE);
   try {
@@ -165,12 +168,12 @@ export function earlierCosts(folder: string, say: (sentence: string) => void): C
     return { ...rest, traffic: new Map(traffic), machines: new Map(machines) };
   } catch (error) {
     if (error instanceof Error && 'code' in error && error.code === 'ENOENT') return undefined;
-    const without = 'What this run cost before is left out of its report';
+    const omitted = "The run's earlier costs are omitted from its report";
     try {
       renameSync(file, `${file}.damaged`);
-      say(`${without}: ${FILE} is damaged, and is kept as ${FILE}.damaged.`);
+      say(`${omitted}: ${FILE} is damaged and was renamed to ${FILE}.damaged.`);
     } catch {
-      say(`${without}: ${FILE} cannot be read, and cannot be set aside.`);
+      say(`${omitted}: ${FILE} can be neither read nor renamed.`);
     }
     return undefined;
   }

@@ -9,34 +9,34 @@ import { streamMetrics } from '../../report/metrics.ts';
 import type { LiveRecord } from '../../report/records.ts';
 import { json } from '../../util/terminal-text.ts';
 
-/** One file of metrics.jsonl, and one of events.log; of each there are three at most. */
+/** Size at which metrics.jsonl and events.log are rotated. At most three files of each are kept. */
 const METRICS_BYTES = 64 * 2 ** 20;
 const EVENTS_BYTES = 16 * 2 ** 20;
-/** Of a run whose first metrics.jsonl is full: how often an island's progress is written down. */
-const THIN_S = 60;
+/** Minimum interval between an island's progress lines, once metrics.jsonl has been rotated. */
+const DOWNSAMPLE_S = 60;
 
 export interface JournalOptions {
   readonly folder: string;
   readonly store: Pick<RunStore, 'keep' | 'unfinishedSeries'>;
-  /** Merges that were committed, as the coordinator may have been killed before they were written down; and what came of the replay. */
+  /** Records from recovery, including committed merges that a killed coordinator may not have logged. */
   readonly records: readonly RunRecord[];
   readonly emit: (record: LiveRecord) => void;
   readonly say: (sentence: string) => void;
-  /** Seconds since 1970. */
+  /** Unix time in seconds. */
   readonly nowS: () => number;
   readonly metricsBytes?: number;
 }
 
-/** Writes every record down, for whoever asks the store, for people (metrics.jsonl, events.log), and for whoever watches. */
+/** Sends every record of a run to the store, to the log files (metrics.jsonl, events.log) and to live listeners. */
 export class Journal {
   readonly #options: JournalOptions;
   readonly #telemetry: Telemetry;
   readonly #metrics: LogFile;
   readonly #events: LogFile;
   readonly #startMs = performance.now();
-  /** When each island's progress was last written, of a long run. */
-  readonly #thinned = new Map<string, number>();
-  #whyUnmeasured: string | undefined;
+  /** When each island's progress was last logged, for downsampling a long run. */
+  readonly #progressLoggedS = new Map<string, number>();
+  #validationFailure: string | undefined;
 
   private constructor(options: JournalOptions, telemetry: Telemetry) {
     const { folder, say, metricsBytes = METRICS_BYTES } = options;
@@ -50,7 +50,7 @@ export class Journal {
     const { folder, store, records, say, nowS } = options;
     const telemetry = await Telemetry.begin(store, nowS, ({ records, buckets }) =>
       say(
-        `${records} records and ${buckets} rows of series were not stored: the store is away, or too slow. The run goes on.`,
+        `${records} records and ${buckets} time-series rows were dropped because the store is unavailable or too slow. The run continues.`,
       ),
     );
     const journal = new Journal(options, telemetry);
@@ -66,12 +66,12 @@ export class Journal {
   }
 
   record(record: RunRecord, trafficOf: (island: string) => Traffic): void {
-    // That nobody measures the model is said once, until somebody does.
-    if (record.kind === 'evaluation-given-up' && record.reason === this.#whyUnmeasured) return;
-    if (record.kind === 'evaluation-given-up') this.#whyUnmeasured = record.reason;
-    if (record.kind === 'evaluation') this.#whyUnmeasured = undefined;
+    // Log a repeated validation failure only once, until a validation succeeds.
+    if (record.kind === 'evaluation-given-up' && record.reason === this.#validationFailure) return;
+    if (record.kind === 'evaluation-given-up') this.#validationFailure = record.reason;
+    if (record.kind === 'evaluation') this.#validationFailure = undefined;
     const traffic = 'island' in record ? trafficOf(record.island) : undefined;
-    // Sent and received are the island's.
+    // Records count traffic from the island's side.
     const bytes = traffic === undefined ? {} : { sentBytes: traffic.receivedBytes, receivedBytes: traffic.sentBytes };
     const live: LiveRecord = { ...record, atS: Math.round(performance.now() - this.#startMs) / 1000, ...bytes };
     this.#telemetry.take(record, bytes);
@@ -79,12 +79,12 @@ export class Journal {
     this.#options.emit(live);
   }
 
-  /** Keeps the run as a whole as well, looked at once a second. */
-  watch(look: () => Totals): void {
-    this.#telemetry.watch(() => runTotals(look()));
+  /** Also samples the run's totals once a second. */
+  watch(sample: () => Totals): void {
+    this.#telemetry.watch(() => runTotals(sample()));
   }
 
-  /** Resolves when what was recorded so far is in the files. */
+  /** Resolves when all records so far are written to the log files. */
   async flush(): Promise<void> {
     await Promise.all([this.#metrics.flush(), this.#events.flush()]);
   }
@@ -95,17 +95,17 @@ export class Journal {
   }
 
   #write(record: LiveRecord): void {
-    if (this.#isKept(record)) this.#metrics.append(json(record));
+    if (this.#shouldLog(record)) this.#metrics.append(json(record));
     const sentence = describeRecord(record);
     if (sentence !== undefined)
       this.#events.append(`${new Date(1000 * this.#options.nowS()).toISOString()} ${sentence}`);
   }
 
-  #isKept(record: LiveRecord): boolean {
+  #shouldLog(record: LiveRecord): boolean {
     if (record.kind !== 'progress' || !this.#metrics.isLong) return true;
-    const last = this.#thinned.get(record.island);
-    if (last !== undefined && record.atS - last < THIN_S) return false;
-    this.#thinned.set(record.island, record.atS);
+    const last = this.#progressLoggedS.get(record.island);
+    if (last !== undefined && record.atS - last < DOWNSAMPLE_S) return false;
+    this.#progressLoggedS.set(record.island, record.atS);
     return true;
   }
 }
@@ -115,10 +115,10 @@ const keyOf = ({ fragment, version }: { readonly fragment: number; readonly vers
 
 /** Which of these merges are in metrics.jsonl. */
 async function writtenMerges(folder: string, records: readonly RunRecord[]): Promise<ReadonlySet<string>> {
-  const asked = new Set(records.flatMap((record) => (record.kind === 'merge' ? [keyOf(record)] : [])));
+  const wanted = new Set(records.flatMap((record) => (record.kind === 'merge' ? [keyOf(record)] : [])));
   const found = new Set<string>();
-  if (asked.size === 0) return found;
+  if (wanted.size === 0) return found;
   for await (const record of streamMetrics(folder, ['merge']))
-    if (record.kind === 'merge' && asked.has(keyOf(record))) found.add(keyOf(record));
+    if (record.kind === 'merge' && wanted.has(keyOf(record))) found.add(keyOf(record));
   return found;
 }

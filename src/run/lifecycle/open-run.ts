@@ -28,40 +28,39 @@ import { prepareQuestion } from '../prepare/prepare-question.ts';
 import { folderPreparation, type PreparedRun, prepareRun } from '../prepare/prepare-run.ts';
 import { hasCosts } from './costs.ts';
 
-/** What to host. */
+/** The source of a run: a run file, a parsed job, or a folder to resume. */
 export type RunOrigin =
   | { readonly kind: 'file'; readonly file: string; readonly runs: string }
-  /** A run file that was read already; its relative paths start at `dataFolder`. */
+  /** A parsed run file, whose relative paths start at `dataFolder`. */
   | {
       readonly kind: 'job';
       readonly job: Job;
       readonly dataFolder: string;
       readonly runs: string;
-      /** What an earlier run of its name is called from now on; undefined: the next free number. */
+      /** New name for an earlier run with the same name. Defaults to the next free number. */
       readonly keepAs?: string | undefined;
     }
   | { readonly kind: 'resume'; readonly folder: string };
 
-/** A run whose folder is this process's, and whose model its first island is to give. */
+/** A run whose folder is locked, and whose model the first island will upload. */
 export interface AwaitedRun extends NewRunFolder {
   readonly awaits: Job;
 }
 
-/** A run whose folder is this process's, prepared. */
+/** A prepared run whose folder is locked by this process. */
 export interface OpenedRun extends NewRunFolder {
   readonly prepared: PreparedRun;
-  /** Whether there is to be something to go on from. */
+  /** Whether the store must already contain the run. */
   readonly isResumed: boolean;
-  /** So many are waited for, where that is another number than the run has: its data stay cut as they are. */
+  /** Overrides the number of islands to wait for. The data partition does not change. */
   readonly awaitedIslands?: number | undefined;
-  /** Says that its keys were moved out of its folder, or could not be. */
+  /** Notice that the run's keys were moved out of its folder, or could not be. */
   readonly secretsNotice?: string | undefined;
 }
 
 /**
- * Prepares a run and takes its folder; a new one gets run.yaml and what its data need at once.
- *
- * @param islands instead of the run file's number; of a run that goes on: how many are waited for
+ * Prepares a run and locks its folder. For a new run, also writes run.yaml and the data preparation.
+ * @param islands overrides the run file's number of islands; for a resumed run, only the number to wait for
  */
 export async function openRun(origin: RunOrigin, islands?: number): Promise<OpenedRun | AwaitedRun> {
   if (origin.kind === 'resume') return reopen(origin.folder, islands);
@@ -75,8 +74,8 @@ export async function openRun(origin: RunOrigin, islands?: number): Promise<Open
   checkCoordinatorMemory(chosen, dataFolder, prepared?.trainedCount);
   const made = createRunFolder(origin.runs, chosen.name, origin.kind === 'job' ? origin.keepAs : undefined);
   const { folder, keptAs } = made;
-  // Paths in the folder's own run.yaml are relative to that folder, so that the run can be resumed from there.
-  // A base that had this run's own name has just been moved aside.
+  // Paths in the stored run.yaml are relative to the run folder, so that the run can resume from there. A base model
+  // with this run's name has just been renamed.
   const moved = (file: string): string => {
     const place = path.resolve(dataFolder, file);
     return path.relative(folder, place === folder && keptAs !== undefined ? keptAs : place);
@@ -94,12 +93,12 @@ export async function openRun(origin: RunOrigin, islands?: number): Promise<Open
 }
 
 /**
- * @param aside who takes runs has others that go on meanwhile
- * @returns undefined where the first island is to give the model
+ * @param inThread prepare in a worker thread, so that the host's other runs are not blocked
+ * @returns undefined if the first island must upload the model
  */
-async function prepare(job: Job, dataFolder: string, aside: boolean): Promise<PreparedRun | undefined> {
+async function prepare(job: Job, dataFolder: string, inThread: boolean): Promise<PreparedRun | undefined> {
   if (isQuestion(job)) return prepareQuestion(job, dataFolder);
-  if (!isExternal(job)) return (aside ? prepareAside : prepareRun)(job, dataFolder);
+  if (!isExternal(job)) return (inThread ? prepareAside : prepareRun)(job, dataFolder);
   checkExternal(job);
   const { weights } = job.model;
   if (weights === undefined) return undefined;
@@ -122,18 +121,18 @@ async function reopen(folder: string, awaitedIslands: number | undefined): Promi
 async function reopenPrepared(job: Job, folder: string): Promise<OpenedRun> {
   const prepared = isQuestion(job)
     ? prepareQuestion(job, folder)
-    : await prepareRun(job, folder, keptPreparation(folder, 'paths' in job.data));
+    : await prepareRun(job, folder, storedPreparation(folder, 'paths' in job.data));
   return { prepared, folder, keptAs: undefined, unlock: lockRun(folder), isResumed: true };
 }
 
-/** A model that was given is there, whole, or it is still awaited: it is renamed into its place. */
+/** An uploaded model is renamed into place, so it is either complete or still missing. */
 function reopenExternal(job: Job, folder: string): OpenedRun | AwaitedRun {
   const unlock = lockRun(folder);
   const opened = { folder, keptAs: undefined, unlock };
   try {
     const initial = initialModelOf(job, folder);
     if (initial === undefined) return { awaits: job, ...opened };
-    // A process that was killed as soon as it had the model may have begun with nothing yet.
+    // A process that was killed right after the upload may not have initialized the store.
     const isResumed = job.model.weights !== undefined || hasCosts(folder);
     return { prepared: reopenDescribed(job, folder) ?? prepareExternal(job, folder, initial), ...opened, isResumed };
   } catch (error) {
@@ -142,7 +141,7 @@ function reopenExternal(job: Job, folder: string): OpenedRun | AwaitedRun {
   }
 }
 
-/** The job with every path as `move` has it; what it names by URL stays. */
+/** Applies `move` to every local path of the job. URLs and Hub names are unchanged. */
 export function movePaths(job: Job, move: (file: string) => string): Job {
   const moved = (named: string): string => (isWebFile(named) || hubNameOf(named) !== undefined ? named : move(named));
   const { model } = job;
@@ -152,10 +151,10 @@ export function movePaths(job: Job, move: (file: string) => string): Job {
   return { ...withData(job, data), model: { ...model, ...base, ...weights } };
 }
 
-/** What a run's folder says of how its data become numbers. */
-function keptPreparation(folder: string, text: boolean): Preparation {
+/** Reads the stored tokenizer or data preparation of a run. */
+function storedPreparation(folder: string, text: boolean): Preparation {
   const file = path.join(folder, text ? 'tokenizer.json' : 'preparation.json');
-  const remedy = 'Restore the folder from a copy, or start the run afresh.';
+  const remedy = 'Restore the folder from a backup, or start the run again.';
   if (!existsSync(file)) throw new HelioError('HELIO-3001', `${folder} has no ${path.basename(file)}.`, remedy);
   if (text) return folderPreparation(folder);
   try {

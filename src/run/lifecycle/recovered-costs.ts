@@ -3,7 +3,7 @@ import { streamMetrics } from '../../report/metrics.ts';
 import { readSummary } from '../folder/summary-file.ts';
 import type { Costs } from './costs.ts';
 
-/** Records are nearly in order. A time that goes back further than this is the clock of a new process. */
+/** Records are nearly in order. A larger step back in time means that a new process started. */
 const MAX_DISORDER_S = 5;
 const ENDED = ['finished', 'interrupted', 'failed'];
 const NO_TRAFFIC: Traffic = { sentBytes: 0, receivedBytes: 0 };
@@ -27,7 +27,7 @@ class RestartingCounter {
     this.readFinal(value);
   }
 
-  /** A reading that is known to be of the same process as the previous one. */
+  /** Adds a reading that is known to come from the same process as the previous one. */
   readFinal(value: number): void {
     this.#last = Math.max(this.#last, value);
   }
@@ -55,7 +55,7 @@ export async function recoverCosts(folder: string): Promise<Costs | undefined> {
   }
   if (islands.size === 0) return undefined;
   const summary = readSummary(folder);
-  // After a crash, the summary is of an earlier process than the last records.
+  // After a crash, the summary is older than the last records.
   if (summary !== undefined && hasEnded) {
     wall.readFinal(summary.wallS);
     for (const { island, sentBytes, receivedBytes } of summary.islandDetails) {

@@ -1,3 +1,8 @@
+/**
+ * Starts one session of a run. It opens the stores, restores the state, and connects the coordinator to the journal,
+ * checkpoints, data shards, verification and cost counter. When the session ends, it closes them in order.
+ */
+
 import path from 'node:path';
 import { energyPlanNotices } from '../../config/checks/energy-plan-checks.ts';
 import { examplePrivacyNotices } from '../../config/checks/example-privacy.ts';
@@ -47,32 +52,32 @@ import { Journal } from './journal.ts';
 import type { OpenedRun } from './open-run.ts';
 import { recoverCosts } from './recovered-costs.ts';
 
-/** How a host treats its runs. */
+/** Host settings that apply to each run. */
 export interface LifeOptions {
   readonly gatherS: number;
   readonly leaseS: number;
-  /** How long a database or blob store that is away is waited for. */
+  /** How long to retry an unavailable database or blob store. */
   readonly storePatienceS: number;
-  /** Whether another host may have what this one lacks: then it is not waited for as long. */
+  /** Whether another host has capacity. If so, an unavailable store is retried for less time. */
   readonly isRoomElsewhere?: (() => boolean) | undefined;
-  /** What all its runs together may send, where that has a cap. */
+  /** Upload bandwidth limiter shared by all of the host's runs. */
   readonly up?: LinkTurns | undefined;
-  /** postgres://…; undefined: a database in the run's folder. */
+  /** Database URL (postgres://…). Defaults to SQLite in the run's folder. */
   readonly store: string | undefined;
-  /** s3://BUCKET/PREFIX; undefined: files in the run's folder. */
+  /** Blob store URL (s3://BUCKET/PREFIX). Defaults to files in the run's folder. */
   readonly blobs: string | undefined;
-  /** Where several hosts share their runs out: that this one has it. */
+  /** In a cluster, this host's ownership term for the run. */
   readonly given?: (() => GivenRun | undefined) | undefined;
-  /** Called before each checkpoint, when all that was merged until then is in the run's files. */
+  /** Called before each checkpoint, once all earlier merges are in the run's log files. */
   readonly onWritten?: (() => Promise<void>) | undefined;
-  /** Whether to be found on the local network, where it listens there. */
+  /** Whether to advertise the run on the local network, if the host listens there. */
   readonly lan: boolean;
   readonly emit: (line: ServeLine) => void;
-  /** Where its page is, for whoever started it. */
+  /** Creates a dashboard link for the operator. */
   readonly dashboard: (run: string) => string | null;
 }
 
-/** A run from when islands may come until it is over, or handed over to who hosts it next. */
+/** A live run, from when islands can join until it ends or is handed over to another process. */
 export interface RunLife {
   readonly opened: OpenedRun;
   readonly server: RunServer;
@@ -82,58 +87,59 @@ export interface RunLife {
   readonly identity: Identity;
   readonly checkpoints: Checkpoints;
   readonly served: Served;
-  /** A link that islands join with. */
+  /** The invitation link for islands. */
   readonly invitation: string;
-  /** The sites that were connected when the run finished, and said that they would download its result. */
+  /** The federation sites that were connected when the run finished and that will download its result. */
   readonly resultFetchers: () => RunServer['resultFetchers'];
-  /** Its summary; undefined when it was handed over. Rejects with what it failed of. */
+  /** Resolves with the summary, or with undefined after a handover. Rejects if the run fails. */
   readonly over: Promise<Summary | undefined>;
-  /** It stops with a checkpoint, and its islands end. */
+  /** Stops the run with a checkpoint. The islands exit. */
   stop(): void;
-  /** It ends here with the model and the report of now, and goes on where it is resumed: its islands wait. */
+  /** Ends this session and writes the current model and report. The islands wait for the run to be resumed. */
   interrupt(): void;
-  /** It ends here in good order, and goes on where it is resumed. */
+  /** Ends this session cleanly, so that another process can resume the run. */
   handOver(): void;
-  /** The same, and its islands train no step until then. */
+  /** Like {@link handOver}, but the islands also stop training until the run is resumed. */
   pause(): void;
-  /** It ends here without a checkpoint: nothing was trained, and it begins again with other tensors. */
+  /** Ends this session without a checkpoint. Used before any training, to restart with different tensors. */
   discard(): void;
 }
 
-/** Parts that outlast the coordinator, or have to be closed after it. */
+/** Resources that outlive the coordinator or must be closed after it. */
 interface Parts extends Omit<RunLife, 'over' | 'stop' | 'interrupt' | 'handOver' | 'pause' | 'discard'> {
   readonly journal: Journal;
   readonly aggregation: WorkerAggregation;
   readonly shards: DeliveredShards | undefined;
   readonly checks: BegunChecks | undefined;
   readonly hide: (() => Promise<void>) | undefined;
-  /** Tells whoever watches. */
+  /** Emits a notice. */
   readonly say: (sentence: string) => void;
 }
 
-/** A store that is away for this host alone is left to another host after so long. */
-const ALONE_MS = 60_000;
-/** Whoever ends a run here is not kept by a store that is away. */
-const LEAVING_MS = 5_000;
+/** If another host has capacity, an unavailable store is retried only this long before the run is released. */
+const STORE_FAILOVER_MS = 60_000;
+/** During shutdown, an unavailable store is retried only this long. */
+const SHUTDOWN_RETRY_MS = 5_000;
 
-/** Hosts a run at a port. Its folder stays locked: whoever opened it lets it go. */
+/** Starts hosting a run on a port. The caller remains responsible for unlocking its folder. */
 export async function beginLife(
   opened: OpenedRun,
   port: HostPort,
   since: Since,
   options: LifeOptions,
 ): Promise<RunLife> {
-  const left = Promise.withResolvers<Leaving>();
+  const left = Promise.withResolvers<SessionEnd>();
   let leftMs = Number.POSITIVE_INFINITY;
   void left.promise.then(() => {
     leftMs = performance.now();
   });
   const isWorthIt = (waitedMs: number): boolean =>
-    performance.now() - leftMs < LEAVING_MS && (waitedMs < ALONE_MS || options.isRoomElsewhere?.() !== true);
-  const parts = await begin(opened, port, since, options, isWorthIt);
+    performance.now() - leftMs < SHUTDOWN_RETRY_MS &&
+    (waitedMs < STORE_FAILOVER_MS || options.isRoomElsewhere?.() !== true);
+  const parts = await openParts(opened, port, since, options, isWorthIt);
   return {
     ...parts,
-    over: live(parts, left.promise),
+    over: runUntilEnded(parts, left.promise),
     stop: () => parts.server.requestStop(),
     interrupt: () => left.resolve('interrupted'),
     pause: () => {
@@ -145,7 +151,7 @@ export async function beginLife(
   };
 }
 
-async function begin(
+async function openParts(
   opened: OpenedRun,
   port: HostPort,
   since: Since,
@@ -157,18 +163,18 @@ async function begin(
   const run = runIdentity(prepared.job.name, folder);
   const identity = await runKeyOf(folder);
   const say = (sentence: string): void => options.emit({ kind: 'notice', sentence });
-  const spent = hasCosts(folder) ? earlierCosts(folder, say) : await recoverCosts(folder);
+  const earlier = hasCosts(folder) ? earlierCosts(folder, say) : await recoverCosts(folder);
   if (opened.secretsNotice !== undefined) say(opened.secretsNotice);
   const patience = { forMs: options.storePatienceS * 1000, say, isWorthIt };
   const { store, blobs } = await openStores(options, folder, run, patience, options.given?.());
   const settings = { ...settingsOf(prepared, options), awaitedIslands: opened.awaitedIslands };
-  const begun = await beginRun({ prepared, folder, store, blobs, settings, resume: isResumed }).catch(
+  const loaded = await beginRun({ prepared, folder, store, blobs, settings, resume: isResumed }).catch(
     async (error: unknown) => {
       await store.close().catch(() => {});
       throw error;
     },
   );
-  const { state, recoveredMs, records, aggregation } = begun;
+  const { state, recoveredMs, records, aggregation } = loaded;
   const nowS = (): number => Date.now() / 1000;
   const emit = (record: LiveRecord): void => options.emit({ kind: 'record', record });
   const journal = await Journal.begin({ folder, store, records, emit, say, nowS });
@@ -184,7 +190,7 @@ async function begin(
     job.data.private || preparation.kind === 'external'
       ? undefined
       : new DeliveredShards({ job, preparation, dataFolder, folder: path.join(folder, 'delivery') }, say);
-  // Islands that `train` starts read the files themselves.
+  // Islands started by `train` read the data files directly.
   if (!port.isLocal) shards?.prepareAll();
   const checks = beginChecks({ run, prepared, folder, say });
   let resultFetchers: RunServer['resultFetchers'] = [];
@@ -213,10 +219,10 @@ async function begin(
       version: VERSION,
       nowMs: () => performance.now(),
       nowS,
-      earlierTraffic: spent?.traffic,
-      earlierOthers: spent?.otherTraffic,
-      earlierMachines: spent?.machines,
-      hostCpuS: () => (spent?.cpuS ?? 0) + since.cpuS(),
+      earlierTraffic: earlier?.traffic,
+      earlierOthers: earlier?.otherTraffic,
+      earlierMachines: earlier?.machines,
+      hostCpuS: () => (earlier?.cpuS ?? 0) + since.cpuS(),
       isLocal: port.isLocal,
       onFault: (error, place) => options.emit({ kind: 'fault', place, what: faultText(error) }),
       codes: lan?.server,
@@ -226,13 +232,15 @@ async function begin(
       onRecord: (record, trafficOf) => {
         journal.record(record, trafficOf);
         checkpoints.saw(record);
-        // Islands are told next, and then disconnect.
+        // Captured here, because islands disconnect as soon as they learn that the run has finished.
         if (record.kind === 'phase' && record.phase === 'finished') resultFetchers = started?.resultFetchers ?? [];
       },
       onSave: async () => {
-        // A replay begins from here: what was merged before is written down for good.
+        // Recovery starts at this checkpoint, so earlier merges must be in the logs first.
         await journal.flush();
-        await options.onWritten?.().catch((error: unknown) => say(`The run's logs are not copied: ${String(error)}`));
+        await options
+          .onWritten?.()
+          .catch((error: unknown) => say(`Could not replicate the run's logs: ${String(error)}`));
         return saveCheckpoint(blobs, aggregation);
       },
     },
@@ -248,15 +256,15 @@ async function begin(
       otherTraffic: () => server.otherTraffic,
       machines: () => server.machines,
     },
-    spent,
+    earlier,
   );
   journal.watch(() => ({
     islands: allIslands(server.state.islands),
     runStep: runStepOf(server.state),
     energy: server.energy,
-    // What the coordinator received, islands have sent.
+    // Bytes received by the coordinator are bytes sent by islands.
     sentBytes: [...server.traffic.values()].reduce((sum, { receivedBytes }) => sum + receivedBytes, 0),
-    wallS: (spent?.wallS ?? 0) + (performance.now() - since.ms) / 1000,
+    wallS: (earlier?.wallS ?? 0) + (performance.now() - since.ms) / 1000,
   }));
   const broken = brokenLinks(lastServed(folder), served, prepared.job.name);
   if (broken !== undefined) say(broken);
@@ -310,7 +318,7 @@ async function begin(
   };
 }
 
-/** Of data that are files of the web alone: islands may fetch them from there. */
+/** The data's URLs, if all data files are on the web. Islands may then download them directly. */
 function webFiles(job: Job): readonly WebFile[] | undefined {
   const named = namedData(job);
   return named.every(isWebFile) ? named.map(webFileOf) : undefined;
@@ -319,10 +327,10 @@ function webFiles(job: Job): readonly WebFile[] | undefined {
 /** WebSocket close code after which islands reconnect (RFC 6455 registry). */
 const SERVICE_RESTART = 1012;
 
-/** How a run ends here that goes on elsewhere, or later. */
-type Leaving = 'handed-over' | 'interrupted' | 'discarded';
+/** Ways in which a session ends while the run continues elsewhere or later. */
+type SessionEnd = 'handed-over' | 'interrupted' | 'discarded';
 
-async function live(parts: Parts, left: Promise<Leaving>): Promise<Summary | undefined> {
+async function runUntilEnded(parts: Parts, left: Promise<SessionEnd>): Promise<Summary | undefined> {
   const { opened, server, store, costs, journal, aggregation, shards, checks, hide, checkpoints } = parts;
   let isOver = false;
   const concluded = async (ending: Ending): Promise<Summary> => {
@@ -345,7 +353,7 @@ async function live(parts: Parts, left: Promise<Leaving>): Promise<Summary | und
       if (ending !== 'interrupted') return undefined;
       return await concluded({ kind: 'end', status: 'interrupted', reason: 'its host was stopped' });
     }
-    // Before whoever pays the islands asks what was found.
+    // Finish verification first, because its findings decide whether rented islands are paid.
     await checks?.checks.finish();
     await server.lastWords();
     await server.close();
@@ -355,7 +363,7 @@ async function live(parts: Parts, left: Promise<Leaving>): Promise<Summary | und
   } catch (error) {
     await server.close();
     await journal.close();
-    // What it failed of may be this very store.
+    // The store itself may be the cause of the failure.
     await store.close().catch(() => {});
     throw error;
   } finally {
@@ -394,17 +402,20 @@ export function settingsOf(
   };
 }
 
-/** Tokens, or examples, that a batch has at most. Of a loop that is the island's own nobody here knows it: more than this is in no step. */
+/**
+ * Maximum tokens (or examples) per batch. The batch size of a user's own training loop is unknown, so a generous bound
+ * is used.
+ */
 function tokensPerBatch(job: Job): number {
   if (isExternal(job)) return job.model.tokensPerStep ?? 2 ** 24;
-  // Of a question a site tells no more than that it has answered.
+  // In a federated query, a site reveals only that it has answered.
   if (isQuestion(job)) return 1;
   return job.batch * ('paths' in job.data ? job.context : 1);
 }
 
 /**
- * As many parts as islands, but none without a batch, and no more than can be compared in passing. An island that measures with a function of its own measures
- * all that it holds out at once.
+ * One validation part per island, with at least one batch each and at most MAX_PARTS in total. An island with its own
+ * evaluation function evaluates all of its held-out data at once.
  */
 function evaluationParts(job: Job, heldOutTokens: number): number {
   if (isExternal(job)) return 1;

@@ -8,42 +8,42 @@ import { namedData } from '../../island/core/data-access.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { movePaths } from './open-run.ts';
 
-/** A run file that somebody sends to a host. */
+/** A run file submitted to a host. */
 export interface Submission {
-  /** YAML. */
+  /** The file's YAML text. */
   readonly file: string;
-  /** Of the run, where the file names none. */
+  /** The run's name, if the file has none. */
   readonly name: string;
-  /** Where its relative paths start, on the host's disk; left out, in each of the folders that the host opened. */
+  /** Base directory on the host for relative paths. If omitted, each of the host's data roots is tried. */
   readonly from?: string | undefined;
 }
 
 /**
- * A submitted run, whose data, base, weights and tokenizer all lie inside folders that the host's operator opened: a run file names what it likes.
- *
- * @throws HelioError HELIO-1001 when the file is none, HELIO-1007 when it names anything else
+ * Parses a submitted run file. The file is untrusted, so its data, base model, weights and tokenizer must all be inside
+ * `roots`.
+ * @throws HelioError HELIO-1001 if the file is invalid, HELIO-1007 if it names a path outside `roots`
  */
 export async function submittedJob({ file, name, from }: Submission, roots: readonly string[]): Promise<Job> {
   const find = (named: string, expands: boolean): string => {
-    const asked = from === undefined ? named : path.resolve(from, named);
-    const [found] = permittedFiles([asked], roots, expands);
-    return path.resolve(found!.folder, asked);
+    const wanted = from === undefined ? named : path.resolve(from, named);
+    const [found] = permittedFiles([wanted], roots, expands);
+    return path.resolve(found!.folder, wanted);
   };
-  // A base is looked at while the file is read: whether it may be comes first. What is in none of the folders may be a model of the Hub.
+  // Resolving the file reads the base model, so check its path first. A name outside the roots may be a Hub model.
   const place = (model: string): string => {
     if (hubNameOf(model) !== undefined) return model;
     try {
       return find(model, false);
     } catch (error) {
-      const ofHub = hubModelOf(model);
-      if (ofHub === undefined) throw error;
-      return ofHub;
+      const hubModel = hubModelOf(model);
+      if (hubModel === undefined) throw error;
+      return hubModel;
     }
   };
-  const called = `${name}.yaml`;
-  const { base } = parseRunFile(file, called).model;
+  const fileName = `${name}.yaml`;
+  const { base } = parseRunFile(file, fileName).model;
   if (base !== undefined) await fetchHubModel(place(base));
-  const job = resolveRunFile(file, called, from ?? roots[0] ?? '/', { place });
+  const job = resolveRunFile(file, fileName, from ?? roots[0] ?? '/', { place });
   const texts = new Set('paths' in job.data ? job.data.paths : []);
   const moved = movePaths(job, (named) => find(named, texts.has(named)));
   // A symbolic link inside a folder of images may lead anywhere.

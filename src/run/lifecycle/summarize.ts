@@ -20,7 +20,7 @@ import { byName, count } from '../../util/format.ts';
 import { initialParameters, type PreparedRun } from '../prepare/prepare-run.ts';
 import type { Costs } from './costs.ts';
 
-/** The same prompt continued by the untrained and by the trained model; null where it writes no text. */
+/** Continuations of the same prompt by the untrained and the trained model. Null if the model generates no text. */
 export async function sampleBoth(prepared: PreparedRun, after: ParameterArrays): Promise<Summary['samples']> {
   const { model, tokenizer, job } = prepared;
   if (model === null || !isLanguage(model) || tokenizer === undefined) return null;
@@ -34,7 +34,7 @@ export async function sampleBoth(prepared: PreparedRun, after: ParameterArrays):
   };
 }
 
-/** What a run achieved and cost: from the coordinator's state, and what hosting it has cost over all its processes. */
+/** Builds a run's summary from the coordinator's state and the hosting costs of all its processes. */
 export function summarize(
   { job, model, parameterCount, trainedCount }: PreparedRun,
   { state, energy }: { readonly state: RunState; readonly energy: RunEnergy },
@@ -66,9 +66,9 @@ export function summarize(
     };
   });
   const trained = details.filter(({ tokens }) => tokens > 0);
-  const mostTokens = trained.reduce((most, { tokens }) => Math.max(most, tokens), 0);
-  // Who joined late, or left early, has exchanged less, and would have in data-parallel training.
-  const share = trained.reduce((sum, { tokens }) => sum + tokens / mostTokens, 0) / Math.max(1, trained.length);
+  const maxTokens = trained.reduce((max, { tokens }) => Math.max(max, tokens), 0);
+  // An island that joined late or left early would also have exchanged less in data-parallel training.
+  const share = trained.reduce((sum, { tokens }) => sum + tokens / maxTokens, 0) / Math.max(1, trained.length);
   const sum = (value: (detail: IslandDetail) => number): number => details.reduce((total, d) => total + value(d), 0);
   const [computeS, waitS, exchangeS, evaluateS] = [
     sum((d) => d.computeS),
@@ -137,20 +137,20 @@ function privacyOf({ outer }: PreparedRun['job'], state: RunState): Pick<Summary
 
 function examplePrivacyOf({ inner }: PreparedRun['job'], state: RunState): Pick<Summary, 'examplePrivacy'> {
   if (inner.differentialPrivacy === undefined) return {};
-  const told = allIslands(state.islands).map((island) => totalProgress(island)?.epsilon ?? 0);
-  return { examplePrivacy: { epsilon: Math.max(0, ...told), delta: inner.differentialPrivacy.delta } };
+  const reported = allIslands(state.islands).map((island) => totalProgress(island)?.epsilon ?? 0);
+  return { examplePrivacy: { epsilon: Math.max(0, ...reported), delta: inner.differentialPrivacy.delta } };
 }
 
 const HOSTS = { process: '', tab: ' in a browser tab', cluster: ' of a cluster' } as const;
 
-/** Machines that are alike once, with their number: "3 × cpu with 2 threads". */
+/** Groups identical machines, as in "3 × cpu with 2 threads". */
 export function hardwareOf(machines: readonly Machine[]): string {
   const counts = new Map<string, number>();
   for (const { host, device, threads } of machines) {
-    const words = `${device} with ${count(threads, 'thread')}${HOSTS[host]}`;
-    counts.set(words, (counts.get(words) ?? 0) + 1);
+    const label = `${device} with ${count(threads, 'thread')}${HOSTS[host]}`;
+    counts.set(label, (counts.get(label) ?? 0) + 1);
   }
-  return [...counts].map(([words, n]) => `${n} × ${words}`).join(', ');
+  return [...counts].map(([label, n]) => `${n} × ${label}`).join(', ');
 }
 
 type Lowest = NonNullable<Summary['lowestLoss']> | null;

@@ -17,12 +17,15 @@ import { announcedOf, Refused, receiveModel } from './receive-model.ts';
 /** `POST /v1/runs/RUN/model`: the first island describes its model, and uploads the tensors that the host lacks (docs/protocol.md). */
 
 export type DescriptionAnswer =
-  /** The run accepts a description; `weights`: its run file names some; `config`: their config.json. */
+  /**
+   * The run accepts a description. `weights` says whether the run file sets model.weights, and `config` is their
+   * config.json.
+   */
   | { readonly state: 'open'; readonly weights: boolean; readonly config: string | undefined }
-  /** The same description is to be sent again, with these tensors. */
+  /** The island must send the description again with these tensors. */
   | { readonly state: 'incomplete'; readonly missing: readonly string[] }
   | { readonly state: 'taken' }
-  /** The run has its model already. */
+  /** The run already has its model. */
   | { readonly state: 'settled' };
 
 /** A run that may accept a description. */
@@ -34,16 +37,19 @@ export interface Describable {
   /** The config.json of `model.weights`. */
   readonly config: Uint8Array | undefined;
   isOpen(): boolean;
-  /** Called before a body is read, so that it may take longer than other requests. */
+  /** Called before a body is read, to extend the request timeout. */
   expectBody(): void;
-  /** The description is stored, and the run is to begin with it. */
+  /** Called once the description is stored, to start the run with it. */
   begin(prepared: PreparedRun): void;
 }
 
-/** Where an upload is until it is accepted. */
+/** Temporary file for an upload until it is accepted. */
 export const partIn = (folder: string): string => path.join(folder, 'initial.part.safetensors');
 
-/** An empty body asks whether the run is open. @throws Refused why the description is not accepted: the run stays as it was */
+/**
+ * Handles a model description. An empty body only asks whether the run accepts one.
+ * @throws Refused if the description is rejected; the run is unchanged
+ */
 export async function takeDescription(request: IncomingMessage, run: Describable): Promise<DescriptionAnswer> {
   const { job, folder, dataFolder } = run;
   if (!run.isOpen()) return { state: 'settled' };
@@ -73,7 +79,7 @@ export async function takeDescription(request: IncomingMessage, run: Describable
     // The rename commits both files.
     writeWhole(matchedModelIn(folder), JSON.stringify(model));
     renameSync(part, givenModelIn(folder));
-    // The run reads them from now on.
+    // The prepared run now owns the open files.
     opened.length = 0;
     run.begin(prepared);
     return { state: 'taken' };
@@ -86,7 +92,7 @@ export async function takeDescription(request: IncomingMessage, run: Describable
   }
 }
 
-/** As for an island that joins; no use of the invitation is counted. @throws Refused with 401 */
+/** Verifies the request's invitation without counting a use. @throws Refused with 401 */
 export async function requireInvited({ headers }: IncomingMessage, hostKey: string, run: string): Promise<void> {
   const invitation = /^Bearer ([\w.-]+)$/.exec(headers.authorization ?? '')?.[1] ?? '';
   try {

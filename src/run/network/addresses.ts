@@ -12,14 +12,14 @@ import { readJson } from '../folder/run-folder.ts';
 /** The address of a served run, which `invite` reads from the run's folder. */
 export interface Served {
   readonly run: string;
-  /** Its folder's name, by which paths name it; coordinators of earlier versions served one run alone. */
+  /** The run's folder name, used in URL paths. Absent for earlier versions, which served a single run. */
   readonly name?: string;
   readonly addresses: readonly string[];
   readonly fingerprint: string | null;
   readonly secure: boolean;
-  /** What it shows to whoever connects, in PEM, where no authority vouches for it. */
+  /** The self-signed certificate in PEM, if there is one. */
   readonly certificate?: string | null;
-  /** Where it listens on this machine. */
+  /** The local listening address. */
   readonly listens: { readonly host: string; readonly port: number };
 }
 
@@ -28,18 +28,16 @@ const fileIn = (folder: string): string => path.join(folder, 'served.json');
 export const writeServed = (folder: string, served: Served): void =>
   writeWhole(fileIn(folder), `${JSON.stringify(served, null, 2)}\n`);
 
-/** Nothing when the run was never served. */
+/** Undefined if the run was never served. */
 export const lastServed = (folder: string): Served | undefined => readJson<Served>(fileIn(folder));
 
-/** What a host is to know where islands do not come back by the links that they have; undefined where they do. */
+/** A warning if a TLS change has invalidated existing invitations, or undefined if they still work. */
 export function brokenLinks(before: Served | undefined, now: Served, name: string): string | undefined {
   if (before === undefined) return undefined;
-  const remedy = `links of before are worth nothing now. Send new invitations: \`heliotrope invite ${name}\`.`;
+  const remedy = `existing invitations no longer work. Send new invitations: \`heliotrope invite ${name}\`.`;
   if (before.secure !== now.secure)
-    return now.secure
-      ? `The coordinator is encrypted, and was not before: ${remedy}`
-      : `The coordinator is not encrypted, and was before: ${remedy}`;
-  if (before.fingerprint !== now.fingerprint) return `The certificate is another than before: ${remedy}`;
+    return now.secure ? `The coordinator now uses TLS: ${remedy}` : `The coordinator no longer uses TLS: ${remedy}`;
+  if (before.fingerprint !== now.fingerprint) return `The certificate has changed: ${remedy}`;
   return undefined;
 }
 
@@ -54,14 +52,14 @@ export function readServed(folder: string): Served {
   );
 }
 
-/** Whether no other machine reaches it: its links are of use to nobody there. */
+/** Whether all addresses are loopback, so that the run's links work only on this machine. */
 export const isOnlyHere = ({ addresses }: Pick<Served, 'addresses'>): boolean =>
   addresses.every((address) => isLoopback(address.replace(/:\d+$/, '').replace(/^\[|\]$/g, '')));
 
-/** ID of an invitation, to revoke it by. */
+/** A random invitation ID, used for revocation. */
 export const newInvitationId = (): string => randomBytes(9).toString('base64url');
 
-/** An invitation with a signature of the run's host, and where to go with it. */
+/** Creates a link that contains a signed invitation and the host's addresses. */
 export async function inviteTo(
   { run, name, addresses, fingerprint, secure }: Served,
   host: Identity,
@@ -71,7 +69,7 @@ export async function inviteTo(
   return writeLink({ addresses, run: name, secure, fingerprint: fingerprint ?? undefined, invitation });
 }
 
-/** Writes down where a run is served, for `heliotrope invite`. @returns the link that `serve` prints */
+/** Saves the run's address for `heliotrope invite`. @returns the link that `serve` prints */
 export async function standingLink(
   folder: string,
   served: Served,
@@ -82,13 +80,13 @@ export async function standingLink(
   return inviteTo(served, host, standingInvitation(folder, revoked, newInvitationId, Date.now() / 1000));
 }
 
-/** Addresses under which others reach what listens on `host`: all of this machine's where it listens on all of them. */
+/** The addresses at which clients reach a listener. A wildcard `host` expands to all of this machine's interfaces. */
 export function addressesOf(host: string, port: number, announced: readonly string[]): readonly string[] {
   if (announced.length > 0) return announced.map((address) => (/:\d+$/.test(address) ? address : `${address}:${port}`));
   return hostsOf(host).map((each) => `${each.includes(':') ? `[${each}]` : each}:${port}`);
 }
 
-/** The same without port. */
+/** The reachable host names or IP addresses of a listener, without the port. */
 export function hostsOf(host: string): readonly string[] {
   if (host !== '0.0.0.0' && host !== '::') return [host];
   const own = Object.values(networkInterfaces())

@@ -1,8 +1,8 @@
 import { HelioError } from '../../util/errors.ts';
 import { readPair } from './tls.ts';
 
-/** Certificates are renewed every few weeks, by another program. */
-const LOOK_MS = 10_000;
+/** Poll interval. Another program renews certificates every few weeks. */
+const POLL_MS = 10_000;
 
 interface Pair {
   readonly cert: string;
@@ -10,38 +10,38 @@ interface Pair {
 }
 
 /**
- * Checks a certificate's files now and then, and uses a renewed one: invitations stay valid, as an authority signed both. An unusable certificate is
- * reported, and the old one stays in use; not at once, as certificate and key are not written at the same moment.
- *
- * @param inUse what is served with now
- * @returns ends the looking
+ * Polls the certificate files and switches to a renewed certificate. Invitations stay valid, because a CA signed both.
+ * An unusable pair is ignored, and is reported only if it persists, because the certificate and key are not written
+ * atomically.
+ * @param inUse the current certificate and key
+ * @returns a function that stops polling
  */
 export function watchCertificate(
   files: { readonly cert: string; readonly key: string },
   inUse: Pair,
   handlers: { readonly use: (pair: Pair) => void; readonly say: (sentence: string) => void },
-  everyMs = LOOK_MS,
+  everyMs = POLL_MS,
 ): () => void {
-  let now = inUse;
-  let [trouble, said]: [string | undefined, string | undefined] = [undefined, undefined];
-  const look = (): void => {
+  let current = inUse;
+  let [lastError, reported]: [string | undefined, string | undefined] = [undefined, undefined];
+  const poll = (): void => {
     try {
       const pair = readPair(files.cert, files.key);
-      [trouble, said] = [undefined, undefined];
-      if (pair.cert === now.cert && pair.key === now.key) return;
+      [lastError, reported] = [undefined, undefined];
+      if (pair.cert === current.cert && pair.key === current.key) return;
       handlers.use(pair);
-      now = pair;
-      handlers.say(`the certificate in ${files.cert} is a new one: connections from now on see it`);
+      current = pair;
+      handlers.say(`the certificate in ${files.cert} was renewed: new connections use it`);
     } catch (error) {
       const what = error instanceof HelioError ? error.what : String(error);
-      if (trouble === what && said !== what) {
-        said = what;
-        handlers.say(`${what} The certificate of before stays in use.`);
+      if (lastError === what && reported !== what) {
+        reported = what;
+        handlers.say(`${what} The previous certificate stays in use.`);
       }
-      trouble = what;
+      lastError = what;
     }
   };
-  const timer = setInterval(look, everyMs);
+  const timer = setInterval(poll, everyMs);
   timer.unref();
   return () => clearInterval(timer);
 }

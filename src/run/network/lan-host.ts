@@ -5,22 +5,22 @@ import { type CodeTried, OpaqueServer } from '../../net/lan/opaque-server.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import { hostsOf, inviteTo, newInvitationId, type Served } from './addresses.ts';
 
-/** A run on its local network: found by multicast DNS, and joined with its code. */
+/** Advertises a run on the local network by multicast DNS. Islands join with a short code. */
 export interface LanHost {
   readonly code: string;
   readonly server: OpaqueServer;
-  /** Announces the run. @returns ends the announcement */
+  /** Announces the run. @returns a function that ends the announcement */
   begin(served: Served): () => Promise<void>;
 }
 
-/** How long the invitation is good that a code gets: to join with at once, by one island. */
-const INVITED_S = 3_600;
+/** Lifetime of the single-use invitation that is issued for a correct code. */
+const INVITATION_LIFETIME_S = 3_600;
 
 export async function lanHost(identity: Identity, onTried: (tried: CodeTried) => void): Promise<LanHost> {
   const code = newCode(randomInt);
   const served = Promise.withResolvers<Served>();
   const invite = async () => {
-    const [id, expiresAt] = [newInvitationId(), Math.floor(Date.now() / 1_000) + INVITED_S];
+    const [id, expiresAt] = [newInvitationId(), Math.floor(Date.now() / 1_000) + INVITATION_LIFETIME_S];
     return { id, link: await inviteTo(await served.promise, identity, { id, uses: 1, expiresAt }) };
   };
   const server = await OpaqueServer.open({ code, invite, nowMs: () => performance.now(), onTried });

@@ -12,46 +12,46 @@ import { type Tls, type TlsOptions, tlsOf } from './tls.ts';
 export interface PortOptions {
   readonly host: string;
   readonly port: number;
-  /** Addresses for invitations, where they are not those that it listens on. */
+  /** Addresses to put in invitations, if they differ from the listening address. */
   readonly announced: readonly string[];
-  /** Origins of web pages that may talk to this host. */
+  /** Origins of web pages that may access this host. */
   readonly origins: readonly string[];
   readonly tls: TlsOptions;
-  /** Where its certificate is, and from where islands were let in. */
+  /** Folder for the certificate and the addresses of admitted islands. */
   readonly folder: string;
   readonly say: (sentence: string) => void;
   readonly onFault: (error: unknown, place: string) => void;
-  /** Answers what is for no coordinator. */
+  /** Handles requests that are not for a coordinator. */
   readonly front: Answer;
   readonly absent: NonNullable<ListenerOptions['absent']>;
   readonly ofAll?: ListenerOptions['ofAll'];
   readonly handedOn?: ListenerOptions['handedOn'];
   readonly elsewhere?: ListenerOptions['elsewhere'];
-  /** Addresses of each other host that has the same runs: they are in each invitation. */
+  /** The addresses of each other host in the cluster. Invitations include them. */
   readonly others?: (() => readonly (readonly string[])[]) | undefined;
 }
 
-/** Most addresses in a link. */
-const MOST_ADDRESSES = 8;
+/** Maximum number of addresses in a link. */
+const MAX_ADDRESSES = 8;
 
-/** Where a host is reached: its runs share one port, one certificate, and one limit on strangers. */
+/** A host's listening port. All runs share the port, the certificate and the limits on unauthenticated connections. */
 export class HostPort {
   readonly listener: Listener;
   readonly #options: PortOptions;
   readonly #tls: Tls | undefined;
-  readonly #forget: (() => void) | undefined;
-  #shown: string | undefined;
+  readonly #stopWatching: (() => void) | undefined;
+  #certificate: string | undefined;
 
   private constructor(options: PortOptions, tls: Tls | undefined, listener: Listener) {
     this.#options = options;
     this.#tls = tls;
     this.listener = listener;
-    this.#shown = tls?.cert;
+    this.#certificate = tls?.cert;
     const { tlsCert, tlsKey } = options.tls;
     if (tls !== undefined && tlsCert !== undefined && tlsKey !== undefined)
-      this.#forget = watchCertificate({ cert: tlsCert, key: tlsKey }, tls, {
+      this.#stopWatching = watchCertificate({ cert: tlsCert, key: tlsKey }, tls, {
         use: (pair) => {
-          this.#shown = pair.cert;
+          this.#certificate = pair.cert;
           listener.useCertificate(pair);
         },
         say: options.say,
@@ -84,7 +84,7 @@ export class HostPort {
     return this.#tls !== undefined;
   }
 
-  /** Whether all islands are on this machine: then nothing goes over a network. */
+  /** Whether all islands are on this machine, so that no traffic crosses a network. */
   get isLocal(): boolean {
     return isLoopback(this.#options.host) && this.#options.announced.length === 0;
   }
@@ -94,32 +94,35 @@ export class HostPort {
     return this.#options.announced.length > 0;
   }
 
-  /** Whether others on this network may reach it. */
+  /** Whether other machines on the network can reach the port. */
   get isOnNetwork(): boolean {
     return !isLoopback(this.#options.host);
   }
 
-  /** Where other hosts reach this one, whatever is announced, and the SHA-256 of the certificate that they see there. */
+  /**
+   * The direct addresses for other hosts (ignoring `announced`), and the SHA-256 of the certificate presented there.
+   */
   get place(): { readonly addresses: readonly string[]; readonly fingerprint: string | null } {
-    const shown = this.#shown === undefined ? null : new X509Certificate(this.#shown).fingerprint256;
+    const fingerprint256 =
+      this.#certificate === undefined ? null : new X509Certificate(this.#certificate).fingerprint256;
     return {
       addresses: addressesOf(this.#options.host, this.listener.port, []),
-      fingerprint: shown?.replaceAll(':', '').toLowerCase() ?? null,
+      fingerprint: fingerprint256?.replaceAll(':', '').toLowerCase() ?? null,
     };
   }
 
-  /** The address of a run. @param name of its folder */
+  /** The address of a run. @param name the name of the run's folder */
   served(run: string, name: string): Served {
     const { host, announced, others } = this.#options;
     const { port } = this.listener;
-    // What is announced is all that is meant.
+    // Announced addresses replace all others, including those of peers.
     const more = announced.length > 0 ? [] : (others?.() ?? []);
-    const addresses = inTurns([addressesOf(host, port, announced), ...more]);
+    const addresses = interleave([addressesOf(host, port, announced), ...more]);
     const fingerprint = this.#tls?.fingerprint;
     return {
       run,
       name,
-      addresses: [...new Set(addresses)].slice(0, MOST_ADDRESSES),
+      addresses: [...new Set(addresses)].slice(0, MAX_ADDRESSES),
       fingerprint: fingerprint ?? null,
       secure: this.isSecure,
       certificate: fingerprint === undefined ? null : this.#tls!.cert,
@@ -127,7 +130,7 @@ export class HostPort {
     };
   }
 
-  /** Where a browser finds it: on this machine wherever it can be. */
+  /** The dashboard's base URL, on localhost if possible. */
   get page(): string {
     const { host, announced } = this.#options;
     const isHere = ['0.0.0.0', '::'].includes(host) || isLoopback(host);
@@ -136,28 +139,28 @@ export class HostPort {
   }
 
   async close(): Promise<void> {
-    this.#forget?.();
+    this.#stopWatching?.();
     await this.listener.close();
   }
 }
 
-/** The first of each, then the second ones, and so on: where there is no room for all, every host is among them, however many interfaces one has. */
-const inTurns = (hosts: readonly (readonly string[])[]): readonly string[] =>
+/** Interleaves the hosts' addresses, so that every host is included even if the list is truncated. */
+const interleave = (hosts: readonly (readonly string[])[]): readonly string[] =>
   Array.from({ length: Math.max(...hosts.map(({ length }) => length)) }, (_, i) =>
     hosts.flatMap((addresses) => addresses.slice(i, i + 1)),
   ).flat();
 
-/** Names that people reach this host by: those that are announced, what it listens on, and this machine's own. */
+/** The host names that requests may use: the announced ones, the listening address and this machine's name. */
 export function namesOf({ host, announced }: Pick<PortOptions, 'host' | 'announced'>): readonly string[] {
   const named = announced.map((address) => address.replace(/:\d+$/, ''));
   const own = hostname().toLowerCase();
   return [...named, host, own, `${own.replace(/\.local$/, '')}.local`].map((name) => name.toLowerCase());
 }
 
-/** Before anything is made or moved aside. @throws HelioError HELIO-4001 when the port is in use */
+/** Checks the port before any folder is created or renamed. @throws HelioError HELIO-4001 if it is in use */
 export async function requireFreePort({ host, port }: Pick<PortOptions, 'host' | 'port'>): Promise<void> {
   if (port === 0) return;
-  // A connection that is reset in this moment must not end this process.
+  // A connection that is reset during the probe must not crash the process.
   const probe = createServer((socket) => socket.on('error', () => {}).destroy());
   await new Promise<void>((resolve, reject) => {
     probe.once('error', (error) => reject(explainSystemError(error, `listen on ${host}:${port}`)));

@@ -7,20 +7,20 @@ import { writeWhole } from '../../util/files.ts';
 import { secretFile } from '../folder/run-secrets.ts';
 
 export interface TlsOptions {
-  /** `self-signed`, or nothing. */
+  /** `self-signed`, or undefined. */
   readonly tls?: string | undefined;
   readonly tlsCert?: string;
   readonly tlsKey?: string;
 }
 
-/** @property fingerprint SHA-256 in hex of a certificate that no authority vouches for */
+/** @property fingerprint SHA-256 in hex of a self-signed certificate */
 export interface Tls {
   readonly cert: string;
   readonly key: string;
   readonly fingerprint: string | undefined;
 }
 
-/** Islands check the fingerprint. Other programs on this machine, as curl and Prometheus, check a name as well. */
+/** Islands check the fingerprint. Local tools such as curl and Prometheus also check the name. */
 const OWN_NAMES = [
   { type: 2, value: 'heliotrope' },
   { type: 2, value: 'localhost' },
@@ -36,13 +36,13 @@ const USES = [
 const TEN_YEARS_MS = 10 * 365 * 86_400_000;
 
 /**
- * The certificate to serve with: a given one, or one of our own that is kept with the run (its key among the run's secrets), so that invitations stay good.
- *
- * @throws HelioError HELIO-1006 when options do not fit together, HELIO-3001 when a file is no certificate
+ * The certificate to serve: the given one, or a self-signed one that is stored with the run so that invitations stay
+ * valid. Its key is stored with the run's secrets.
+ * @throws HelioError HELIO-1006 if options conflict, HELIO-3001 if a file is not a valid certificate
  */
 export async function tlsOf({ tls, tlsCert, tlsKey }: TlsOptions, folder: string): Promise<Tls | undefined> {
   if ((tlsCert === undefined) !== (tlsKey === undefined))
-    throw new HelioError('HELIO-1006', '--tls-cert and --tls-key belong together.', 'Give both, or neither.');
+    throw new HelioError('HELIO-1006', '--tls-cert and --tls-key must be used together.', 'Give both, or neither.');
   if (tlsCert !== undefined && tlsKey !== undefined) {
     if (tls !== undefined)
       throw new HelioError('HELIO-1006', 'Both --tls and --tls-cert were given.', 'Give one of them.');
@@ -52,7 +52,7 @@ export async function tlsOf({ tls, tlsCert, tlsKey }: TlsOptions, folder: string
   const [certFile, keyFile] = [path.join(folder, 'tls.cert.pem'), secretFile(folder, 'tls.key.pem')];
   if (!existsSync(certFile) || !existsSync(keyFile)) {
     const notAfterDate = new Date(Date.now() + TEN_YEARS_MS);
-    // Most hosts have one, or need none: it takes longer to load than all else here.
+    // Imported lazily: the module is slow to load and rarely needed.
     const { generate } = await import('selfsigned');
     const made = await generate([{ name: 'commonName', value: 'heliotrope' }], {
       keyType: 'ec',
@@ -75,21 +75,22 @@ function read(file: string): string {
   }
 }
 
-/** @throws HelioError HELIO-3001 when they are none to serve with, or the system's error */
+/** @throws HelioError HELIO-3001 if the certificate or key is unusable, or a file system error */
 export function readPair(certFile: string, keyFile: string): { readonly cert: string; readonly key: string } {
   const [cert, key] = [read(certFile), read(keyFile)];
   try {
     const leaf = new X509Certificate(cert);
     if (Date.parse(leaf.validTo) < Date.now()) throw new Error(`it expired on ${leaf.validTo}`);
-    if (!leaf.checkPrivateKey(createPrivateKey(key))) throw new Error(`the key in ${keyFile} belongs to another`);
+    if (!leaf.checkPrivateKey(createPrivateKey(key)))
+      throw new Error(`the key in ${keyFile} belongs to another certificate`);
     createSecureContext({ cert, key });
     return { cert, key };
   } catch (error) {
     const why = error instanceof Error ? error.message : String(error);
     throw new HelioError(
       'HELIO-3001',
-      `${certFile} is no certificate to serve with (${why}).`,
-      'Name a valid one in PEM.',
+      `${certFile} is not a usable certificate (${why}).`,
+      'Provide a valid certificate in PEM format.',
     );
   }
 }

@@ -3,7 +3,7 @@ import { answerCalls } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 import { type OwnRun, prepareRun } from './prepare-run.ts';
 
-/** The thread of `prepareAside`. */
+/** Worker thread for `prepare-in-thread.ts`. */
 
 export type Prepared = Pick<OwnRun, 'preparation' | 'notices'> & Pick<Job, 'data'>;
 

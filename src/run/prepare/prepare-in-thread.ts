@@ -4,8 +4,7 @@ import type { Prepared } from './preparation-thread.ts';
 import { type OwnRun, prepareRun } from './prepare-run.ts';
 
 /**
- * Prepares a run while others go on: a tokenizer is trained, and data are scaled, in a thread of its own.
- *
+ * Prepares a run in a worker thread, so that tokenizer training and data scaling do not block other runs.
  * @throws HelioError as {@link prepareRun}
  */
 export async function prepareAside(job: Job, dataFolder: string): Promise<OwnRun> {

@@ -5,10 +5,13 @@ import { measuresOf, numbersIn } from '../../privacy/federated-analytics/measure
 import type { Asking } from '../../protocol/run-file/job.ts';
 import type { PreparedRun } from './prepare-run.ts';
 
-/** The tensor that the sites' numbers are added up in: a pair for each (`secure-sum/whole-numbers.ts`). */
+/** The tensor in which the sites' statistics are summed. Each number is encoded as a pair of elements. */
 export const NUMBERS = 'numbers';
 
-/** A question's run before its first site comes: all numbers are zero. @throws HelioError HELIO-1001 when there are too few sites, or too many */
+/**
+ * Prepares a federated query, with all sums at zero.
+ * @throws HelioError HELIO-1001 if there are too few or too many sites
+ */
 export function prepareQuestion(job: Asking, folder: string): PreparedRun {
   checkOuter(job);
   const count = numbersIn(measuresOf(job.question));

@@ -20,45 +20,44 @@ import type { DataSummary, Targets } from '../data/data-summary.ts';
 import { prepareData } from '../data/prepare-data.ts';
 import { DEFAULT_VOCABULARY } from '../data/prepare-text.ts';
 
-/** Everything of a run that is settled before the first island comes. */
+/** Everything about a run that is fixed before the first island joins. */
 export interface PreparedRun {
   readonly job: Job;
   readonly dataFolder: string;
-  /** Null of a model that only PyTorch knows. */
+  /** Null for an external (PyTorch) model. */
   readonly model: ModelConfig | null;
   readonly preparation: Preparation | { readonly kind: 'external' };
-  /** Of a language model. */
+  /** Only for language models. */
   readonly tokenizer: Tokenizer | undefined;
-  /** Weights that training begins with, where there is a base; its files stay open. */
+  /** The base model's weights, if there is one. Its files stay open. */
   readonly base: LazyArrays | undefined;
-  /** Of a model that only PyTorch knows: files that came with it, which are written again as they are. */
+  /** Companion files of an external model, which are copied to the result. */
   readonly beside?: ReadonlyMap<string, Uint8Array>;
   readonly fragments: readonly Fragment[];
-  /** All parameters, and those of them that are trained together. */
+  /** The number of all parameters, and of those that islands train jointly. */
   readonly parameterCount: number;
   readonly trainedCount: number;
-  /** Tokens or examples to train on, of a long text estimated from a part, and held out. */
+  /** Training and held-out tokens (or examples). For a long text, estimated from a sample. */
   readonly trainingTokens: number;
   readonly heldOutTokens: number;
-  /** What was chosen where the run file leaves it open, and may not be expected. */
+  /** Notices about defaults that the user may not expect. */
   readonly notices: readonly string[];
 }
 
-/** A run that islands of this package can train. */
+/** A run with a built-in model, which this package's islands can train. */
 export interface OwnRun extends PreparedRun {
   readonly model: ModelConfig;
   readonly preparation: Preparation;
   readonly targets: Targets;
-  /** Of a new run's table: how each column was read. */
+  /** How each table column was parsed. Only for a new run. */
   readonly readings?: DataSummary['readings'];
 }
 
 /**
- * Reads the data, trains or loads the tokenizer and the base, and checks that all sizes fit, so that every mistake in a
- * run file shows here and not in an island.
- *
- * @param dataFolder where the job's relative paths start
- * @param given the preparation of a run that is resumed
+ * Reads the data, trains or loads the tokenizer, loads the base model and checks all sizes, so that run-file errors
+ * surface here and not on an island.
+ * @param dataFolder base of the job's relative paths
+ * @param given the stored preparation of a resumed run
  */
 export async function prepareRun(read: Job, dataFolder: string, given?: Preparation): Promise<OwnRun> {
   checkOuter(read);
@@ -78,8 +77,8 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
   if (trainable(specs).length === 0) {
     throw new HelioError(
       'HELIO-1002',
-      `model.lora.targets ${job.model.lora?.targets?.join(', ')} names no layer of a ${job.model.architecture}.`,
-      'Leave it out, or name layers such as c_attn (gpt2) or q_proj (llama).',
+      `model.lora.targets ${job.model.lora?.targets?.join(', ')} matches no layer of a ${job.model.architecture}.`,
+      'Omit it, or name layers such as c_attn (gpt2) or q_proj (llama).',
     );
   }
   const personal = personalOf(job, model);
@@ -105,14 +104,14 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
   };
 }
 
-/** The job with the task that its table turned out to have. Islands are never told `auto`. */
+/** Resolves the task from the table's target column. Islands never receive `auto`. */
 function withTask(job: Job, preparation: Preparation): Job {
   const isRegression = preparation.kind === 'table' && preparation.layout.targets[0]?.kind === 'number';
   if (!isRegression && job.model.task !== 'auto') return job;
   return { ...job, model: { ...job.model, task: isRegression ? 'regression' : 'classification' } };
 }
 
-/** A tokenizer that is trained here and has fewer tokens than is usual. */
+/** Warns if a newly trained tokenizer has a smaller vocabulary than the default. */
 function vocabularyNotices({ tokenizer }: Job, model: ModelConfig): readonly string[] {
   if (!isLanguage(model) || 'path' in tokenizer || tokenizer.vocabularySize !== undefined) return [];
   const { vocabularySize } = model;
@@ -129,13 +128,13 @@ function loadBase({ model }: Job, folder: string): (OpenedModel & { readonly pre
   return { ...saved, preparation: folderPreparation(place) };
 }
 
-/** How text becomes numbers for the model in a folder. */
+/** Loads the tokenizer of the model in a folder. */
 export function folderPreparation(folder: string): Preparation {
   const { tokenizer, tokenizerJson, beside } = loadFolderTokenizer(folder);
   return { kind: 'text', tokenizerJson, beside, endOfText: tokenizer.endOfText, ...keptReader(folder) };
 }
 
-/** The version of the text reader that the run in a folder began with. Runs of version 1 did not write it down. */
+/** The text reader version that the run started with. Version 1 runs did not record it. */
 export function keptReader(folder: string): { readonly reader?: number } {
   const file = path.join(folder, 'preparation.json');
   if (!existsSync(file)) return {};
@@ -143,50 +142,49 @@ export function keptReader(folder: string): { readonly reader?: number } {
     const { reader } = JSON.parse(readFileSync(file, 'utf8')) as { readonly reader?: number };
     return reader === undefined ? {} : { reader };
   } catch (error) {
-    throw new HelioError('HELIO-3001', `${file} is not JSON.`, 'Restore the folder from a copy.', { cause: error });
+    throw new HelioError('HELIO-3001', `${file} is not JSON.`, 'Restore the folder from a backup.', { cause: error });
   }
 }
 
 /**
- * The job with the base's own config.
- *
- * @throws HelioError HELIO-1002 when the job says others
+ * Replaces the job's model settings with the base model's config.
+ * @throws HelioError HELIO-1002 if the job contradicts that config
  */
 function withBaseSizes(job: Job, base: ModelConfig): Job {
   if (!isLanguage(base)) {
     throw new HelioError(
       'HELIO-1002',
       `model.base ${job.model.base} is a ${base.architecture}.`,
-      'Name a language model.',
+      'Use a language model as the base.',
     );
   }
-  const { architecture, base: place, lora, config: _, ...said } = job.model;
+  const { architecture, base: place, lora, config: _, ...specified } = job.model;
   if (architecture === 'gpt2' && base.architecture !== 'gpt2')
     throw contradictsBase(job, 'architecture', base.architecture);
   const own = base as unknown as Readonly<Record<string, unknown>>;
-  for (const [key, wanted] of Object.entries(said))
+  for (const [key, wanted] of Object.entries(specified))
     if (wanted !== undefined && wanted !== own[key]) throw contradictsBase(job, key, own[key]);
-  // As islands are told it; what it says of special tokens is the base's own, or nothing.
+  // This config is sent to islands. Special tokens are the base model's, or unset.
   const config = huggingFaceConfigOf(base) as NonNullable<Job['model']['config']>;
   return { ...job, model: { architecture: 'base', base: place, lora, config } };
 }
 
-/** @throws HelioError HELIO-1002 when a tokenizer is asked for beside the base's own */
+/** @throws HelioError HELIO-1002 if the job configures a tokenizer although the base model has its own */
 function checkTokenizer({ model, tokenizer }: Job): void {
   const [key] = Object.keys(tokenizer);
   if (key === undefined) return;
   throw new HelioError(
     'HELIO-1002',
-    `tokenizer.${key} is set, and the base ${model.base} has a tokenizer of its own, which its weights belong to.`,
-    'Leave tokenizer out.',
+    `tokenizer.${key} is set, but the base model ${model.base} has its own tokenizer, which its weights depend on.`,
+    'Remove the tokenizer section.',
   );
 }
 
 const contradictsBase = ({ model }: Job, key: string, own: unknown): HelioError =>
   new HelioError(
     'HELIO-1002',
-    `model.${key} is ${String(model[key as keyof typeof model])}, and the base ${model.base} has ${String(own)}.`,
-    `Leave model.${key} out.`,
+    `model.${key} is ${String(model[key as keyof typeof model])}, but the base model ${model.base} has ${String(own)}.`,
+    `Remove model.${key}.`,
   );
 
 /** @throws HelioError HELIO-1001 */
@@ -200,7 +198,10 @@ function checkInner({ inner, batch }: Job): void {
   );
 }
 
-/** What training begins with: fresh parameters, over them the base's; of a model that only PyTorch knows those that were given. Each is made, or read, when it is asked for. */
+/**
+ * The initial parameters: random initialization, overridden by the base model or by an external model's weights.
+ * Tensors are created or read lazily.
+ */
 export function initialParameters({ model, job, base, fragments }: PreparedRun): ParameterArrays {
   const lazy = lazySources();
   const fresh = (model === null ? [] : parametersOf(model)).map(
@@ -212,15 +213,18 @@ export function initialParameters({ model, job, base, fragments }: PreparedRun):
   return new LazyArrays(new Map([...fresh, ...momentum, ...(base?.sources ?? [])]));
 }
 
-/** The whole model with what was trained: the rest is the base's, or, where each island has its own last layer, as it was at first. */
+/**
+ * Completes the trained tensors with the base model's frozen tensors or, with `model.personal`, with the initial last
+ * layer.
+ */
 export function withTrained(prepared: PreparedRun, trained: ParameterArrays): ParameterArrays {
   if (prepared.job.model.personal !== undefined) return joinArrays(initialParameters(prepared), trained);
   return prepared.base === undefined ? trained : joinArrays(prepared.base, trained);
 }
 
 /**
- * The frozen weights that adapters need, as the safetensors file that islands are sent; null where everything is trained. What is sent is read
- * from the base's own files at that moment.
+ * The frozen weights that adapters need, as a safetensors file for islands, or null if all weights are trained. The
+ * bytes are read lazily from the base model's files.
  */
 export function frozenFile({ model, base }: PreparedRun): SafetensorsLayout | null {
   const frozen = model === null ? [] : parametersOf(model).filter((spec) => spec.frozen === true);

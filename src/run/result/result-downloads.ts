@@ -14,13 +14,13 @@ import { readRecipients } from './recipients.ts';
 import { type ResultFile, resultFiles } from './result-files.ts';
 
 export interface ResultDownloadsOptions {
-  /** Folder of runs. */
+  /** Directory that contains the run folders. */
   readonly runs: string;
-  /** Whether a run is training or being saved: a model in its folder is then an earlier one. */
+  /** Whether a run is training or being saved, in which case any model in its folder is outdated. */
   readonly isRunning: (run: string) => boolean;
   /** Lifts the limits on unauthenticated connections. */
   readonly letIn: (socket: Socket) => void;
-  /** Waits until `bytes` may be sent, where the uplink has a cap. */
+  /** Waits until the bandwidth limit allows `bytes` to be sent. */
   readonly pace?: ((bytes: number) => Promise<void>) | undefined;
 }
 
@@ -41,7 +41,7 @@ export class ResultDownloads {
     this.#options = options;
   }
 
-  /** @param name of a file; undefined asks for the list */
+  /** @param name a file name, or undefined for the list of files */
   async answer(request: IncomingMessage, response: ServerResponse, run: string, name?: string): Promise<void> {
     try {
       const key = await this.#authenticate(request, run);
@@ -53,14 +53,15 @@ export class ResultDownloads {
         return;
       }
       const file = files.find((each) => each.name === name);
-      if (file === undefined) throw new Refused(404, 'HELIO-1005', 'The result has no such file.', 'Ask for its list.');
+      if (file === undefined)
+        throw new Refused(404, 'HELIO-1005', 'The result has no such file.', 'Request the list of files.');
       if ((await this.#send(key, file, response)) && file === files.at(-1)) this.#complete.add(`${run} ${key}`);
     } catch (error) {
       if (!(error instanceof Refused)) throw error;
       const { status, code, what: detail, remedy, retryAfterS } = error;
       const retry = retryAfterS === undefined ? {} : { 'retry-after': String(retryAfterS) };
       response.writeHead(status, { 'content-type': 'application/problem+json', ...retry });
-      response.end(JSON.stringify({ type: 'about:blank', title: 'No download', status, detail, code, remedy }));
+      response.end(JSON.stringify({ type: 'about:blank', title: 'Download refused', status, detail, code, remedy }));
     }
   }
 
@@ -119,15 +120,15 @@ export class ResultDownloads {
       403,
       'HELIO-4003',
       `This key did not take part in ${run}, or was removed from it.`,
-      'Give the --state folder that this site joined with.',
+      'Pass the --state folder that this site joined with.',
     );
   }
 
-  /** @returns whether all of it was sent */
+  /** @returns whether the whole file was sent */
   async #send(key: string, file: ResultFile, response: ServerResponse): Promise<boolean> {
     const open = this.#open.get(key) ?? 0;
     if (open >= MAX_OPEN_PER_SITE)
-      throw new Refused(429, 'HELIO-3006', `This site has ${open} downloads open.`, 'Wait for them.', 1);
+      throw new Refused(429, 'HELIO-3006', `This site has ${open} downloads open.`, 'Wait for them to finish.', 1);
     this.#open.set(key, open + 1);
     const { pace } = this.#options;
     try {
@@ -155,13 +156,13 @@ export class ResultDownloads {
   }
 }
 
-/** Without the code that some models bring along. @throws Refused with a reason that names no path of the host */
+/** The result files without custom model code. @throws Refused with a message that contains no host path */
 function filesOf(folder: string): readonly ResultFile[] {
   try {
     return resultFiles(folder).filter(({ name }) => RESULT_FILE.test(name));
   } catch (error) {
     if (!(error instanceof HelioError)) throw error;
     if (error.code === 'HELIO-1006') throw new Refused(404, error.code, error.what, error.remedy);
-    throw new Refused(404, 'HELIO-1005', 'The run ended without a result.', 'Ask its host.');
+    throw new Refused(404, 'HELIO-1005', 'The run ended without a result.', "Contact the host's operator.");
   }
 }

@@ -10,11 +10,11 @@ import { isOfModel } from '../folder/model-files.ts';
 import { sharedJob } from '../prepare/shared-job.ts';
 
 /**
- * The files of a run that may be given to others: an allowlist. Summaries, reports, logs and the database are not on
- * it, because they hold each site's scores.
+ * Allowlist of the run files that may be shared. Summaries, reports, logs and the database are excluded, because they
+ * contain each site's scores.
  */
 
-/** A file on disk, or a text that is generated. */
+/** A file on disk, or generated text. */
 export type ResultFile = { readonly name: string; readonly bytes: number } & (
   | { readonly file: string }
   | { readonly text: string }
@@ -35,7 +35,11 @@ export function resultFiles(folder: string): readonly ResultFile[] {
   requireWeights(folder);
   const partial = whyPartial(folder);
   if (partial !== undefined)
-    throw new HelioError('HELIO-1006', partial, 'Each site has its complete model: `heliotrope join` printed where.');
+    throw new HelioError(
+      'HELIO-1006',
+      partial,
+      'Each site has its own complete model, at the path that `heliotrope join` printed.',
+    );
   const names = readdirSync(folder).filter((name) => isOfModel(name) || name === 'preparation.json');
   const generated = (name: string, text: string): ResultFile => ({ name, text, bytes: Buffer.byteLength(text) });
   // The model card has the mean validation loss, from which one of two sites could compute the other's.
@@ -47,7 +51,7 @@ export function resultFiles(folder: string): readonly ResultFile[] {
   ];
 }
 
-/** The command that shows what a shared result is worth; undefined where no command of ours can use it. */
+/** The command that evaluates a shared result, or undefined if no Heliotrope command can. */
 export const usageOf = (job: Job, folder: string): string | undefined =>
   isQuestion(job) || isExternal(job) ? undefined : `heliotrope eval ${folder} --data YOUR_DATA`;
 

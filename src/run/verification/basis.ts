@@ -5,8 +5,8 @@ import { trustedFiles } from '../../island/node/data/data-files.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 
 /**
- * Names what rounds are computed from, beside what islands say: the run file and the sizes of its data. An island keeps what it was given when it came, so that after a change
- * its honest work would look false.
+ * Hashes the inputs of a recomputation: the training settings and the sizes of the data files. An island keeps the
+ * inputs it got on joining, so after a change its honest work would look wrong.
  */
 export function basisOf({ job, dataFolder }: Pick<PreparedRun, 'job' | 'dataFolder'>): string {
   const { model, inner, batch, context, islands, seed, stop } = job;
@@ -17,7 +17,7 @@ export function basisOf({ job, dataFolder }: Pick<PreparedRun, 'job' | 'dataFold
 
 const sizeOf = (file: string): number | null => statSync(file, { throwIfNoEntry: false })?.size ?? null;
 
-/** None where they are gone: a run that goes on may need them no more. */
+/** Empty if the files are gone, because a resumed run may no longer need them. */
 function filesOf(job: PreparedRun['job'], folder: string): readonly string[] {
   try {
     return trustedFiles(job, folder);

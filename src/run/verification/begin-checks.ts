@@ -12,11 +12,14 @@ import { RunChecks } from './run-checks.ts';
 
 export interface BegunChecks {
   readonly checks: RunChecks;
-  /** @param isOver the run needs them no more */
+  /** @param isOver whether the run has ended, so that temporary files can be deleted */
   readonly close: (isOver: boolean) => Promise<void>;
 }
 
-/** Checks of the islands that a run pays, by the invitations that they came with. Undefined where its rounds cannot be computed again. */
+/**
+ * Starts verifying the work of paid islands, identified by their invitations. Undefined if the run's rounds cannot be
+ * recomputed.
+ */
 export function beginChecks({
   run,
   prepared,
@@ -25,7 +28,7 @@ export function beginChecks({
 }: {
   readonly run: string;
   readonly prepared: PreparedRun;
-  /** Of the run. */
+  /** The run's folder. */
   readonly folder: string;
   readonly say: (sentence: string) => void;
 }): BegunChecks | undefined {
@@ -33,37 +36,37 @@ export function beginChecks({
   const findings = findingsIn(folder);
   const basis = basisOf(prepared);
   if (findings.basis !== '' && findings.basis !== basis) {
-    say('what rented islands train is not computed again any more: the run file or its data were changed since');
+    say('the work of rented islands is no longer verified: the run file or its data has changed');
     return undefined;
   }
   const chances = new Map<string, number | undefined>();
   const threads = availableParallelism();
-  const repeater = new RoundRepeater({ run, prepared, folder: path.join(folder, 'checks'), threads });
+  const recomputer = new RoundRepeater({ run, prepared, folder: path.join(folder, 'checks'), threads });
   const checks = new RunChecks({
     job: prepared.job,
     chanceOf(invitation) {
       if (chances.has(invitation)) return chances.get(invitation);
-      // One of another host is not there. Of all others it is written down before anybody has it.
+      // Another host's invitation is unknown here. Local ones are recorded before they are handed out.
       chances.set(invitation, undefined);
       for (const { id, checked } of issuedIn(folder).values()) chances.set(id, checked);
       return chances.get(invitation);
     },
     async repeat(work, moments) {
       if (basisOf(prepared) !== basis) throw changed();
-      return repeater.repeat(work, moments);
+      return recomputer.repeat(work, moments);
     },
-    rest: () => void repeater.rest(),
-    mostWaiting: Math.max(1, Math.min(4, Math.floor(WAITING_PARAMETERS / prepared.trainedCount))),
+    rest: () => void recomputer.rest(),
+    mostWaiting: Math.max(1, Math.min(4, Math.floor(MAX_QUEUED_PARAMETERS / prepared.trainedCount))),
     findings: { ...findings, basis },
     keep: (findings) => writeFindings(folder, findings),
     random: () => randomInt(2 ** 40) / 2 ** 40,
     say,
   });
-  return { checks, close: (isOver) => repeater.rest(isOver) };
+  return { checks, close: (isOver) => recomputer.rest(isOver) };
 }
 
-/** Of all rounds that wait to be computed again: 12 bytes each, or 16. */
-const WAITING_PARAMETERS = 200e6;
+/** Total parameters of the rounds queued for recomputation. Each takes 12 to 16 bytes. */
+const MAX_QUEUED_PARAMETERS = 200e6;
 
 const changed = (): HelioError =>
-  new HelioError('HELIO-1003', "The run's data were changed while it trains.", 'Bring back what it began with.');
+  new HelioError('HELIO-1003', "The run's data changed during training.", 'Restore the original data.');

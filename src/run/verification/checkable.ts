@@ -2,24 +2,24 @@ import { streamedDatasetOf } from '../../island/node/data/hub-dataset-files.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 
 /**
- * What an island keeps and has to show grows with them: 5 to 8 bytes each. Over a home's line of 20 Mbit/s that is up to eight minutes here, about as long as a round of such a
- * model takes; the next update waits behind it.
+ * An island must keep and upload 5 to 8 bytes of optimizer state per parameter. At this limit that takes up to eight
+ * minutes at 20 Mbit/s, about as long as a round, and delays the next update.
  */
-const MOST_PARAMETERS = 150e6;
+const MAX_PARAMETERS = 150e6;
 
 /**
- * Why a round of this run cannot be computed again; undefined where it can. Its island has to begin it with the global parameters alone, whole and as they were merged, on data
- * that the host has too.
+ * Why this run's rounds cannot be recomputed, or undefined if they can. An island must start each round from exactly
+ * the merged parameters of the whole model, on data that the host also has.
  */
 export function whyUnchecked({ outer, model, data, inner }: Job, parameters: number): string | undefined {
-  if (parameters > MOST_PARAMETERS) return `it has more than ${MOST_PARAMETERS / 1e6} million parameters`;
-  if (model.architecture === 'external') return 'only its islands know the model';
-  if (data.private) return 'its data stay with their owners';
+  if (parameters > MAX_PARAMETERS) return `it has more than ${MAX_PARAMETERS / 1e6} million parameters`;
+  if (model.architecture === 'external') return "only its islands have the model's code";
+  if (data.private) return 'its data is private';
   if (streamedDatasetOf({ data }) !== undefined) return 'its text is streamed; set maxGB in the data set name';
-  if (outer.secureAggregation !== undefined) return 'its updates are under masks';
-  if (outer.strategy === 'scaffold') return 'its islands correct their steps by what they keep to themselves';
+  if (outer.secureAggregation !== undefined) return 'its updates are masked by secure aggregation';
+  if (outer.strategy === 'scaffold') return 'its islands use private SCAFFOLD control variates';
   if (inner.precision !== 'float32') return `inner.precision is ${inner.precision}`;
-  if (inner.differentialPrivacy !== undefined) return 'its islands train with noise of their own';
+  if (inner.differentialPrivacy !== undefined) return 'its islands add private noise (inner.differentialPrivacy)';
   if (outer.fragments > 1) return `outer.fragments is ${outer.fragments}`;
   if (outer.shareMomentumEvery !== undefined) return 'its islands average their momentum';
   if (outer.pull === 'due') return 'outer.pull is due';

@@ -5,7 +5,7 @@ import { answerCalls } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 import { type Claimed, type Judgement, judge, shake, toleranceOf, unstableTolerance } from './judge.ts';
 
-/** The thread of `RoundRepeater`: an island's own trainer, so that the same code leads to the same numbers. */
+/** Worker thread that recomputes rounds with the island's own trainer code, so that it produces the same numbers. */
 const trainer = new LocalTrainer(new NodeTrainerMachine());
 
 const calls = {
@@ -22,7 +22,7 @@ const calls = {
     const tolerance = toleranceOf(claimed.device);
     const first = judge(claimed, layout, global, found, tolerance);
     if (first.verdict === 'stands') return first;
-    // Before anybody is accused.
+    // Rule out numerical instability before declaring the work incorrect.
     const shaken = await trainer.repeat(shake(global), moments, claimed.steps);
     const unstable = unstableTolerance(global, found.own, shaken.own);
     return judge(claimed, layout, global, found, Math.max(tolerance, unstable));

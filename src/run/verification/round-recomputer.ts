@@ -12,12 +12,15 @@ import type { Claimed, Judgement } from './judge.ts';
 export interface RepeatedRun {
   readonly run: string;
   readonly prepared: PreparedRun;
-  /** For tokens, and a base, as long as the run has checks. */
+  /** Folder for the tokenized data and the base model, kept until verification ends. */
   readonly folder: string;
   readonly threads: number;
 }
 
-/** Computes rounds of islands again, in a thread of its own: the same data in the same order, from what the coordinator knows and the moments that the island has shown. */
+/**
+ * Recomputes island rounds in a worker thread, with the same data order, the coordinator's parameters and the optimizer
+ * state that the island revealed.
+ */
 export class RoundRepeater {
   readonly #run: RepeatedRun;
   #thread: ThreadClient | undefined;
@@ -26,7 +29,7 @@ export class RoundRepeater {
     this.#run = run;
   }
 
-  /** @throws HelioError HELIO-4004 when no training leads to such moments */
+  /** @throws HelioError HELIO-4004 if no training could have produced this optimizer state */
   async repeat(
     { island, device, shard, steps, tokens, update, work, parameters }: HandedInWork,
     moments: Uint8Array,
@@ -52,7 +55,7 @@ export class RoundRepeater {
     return this.#thread.call('repeat', [assignment, global, claimed, moments]);
   }
 
-  /** Nothing is to be done for now: its memory is free. @param isOver nothing will be any more */
+  /** Stops the idle thread to free its memory. @param isOver also deletes the temporary files */
   async rest(isOver = false): Promise<void> {
     const thread = this.#thread;
     this.#thread = undefined;
@@ -61,7 +64,7 @@ export class RoundRepeater {
   }
 }
 
-/** Frozen weights under adapters, as one file: written once, and piece by piece, as the run goes on meanwhile. */
+/** Writes the frozen base weights to one file, once and in chunks, so that the run is not blocked. */
 async function baseOf(prepared: PreparedRun, folder: string): Promise<Assignment['base']> {
   const frozen = frozenFile(prepared);
   if (frozen === null) return null;

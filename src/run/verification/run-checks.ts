@@ -8,40 +8,45 @@ import type { Judgement } from './judge.ts';
 
 export interface RunChecksOptions {
   readonly job: Pick<Job, 'outer'>;
-  /** The chance that a contribution of islands with this invitation is looked at; undefined: they are not paid, and never checked. */
+  /**
+   * Probability of verifying an update from an island with this invitation. Undefined for unpaid islands, which are
+   * never verified.
+   */
   readonly chanceOf: (invitation: string) => number | undefined;
   readonly repeat: (work: HandedInWork, moments: Uint8Array) => Promise<Judgement>;
-  /** Nothing is to be repeated for now. */
+  /** Called when the queue is empty. */
   readonly rest: () => void;
-  /** Rounds that wait to be computed again; more are let pass, as each holds a copy of the model. */
+  /** Queue limit. Each queued round holds a copy of the model, so further rounds go unverified. */
   readonly mostWaiting: number;
-  /** What is known of earlier, and where it is kept. */
+  /** Earlier findings, and a function that saves new ones. */
   readonly findings: Findings;
   readonly keep: (findings: Findings) => void;
-  /** In [0, 1), and not to be foreseen by islands. */
+  /** Uniform in [0, 1), and unpredictable to islands. */
   readonly random: () => number;
   readonly say: (sentence: string) => void;
 }
 
-/** Times in a row that an island may keep silent when it is asked what it began with. */
-const MOST_UNSHOWN = 2;
-/** The same of rounds of which nobody can tell. */
-const MOST_OPEN = 8;
-/** Rounds of its own that an island may be ahead of the run in its data, as one whose work was dropped. */
-const MOST_AHEAD = 4;
-/** How long the last checks of a run may take when it is over. */
-const LAST_MS = 120_000;
+/** Consecutive times that an island may fail to reveal its optimizer state. */
+const MAX_UNREVEALED = 2;
+/** Consecutive inconclusive rounds after which an island's work is rejected. */
+const MAX_INCONCLUSIVE = 8;
+/** Rounds that an island's data position may be ahead of the run, as happens when its updates were dropped. */
+const MAX_ROUNDS_AHEAD = 4;
+/** Timeout for the remaining checks after the run has ended. */
+const FINISH_TIMEOUT_MS = 120_000;
 
-/** The checks of a run's rented islands: which contributions are looked at, and what follows from it. One is computed at a time. */
+/**
+ * Verifies the work of rented islands: samples their updates, recomputes them one at a time, and records the verdicts.
+ */
 export class RunChecks implements WorkChecks {
   readonly #options: RunChecksOptions;
-  readonly #unshown = new Map<string, number>();
-  readonly #open = new Map<string, { readonly island: string; readonly times: number }>();
-  /** Islands whose first contribution is being looked at. */
+  readonly #unrevealed = new Map<string, number>();
+  readonly #inconclusive = new Map<string, { readonly island: string; readonly times: number }>();
+  /** Islands with a check in progress that has not produced a first verdict. */
   readonly #first = new Set<string>();
   #findings: Findings;
   readonly #waiting = new Set<Promise<void>>();
-  /** The one that is computed last. */
+  /** Tail of the recomputation queue. */
   #last: Promise<void> = Promise.resolve();
   #isOver = false;
 
@@ -54,112 +59,122 @@ export class RunChecks implements WorkChecks {
     return invitation !== null && this.#options.chanceOf(invitation) !== undefined;
   }
 
-  /** The first one of an island always is, until one has stood: nobody begins by being paid for nothing. */
+  /** Whether to verify an update. An island's updates are always verified until one has passed. */
   picks({ key, tokens }: Picked, invitation: string): boolean {
     const { handedInTokens } = this.#findings;
     this.#findings = { ...this.#findings, handedInTokens: handedInTokens + tokens };
     if (this.#waiting.size >= this.#options.mostWaiting) return false;
     const known = this.#findings.islands[key];
     const isNew = (known === undefined || known.stood === 0) && !this.#first.has(key);
-    const mustBe = isNew || known?.refuted != null || this.#unshown.has(key) || this.#open.has(key);
-    return mustBe || this.#options.random() < chanceAfter(this.#options.chanceOf(invitation)!, known?.stood ?? 0);
+    const isRequired = isNew || known?.refuted != null || this.#unrevealed.has(key) || this.#inconclusive.has(key);
+    return isRequired || this.#options.random() < chanceAfter(this.#options.chanceOf(invitation)!, known?.stood ?? 0);
   }
 
   check(work: HandedInWork): void {
     const known = this.#findings.islands[work.key]?.refuted;
-    // It has come again.
+    // An island whose work was already rejected has rejoined.
     if (known != null) return work.refute(known);
     this.#first.add(work.key);
-    // At once, as the island keeps them for two rounds. One that is slow to show them holds up no other.
-    const looked = work
+    // Request the optimizer state now, because the island keeps it for only two rounds. A slow island does not block
+    // the queue.
+    const pending = work
       .moments()
-      .then((moments) => this.#inTurn(() => this.#look(work, moments)))
-      .catch((error: unknown) => this.#options.say(`work of ${work.island} could not be checked: ${error}`))
+      .then((moments) => this.#enqueue(() => this.#verify(work, moments)))
+      .catch((error: unknown) => this.#options.say(`could not verify the work of ${work.island}: ${error}`))
       .finally(() => {
-        this.#waiting.delete(looked);
+        this.#waiting.delete(pending);
         this.#first.delete(work.key);
         if (this.#waiting.size === 0) this.#options.rest();
       });
-    this.#waiting.add(looked);
+    this.#waiting.add(pending);
   }
 
-  #inTurn(look: () => Promise<void>): Promise<void> {
-    const mine = this.#last.then(look);
+  #enqueue(task: () => Promise<void>): Promise<void> {
+    const mine = this.#last.then(task);
     this.#last = mine.catch(() => {});
     return mine;
   }
 
-  /** When the run is over: what was begun is finished, if that is soon. */
+  /** Called when the run ends. Waits for pending checks, up to a timeout. */
   async finish(): Promise<void> {
     this.#isOver = true;
     const { size } = this.#waiting;
-    if (size > 0) this.#options.say(`the last work of rented islands is checked: ${size} to go`);
+    if (size > 0) this.#options.say(`verifying the last work of rented islands: ${size} to go`);
     let timer: NodeJS.Timeout | undefined;
     const late = new Promise<void>((resolve) => {
-      timer = setTimeout(resolve, LAST_MS);
+      timer = setTimeout(resolve, FINISH_TIMEOUT_MS);
     });
     await Promise.race([Promise.all(this.#waiting), late]).finally(() => clearTimeout(timer));
-    this.#refuteUnseen();
+    this.#refuteNeverVerified();
     if (Object.keys(this.#findings.islands).length > 0) this.#options.keep(this.#findings);
   }
 
-  /** Of whom nothing could ever be checked, though it was tried: in a short run that would be the way to be paid for nothing. */
-  #refuteUnseen(): void {
-    for (const [key, { island, times }] of this.#open) {
+  /**
+   * Rejects islands whose checks were all inconclusive. Otherwise, dodging checks in a short run would earn payment
+   * without work.
+   */
+  #refuteNeverVerified(): void {
+    for (const [key, { island, times }] of this.#inconclusive) {
       const known = this.#findings.islands[key];
       if (times < 2 || known !== undefined) continue;
-      const refuted = `False work: ${times} rounds were to be checked, and none could be.`;
+      const refuted = `False work: ${times} rounds were selected for verification, and none could be verified.`;
       this.#put(key, { island, stood: 0, tokens: 0, refuted });
       this.#options.say(`${island} is not paid. ${refuted}`);
     }
   }
 
-  async #look(work: HandedInWork, moments: Shown): Promise<void> {
+  async #verify(work: HandedInWork, moments: Shown): Promise<void> {
     const { island, key, runStep, tokens } = work;
-    // Once is enough.
+    // This island's work was already rejected.
     if (this.#findings.islands[key]?.refuted != null) return;
-    if (moments === 'not-shown') return this.#notShown(work);
-    // Whose run is over shows nothing any more.
+    if (moments === 'not-shown') return this.#onNotRevealed(work);
+    // Islands disconnect when the run ends, which is not their fault.
     if (moments === 'cut-off')
-      return this.#isOver ? undefined : this.#leftOpen(work, 'was cut off before it was shown');
-    this.#unshown.delete(key);
-    // There steps may be so short that all lead to the same.
-    if (work.work.place > runStep + MOST_AHEAD * mostInnerSteps(this.#options.job.outer))
-      return this.#leftOpen(work, `began at step ${work.work.place} of its data while the run was at ${runStep}`);
+      return this.#isOver
+        ? undefined
+        : this.#onInconclusive(work, 'was interrupted before its optimizer state arrived');
+    this.#unrevealed.delete(key);
+    // Far ahead in the schedule, the learning rate may be so low that any update would pass.
+    if (work.work.place > runStep + MAX_ROUNDS_AHEAD * mostInnerSteps(this.#options.job.outer))
+      return this.#onInconclusive(
+        work,
+        `began at step ${work.work.place} of its data while the run was at step ${runStep}`,
+      );
     let judgement: Judgement;
     try {
       judgement = await this.#options.repeat(work, moments);
     } catch (error) {
-      // Any other is ours.
+      // Any other error is the host's fault.
       if (!(error instanceof HelioError) || error.code !== 'HELIO-4004') throw error;
       return this.#refute(work, error.what);
     }
     const { repeatedTokens } = this.#findings;
     this.#findings = { ...this.#findings, repeatedTokens: repeatedTokens + tokens };
     if (judgement.verdict === 'false') return this.#refute(work, difference(judgement, work));
-    if (judgement.verdict === 'open') return this.#leftOpen(work, 'is too unstable to be compared');
-    this.#open.delete(key);
+    if (judgement.verdict === 'open') return this.#onInconclusive(work, 'is too numerically unstable to verify');
+    this.#inconclusive.delete(key);
     const known = this.#findings.islands[key] ?? { island, stood: 0, tokens: 0, refuted: null };
     this.#put(key, { ...known, stood: known.stood + 1, tokens: known.tokens + tokens });
   }
 
-  #notShown(work: HandedInWork): void {
+  #onNotRevealed(work: HandedInWork): void {
     const { island, key } = work;
     if (this.#isOver) return;
-    const times = (this.#unshown.get(key) ?? 0) + 1;
-    this.#unshown.set(key, times);
-    if (times >= MOST_UNSHOWN)
-      return this.#refute(work, `asked ${times} times, it has not shown the moments that it says it began with`);
-    this.#options.say(`${island} has not shown what a round of its work began with; its next one is looked at`);
+    const times = (this.#unrevealed.get(key) ?? 0) + 1;
+    this.#unrevealed.set(key, times);
+    if (times >= MAX_UNREVEALED)
+      return this.#refute(work, `it did not reveal its optimizer state after ${times} requests`);
+    this.#options.say(`${island} did not reveal the optimizer state of a round, so its next round will be verified`);
   }
 
-  /** What nobody can tell happens to an honest island now and then, and to one who brings it about all the time. */
-  #leftOpen(work: HandedInWork, why: string): void {
+  /** An honest island has an inconclusive round occasionally. An island that provokes them has them every time. */
+  #onInconclusive(work: HandedInWork, why: string): void {
     const { island, key } = work;
-    const times = (this.#open.get(key)?.times ?? 0) + 1;
-    this.#open.set(key, { island, times });
-    if (times >= MOST_OPEN) return this.#refute(work, `${times} rounds in a row could not be checked: the last ${why}`);
-    this.#options.say(`a round of ${island} ${why}; its next one is looked at`);
+    const times = (this.#inconclusive.get(key)?.times ?? 0) + 1;
+    this.#inconclusive.set(key, { island, times });
+    if (times >= MAX_INCONCLUSIVE)
+      return this.#refute(work, `${times} rounds in a row could not be verified: the last ${why}`);
+    this.#options.say(`a round of ${island} ${why}, so its next round will be verified`);
   }
 
   #refute(work: HandedInWork, what: string): void {
@@ -167,7 +182,7 @@ export class RunChecks implements WorkChecks {
     const reason = `False work: ${what}. ${evidenceOf(work)}`;
     const known = this.#findings.islands[key] ?? { island, stood: 0, tokens: 0 };
     this.#put(key, { ...known, refuted: reason });
-    this.#options.say(`${island} is not paid for ${tokens} tokens and all that waits for its payment. ${reason}`);
+    this.#options.say(`${island} is not paid for ${tokens} tokens or for any other unpaid work. ${reason}`);
     refute(reason.slice(0, 500));
   }
 
@@ -181,12 +196,12 @@ const percent = (share: number): string => `${(100 * share).toPrecision(2)} %`;
 
 function difference(judgement: Judgement, { steps, tokens }: HandedInWork): string {
   const { distance, tolerance, likeness } = judgement;
-  if (tokens > judgement.tokens) return `it claims ${tokens} tokens, and its ${steps} steps have ${judgement.tokens}`;
+  if (tokens > judgement.tokens) return `it claims ${tokens} tokens, but its ${steps} steps have ${judgement.tokens}`;
   if (distance > tolerance)
-    return `computed again, its ${steps} steps lead elsewhere: by ${percent(Math.min(distance, 2))} of the way, where ${percent(tolerance)} is allowed`;
-  return `what it handed in is not what its ${steps} steps lead to (cosine ${likeness?.toFixed(2)})`;
+    return `recomputing its ${steps} steps gives a different result: the relative distance is ${percent(Math.min(distance, 2))}, and ${percent(tolerance)} is allowed`;
+  return `its update does not match the result of its ${steps} steps (cosine ${likeness?.toFixed(2)})`;
 }
 
-/** What the island has signed: with the run's data and its model of that version anybody comes to the same. */
+/** The island's signed claim. Anyone with the run's data and that model version can reproduce the check. */
 const evidenceOf = ({ version, round, hash, work }: HandedInWork): string =>
   `Its round ${round}, from version ${version} of the model and step ${work.place}: contribution ${hash}, moments ${work.moments}, signature ${work.signature}.`;

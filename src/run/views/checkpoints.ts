@@ -10,7 +10,7 @@ import { writeCheckpointModel } from '../checkpoints/checkpoint-model.ts';
 import { sampleModel } from '../checkpoints/sampler.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 
-/** What a run saves of its model while it trains: listed, as files of other programs, and read to by a sample of what it writes. */
+/** Lists a live run's checkpoints, exports them as model folders, and generates a text sample for each. */
 
 type CheckpointRecord = RunRecord & { readonly kind: 'checkpoint' };
 
@@ -22,9 +22,12 @@ export interface CheckpointsOptions {
   readonly record: (record: RunRecord) => void;
 }
 
-/** Writing a model holds this process up by about a second for each gigabyte: larger ones are written at the run's end alone. */
-const MOST_PARAMETERS = 100_000_000;
-/** Samples take at most this share of the time. */
+/**
+ * Writing a model blocks the process for about a second per gigabyte, so larger models are written only when the run
+ * ends.
+ */
+const MAX_PARAMETERS = 100_000_000;
+/** Sampling takes at most this share of the wall time. */
 const SAMPLE_SHARE = 0.05;
 
 export class Checkpoints {
@@ -37,14 +40,14 @@ export class Checkpoints {
     this.#options = options;
   }
 
-  /** Told everything that happens: a checkpoint that is complete is sampled, where the last one was not a moment ago. */
+  /** Called with every record. Samples each completed checkpoint, within the time budget. */
   saw(record: RunRecord): void {
     if (record.kind !== 'checkpoint' || this.#isSampling || performance.now() < this.#nextSampleMs) return;
     const { model, parameterCount } = this.#options.prepared;
-    if (model === null || !isLanguage(model) || parameterCount > MOST_PARAMETERS) return;
+    if (model === null || !isLanguage(model) || parameterCount > MAX_PARAMETERS) return;
     const beganMs = performance.now();
     this.#isSampling = true;
-    // A sample is not worth a run: what fails is left out.
+    // A failed sample is skipped and does not affect the run.
     void this.#sample(record)
       .catch(() => {})
       .finally(() => {
@@ -55,24 +58,24 @@ export class Checkpoints {
 
   async list(): Promise<readonly Checkpoint[]> {
     const { store, prepared } = this.#options;
-    const there = new Set((await store.checkpoints()).map(({ id }) => id));
-    const isSmall = prepared.parameterCount <= MOST_PARAMETERS;
+    const stored = new Set((await store.checkpoints()).map(({ id }) => id));
+    const isSmall = prepared.parameterCount <= MAX_PARAMETERS;
     const { model } = prepared;
     const formats = model !== null && isLanguage(model) ? (['hf', 'gguf'] as const) : (['hf'] as const);
-    return checkpointsIn(store, (id) => (isSmall && there.has(id) ? formats : []));
+    return checkpointsIn(store, (id) => (isSmall && stored.has(id) ? formats : []));
   }
 
-  /** @throws HelioError HELIO-1005 when it is not there any more, or too large */
+  /** @throws HelioError HELIO-1005 if the checkpoint no longer exists or the model is too large */
   async model(id: string): Promise<{ readonly folder: string; release(): void }> {
     const { store, blobs, prepared } = this.#options;
     const found = (await store.checkpoints()).find((each) => each.id === id);
-    if (found === undefined || prepared.parameterCount > MOST_PARAMETERS)
+    if (found === undefined || prepared.parameterCount > MAX_PARAMETERS)
       throw new HelioError(
         'HELIO-1005',
         found === undefined
-          ? `There is no checkpoint ${id} any more.`
-          : `A model of ${prepared.parameterCount} parameters is written at the run's end alone.`,
-        found === undefined ? 'Take a newer one.' : 'Wait for its end, or stop it.',
+          ? `Checkpoint ${id} no longer exists.`
+          : `A model with ${prepared.parameterCount} parameters is written only when the run ends.`,
+        found === undefined ? 'Choose a newer checkpoint.' : 'Wait for the run to end, or stop it.',
       );
     const folder = mkdtempSync(path.join(this.#options.folder, `.checkpoint-${id}-`));
     const release = (): void => rmSync(folder, { recursive: true, force: true });
@@ -102,7 +105,7 @@ export class Checkpoints {
   }
 }
 
-/** What a run's records say of its checkpoints, the newest first. */
+/** The checkpoints in a run's records, newest first. */
 export async function checkpointsIn(
   history: Pick<RunStore, 'records'>,
   formatsOf: (checkpoint: string) => readonly Checkpoint['formats'][number][],

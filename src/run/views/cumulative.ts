@@ -1,6 +1,6 @@
 import { type EnergyInterval, totalOf } from '../../energy/accounting/index.ts';
 
-/** What a run's series have of its energy, each a sum since it began. */
+/** The energy series of a run. Each is cumulative. */
 export const ENERGY_SERIES = [
   'energyWh',
   'sunWh',
@@ -23,20 +23,19 @@ const sumsOf = ({ computeWh, attributionalG, counterfactual }: EnergyInterval): 
 });
 
 /**
- * What was used and emitted until each moment; within an interval it grows evenly.
- *
- * @param books of one home, the oldest first
- * @param momentsMs the earliest first
+ * Cumulative energy and emissions at each time, interpolated linearly within an interval.
+ * @param intervals one home's energy log, oldest first
+ * @param momentsMs times in ascending order
  */
-export function cumulative(books: readonly EnergyInterval[], momentsMs: readonly number[]): readonly EnergySums[] {
+export function cumulative(intervals: readonly EnergyInterval[], momentsMs: readonly number[]): readonly EnergySums[] {
   const before: Record<string, number> = Object.fromEntries(ENERGY_SERIES.map((name) => [name, 0]));
   let next = 0;
   return momentsMs.map((atMs) => {
-    for (; next < books.length && books[next]!.endMs <= atMs; next++) {
-      const own = sumsOf(books[next]!);
+    for (; next < intervals.length && intervals[next]!.endMs <= atMs; next++) {
+      const own = sumsOf(intervals[next]!);
       for (const name of ENERGY_SERIES) before[name]! += own[name];
     }
-    const open = books[next];
+    const open = intervals[next];
     const share = open === undefined ? 0 : Math.max(0, (atMs - open.startMs) / (open.endMs - open.startMs));
     const part = open === undefined || share === 0 ? undefined : sumsOf(open);
     return Object.fromEntries(

@@ -5,9 +5,9 @@ import { siteClockOf } from '../folder/stored-homes.ts';
 import { growth, runSeries, sums } from './run-series.ts';
 import type { RunSource } from './run-source.ts';
 
-/** The run as columns: any of its sums can be the x-axis. */
+/** The run's curves in columns. Any cumulative column can be the x-axis. */
 export async function curveOf(source: RunSource, points: number): Promise<Curve> {
-  // Costs in different currencies are not added: the curve has the largest.
+  // Costs in different currencies are not added. The curve uses the currency that covers the most energy.
   const [cost] = [...(source.now().energy?.cost ?? [])].sort((a, b) => b.wh - a.wh);
   const currency = cost?.currency ?? null;
   const costs = currency === null ? 'cost' : costName(currency);

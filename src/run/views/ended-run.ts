@@ -25,7 +25,7 @@ import { machineOf } from './machine-of.ts';
 import { type Replayed, type ReplayedIsland, replay } from './replay-log.ts';
 import type { IslandHome, RunNow, RunSource } from './run-source.ts';
 
-/** What hosting it has cost, as far as it is needed here. */
+/** The fields of `costs.json` that are needed here. */
 interface Costs {
   readonly startedAt?: string;
   readonly cpuS?: number;
@@ -34,9 +34,8 @@ interface Costs {
 }
 
 /**
- * A run that nobody hosts here, read from its folder. Nothing in it is changed.
- *
- * @param hosted whether it goes on in another process
+ * Opens a run that this process does not host, read-only, from its folder.
+ * @param hosted whether another process is hosting it
  */
 export async function openEndedRun(
   folder: string,
@@ -44,7 +43,7 @@ export async function openEndedRun(
 ): Promise<RunSource & { close(): Promise<void> }> {
   const run = path.basename(folder);
   const job = keptJobOf(folder);
-  // One that goes on elsewhere has the summary of when it was stopped.
+  // If another process has resumed the run, its summary is outdated.
   const summary = hosted ? undefined : readSummary(folder);
   const costs = readJson<Costs>(path.join(folder, 'costs.json')) ?? {};
   const startedAt = summary?.startedAt ?? costs.startedAt;
@@ -76,8 +75,8 @@ export async function openEndedRun(
   const refuse = (): never => {
     throw new HelioError(
       'HELIO-1006',
-      `Nobody hosts ${run} here: this page only shows it.`,
-      `To go on with it: \`${resumeCommand(folder)}\`.`,
+      `${run} is not hosted here, so this page is read-only.`,
+      `To resume the run: \`${resumeCommand(folder)}\`.`,
     );
   };
   return {
@@ -93,7 +92,11 @@ export async function openEndedRun(
     checkpoints: () => checkpointsOf({ folder, job, summary, now, history }),
     model: async (checkpoint) => {
       if (checkpoint !== FINAL || !hasModel(folder))
-        throw new HelioError('HELIO-1005', `${run} has no checkpoint ${checkpoint}.`, 'Ask for the list of them.');
+        throw new HelioError(
+          'HELIO-1005',
+          `${run} has no checkpoint ${checkpoint}.`,
+          'Request the list of checkpoints.',
+        );
       return { folder, release: () => {} };
     },
     possible: () => [],
@@ -111,20 +114,20 @@ const changedAtS = (file: string): number => statSync(file).mtimeMs / 1000;
 const endedAtS = (folder: string, { simulated }: EndedSummary): number =>
   simulated === undefined ? changedAtS(path.join(folder, 'summary.json')) : Date.parse(simulated.endedAt) / 1000;
 
-/** Coordinators of earlier versions kept no series of the run as a whole. */
+/** Returns undefined for a store without run-level series, which earlier versions did not write. */
 async function withTotals(stored: StoredHistory | undefined): Promise<StoredHistory | undefined> {
   if (stored === undefined) return undefined;
   const query = { names: ['wallS'], islands: [''], fromS: 0, toS: Number.MAX_SAFE_INTEGER, resolutionS: 600 } as const;
   try {
     if ((await stored.series(query)).length > 0) return stored;
   } catch {
-    // Damaged, or of another version: the records beside it tell the same.
+    // The store is damaged or from another version. The log files have the same information.
   }
   await stored.close();
   return undefined;
 }
 
-/** What a run that is over has trained. */
+/** Checkpoint ID of a finished run's model. */
 const FINAL = 'final';
 
 async function checkpointsOf({
@@ -152,12 +155,12 @@ async function checkpointsOf({
       formats: isLanguage ? ['hf', 'gguf'] : ['hf'],
       sample: text === undefined ? (last?.sample ?? null) : { prompt, text },
     },
-    // The last one holds the same model.
+    // The last checkpoint is the same as the final model.
     ...earlier.filter((checkpoint) => checkpoint !== last),
   ];
 }
 
-/** The command that shows what the model can do; null after a simulation, which has none. */
+/** A command to try out the model. Null after a simulation, which produces no model. */
 function useOf(folder: string, job: Job, { simulated }: EndedSummary): string | null {
   if (simulated !== undefined) return null;
   const writes = existsSync(path.join(folder, 'tokenizer.json'));
@@ -177,7 +180,7 @@ function concluded(
     standing: {
       state: status,
       reason: 'run-is-over',
-      next: { what: status === 'interrupted' ? 'It can go on where it was stopped.' : reason, atS: null },
+      next: { what: status === 'interrupted' ? 'The run can be resumed where it stopped.' : reason, atS: null },
       fix: status === 'finished' ? use : resumeCommand(folder),
     },
     startedAtS,
@@ -230,10 +233,13 @@ function islandOf(
   };
 }
 
-/** Summaries of earlier versions have no energy of each island. */
+/** Summaries of earlier versions have no per-island energy. */
 const NO_FACTORS = { wattsPerCore: 0, intensityGPerKWh: 0 };
 
-/** Islands of a run without a summary, as its records have them. @param hosted another process has it, and its islands are where they said last */
+/**
+ * The islands of a run without a summary, from its records.
+ * @param hosted whether another process hosts the run; if so, islands keep their last recorded status
+ */
 function islandsOf(
   { islands }: Replayed,
   job: Job,
@@ -255,14 +261,14 @@ function islandsOf(
           }
         : {
             status: 'gone' as const,
-            standing: standing('gone', 'coordinator-restarted', 'It continues when the run does.'),
+            standing: standing('gone', 'coordinator-restarted', 'The island continues when the run is resumed.'),
           }),
       ...machineOf(machines.get(name)),
       step: total.step,
       tokens: total.tokens,
       tokensPerS: null,
       share: all === 0 ? 0 : total.tokens / all,
-      // Sent and received are the island's here, and the coordinator's there.
+      // The coordinator counts traffic from its own side, so swap the directions.
       sentBytes: bytes.get(name)?.receivedBytes ?? island.sentBytes,
       receivedBytes: bytes.get(name)?.sentBytes ?? island.receivedBytes,
       timeS: {
@@ -289,23 +295,23 @@ function unfinished(
     job.energy,
   );
   const phase = replayed.phase?.phase ?? 'gathering';
-  const told: Standing = hosted
+  const runStatus: Standing = hosted
     ? {
         state: phase,
         reason: 'hosted-elsewhere',
-        next: { what: 'Another process hosts it: its own page shows it as it goes.', atS: null },
+        next: { what: 'Another process hosts this run. Its dashboard shows live progress.', atS: null },
         fix: `heliotrope status ${path.basename(folder)}`,
       }
     : {
         state: 'suspended',
         reason: 'host-ended',
-        next: { what: 'It goes on where it was as soon as somebody resumes it.', atS: null },
+        next: { what: 'The run continues where it stopped when it is resumed.', atS: null },
         fix: resumeCommand(folder),
       };
   const sent = islands.reduce((sum, island) => sum + island.sentBytes + island.receivedBytes, 0);
   return {
     state: hosted ? phase : 'suspended',
-    standing: told,
+    standing: runStatus,
     startedAtS,
     endedAtS: hosted ? null : startedAtS + replayed.wallS,
     runStep: replayed.runStep,

@@ -9,44 +9,47 @@ import { lineOf } from './run.ts';
 import type { RunSource, Runs } from './run-source.ts';
 import { withHomes } from './with-homes.ts';
 
-/** Runs whose histories are open at once: each is a file, or memory. */
-const MOST_OPEN = 16;
+/** Maximum number of open histories. Each holds a file or memory. */
+const MAX_OPEN = 16;
 
 interface Opened {
-  readonly mark: Mark;
+  readonly mark: FileStamp;
   readonly run: Promise<RunSource & { close(): Promise<void> }>;
-  /** Until then it is good, unless the run has ended since. */
+  /** The cached run is valid until this time, unless the run ends first. */
   keepMs: number;
 }
 
-/** A run that another process hosts changes all the time, and a long one takes seconds to read: reading takes at most this share of the time. */
+/**
+ * A run hosted by another process changes constantly and can take seconds to read. Rereading takes at most this share
+ * of the wall time.
+ */
 const READING_SHARE = 0.05;
-const LEAST_KEPT_MS = 2_000;
+const MIN_CACHE_MS = 2_000;
 const keepUntil = (beganMs: number): number => {
   const nowMs = performance.now();
-  return nowMs + Math.max(LEAST_KEPT_MS, (nowMs - beganMs) / READING_SHARE);
+  return nowMs + Math.max(MIN_CACHE_MS, (nowMs - beganMs) / READING_SHARE);
 };
 
-/** The runs of a folder, read when they are asked for. */
+/** The runs in a directory, read on demand and cached. */
 export class EndedRuns implements Runs {
   readonly #runs: string;
   readonly #isShown: (run: string) => boolean;
-  /** The one that was asked for last stands last. */
+  /** LRU cache: the most recently used run is last. */
   readonly #open = new Map<string, Opened>();
-  readonly #lines = new Map<string, { readonly mark: Mark; readonly line: RunLine; readonly keepMs: number }>();
+  readonly #lines = new Map<string, { readonly mark: FileStamp; readonly line: RunLine; readonly keepMs: number }>();
 
-  /** @param isShown leaves out those that somebody else shows */
+  /** @param isShown filters out runs that another source lists */
   constructor(runs: string, isShown: (run: string) => boolean = () => true) {
     this.#runs = runs;
     this.#isShown = isShown;
   }
 
-  /** The newest first. */
+  /** Run names, newest first. */
   names(): readonly string[] {
     return newestRuns(this.#runs).filter(this.#isShown);
   }
 
-  /** One that cannot be read is left out: it must not hide the others. */
+  /** Skips runs that cannot be read, so that one damaged run does not hide the others. */
   async list(): Promise<readonly RunLine[]> {
     const lines: RunLine[] = [];
     for (const name of this.names()) {
@@ -58,9 +61,9 @@ export class EndedRuns implements Runs {
 
   async #line(name: string): Promise<RunLine> {
     const folder = path.join(this.#runs, name);
-    const mark = markOf(folder);
+    const mark = stampOf(folder);
     const known = this.#lines.get(name);
-    if (known !== undefined && isGood(known, mark)) return known.line;
+    if (known !== undefined && isFresh(known, mark)) return known.line;
     const beganMs = performance.now();
     const run = withHomes(await openEndedRun(folder));
     try {
@@ -72,21 +75,21 @@ export class EndedRuns implements Runs {
     }
   }
 
-  /** @throws HelioError when its folder cannot be read */
+  /** @throws HelioError if the run's folder cannot be read */
   async find(run: string): Promise<RunSource | undefined> {
     const name = run === 'latest' ? latestRun(this.#runs) : run;
     if (name === undefined || !listRuns(this.#runs).includes(name)) return undefined;
     const folder = path.join(this.#runs, name);
-    const mark = markOf(folder);
+    const mark = stampOf(folder);
     const known = this.#open.get(name);
-    const isKept = known !== undefined && isGood(known, mark);
+    const isCached = known !== undefined && isFresh(known, mark);
     this.#open.delete(name);
-    if (known !== undefined && !isKept) void close(known);
-    const opened = isKept ? known : this.#read(folder, mark);
+    if (known !== undefined && !isCached) void close(known);
+    const opened = isCached ? known : this.#read(folder, mark);
     this.#open.set(name, opened);
-    // What cannot be read now may be whole in a moment.
+    // Failures are not cached, because the folder may be in the middle of a write.
     opened.run.catch(() => this.#open.get(name) === opened && this.#open.delete(name));
-    while (this.#open.size > MOST_OPEN) {
+    while (this.#open.size > MAX_OPEN) {
       const [oldest, closing] = this.#open.entries().next().value!;
       this.#open.delete(oldest);
       void close(closing);
@@ -94,7 +97,7 @@ export class EndedRuns implements Runs {
     return opened.run;
   }
 
-  #read(folder: string, mark: Mark): Opened {
+  #read(folder: string, mark: FileStamp): Opened {
     const beganMs = performance.now();
     const run = openEndedRun(folder).then((source) => {
       opened.keepMs = keepUntil(beganMs);
@@ -107,8 +110,8 @@ export class EndedRuns implements Runs {
   async submit(): Promise<never> {
     throw new HelioError(
       'HELIO-1006',
-      'These runs are only shown here, and no others are taken.',
-      'Start a host that takes some: `heliotrope serve`.',
+      'This dashboard is read-only and does not accept runs.',
+      'Start a host that does: `heliotrope serve`.',
     );
   }
 
@@ -119,21 +122,21 @@ export class EndedRuns implements Runs {
   }
 }
 
-/** Whoever still reads from it has a while. */
+/** Grace period for requests that are still reading an evicted run. */
 const CLOSE_MS = 30_000;
 const close = async ({ run }: Opened): Promise<void> => {
   const opened = await run.catch(() => undefined);
   if (opened !== undefined) setTimeout(() => void opened.close(), CLOSE_MS).unref();
 };
 
-/** What a run was read from: when one of these files changes, it is read anew. */
-interface Mark {
-  /** And whether another process goes on with it. */
+/** Modification times and sizes of a run's files. A change invalidates the cache. */
+interface FileStamp {
+  /** Also includes whether another process hosts the run. */
   readonly summary: string;
   readonly others: string;
 }
 
-function markOf(folder: string): Mark {
+function stampOf(folder: string): FileStamp {
   const of = (name: string): string => {
     const stats = statSync(path.join(folder, name), { throwIfNoEntry: false });
     return stats === undefined ? '' : `${stats.mtimeMs} ${stats.size}`;
@@ -141,5 +144,5 @@ function markOf(folder: string): Mark {
   return { summary: `${isHosted(folder)} ${of('summary.json')}`, others: `${of('run.yaml')}|${of('metrics.jsonl')}` };
 }
 
-const isGood = ({ mark, keepMs }: Pick<Opened, 'mark' | 'keepMs'>, now: Mark): boolean =>
+const isFresh = ({ mark, keepMs }: Pick<Opened, 'mark' | 'keepMs'>, now: FileStamp): boolean =>
   mark.summary === now.summary && (mark.others === now.others || performance.now() < keepMs);

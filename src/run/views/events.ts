@@ -5,7 +5,7 @@ import type { Events, EventView, Run } from '../../report/api-schema.ts';
 import { describeRecord } from '../../report/describe-record.ts';
 import type { RunSource } from './run-source.ts';
 
-/** What happened, as sentences, with what helps. */
+/** The event log: records as sentences, each with a severity and a suggested command. */
 
 export interface EventsQuery {
   readonly search?: string | undefined;
@@ -15,11 +15,11 @@ export interface EventsQuery {
   readonly most: number;
 }
 
-/** Records that are read at a time, and how often: a search for what never happened ends, and can be gone on with. */
-const READ = 1_000;
-const MOST_READS = 20;
-/** Of one moment, in which thousands may lose their connection, no more are told. */
-const MOST_EVENTS = 1_000;
+/** Records per read, and reads per request. A search without matches ends early, and the client can continue it. */
+const RECORDS_PER_READ = 1_000;
+const MAX_READS = 20;
+/** Hard limit per page, because thousands of islands can disconnect at the same timestamp. */
+const MAX_EVENTS = 1_000;
 
 const isKind = (kind: string): kind is RecordKind => (RECORD_KINDS as readonly string[]).includes(kind);
 
@@ -35,17 +35,22 @@ export async function eventsOf(
   const events: EventView[] = [];
   let untilS = before;
   let toS: number | null = null;
-  for (let reads = 0; reads < MOST_READS; reads++) {
-    const records = await readBefore(source, kinds, untilS, isFiltered ? READ : Math.min(READ, 2 * most + 10));
+  for (let reads = 0; reads < MAX_READS; reads++) {
+    const records = await readBefore(
+      source,
+      kinds,
+      untilS,
+      isFiltered ? RECORDS_PER_READ : Math.min(RECORDS_PER_READ, 2 * most + 10),
+    );
     toS ??= records.at(-1)?.atS ?? null;
     for (const record of records.toReversed()) {
       const event = eventOf(record, now);
       if (event === undefined || !concerns(record.record, event, island)) continue;
       if (wanted !== '' && !`${event.island ?? ''} ${event.kind} ${event.sentence}`.toLowerCase().includes(wanted))
         continue;
-      // What happened in the same moment is not torn apart: whoever asks on names that moment.
+      // Events with the same timestamp stay on one page, because the timestamp is the paging cursor.
       const last = events.at(-1)?.atS;
-      if ((events.length >= most && event.atS !== last) || events.length >= MOST_EVENTS)
+      if ((events.length >= most && event.atS !== last) || events.length >= MAX_EVENTS)
         return { fromS: last!, toS, events };
       events.push(event);
     }
@@ -55,7 +60,10 @@ export async function eventsOf(
   return { fromS: untilS, toS, events };
 }
 
-/** The newest before that moment, the oldest first. Of the oldest moment all or none, where there are others. */
+/**
+ * The newest records before `toS`, oldest first. A possibly incomplete oldest timestamp is dropped, unless it is the
+ * only one.
+ */
 async function readBefore(
   { history }: RunSource,
   kinds: readonly RecordKind[],
@@ -74,27 +82,27 @@ function concerns(record: RunRecord, { island }: EventView, asked: string | unde
   return record.kind === 'checkpoint' && record.missing.includes(asked);
 }
 
-type RunAtPresent = Pick<Run, 'run' | 'state'> & Pick<Standing, 'fix'>;
+type CurrentRun = Pick<Run, 'run' | 'state'> & Pick<Standing, 'fix'>;
 
-/** Undefined for what only the charts need. */
-function eventOf({ atS, record }: KeptRecord, now: RunAtPresent): EventView | undefined {
+/** Undefined for records that only the charts use. */
+function eventOf({ atS, record }: KeptRecord, now: CurrentRun): EventView | undefined {
   const sentence = describeRecord({ ...record, atS });
   if (sentence === undefined) return undefined;
   const island = 'island' in record ? record.island : null;
-  return { atS, kind: record.kind, island, sentence, ...weightOf(record, now) };
+  return { atS, kind: record.kind, island, sentence, ...severityOf(record, now) };
 }
 
-/** How much it matters to whoever hosts the run, and what he can do about it. */
-function weightOf(record: RunRecord, { run, state, fix }: RunAtPresent): Pick<EventView, 'level' | 'fix'> {
+/** A record's severity for the operator, and the command that helps. */
+function severityOf(record: RunRecord, { run, state, fix }: CurrentRun): Pick<EventView, 'level' | 'fix'> {
   const of = (level: EventView['level'], fix: string | null = null) => ({ level, fix });
   switch (record.kind) {
     case 'phase': {
       const { phase } = record;
-      // What has passed needs no help any more.
-      const isSo = state === phase;
-      if (phase === 'failed') return of('problem', isSo ? fix : null);
-      if (phase === 'interrupted') return of('attention', isSo ? fix : null);
-      if (phase === 'paused') return of(isSo ? 'attention' : 'info', isSo ? fix : null);
+      // Suggest a fix only while the run is still in that phase.
+      const isCurrent = state === phase;
+      if (phase === 'failed') return of('problem', isCurrent ? fix : null);
+      if (phase === 'interrupted') return of('attention', isCurrent ? fix : null);
+      if (phase === 'paused') return of(isCurrent ? 'attention' : 'info', isCurrent ? fix : null);
       return of(phase === 'finished' || phase === 'training' ? 'good' : 'info');
     }
     case 'island':

@@ -3,10 +3,10 @@ import type { IslandDetail } from '../../report/api-schema.ts';
 import type { HomeRecord } from '../../simulate/home-records.ts';
 import type { IslandHome } from './run-source.ts';
 
-/** An island's name is a part of a path here. */
+/** The island name becomes part of a file path, so it must be validated. */
 const NAME = /^[a-z0-9][a-z0-9-]{0,62}$/;
 
-/** The days of a home whose books are in the run's folder; undefined where there are none. */
+/** The daily energy data of a home whose log is in the run's folder, or undefined if there is none. */
 export function homeOf(folder: string, island: string): IslandHome | undefined {
   if (!NAME.test(island)) return undefined;
   const records = readHomeRecords(folder, island);

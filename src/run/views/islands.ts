@@ -3,10 +3,10 @@ import { siteClockOf } from '../folder/stored-homes.ts';
 import { type IslandsQuery, type Listed, listed } from './listed.ts';
 import type { RunSource } from './run-source.ts';
 
-/** A page of the list of islands. */
+/** One page of a run's islands. */
 export const islandsOf = (source: RunSource, query: IslandsQuery): Listed => listed(source.islands(), query);
 
-/** For the map: those whose owners say where they are. */
+/** Island locations for the map, where owners have published them. */
 export function placesOf(source: RunSource): Places {
   const atS = siteClockOf(source)(source.now().endedAtS ?? Date.now() / 1000);
   const places: Places = { atS, island: [], status: [], latitudeDeg: [], longitudeDeg: [], elsewhere: 0 };

@@ -14,7 +14,7 @@ export interface Listed {
   readonly islands: readonly IslandView[];
 }
 
-/** A page of a list of islands: by the host, or by a report that has them all. */
+/** Filters, sorts and pages islands. Used by the host and by the offline report. */
 export function listed(
   islands: readonly IslandView[],
   { search = '', status, sort, descending, from, most }: IslandsQuery,
@@ -22,7 +22,7 @@ export function listed(
   const wanted = search.toLowerCase();
   const found = islands.filter((each) => (status === undefined || each.status === status) && matches(each, wanted));
   const order = ORDERS[sort];
-  const sorted = found.toSorted((a, b) => (descending ? -1 : 1) * (order(a, b) || inNames(a, b)));
+  const sorted = found.toSorted((a, b) => (descending ? -1 : 1) * (order(a, b) || byName(a, b)));
   return { total: found.length, islands: sorted.slice(from, from + most) };
 }
 
@@ -30,13 +30,16 @@ const matches = ({ island, standing, machine }: IslandView, wanted: string): boo
   wanted === '' ||
   [island, standing.reason, standing.next?.what, machine?.device].some((text) => text?.toLowerCase().includes(wanted));
 
-/** island-2 before island-10. One collator: making one for each pair costs a hundred times as much. */
+/**
+ * Natural order: island-2 before island-10. The collator is shared, because creating one per comparison is 100 times
+ * slower.
+ */
 const { compare } = new Intl.Collator('en', { numeric: true });
-const inNames = (a: IslandView, b: IslandView): number => compare(a.island, b.island);
+const byName = (a: IslandView, b: IslandView): number => compare(a.island, b.island);
 const STATUSES: readonly IslandView['status'][] = ['training', 'joining', 'away', 'gone'];
 
 const ORDERS: Readonly<Record<IslandsQuery['sort'], (a: IslandView, b: IslandView) => number>> = {
-  island: inNames,
+  island: byName,
   status: (a, b) => STATUSES.indexOf(a.status) - STATUSES.indexOf(b.status),
   tokens: (a, b) => a.tokens - b.tokens,
   tokensPerS: (a, b) => (a.tokensPerS ?? -1) - (b.tokensPerS ?? -1),

@@ -1,54 +1,53 @@
 import { within } from '../../coordinator/store/retry.ts';
 
-/** An answer that is good for a while: many pages ask the same, and each costs a look into the store. */
+/** A cached result with an expiry. Many pages request the same data, and each request would query the store. */
 
-interface Remembered {
+interface CacheEntry {
   readonly untilMs: number;
   readonly value: Promise<unknown>;
 }
 
-const known = new WeakMap<object, Map<string, Remembered>>();
-/** Different questions about one thing. */
-const MOST = 64;
+const caches = new WeakMap<object, Map<string, CacheEntry>>();
+/** Maximum cache entries per owner. */
+const MAX_ENTRIES = 64;
 
-/** @param about it is forgotten with this */
-export function remembered<T>(about: object, question: string, forMs: number, make: () => Promise<T>): Promise<T> {
-  const answers = known.get(about) ?? new Map<string, Remembered>();
-  known.set(about, answers);
-  const before = answers.get(question);
+/** Caches the result of `make` for `ttlMs`. @param owner the entries are garbage-collected with this object */
+export function remembered<T>(owner: object, key: string, ttlMs: number, make: () => Promise<T>): Promise<T> {
+  const entries = caches.get(owner) ?? new Map<string, CacheEntry>();
+  caches.set(owner, entries);
+  const before = entries.get(key);
   if (before !== undefined && before.untilMs > performance.now()) return before.value as Promise<T>;
-  answers.delete(question);
-  if (answers.size >= MOST) answers.delete(answers.keys().next().value!);
+  entries.delete(key);
+  if (entries.size >= MAX_ENTRIES) entries.delete(entries.keys().next().value!);
   const value = make();
-  answers.set(question, { untilMs: performance.now() + forMs, value });
-  // What failed is tried anew.
-  value.catch(() => answers.delete(question));
+  entries.set(key, { untilMs: performance.now() + ttlMs, value });
+  // Failures are not cached.
+  value.catch(() => entries.delete(key));
   return value;
 }
 
-/** A person waits for a list. */
-const SOON_MS = 1_000;
+/** Timeout before falling back to the last known value, because a user is waiting. */
+const TIMEOUT_MS = 1_000;
 const last = new WeakMap<object, Map<string, unknown>>();
 
 /**
- * The same of a store that may be away: what it does not answer soon is as it was when it last answered.
- *
- * @param never where it has not answered yet
+ * A cached read of a store that may be unavailable. Returns the last known value if the store fails or is slow.
+ * @param fallback returned if the store has never responded
  */
 export async function lastKnown<T>(
-  about: object,
-  question: string,
-  forMs: number,
-  never: T,
+  owner: object,
+  key: string,
+  ttlMs: number,
+  fallback: T,
   make: () => Promise<T>,
 ): Promise<T> {
-  const answers = last.get(about) ?? new Map<string, unknown>();
-  last.set(about, answers);
-  const asked = remembered(about, question, forMs, async () => {
+  const entries = last.get(owner) ?? new Map<string, unknown>();
+  last.set(owner, entries);
+  const pending = remembered(owner, key, ttlMs, async () => {
     const answer = await make();
-    answers.set(question, answer);
+    entries.set(key, answer);
     return answer;
   });
-  // What is wrong with the store its own users say.
-  return within(asked, SOON_MS).catch(() => (answers.has(question) ? (answers.get(question) as T) : never));
+  // Store errors are reported by the store's other users.
+  return within(pending, TIMEOUT_MS).catch(() => (entries.has(key) ? (entries.get(key) as T) : fallback));
 }

@@ -10,35 +10,34 @@ import { runIdentity } from '../folder/run-identity.ts';
 import { runPublicKeyOf } from '../folder/run-key.ts';
 import type { RunSource } from './run-source.ts';
 
-/** Bytes of a row of a batch before training can begin: each is read from a piece of its own, packed. */
+/** Estimated download per batch row before training can start. Each row comes from its own compressed chunk. */
 const ROW_BYTES = 64 * 1024;
 
 /**
- * What a run asks of an island, for whoever has an invitation to it: before he lets his machine work, he is told for what.
- *
- * @throws HelioError HELIO-4003 when the invitation is none, is over, or is for another run
+ * What a run requires of an island. An invited user sees this before agreeing to train.
+ * @throws HelioError HELIO-4003 if the invitation is missing, invalid, expired or for another run
  */
 export async function offerOf(source: RunSource, invitation: string | undefined, nowS: number): Promise<Offer> {
   if (invitation === undefined)
     throw new HelioError(
       'HELIO-4003',
-      'The address has no invitation.',
-      'Ask the host for one, and open the whole link.',
+      'The link contains no invitation.',
+      "Ask the host's operator for an invitation, and open the complete link.",
     );
   const { run, folder, job, parameters } = source;
   const publicKey = await runPublicKeyOf(folder);
   await readInvitation(invitation, publicKey, runIdentity(job.name, folder), nowS);
   const { state, islands, tokens } = source.now();
   const closed = CLOSED[state];
-  // Only islands of this package ask: the loops of others know what they train.
+  // Only built-in islands request an offer, and they cannot train an external model.
   const isOpen = closed === undefined && !isExternal(job) && !isQuestion(job);
   const { what, remedy } = onlyPyTorch();
-  const notHere = isQuestion(job) ? TABLES_ALONE : `${what} ${remedy}`;
+  const unsupported = isQuestion(job) ? NEEDS_TABLE : `${what} ${remedy}`;
   return {
     run,
     version: VERSION,
     isOpen,
-    why: isOpen ? null : (closed ?? notHere),
+    why: isOpen ? null : (closed ?? unsupported),
     isPrivate: job.data.private,
     unit: unitOf(job),
     parameters,
@@ -50,21 +49,22 @@ export async function offerOf(source: RunSource, invitation: string | undefined,
   };
 }
 
-/** Of a question: a browser tab has no tables. */
-const TABLES_ALONE =
-  'This run asks a question about tables. Answer it with a table of yours: heliotrope join LINK --data ./records.csv';
+/** A browser tab cannot answer a federated query, because it has no tables. */
+const NEEDS_TABLE =
+  'This run asks a question about tables. Answer it with your own table: heliotrope join LINK --data ./records.csv';
 
-/** Runs that take no island now: why, and what whoever was invited can do. */
+/** For each state in which a run accepts no islands: the reason, and what the invited user can do. */
 const CLOSED: Readonly<Record<string, string>> = {
-  finished: 'The run is over, and its model is trained. Ask its host for another one to join.',
-  interrupted: 'The run was stopped. Ask its host whether it goes on, or for another one to join.',
-  failed: 'The run has failed. Its host can mend it: this page sees when it goes on.',
-  suspended: 'The run is paused. This page sees when it goes on.',
+  finished: "The run has finished. Ask the host's operator for an invitation to another run.",
+  interrupted:
+    "The run was stopped. Ask the host's operator whether it will resume, or for an invitation to another run.",
+  failed: "The run has failed. This page updates if the host's operator resumes it.",
+  suspended: 'The run is paused. This page updates when it resumes.',
 };
 
-/** Of the two directions the larger one. */
+/** Bytes per merge in the larger of the two directions. */
 function mergeBytes({ outer }: RunSource['job'], parameters: number): number {
-  // As if it were one array: within a few bytes of what its tensors take.
+  // Treating the model as one tensor is accurate to a few bytes.
   const all = { name: 'all', shape: [parameters], elements: parameters, role: 'other' } as const;
   const whole = { index: 0, elements: parameters, tensors: [all] };
   const down = mergedCodec(outer);

@@ -5,16 +5,16 @@ import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 
 /**
- * Where the built pages of the dashboard are. The package has them; in a clone they are built when their sources have changed, in a process of its own: a run does not
- * wait for its pages.
+ * The folder of the built dashboard. The package ships it. In a clone, a background process rebuilds it if its sources
+ * have changed, so that runs do not wait.
  */
 export function pagesFolder(packageFolder: string): string {
   const script = path.join(packageFolder, 'scripts/build-web.mjs');
-  if (existsSync(script)) void buildWhereOld(script);
+  if (existsSync(script)) void buildIfStale(script);
   return path.join(packageFolder, 'dist/web');
 }
 
-/** The same for who needs them now. */
+/** Like {@link pagesFolder}, but waits for the build if there is none yet. */
 export async function builtPages(packageFolder: string): Promise<string> {
   const folder = path.join(packageFolder, 'dist/web');
   const script = path.join(packageFolder, 'scripts/build-web.mjs');
@@ -23,7 +23,7 @@ export async function builtPages(packageFolder: string): Promise<string> {
   return folder;
 }
 
-async function buildWhereOld(script: string): Promise<void> {
+async function buildIfStale(script: string): Promise<void> {
   const { isWebCurrent } = (await import(pathToFileURL(script).href)) as { readonly isWebCurrent: () => boolean };
   if (!isWebCurrent())
     spawn(process.execPath, [script], { stdio: 'ignore' })

@@ -13,9 +13,7 @@ import { agreementPoints } from '../../coordinator/store/telemetry.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { streamMetrics } from '../../report/metrics.ts';
 
-/**
- * What an island's records say of it: as much of an island as sums need.
- */
+/** The part of an island's state that can be rebuilt from its records. */
 export interface ReplayedIsland extends Pick<Island, 'status' | 'progress' | 'past' | 'energy' | 'measured'> {
   readonly reason: string;
   readonly sentBytes: number;
@@ -23,14 +21,14 @@ export interface ReplayedIsland extends Pick<Island, 'status' | 'progress' | 'pa
 }
 
 export interface Replayed {
-  /** In memory. */
+  /** An in-memory store. */
   readonly history: Pick<RunStore, 'records' | 'series' | 'close'>;
   readonly islands: ReadonlyMap<string, ReplayedIsland>;
   readonly runStep: number;
   readonly merges: number;
   readonly phase: (RunRecord & { readonly kind: 'phase' }) | undefined;
   readonly validation: (RunRecord & { readonly kind: 'evaluation' }) | undefined;
-  /** Seconds of all processes that hosted it. */
+  /** Wall time summed over all processes that hosted the run. */
   readonly wallS: number;
 }
 
@@ -42,10 +40,10 @@ export interface ReplayOptions {
   readonly isLocal: boolean;
 }
 
-const KEPT_AT_ONCE = 2_000;
-/** Looks at the run as a whole in all: with thousands of islands each costs something. */
-const LOOKS = 4_000;
-/** A record may be a little older than the one before. */
+const BATCH_SIZE = 2_000;
+/** Approximate number of samples of the run's totals. Each sample iterates over all islands. */
+const TOTALS_SAMPLES = 4_000;
+/** Tolerance for records that are slightly out of order. */
 const DISORDER_S = 5;
 
 const NEW: ReplayedIsland = {
@@ -57,19 +55,22 @@ const NEW: ReplayedIsland = {
   receivedBytes: 0,
 };
 
-/** Reads `metrics.jsonl` into a store in memory, as the coordinator would have kept it: for runs of earlier versions, and those whose database is elsewhere or in use. */
+/**
+ * Rebuilds a run's history in memory from `metrics.jsonl`. Used for runs of earlier versions, and for runs whose
+ * database is remote or locked.
+ */
 export async function replay(options: ReplayOptions): Promise<Replayed> {
   const { folder, job, startedAtS, coordinatorCpuS, isLocal } = options;
   const store = await SqlRunStore.open(openSqlite(':memory:'), job.name);
   const downsampler = new Downsampler();
   const islands = new Map<string, ReplayedIsland>();
   const records: KeptRecord[] = [];
-  let [runStep, merges, offsetS, wallS, lookedS] = [0, 0, 0, 0, Number.NEGATIVE_INFINITY];
+  let [runStep, merges, offsetS, wallS, sampledS] = [0, 0, 0, 0, Number.NEGATIVE_INFINITY];
   let phase: Replayed['phase'];
   let validation: Replayed['validation'];
 
-  const look = (): void => {
-    lookedS = wallS;
+  const sampleTotals = (): void => {
+    sampledS = wallS;
     let [sentBytes, receivedBytes] = [0, 0];
     for (const island of islands.values()) {
       sentBytes += island.sentBytes;
@@ -80,12 +81,12 @@ export async function replay(options: ReplayOptions): Promise<Replayed> {
     const totals = runTotals({ islands: islands.values(), runStep, energy, sentBytes, wallS });
     downsampler.addPoints('', totals, startedAtS + wallS);
   };
-  const keep = async (): Promise<void> => {
+  const flush = async (): Promise<void> => {
     await store.keep({ records: records.splice(0), buckets: downsampler.take(Number.MAX_SAFE_INTEGER) });
   };
 
   for await (const { atS: sinceS, sentBytes, receivedBytes, ...record } of streamMetrics(folder)) {
-    // Each process that hosted it counts from its own beginning.
+    // Each host process's clock starts at zero.
     if (sinceS + offsetS + DISORDER_S < wallS) offsetS = wallS;
     wallS = Math.max(wallS, sinceS + offsetS);
     const atS = startedAtS + wallS;
@@ -117,13 +118,13 @@ export async function replay(options: ReplayOptions): Promise<Replayed> {
         downsampler.add('', { validationLoss: record.loss }, atS);
       }
     }
-    if (wallS - lookedS >= Math.max(1, wallS / LOOKS)) look();
-    if (records.length >= KEPT_AT_ONCE || downsampler.waiting >= KEPT_AT_ONCE) await keep();
+    if (wallS - sampledS >= Math.max(1, wallS / TOTALS_SAMPLES)) sampleTotals();
+    if (records.length >= BATCH_SIZE || downsampler.waiting >= BATCH_SIZE) await flush();
     downsampler.tick(atS);
   }
-  look();
+  sampleTotals();
   downsampler.closeFinest();
-  await keep();
+  await flush();
   return { history: store, islands, runStep, merges, phase, validation, wallS };
 }
 
@@ -134,9 +135,9 @@ function withRecord(island: ReplayedIsland, record: RunRecord): ReplayedIsland {
     case 'energy':
       return { ...island, energy: { accounts: [{ account: 'all', totals: record.totals }] } };
     case 'progress': {
-      // A process of its counts from its own beginning.
-      const isAnew = record.progress.tokens < (island.progress?.tokens ?? 0);
-      return { ...island, progress: record.progress, past: isAnew ? totalProgress(island) : island.past };
+      // An island's counters restart at zero with each process.
+      const hasRestarted = record.progress.tokens < (island.progress?.tokens ?? 0);
+      return { ...island, progress: record.progress, past: hasRestarted ? totalProgress(island) : island.past };
     }
     default:
       return island;

@@ -2,18 +2,18 @@ import type { Replay } from '../../report/api-schema.ts';
 import { siteClockOf } from '../folder/stored-homes.ts';
 import type { RunSource } from './run-source.ts';
 
-/** Of a long run the newest. */
-const MOST_CHANGES = 10_000;
+/** For a long run, only the newest changes are returned. */
+const MAX_CHANGES = 10_000;
 
-/** What became of its islands, change by change. */
+/** The status changes of a run's islands, in order. */
 export async function replayOf(source: RunSource): Promise<Replay> {
   const clock = siteClockOf(source);
   const { startedAtS, endedAtS } = source.now();
-  const records = await source.history.records({ kinds: ['island'], most: MOST_CHANGES });
-  const places = new Map<string, number>();
-  const isWhole = records.length < MOST_CHANGES;
+  const records = await source.history.records({ kinds: ['island'], most: MAX_CHANGES });
+  const indexes = new Map<string, number>();
+  const isComplete = records.length < MAX_CHANGES;
   const replay: Replay = {
-    fromS: clock((isWhole ? startedAtS : null) ?? records[0]?.atS ?? 0),
+    fromS: clock((isComplete ? startedAtS : null) ?? records[0]?.atS ?? 0),
     toS: clock(endedAtS ?? Date.now() / 1_000),
     islands: [],
     atS: [],
@@ -22,13 +22,13 @@ export async function replayOf(source: RunSource): Promise<Replay> {
   };
   for (const { atS, record } of records) {
     if (record.kind !== 'island') continue;
-    const place = places.get(record.island) ?? places.size;
-    if (place === places.size) {
-      places.set(record.island, place);
+    const index = indexes.get(record.island) ?? indexes.size;
+    if (index === indexes.size) {
+      indexes.set(record.island, index);
       replay.islands.push(record.island);
     }
     replay.atS.push(clock(atS));
-    replay.island.push(place);
+    replay.island.push(index);
     replay.status.push(record.status);
   }
   return replay;

@@ -1,35 +1,34 @@
 import { joinPoints, type Point, type ResolutionS, RUN_RESOLUTIONS } from '../../coordinator/store/downsample.ts';
 import type { RunSource } from './run-source.ts';
 
-/** The run's own series, whole, in a bounded number of rows: what every curve is drawn from. */
+/** Reads a run's time series in a bounded number of rows. All curves are drawn from it. */
 
-/** When its stretch of time begins, and what there is of it. */
+/** A time bucket: its start, and the values in it. */
 export interface SeriesRow {
   readonly atS: number;
   readonly points: Readonly<Record<string, Point>>;
 }
 
 /**
- * As fine as it was kept, of a long run coarser; the oldest first.
- *
- * @param most rows of the answer, for equal stretches of the time in which it was hosted: a run that rested for a month is drawn like any other
+ * The series at the finest stored resolution that fits, oldest first.
+ * @param maxRows rows cover equal spans of hosted time, so a month-long pause does not distort the curve
  */
 export async function runSeries(
   source: RunSource,
   names: readonly string[],
-  most: number,
+  maxRows: number,
 ): Promise<readonly SeriesRow[]> {
   const { wallS } = source.now();
-  const coarse = RUN_RESOLUTIONS.findLastIndex(({ resolutionS }) => (2 * wallS) / resolutionS >= most);
+  const coarse = RUN_RESOLUTIONS.findLastIndex(({ resolutionS }) => (2 * wallS) / resolutionS >= maxRows);
   let rows: SeriesRow[] = [];
   let untilS = Number.MAX_SAFE_INTEGER;
-  // What is older than the finer ones are kept, or from before a long rest, is there in coarser ones.
+  // Older data, as from before a long pause, exists only at coarser resolutions.
   for (const { resolutionS } of RUN_RESOLUTIONS.slice(Math.max(0, coarse))) {
     const older = await rowsOf(source, [...new Set([...names, 'wallS'])], resolutionS, untilS);
     rows = [...older, ...rows];
     untilS = rows[0]?.atS ?? untilS;
   }
-  return rows.length <= most ? rows : fewer(rows, wallS / most, most);
+  return rows.length <= maxRows ? rows : downsample(rows, wallS / maxRows, maxRows);
 }
 
 async function rowsOf(
@@ -49,20 +48,20 @@ async function rowsOf(
   return [...rows].sort(([a], [b]) => a - b).map(([atS, points]) => ({ atS, points }));
 }
 
-function fewer(rows: readonly SeriesRow[], eachS: number, most: number): readonly SeriesRow[] {
+function downsample(rows: readonly SeriesRow[], eachS: number, maxRows: number): readonly SeriesRow[] {
   const joined: SeriesRow[] = [];
-  let stretch = -1;
+  let bucket = -1;
   for (const [i, wallS] of sums(rows, 'wallS', 0).entries()) {
-    const own = Math.min(most - 1, Math.floor(wallS / eachS));
+    const own = Math.min(maxRows - 1, Math.floor(wallS / eachS));
     const { atS, points } = rows[i]!;
-    if (own > stretch) joined.push({ atS, points });
+    if (own > bucket) joined.push({ atS, points });
     else joined.push({ atS, points: joinPoints(joined.pop()!.points, points) });
-    stretch = Math.max(stretch, own);
+    bucket = Math.max(bucket, own);
   }
   return joined;
 }
 
-/** Values of a sum, which is what it was where a row says nothing of it; `missing` before the first. */
+/** Values of a cumulative series, carried forward over gaps. `missing` is used before the first value. */
 export function sums<T>(rows: readonly SeriesRow[], name: string, missing: T): (number | T)[] {
   let last: number | T = missing;
   return rows.map(({ points }) => {
@@ -71,7 +70,7 @@ export function sums<T>(rows: readonly SeriesRow[], name: string, missing: T): (
   });
 }
 
-/** What a sum grew by in each row. */
+/** The increase of a cumulative series in each row. */
 export function growth(rows: readonly SeriesRow[], name: string): number[] {
   const values = sums(rows, name, 0);
   return values.map((value, i) => value - (values[i - 1] ?? 0));

@@ -5,45 +5,44 @@ import type { Checkpoint, IslandDetail, IslandView, Run, RunCommand, RunLine, Si
 import type { Submission } from '../lifecycle/submitted-run.ts';
 
 /**
- * One run as the API needs it, alive or over: what is only known at this moment is asked of it here; how it came there is read from its store, alike for both. The API
- * makes its answers of that (`api/`), and decides who may ask and do what.
+ * The API's interface to one run, live or ended. It provides the current state directly, and the history through the
+ * run's store. Authorization is left to the API.
  */
 export interface RunSource {
-  /** The name of its folder, by which paths name it. */
+  /** The name of the run's folder, used in URL paths. */
   readonly run: string;
   readonly folder: string;
-  /** Its run file, as it was resolved. */
+  /** The resolved run file. */
   readonly job: Job;
   readonly parameters: number;
-  /** Asked once a second while a page is open: it must be cheap with ten thousand islands. */
+  /** Called once a second per open page, so it must be cheap with ten thousand islands. */
   now(): RunNow;
-  /** Of all islands that it knows, also those that are gone. */
+  /** All known islands, including those that have left. */
   islands(): readonly IslandView[];
-  /** How good the model is at each site, where each measures it on examples of its own; not for everybody who sees the run. */
+  /** Model quality on each federation site's own examples. Not every viewer of the run may see it. */
   sites(): readonly Site[];
-  /** What only that island's page shows; undefined where nobody can tell. */
+  /** Details for the island's own page, or undefined if they are unknown. */
   home(island: string): Promise<IslandHome | undefined>;
-  /** Records and series. */
+  /** Records and time series. */
   readonly history: Pick<RunStore, 'records' | 'series'>;
-  /** The newest first. */
+  /** Newest first. */
   checkpoints(): Promise<readonly Checkpoint[]>;
   /**
-   * The model as it was then, in Hugging Face's layout, in a folder that stays until it is released.
-   *
-   * @throws HelioError HELIO-1005 when there is no such checkpoint any more
+   * A checkpoint's model in the Hugging Face layout, in a folder that exists until it is released.
+   * @throws HelioError HELIO-1005 if the checkpoint no longer exists
    */
   model(checkpoint: string): Promise<{ readonly folder: string; release(): void }>;
-  /** What can be done with it now, by somebody who may. */
+  /** The actions that the run's current state allows. */
   possible(): readonly RunAction[];
-  /** @throws HelioError when that is not possible now: it says why */
+  /** @throws HelioError if the current state does not allow the command */
   act(command: RunCommand): Promise<void>;
-  /** Makes an invitation. @returns its link */
+  /** Creates an invitation. @returns its link */
   invite(terms: { readonly uses: number; readonly expiresS: number }): Promise<string>;
-  /** Of a run that is alive; each carries the label `run`. */
+  /** Prometheus metrics of a live run, labeled by `run`. */
   readonly metrics?: Registry;
 }
 
-/** What the API cannot read from the run file or the store. */
+/** The current state, which is in neither the run file nor the store. */
 export type RunNow = Pick<
   Run,
   | 'state'
@@ -72,12 +71,15 @@ export type IslandHome = Pick<IslandDetail, 'timeZone' | 'day' | 'forecast' | 'm
 
 export type RunAction = Run['may'][number];
 
-/** All runs that one address shows. */
+/** All runs that one server exposes. */
 export interface Runs {
-  /** A line of each, the newest first (`lineOf` makes one). */
+  /** One list entry per run (see `lineOf`), newest first. */
   list(): Promise<readonly RunLine[]>;
-  /** `latest` is the newest. @throws HelioError when its folder cannot be read */
+  /** `latest` names the newest run. @throws HelioError if the run's folder cannot be read */
   find(run: string): Promise<RunSource | undefined>;
-  /** Begins another. @returns its name and a link for islands @throws HelioError what is wrong with it, or that no runs are taken here */
+  /**
+   * Starts a new run. @returns its name and an invitation link
+   * @throws HelioError if the submission is invalid or the server accepts no runs
+   */
   submit(submission: Submission): Promise<{ readonly run: string; readonly invitation: string }>;
 }

@@ -4,16 +4,16 @@ import { isExternal } from '../../protocol/run-file/external.ts';
 import { isQuestion, unitOf } from '../../protocol/run-file/job.ts';
 import type { Run, RunLine } from '../../report/api-schema.ts';
 import { questionSentence } from '../../report/question-text.ts';
-import { duration, integer, roughly, watthours } from '../../util/format.ts';
+import { count, duration, roughly, watthours } from '../../util/format.ts';
 import { simulationOf } from '../folder/folder-simulation.ts';
 import { lastKnown } from './memoize.ts';
 import type { RunSource } from './run-source.ts';
 
-/** A run at a glance: what it does, whether that is good, and what comes next. */
+/** Number of validation losses in a sparkline. */
 
-const SPARKS = 40;
+const SPARKLINE_POINTS = 40;
 
-/** Its line in the list of runs. */
+/** The run's entry in the list of runs. */
 export async function lineOf(source: RunSource): Promise<RunLine> {
   const now = source.now();
   const { state, standing, startedAtS, endedAtS, runStep, islands, tokens, tokensPerS, energy } = now;
@@ -40,11 +40,14 @@ export async function lineOf(source: RunSource): Promise<RunLine> {
 }
 
 async function newestLosses({ history }: RunSource): Promise<readonly number[]> {
-  const evaluations = await history.records({ kinds: ['evaluation'], most: SPARKS });
+  const evaluations = await history.records({ kinds: ['evaluation'], most: SPARKLINE_POINTS });
   return evaluations.flatMap(({ record }) => (record.kind === 'evaluation' ? [record.loss] : []));
 }
 
-/** @param may what whoever asks may do at all */
+/**
+ * The overview of a run: its state, its trend and what happens next.
+ * @param may whether the visitor is allowed an action
+ */
 export async function runOf(source: RunSource, may: (action: Run['may'][number]) => boolean): Promise<Run> {
   const line = await lineOf(source);
   const { job } = source;
@@ -69,12 +72,12 @@ export async function runOf(source: RunSource, may: (action: Run['may'][number])
 
 function modelOf({ model }: RunSource['job']): string {
   const name = model.architecture === 'external' ? 'PyTorch' : model.architecture;
-  if (model.personal !== undefined) return `${name}, the last layer each island's own`;
+  if (model.personal !== undefined) return `${name}, with a personal last layer per island`;
   const from = model.base ?? model.weights;
   return from === undefined ? name : `${name}, from ${nameOfModel(from)}`;
 }
 
-/** By the newest two against the two before: a single one that is a little worse says nothing. */
+/** Compares the last two losses with the two before, because a single increase may be noise. */
 export function isFalling(losses: readonly number[]): boolean {
   const many = Math.min(2, Math.floor(losses.length / 2));
   const sum = (some: readonly number[]): number => some.reduce((all, loss) => all + loss, 0);
@@ -94,39 +97,41 @@ function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null): s
     case 'preparing':
       return reason;
     case 'gathering':
-      return `It waits for islands: ${islands.training + islands.joining} of ${job.islands} are there.`;
+      return `Waiting for islands: ${islands.training + islands.joining} of ${job.islands} have joined.`;
     case 'measuring':
-      return `The model is measured on held-out data at ${at}.`;
+      return `Evaluating the model on held-out data at ${at}.`;
     case 'training': {
       const { training } = islands;
-      const who =
-        training === 0 ? 'It is training' : training === 1 ? '1 island trains' : `${integer(training)} islands train`;
+      const subject =
+        training === 0
+          ? 'The run is training'
+          : `${count(training, 'island')} ${training === 1 ? 'is' : 'are'} training`;
       const left = endsAtS === null ? '' : ` About ${roughly(endsAtS - Date.now() / 1000)} left.`;
       const newest = losses.at(-1);
-      if (newest === undefined) return `${who}${loss}.${left}`;
+      if (newest === undefined) return `${subject}${loss}.${left}`;
       const trend = losses.length === 1 ? '' : isFalling(losses) ? ' and falling' : ', and no longer falling';
-      return `${who}: the loss is ${newest.toFixed(3)}${trend}.${left}`;
+      return `${subject}: the loss is ${newest.toFixed(3)}${trend}.${left}`;
     }
     case 'paused':
-      return `Nobody trains it now, at ${at}${loss}. ${reason}`.trim();
+      return `No island is training right now, at ${at}${loss}. ${reason}`.trim();
     case 'concluding':
-      return `It has ended at ${at}, and its model is being measured and saved.`;
+      return `Training ended at ${at}. The model is being evaluated and saved.`;
     case 'suspended':
-      return `It ${standing.reason === 'paused-by-operator' ? 'is paused' : 'rests'} at ${at}${loss}. ${reason}`.trim();
+      return `The run is ${standing.reason === 'paused-by-operator' ? 'paused' : 'suspended'} at ${at}${loss}. ${reason}`.trim();
     case 'finished':
       return finishedSentence(line, loss.replace(/^, (validation )?/, ': '), duration(source.now().wallS));
     case 'interrupted':
-      return `It was stopped at ${at}${loss}.`;
+      return `The run was stopped at ${at}${loss}.`;
     case 'failed':
-      return `It failed at ${at}${loss}: ${reason}.`;
+      return `The run failed at ${at}${loss}: ${reason}.`;
   }
 }
 
 function finishedSentence({ standing, energyWh, simulation }: RunLine, loss: string, time: string): string {
   const energy = energyWh === null ? null : watthours(energyWh);
   if (simulation?.kind === 'world')
-    return `The simulated run is over, after ${time}${energy === null ? '' : ` and ${energy}`}.`;
-  const result = `${standing.fix === null ? 'It is over' : 'The model is trained'}${loss}, after ${time}`;
+    return `The simulated run finished after ${time}${energy === null ? '' : ` and ${energy}`}.`;
+  const result = `${standing.fix === null ? 'The run has finished' : 'The model is trained'}${loss}, after ${time}`;
   if (energy === null) return `${result}.`;
   return simulation == null ? `${result} and ${energy}.` : `${result}. Its simulated homes used ${energy}.`;
 }

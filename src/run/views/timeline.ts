@@ -8,21 +8,24 @@ type Span = Timeline['islands'][number]['spans'][number];
 export interface TimelineQuery {
   readonly fromS?: number | undefined;
   readonly toS?: number | undefined;
-  /** Only this one. */
+  /** Restricts the timeline to one island. */
   readonly island?: string | undefined;
   readonly from: number;
   readonly most: number;
 }
 
-/** Buckets of time that an island's row is made of at most. */
-const MOST_BUCKETS = 500;
-/** Merges of one answer: the newest. */
-const MOST_MERGES = 2_000;
-/** What an island counts seconds of, and what it is doing then. */
+/** Maximum time buckets per island. */
+const MAX_BUCKETS = 500;
+/** Only this many of the newest merges are returned. */
+const MAX_MERGES = 2_000;
+/** Maps each island time counter to an activity. */
 const COUNTED = { computeS: 'train', evaluateS: 'train', exchangeS: 'exchange', waitS: 'wait' } as const;
 type Counted = keyof typeof COUNTED;
 
-/** What islands did. When they came and went is known to the moment; what they did meanwhile by what they counted most seconds of. */
+/**
+ * Island activity over time. Joins and departures are exact. In between, each bucket shows the activity that took the
+ * most time.
+ */
 export async function timelineOf(
   source: RunSource,
   { from, most, island: only, ...range }: TimelineQuery,
@@ -34,30 +37,30 @@ export async function timelineOf(
   const known = only === undefined ? all : all.filter(({ island }) => island === only);
   const names = known.slice(from, from + most).map(({ island }) => island);
   const { resolutionS } =
-    RESOLUTIONS.find((each) => (toS - fromS) / each.resolutionS <= MOST_BUCKETS) ?? RESOLUTIONS.at(-1)!;
+    RESOLUTIONS.find((each) => (toS - fromS) / each.resolutionS <= MAX_BUCKETS) ?? RESOLUTIONS.at(-1)!;
   const counted = await source.history.series({
     names: Object.keys(COUNTED),
     islands: names,
-    // One more, as what is counted is a difference.
+    // One extra bucket, because activities are differences of cumulative counters.
     fromS: fromS - resolutionS,
     toS,
     resolutionS,
   });
   const busy = Map.groupBy(counted, ({ island }) => island);
-  const comings = Map.groupBy(
+  const changes = Map.groupBy(
     (await source.history.records({ kinds: ['island'] })).flatMap(({ atS, record }) =>
       record.kind === 'island' ? [{ ...record, atS }] : [],
     ),
     ({ island }) => island,
   );
-  const merges = await source.history.records({ kinds: ['merge'], fromS, most: MOST_MERGES });
+  const merges = await source.history.records({ kinds: ['merge'], fromS, most: MAX_MERGES });
   return {
     fromS,
     toS,
     total: known.length,
     islands: names.map((island) => ({
       island,
-      spans: spansOf(comings.get(island) ?? [], doings(busy.get(island) ?? [], resolutionS), fromS, toS),
+      spans: spansOf(changes.get(island) ?? [], dominantActivities(busy.get(island) ?? [], resolutionS), fromS, toS),
     })),
     merges: merges.flatMap(({ atS, record }) =>
       record.kind === 'merge' && atS <= toS
@@ -74,21 +77,21 @@ export async function timelineOf(
   };
 }
 
-interface Doing {
+interface ActivitySpan {
   readonly activity: Activity;
   readonly fromS: number;
   readonly toS: number;
 }
 
-/** For each bucket of time, what most of it went to. */
-function doings(points: readonly SeriesPoint[], resolutionS: number): readonly Doing[] {
+/** The dominant activity in each time bucket. */
+function dominantActivities(points: readonly SeriesPoint[], resolutionS: number): readonly ActivitySpan[] {
   const before = new Map<string, number>();
   const buckets = [...Map.groupBy(points, ({ atS }) => atS)].sort(([a], [b]) => a - b);
   return buckets.flatMap(([atS, some]) => {
     const seconds: Record<string, number> = {};
     for (const { name, last, min } of some) {
       const activity = COUNTED[name as Counted];
-      // After a new start it counts from nothing.
+      // The counter restarts at zero when the island restarts.
       const since = before.get(name) ?? min;
       seconds[activity] = (seconds[activity] ?? 0) + (last >= since ? last - since : last);
       before.set(name, last);
@@ -99,13 +102,18 @@ function doings(points: readonly SeriesPoint[], resolutionS: number): readonly D
   });
 }
 
-interface Coming {
+interface StatusChange {
   readonly atS: number;
   readonly status: 'joining' | 'training' | 'away' | 'gone';
   readonly reason: string;
 }
 
-function spansOf(comings: readonly Coming[], doing: readonly Doing[], fromS: number, toS: number): Span[] {
+function spansOf(
+  changes: readonly StatusChange[],
+  activities: readonly ActivitySpan[],
+  fromS: number,
+  toS: number,
+): Span[] {
   const spans: Span[] = [];
   const add = (span: Span): void => {
     const [begin, end] = [Math.max(fromS, span.fromS), Math.min(toS, span.toS)];
@@ -115,13 +123,13 @@ function spansOf(comings: readonly Coming[], doing: readonly Doing[], fromS: num
       spans[spans.length - 1] = { ...last, toS: end };
     else spans.push({ ...span, fromS: begin, toS: end });
   };
-  for (const [i, { atS, status, reason }] of comings.entries()) {
-    const endS = comings[i + 1]?.atS ?? toS;
+  for (const [i, { atS, status, reason }] of changes.entries()) {
+    const endS = changes[i + 1]?.atS ?? toS;
     if (status === 'away' || status === 'gone') add({ activity: status, fromS: atS, toS: endS, reason });
     else if (status === 'joining') add({ activity: 'wait', fromS: atS, toS: endS, reason });
     else {
       let at = atS;
-      for (const each of doing) {
+      for (const each of activities) {
         if (each.toS <= at || each.fromS >= endS) continue;
         if (each.fromS > at) add({ activity: 'wait', fromS: at, toS: each.fromS, reason: null });
         add({ ...each, fromS: Math.max(at, each.fromS), toS: Math.min(endS, each.toS), reason: null });

@@ -9,20 +9,20 @@ import { type KeptHomes, readKeptHomes } from '../folder/stored-homes.ts';
 import { cumulative, ENERGY_SERIES } from './cumulative.ts';
 import type { RunSource } from './run-source.ts';
 
-/** Books of homes that still train are read anew this often. */
+/** How often the energy logs of a live run's homes are reread. */
 const FRESH_MS = 5_000;
 const known = new WeakMap<RunSource, RunSource>();
 
 /**
- * A run whose islands live in simulated homes: what they used is what their homes' books say, on their clock, and not what this machine needed to simulate it. Any
- * other run is as it was.
+ * For a run in simulated homes, replaces the energy figures with those from the homes' energy logs, on the homes'
+ * clock. Other runs are returned unchanged.
  */
 export function withHomes<Source extends RunSource>(source: Source): Source {
   const before = known.get(source);
   if (before !== undefined) return before as Source;
   const kept = readKeptHomes(source.folder);
   if (kept === undefined) return source;
-  const own = ownPart(source, kept);
+  const own = overridesFor(source, kept);
   const whole = new Proxy(source, {
     get(target, name) {
       if (Object.hasOwn(own, name)) return own[name as keyof typeof own];
@@ -34,13 +34,13 @@ export function withHomes<Source extends RunSource>(source: Source): Source {
   return whole;
 }
 
-function ownPart(source: RunSource, { homes, clock }: KeptHomes) {
+function overridesFor(source: RunSource, { homes, clock }: KeptHomes) {
   const places = new Map(homes.map((home) => [home.name, home]));
-  let read: { readonly atMs: number; readonly books: Books } | undefined;
-  const books = (): Books => {
+  let read: { readonly atMs: number; readonly books: EnergyLogs } | undefined;
+  const books = (): EnergyLogs => {
     const nowMs = performance.now();
     const isFresh = read !== undefined && (source.now().endedAtS !== null || nowMs - read.atMs < FRESH_MS);
-    if (!isFresh) read = { atMs: nowMs, books: readBooks(source, homes) };
+    if (!isFresh) read = { atMs: nowMs, books: readEnergyLogs(source, homes) };
     return read!.books;
   };
 
@@ -53,15 +53,15 @@ function ownPart(source: RunSource, { homes, clock }: KeptHomes) {
   }
 
   const series: RunSource['history']['series'] = async (query) => {
-    const asked = ENERGY_SERIES.filter((name) => query.names.includes(name));
-    if (asked.length === 0 || query.islands?.includes('') !== true) return source.history.series(query);
-    const others = query.names.filter((name) => !(asked as readonly string[]).includes(name));
+    const wanted = ENERGY_SERIES.filter((name) => query.names.includes(name));
+    if (wanted.length === 0 || query.islands?.includes('') !== true) return source.history.series(query);
+    const others = query.names.filter((name) => !(wanted as readonly string[]).includes(name));
     const found = await source.history.series({ ...query, names: [...new Set([...others, 'wallS'])] });
     const rows = found.filter(({ name, island }) => name === 'wallS' && island === '');
     const momentsMs = rows.map(({ atS }) => siteMs(clock, (atS + query.resolutionS) * 1000));
     const sums = books().intervals.map((each) => cumulative(each, momentsMs));
     const own = rows.flatMap(({ atS }, i) =>
-      asked.map((name) => pointOf(name, atS, total(sums.map((each) => each[i]![name])))),
+      wanted.map((name) => pointOf(name, atS, total(sums.map((each) => each[i]![name])))),
     );
     return [...found.filter(({ name }) => others.includes(name)), ...own];
   };
@@ -78,13 +78,13 @@ function ownPart(source: RunSource, { homes, clock }: KeptHomes) {
   };
 }
 
-interface Books {
+interface EnergyLogs {
   readonly intervals: readonly (readonly EnergyInterval[])[];
   readonly totals: ReadonlyMap<string, EnergyTotals>;
   readonly energy: RunEnergy;
 }
 
-function readBooks(source: RunSource, homes: KeptHomes['homes']): Books {
+function readEnergyLogs(source: RunSource, homes: KeptHomes['homes']): EnergyLogs {
   const intervals = homes.map(({ name }) => readHomeIntervals(source.folder, name));
   const totals = intervals.map((each) => each.map((one) => totalsOfRecord(one)).reduce(sumOfTotals, NO_TOTALS));
   return {
@@ -94,7 +94,7 @@ function readBooks(source: RunSource, homes: KeptHomes['homes']): Books {
   };
 }
 
-/** Of simulated islands alone: their coordinator and their network take nothing. */
+/** The energy of simulated islands only, with none for the coordinator or the network. */
 export const energyOf = (homes: readonly EnergyTotals[], { job }: Pick<RunSource, 'job'>): RunEnergy =>
   withHost(
     {

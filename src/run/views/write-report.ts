@@ -14,36 +14,34 @@ import { sitesOf } from './sites.ts';
 import { timelineOf } from './timeline.ts';
 import { withHomes } from './with-homes.ts';
 
-/**
- * `report.html`: the pages of the dashboard in one file, with all that they would ask a host. Somebody who has nothing but that file sees the run as it was seen.
- */
+/** Writes `report.html`: the dashboard as one offline file, with the API responses that it needs embedded. */
 
-/** What stands in such a page, for `web/src/data/saved.ts`. */
+/** The data embedded in the report, read by the dashboard's offline data source. */
 export interface Saved {
-  /** The page that it opens with. */
+  /** The initial route. */
   readonly start: string;
-  /** By path, some with their query. */
+  /** API responses by path, some including the query string. */
   readonly answers: Readonly<Record<string, unknown>>;
 }
 
-/** Islands that have a page of their own in it, and that are listed. */
-const MOST_PAGES = 64;
-const MOST_LISTED = 1_000;
-const PLACE = '<!--saved-->';
+/** Maximum numbers of islands with their own page, and in the list. */
+const MAX_ISLAND_PAGES = 64;
+const MAX_LISTED = 1_000;
+const PLACEHOLDER = '<!--saved-->';
 
-/** @param beside other runs, which it is compared with */
+/** @param beside other runs to compare with */
 export async function writeReport(folder: string, beside: readonly string[] = []): Promise<void> {
   const file = path.join(await builtPages(PACKAGE_FOLDER), 'report.html');
-  // Only a clone whose pages do not build has none.
+  // Missing only in a clone whose dashboard fails to build.
   if (!existsSync(file)) return;
   const answers: Record<string, unknown> = {};
   const lines = [];
   for (const each of [folder, ...beside]) {
-    // Whoever has ended a run still holds its lock while the report is written.
+    // The caller still holds the run's lock, so the run must not be treated as hosted elsewhere.
     const run = await openEndedRun(each, false);
     try {
       const whole = withHomes(run);
-      await answer(whole, answers);
+      await collectResponses(whole, answers);
       lines.push(await lineOf(whole));
     } finally {
       await run.close();
@@ -56,11 +54,11 @@ export async function writeReport(folder: string, beside: readonly string[] = []
   const page = readFileSync(file, 'utf8');
   writeWhole(
     path.join(folder, 'report.html'),
-    page.replace(PLACE, () => `<script type="application/json" id="saved">${saved}</script>`),
+    page.replace(PLACEHOLDER, () => `<script type="application/json" id="saved">${saved}</script>`),
   );
 }
 
-async function answer(source: RunSource, answers: Record<string, unknown>): Promise<void> {
+async function collectResponses(source: RunSource, answers: Record<string, unknown>): Promise<void> {
   const keep = (part: string, value: unknown): void => {
     answers[`/v1/runs/${encodeURIComponent(source.run)}${part}`] = value;
   };
@@ -69,7 +67,7 @@ async function answer(source: RunSource, answers: Record<string, unknown>): Prom
   keep('/curve', await curveOf(source, 1_000));
   keep('/energy', await energyCurveOf(source, 300));
   keep('/timeline', await timelineOf(source, { from: 0, most: 24 }));
-  // The files lie beside the report.
+  // No download links: the model files are next to the report.
   keep(
     '/checkpoints',
     (await source.checkpoints()).map((checkpoint) => ({ ...checkpoint, formats: [] })),
@@ -81,9 +79,9 @@ async function answer(source: RunSource, answers: Record<string, unknown>): Prom
     '/sites',
     sitesOf(source, () => true),
   );
-  keep('/islands', islands.slice(0, MOST_LISTED));
+  keep('/islands', islands.slice(0, MAX_LISTED));
   keep('/file', readFileSync(path.join(source.folder, 'run.yaml'), 'utf8'));
-  for (const island of islands.slice(0, MOST_PAGES)) {
+  for (const island of islands.slice(0, MAX_ISLAND_PAGES)) {
     const { island: name } = island;
     const home = (await source.home(name)) ?? { day: [], forecast: null, mode: null };
     keep(`/islands/${encodeURIComponent(name)}`, { ...island, ...home, may: [] });

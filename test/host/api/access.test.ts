@@ -15,8 +15,8 @@ beforeEach(async () => {
 const NOBODY = { run: null, island: null } as const;
 const cookieOf = (answer: Response): string => answer.headers.get('set-cookie')!.split(';')[0]!;
 
-describe('a link', () => {
-  it('opens one browser, once: two that come at the same time are one', async () => {
+describe('a sign-in link', () => {
+  it('works once, even for concurrent requests', async () => {
     const { ask, post, grants } = apiOver(runs);
     const { secret } = grants.make({ kind: 'link', name: 'x', role: 'operator', ...NOBODY, forS: 60 });
     const answers = await Promise.all([1, 2, 3].map(() => ask('/v1/session', post({ code: secret }))));
@@ -36,7 +36,7 @@ describe('a link', () => {
     expect((await ask('/v1/runs', { headers: { cookie } })).status).toBe(401);
   });
 
-  it('is too old after its time, is no token, and a session outlasts the process', async () => {
+  it('expires and is not a token, and its session survives a restart', async () => {
     const { ask, post, grants } = apiOver(runs);
     const { secret } = new Grants(runs, () => Date.now() / 1000 - 100).make({
       kind: 'link',
@@ -53,7 +53,7 @@ describe('a link', () => {
     expect((await askNext('/v1/runs', { headers: { cookie } })).status).toBe(200);
   });
 
-  it('sets a cookie that only encrypted connections carry, where there are such', async () => {
+  it('sets a Secure cookie when TLS is on', async () => {
     const { ask, post, grants } = apiOver(runs, { secure: true });
     const { secret } = grants.make({ kind: 'link', name: 'x', role: 'viewer', ...NOBODY, forS: 60 });
     const answer = await ask('/v1/session', post({ code: secret }, { host: 'localhost:7420' }));
@@ -61,8 +61,8 @@ describe('a link', () => {
   });
 });
 
-describe('who asks', () => {
-  it('sees and does what his role lets him', async () => {
+describe('a visitor', () => {
+  it('can see and do only what the role allows', async () => {
     const acted: RunCommand[] = [];
     const { as, post } = apiOver(runs, {
       runs: await acting(acted),
@@ -84,7 +84,7 @@ describe('who asks', () => {
     expect(acted).toEqual([{ kind: 'island', island: 'attic', what: 'pause' }, { kind: 'stop' }]);
   });
 
-  it('is the host of one run with the text of its run.admin, and of no other', async () => {
+  it("is the operator of exactly one run with that run's run.admin token", async () => {
     const { ask } = apiOver(runs);
     const headers = { authorization: `Bearer ${'a'.repeat(30)}-sun` };
     expect((await ask('/v1/runs/sun', { headers })).status).toBe(200);
@@ -93,15 +93,15 @@ describe('who asks', () => {
     expect((await ask('/v1/runs', { headers })).status).toBe(401);
   });
 
-  it('is nobody with a token that was revoked, foreign, changed, or whose file is damaged', async () => {
+  it('is rejected with a revoked, foreign or altered token, or a damaged grant file', async () => {
     const { ask, grants } = apiOver(runs);
     const { secret, grant } = grants.make({ kind: 'token', name: 'x', role: 'viewer', ...NOBODY, forS: 60 });
     const statusOf = async (token: string) =>
       (await ask('/v1/runs', { headers: { authorization: `Bearer ${token}` } })).status;
     expect(await statusOf(secret)).toBe(200);
-    // Whoever shows one is told that it is wrong, and not that he has shown none.
+    // The error says that the token is invalid, not that it is missing.
     const refused = await ask('/v1/runs', { headers: { authorization: 'Bearer x' } });
-    expect(await refused.text()).toContain('expired, was revoked, or is of another host');
+    expect(await refused.text()).toContain('expired, was revoked, or belongs to another host');
     for (const wrong of [
       `${secret.slice(0, -1)}${secret.endsWith('A') ? 'B' : 'A'}`,
       'x',
@@ -123,7 +123,7 @@ describe('who asks', () => {
     expect(await statusOf(other)).toBe(401);
   });
 
-  it('guesses a bounded number of times, and does not lock out those who know', async () => {
+  it('is rate-limited after failed attempts, without locking out valid tokens', async () => {
     const { ask, as } = apiOver(runs);
     const wrong = async () => (await ask('/v1/runs', { headers: { authorization: 'Bearer wrong' } })).status;
     const answers: number[] = [];
@@ -134,8 +134,8 @@ describe('who asks', () => {
   });
 });
 
-describe('a page of another site', () => {
-  it('is refused by its origin, by a name that is not ours, and where it sends a form', async () => {
+describe('a cross-site request', () => {
+  it('is rejected by its origin, its host name or its form content type', async () => {
     const { as, post, faults } = apiOver(runs);
     const ask = as('operator');
     const stop = { kind: 'stop' };
@@ -151,12 +151,12 @@ describe('a page of another site', () => {
     expect(await status(post('kind=stop', { 'content-type': 'application/x-www-form-urlencoded' }))).toBe(415);
     expect(await status(post('{"kind":'))).toBe(400);
     expect(await status(post(stop, { 'content-length': '999999999' }))).toBe(413);
-    // Of our own page it is heard: this run is over.
+    // A same-origin request passes the guard, and fails only because the run has ended.
     expect(await status(post(stop, { origin: 'http://localhost', 'sec-fetch-site': 'same-origin' }))).toBe(409);
     expect(faults).toEqual([]);
   });
 
-  it('may not read, frame or be made part of anything', async () => {
+  it('cannot read, frame or embed any response', async () => {
     const { ask } = apiOver(runs);
     for (const at of ['/', '/v1/runs', '/runs/sun', '/join/sun', '/assets/x.js', '/nothing']) {
       const { headers } = await ask(at);
@@ -174,7 +174,7 @@ describe('a page of another site', () => {
   });
 });
 
-/** The runs of the folder, as if somebody hosted them. */
+/** The folder's runs, made to look live. */
 async function acting(acted: RunCommand[]) {
   const { EndedRuns } = await import('../../../src/run/views/ended-runs.ts');
   const ended = new EndedRuns(runs);
@@ -190,8 +190,8 @@ async function acting(acted: RunCommand[]) {
   };
 }
 
-it('whoever asks the coordinator of a run that is at rest hears so, and not that there is no such page', async () => {
+it('a coordinator route of an inactive run reports that the run is not running', async () => {
   const answer = await apiOver(newRuns()).as('operator')('/v1/runs/sun/coordinator/invitations');
   expect(answer.status).toBe(404);
-  expect(await answer.json()).toMatchObject({ detail: 'sun is not under way here.' });
+  expect(await answer.json()).toMatchObject({ detail: 'sun is not running on this host.' });
 });

@@ -8,7 +8,7 @@ import { isFalling } from '../../../src/run/views/run.ts';
 import { cases } from '../../soak.ts';
 import { apiOver, newRuns, T, WALL_S, writeRun } from './shown.ts';
 
-it('a loss falls that was a little worse once, and no longer one that has risen for a while', () => {
+it('a loss counts as falling after one increase, but not after several', () => {
   expect(isFalling([5, 4])).toBe(true);
   expect(isFalling([4.2, 4, 3.79, 3.71, 3.74])).toBe(true);
   expect(isFalling([4, 3.7, 3.71, 3.8])).toBe(true);
@@ -16,7 +16,7 @@ it('a loss falls that was a little worse once, and no longer one that has risen 
   expect(isFalling([4, 4, 4, 4])).toBe(false);
 });
 
-it('`latest` is the newest run that there is, also when the newest of all was removed', async () => {
+it('`latest` resolves to the newest remaining run after the newest was removed', async () => {
   const runs = newRuns();
   await writeRun(runs, 'sun', KINDS[0][1]);
   symlinkSync('removed', path.join(runs, 'latest'));
@@ -44,7 +44,7 @@ describe.each(KINDS)('a run %s', (_, kind) => {
     return { read, faults };
   };
 
-  it('is told at a glance', async () => {
+  it('has an overview', async () => {
     const { read } = await shown();
     const run = await read<Run>('');
     expect(run).toMatchObject({ run: 'sun', steps: 600, runStep: 600, tokens: 120_000, merges: 10, wallS: WALL_S });
@@ -55,7 +55,7 @@ describe.each(KINDS)('a run %s', (_, kind) => {
     expect([run.startedAtS, run.state]).toEqual([T, kind.summary ? 'finished' : 'suspended']);
   });
 
-  it('is a curve of sums, at most as long as is asked for', async () => {
+  it('has cumulative curves with at most the requested number of points', async () => {
     const { read } = await shown();
     const curve = await read<Curve>('/curve?points=60');
     const columns = Object.values(curve).filter(Array.isArray);
@@ -80,7 +80,7 @@ describe.each(KINDS)('a run %s', (_, kind) => {
     expect(curve.tokensPerS[at]).toBeCloseTo(200);
   });
 
-  it('has islands, what they did, and what happened', async () => {
+  it('has islands, a timeline and events', async () => {
     const { read } = await shown();
     const { total, islands } = await read<{ total: number; islands: IslandView[] }>('/islands?search=ATT');
     expect([total, islands.map(({ island, tokens, share }) => [island, tokens, share])]).toEqual([
@@ -102,12 +102,12 @@ describe.each(KINDS)('a run %s', (_, kind) => {
     });
     const { events } = await read<Events>('/events?search=TOO+LATE');
     expect(events).toMatchObject([{ kind: 'left-out', island: 'cellar', level: 'attention' }]);
-    // It goes on since: nobody has to be invited.
+    // The run has continued since, so no fix is suggested.
     const { events: pauses } = await read<Events>('/events?search=too+few');
     expect(pauses).toMatchObject([{ kind: 'phase', level: 'info', fix: null }]);
   });
 
-  it('gives its events page by page, none twice and none left out', async () => {
+  it('pages its events without duplicates or gaps', async () => {
     const { read } = await shown();
     const all = await read<Events>('/events?most=500');
     const paged: EventView[] = [];
@@ -124,7 +124,7 @@ describe.each(KINDS)('a run %s', (_, kind) => {
 describe('the API', () => {
   const ROUTES = Object.values({ ...ANSWERS, ...CHANGES, ...OTHERS });
 
-  it('is described whole: every route that answers is in /v1/openapi.json, and its answer is of its schema', async () => {
+  it('lists every route in /v1/openapi.json, and each response matches its schema', async () => {
     const runs = newRuns();
     await writeRun(runs, 'sun', { stored: true, summary: true });
     const { ask, as, app } = apiOver(runs);
@@ -147,7 +147,7 @@ describe('the API', () => {
     }
   });
 
-  it('never fails, whatever is asked', async () => {
+  it('never returns a server error for arbitrary input', async () => {
     const runs = newRuns();
     await writeRun(runs, 'sun', { stored: true, summary: true });
     const { as, faults, post } = apiOver(runs);
@@ -209,7 +209,7 @@ describe('the API', () => {
           const at = route.path.replace(/\{(\w+)\}/g, (_, name) =>
             encodeURIComponent(((fill as Record<string, string>)[name] ?? part).toWellFormed()),
           );
-          // With `..` in its place it is another address: of a page, and not of the API.
+          // `..` can turn the URL into that of a dashboard page.
           if (!new URL(at, 'http://host').pathname.startsWith('/v1/')) return;
           const search = new URLSearchParams(
             asked.map(([name, value]): [string, string] => [name, value.toWellFormed()]),

@@ -36,8 +36,8 @@ async function hosting() {
   return { runs, at: `127.0.0.1:${host.address.listens.port}`, secret };
 }
 
-describe('what Prometheus reads', () => {
-  it('is of all runs with a token of the host, of one with its own, and has every metric that is asked for', async () => {
+describe('the Prometheus endpoint', () => {
+  it('shows all runs to a host token and one run to a run token, with every metric that deploy/ queries', async () => {
     const { at, secret, runs } = await hosting();
     const read = async (token: string) =>
       (await fetch(`http://${at}/metrics`, { headers: { authorization: `Bearer ${token}` } })).text();
@@ -54,7 +54,7 @@ describe('what Prometheus reads', () => {
   }, 60_000);
 
   it.skipIf(findPrometheus() === undefined)(
-    'is read by a real one, which has an answer to every query of the dashboard and of the alerts',
+    'is scraped by a real Prometheus, which answers every dashboard and alert query',
     async () => {
       const { at, secret } = await hosting();
       const { ask, stop } = await prometheus(at, secret, [RULES]);

@@ -9,7 +9,7 @@ const broken = async (): Promise<never> => {
 it.each([
   ['does not answer', away],
   ['fails', broken],
-])('of a store that %s, what it last said is known, and it is not waited for', async (_, ask) => {
+])('returns the last known value without waiting when the store %s', async (_, ask) => {
   const run = {};
   expect(await lastKnown(run, 'losses', 0, [0], ask)).toEqual([0]);
   expect(await lastKnown(run, 'losses', 0, [0], async () => [3, 2])).toEqual([3, 2]);

@@ -15,14 +15,14 @@ import { Grants, type Terms } from '../../../src/host/auth/grants.ts';
 import { NO_PROGRESS, type Progress } from '../../../src/protocol/messages.ts';
 import { EndedRuns } from '../../../src/run/views/ended-runs.ts';
 
-/** A folder with the run of two islands in ten minutes, as a coordinator would have left it; and the API over it. */
+/** Test fixtures: the folder of a ten-minute run with two islands, and the API that serves it. */
 
 export const T = 1_700_000_000;
 export const WALL_S = 600;
 const ISLANDS = ['attic', 'cellar'];
 
 export interface ShownOptions {
-  /** Whether its database has the series of the run as a whole; without, `metrics.jsonl` is all there is. */
+  /** Whether the database has the run-level series. Otherwise only `metrics.jsonl` has the history. */
   readonly stored: boolean;
   readonly summary: boolean;
 }
@@ -121,7 +121,7 @@ function summaryOf(name: string) {
 
 type Asked = Omit<RequestInit, 'headers'> & { readonly headers?: Record<string, string> };
 
-/** The API over a folder, asked without a network. */
+/** The API for a runs directory, called in-process. */
 export function apiOver(runs: string, change: Partial<ApiOptions> = {}) {
   const faults: unknown[] = [];
   const grants = new Grants(runs);

@@ -18,7 +18,7 @@ const evaluation = (
   sites,
 });
 
-it('how good the model is at a site is for the host and that site’s owner, the worst first', async () => {
+it("shows a site's model quality only to operators and its owner, worst first", async () => {
   const runs = newRuns();
   const folder = await writeRun(runs, 'sun', { stored: false, summary: false });
   for (const record of [
@@ -40,7 +40,7 @@ it('how good the model is at a site is for the host and that site’s owner, the
   expect(await seenBy(as('owner', { run: 'sun', island: 'attic' }))).toEqual([attic]);
   expect(await seenBy(as('viewer'))).toEqual([]);
 
-  // What viewers may read besides says nothing of it.
+  // No other route leaks it to viewers.
   const ask = as('viewer');
   for (const part of ['', '/islands', '/islands/attic', '/events', '/timeline'])
     expect(await (await ask(`/v1/runs/sun${part}`)).text(), part).not.toMatch(/"accuracy":0\.[69]|60 %|0\.6 /);

@@ -3,7 +3,7 @@ import { EndedRuns } from '../../../src/run/views/ended-runs.ts';
 import type { RunSource, Runs } from '../../../src/run/views/run-source.ts';
 import { apiOver, newRuns, writeRun } from './shown.ts';
 
-/** A run that takes a step whenever `step` is called; time passes when the test says so. */
+/** A run that advances when `step` is called, under fake timers. */
 let step: () => void;
 let runs: Runs;
 let folder: string;
@@ -25,12 +25,12 @@ beforeEach(async () => {
 const passes = async (seconds: number): Promise<void> => {
   for (let s = 0; s < seconds; s++) {
     vi.advanceTimersByTime(1_000);
-    // What is told is read from a store meanwhile.
+    // Let the store reads for the frame complete.
     for (let turns = 0; turns < 20; turns++) await new Promise(setImmediate);
   }
 };
 
-/** Everything that came so far, without waiting for more. */
+/** Reads what has arrived so far. */
 async function arrived(reader: ReadableStreamDefaultReader<Uint8Array>): Promise<string> {
   let text = '';
   for (;;) {
@@ -43,7 +43,7 @@ async function arrived(reader: ReadableStreamDefaultReader<Uint8Array>): Promise
   }
 }
 
-it('a page hears at most once a second, only what has changed, and now and then that it is still heard', async () => {
+it('sends at most one frame a second, only on change, with heartbeats in between', async () => {
   const { as } = apiOver(folder, { runs });
   const answer = await as('operator')('/v1/events?run=sun');
   expect(answer.headers.get('content-type')).toBe('text/event-stream');
@@ -68,7 +68,7 @@ it('a page hears at most once a second, only what has changed, and now and then 
   expect(chunks.filter((chunk) => chunk.startsWith('event: beat')).length).toBeGreaterThan(0);
 });
 
-it('who reads nothing is dropped, and costs no more than a few frames meanwhile', async () => {
+it('drops a client that does not read, and buffers only a few frames for it', async () => {
   const { as } = apiOver(folder, { runs });
   const answer = await as('viewer')('/v1/events?run=sun');
   for (let s = 0; s < 60; s++) {
@@ -82,7 +82,7 @@ it('who reads nothing is dropped, and costs no more than a few frames meanwhile'
   expect((await reader.read()).done).toBe(true);
 });
 
-it('of too many pages the last is told to come later; one that is closed makes room', async () => {
+it('rejects streams over the limit, and accepts one again after another closes', async () => {
   const { as } = apiOver(folder, { runs });
   const ask = as('viewer');
   const answers: Response[] = [];
@@ -93,7 +93,7 @@ it('of too many pages the last is told to come later; one that is closed makes r
   expect((await ask('/v1/events?run=sun')).status).toBe(200);
 });
 
-it('a run that was removed is no longer told of: the stream ends, and is refused when the page comes back', async () => {
+it('ends the stream of a removed run and rejects the reconnection', async () => {
   const { as } = apiOver(folder, { runs });
   const ask = as('viewer');
   const reader = (await ask('/v1/events?run=sun')).body!.getReader();
@@ -106,7 +106,7 @@ it('a run that was removed is no longer told of: the stream ends, and is refused
   expect((await ask('/v1/events?run=sun')).status).toBe(404);
 });
 
-it('of a run that cannot be read there is silence, by which a page knows that its figures are old', async () => {
+it('sends no heartbeat for an unreadable run, so that the page marks its data as stale', async () => {
   const { as } = apiOver(folder, { runs });
   const reader = (await as('viewer')('/v1/events?run=sun')).body!.getReader();
   await passes(1);

@@ -26,7 +26,7 @@ const begin = (more: object = {}) => {
   return { prepared, checks: begun?.checks };
 };
 
-it('islands are checked whose invitation says so, also where it was made while the run was there', () => {
+it('verifies islands whose invitation requires it, including invitations created later', () => {
   const { checks } = begin();
   const terms = { uses: 1, expiresAt: 2e9, by: 'invite' } as const;
   noteIssued(folder, { ...terms, id: 'friend' });
@@ -35,25 +35,25 @@ it('islands are checked whose invitation says so, also where it was made while t
   expect([checks!.isChecked('friend'), checks!.isChecked('rented')]).toEqual([false, true]);
 });
 
-it('nobody is checked against another run file, or other data, than he was given', () => {
+it('stops verifying after the run file or the data has changed', () => {
   writeFindings(folder, { ...findingsIn(folder), basis: basisOf(begin().prepared) });
   expect(begin().checks).toBeDefined();
   expect(begin({ stop: { steps: 900 } }).checks).toBeUndefined();
   writeFileSync(path.join(folder, 'text.txt'), 'that is the question');
   expect(begin().checks).toBeUndefined();
-  expect(said).toEqual(Array(2).fill(expect.stringContaining('were changed')));
+  expect(said).toEqual(Array(2).fill(expect.stringContaining('has changed')));
 });
 
 it.each([
   [{ outer: { strategy: 'streaming' } }, 'outer.fragments is 4'],
   [{ outer: { strategy: 'async' } }, 'outer.pull is due'],
   [{ inner: { precision: 'float16' } }, 'inner.precision is float16'],
-  [{ data: { paths: ['text.txt'], private: true } }, 'its data stay with their owners'],
-])('a run that cannot be checked says why: %j', (more, why) => {
+  [{ data: { paths: ['text.txt'], private: true } }, 'its data is private'],
+])('explains why a run cannot be verified: %j', (more, why) => {
   expect(whyUnchecked(jobOf(more), 1_000)).toBe(why);
 });
 
-it('the usual ones can be, up to a size', () => {
+it('can verify the common strategies, up to a size limit', () => {
   for (const strategy of ['auto', 'fedavg', 'diloco', 'muloco', 'sparseloco'])
     expect(whyUnchecked(jobOf({ outer: { strategy } }), 1_000)).toBeUndefined();
   expect(whyUnchecked(jobOf(), 1e9)).toMatch(/more than 150 million/);

@@ -23,7 +23,7 @@ const ROOT = path.resolve(import.meta.dirname, '../../..');
 const STEPS = 5;
 const common = { batch: 4, islands: 2, outer: { innerSteps: STEPS }, stop: { steps: 20 } };
 
-/** A tiny one with a tokenizer. */
+/** A tiny base model with a tokenizer. */
 function makeBase(): string {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-base-'));
   process.once('exit', () => rmSync(folder, { recursive: true, force: true }));
@@ -55,7 +55,7 @@ it.each([
     const repeater = new RoundRepeater({ run: 'run', prepared, folder: path.join(folder, 'checks'), threads: 1 });
     onTestFinished(() => repeater.rest(true));
     const shard = { index: 1, count: 2 };
-    /** Trains so many steps, says that it was a whole round, and is checked. */
+    /** Trains `steps` steps, claims a full round, and returns the verdict. */
     const check = async (trainer: LocalTrainer, steps: number): Promise<Judgement> => {
       for (let step = 0; step < steps; step++) await trainer.step();
       const work = (await trainer.account())!;
@@ -71,10 +71,10 @@ it.each([
     };
     const trainer = await open();
     expect(await check(trainer, STEPS)).toMatchObject({ verdict: 'stands' });
-    // The next one begins with moments, and ends a step too early.
+    // The next round starts with optimizer state and stops one step early.
     await trainer.take(0, global, { kind: 'share', share: 0 }, STEPS);
     expect(await check(trainer, STEPS - 1)).toMatchObject({ verdict: 'false' });
-    // One that is killed in the middle of a round begins it anew, with what its optimizer knew.
+    // An island killed mid-round restarts the round with its saved optimizer state.
     await trainer.save('killed', [received(0, 1, STEPS)], { residuals: [], memories: [] });
     await trainer.release();
     const again = await open();

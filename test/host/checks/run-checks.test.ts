@@ -9,7 +9,7 @@ const NOTHING: Findings = { basis: '', handedInTokens: 0, repeatedTokens: 0, isl
 const RIGHT: Judgement = { tokens: 100, distance: 0, tolerance: 0.002, likeness: 1, verdict: 'stands' };
 const WRONG: Judgement = { tokens: 100, distance: 0.8, tolerance: 0.002, likeness: 0.3, verdict: 'false' };
 
-/** Checks of one rented island; chance is what the test says. */
+/** A verifier for one rented island, with randomness controlled by the test. */
 function opened(change: { readonly judgement?: () => Judgement; readonly findings?: Findings } = {}) {
   const { judgement = () => RIGHT, findings = NOTHING } = change;
   const refuted: string[] = [];
@@ -50,7 +50,7 @@ function opened(change: { readonly judgement?: () => Judgement; readonly finding
 }
 const settled = (): Promise<void> => new Promise((resolve) => setTimeout(resolve, 5));
 
-it('only islands that are paid are checked', () => {
+it('verifies only paid islands', () => {
   const { checks } = opened();
   expect([checks.isChecked('rented'), checks.isChecked('friend'), checks.isChecked(null)]).toEqual([
     true,
@@ -59,7 +59,7 @@ it('only islands that are paid are checked', () => {
   ]);
 });
 
-it('the first contribution of an island is always looked at, and later ones by chance, ever more seldom', async () => {
+it("always verifies an island's first update, and later ones with falling probability", async () => {
   const { world, handIn } = opened();
   expect([handIn(), handIn()]).toEqual([true, false]);
   await settled();
@@ -67,12 +67,12 @@ it('the first contribution of an island is always looked at, and later ones by c
   world.random = 0.07;
   expect(handIn()).toBe(true);
   await settled();
-  // Two have stood by now.
+  // Two updates have passed by now.
   expect(handIn()).toBe(false);
   expect(world.kept).toMatchObject({ repeatedTokens: 200, islands: { k: { stood: 2, tokens: 200, refuted: null } } });
 });
 
-it('one that is slow to show what it began with holds up no other', async () => {
+it('an island that is slow to reveal its optimizer state does not delay the others', async () => {
   const { world, handIn } = opened();
   const { promise, resolve } = Promise.withResolvers<'not-shown'>();
   handIn({ moments: () => promise });
@@ -84,21 +84,21 @@ it('one that is slow to show what it began with holds up no other', async () => 
   expect(world.rests).toBe(1);
 });
 
-it('false work is written down with what its island has signed, and is looked at no more', async () => {
+it("records false work with the island's signed claim, and does not recompute its work again", async () => {
   const { world, handIn } = opened({ judgement: () => WRONG });
   handIn({ hash: 'abc', work: { place: 0, moments: 'def', sketch: '', signature: 'ghi' } });
   await settled();
   expect(world.kept.islands.k!.refuted).toMatch(
-    /lead elsewhere: by 80 % .* contribution abc, moments def, signature ghi/,
+    /gives a different result: the relative distance is 80 %, .* contribution abc, moments def, signature ghi/,
   );
   handIn();
   await settled();
   expect(world.repeated).toBe(1);
-  // It came again.
+  // The island has rejoined.
   expect(world.refuted.length).toBe(2);
 });
 
-it('who twice does not show what it began with is refuted, and not the first time', async () => {
+it('rejects an island the second time that it does not reveal its optimizer state', async () => {
   const { world, handIn } = opened();
   const moments = async () => 'not-shown' as const;
   handIn({ moments });
@@ -106,26 +106,26 @@ it('who twice does not show what it began with is refuted, and not the first tim
   expect(world.refuted).toEqual([]);
   expect(handIn({ moments })).toBe(true);
   await settled();
-  expect(world.refuted[0]).toMatch(/asked 2 times/);
+  expect(world.refuted[0]).toMatch(/after 2 requests/);
 });
 
-it('nobody is paid for tokens that his steps do not have', async () => {
+it('rejects a claim of more tokens than the steps contain', async () => {
   const { world, handIn } = opened({ judgement: () => ({ ...RIGHT, verdict: 'false' }) });
   handIn({ tokens: 101 });
   await settled();
-  expect(world.refuted[0]).toContain('claims 101 tokens, and its 10 steps have 100');
+  expect(world.refuted[0]).toContain('claims 101 tokens, but its 10 steps have 100');
 });
 
-it('where rounding alone leads anywhere nobody is accused, until that is too often', async () => {
+it('tolerates inconclusive rounds up to a limit', async () => {
   const { world, handIn } = opened({ judgement: () => ({ ...WRONG, verdict: 'open' }) });
   for (let round = 1; round <= 8; round++) {
     expect([handIn(), world.refuted.length]).toEqual([true, 0]);
     await settled();
   }
-  expect(world.refuted[0]).toMatch(/8 rounds in a row could not be checked/);
+  expect(world.refuted[0]).toMatch(/8 rounds in a row could not be verified/);
 });
 
-it('moments that no training leads to are false work; what fails here is nobodyâ€™s fault', async () => {
+it('treats an impossible optimizer state as false work, but not an error on the host', async () => {
   const impossible = opened({
     judgement: () => {
       throw new HelioError('HELIO-4004', 'They are too long.', '');
@@ -143,7 +143,7 @@ it('moments that no training leads to are false work; what fails here is nobodyâ
   expect(full.world.refuted).toEqual([]);
 });
 
-it('an island cannot choose a place in the schedule where steps are short; one whose work was dropped may be there once', async () => {
+it('rejects an island that keeps skipping ahead in the schedule, but tolerates it once', async () => {
   const { world, handIn } = opened();
   const ahead = { work: { place: 41, moments: '', sketch: '', signature: '' } };
   handIn(ahead);
@@ -156,7 +156,7 @@ it('an island cannot choose a place in the schedule where steps are short; one w
   expect(world.refuted[0]).toContain('step 41');
 });
 
-it('who is cut off is asked again, and who was never seen is not paid', async () => {
+it('verifies again after a disconnection, and does not pay an island that was never verified', async () => {
   const { checks, world, handIn } = opened();
   const moments = async () => 'cut-off' as const;
   expect([handIn({ moments }), handIn({ key: 'other' })]).toEqual([true, true]);
@@ -171,7 +171,7 @@ it('who is cut off is asked again, and who was never seen is not paid', async ()
   });
 });
 
-it('when the run is over, what was begun is finished, and silence counts no more', async () => {
+it('finishes pending checks when the run ends, and then ignores missing replies', async () => {
   const { checks, world, handIn } = opened();
   const { promise, resolve } = Promise.withResolvers<'cut-off'>();
   handIn({ moments: () => promise });

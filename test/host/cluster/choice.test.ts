@@ -27,19 +27,19 @@ const taken = (seen: Seen, change: Partial<Standpoint> = {}) =>
   runsToTake({ ...seen, isOutdated: false }, { ...at, ...change }).map(({ copy }) => copy);
 
 describe('a host', () => {
-  it('takes runs of a host that is gone, and those that were let go; no others', () => {
+  it('takes over only released runs and those of a failed host', () => {
     const runs = [run('a', 'gone'), run('b', ''), run('c', 'there')];
     expect(taken({ peers: [peer('there', 1)], gone: ['gone'], runs })).toEqual(['a', 'b']);
   });
 
-  it('takes a few of a hundred at a time, and no more than it has room for', () => {
+  it('takes over a few runs at a time, within its capacity', () => {
     const look = { peers: [], gone: ['gone'], runs: Array.from({ length: 100 }, (_, i) => run(`r${i}`, 'gone')) };
     expect(taken(look)).toHaveLength(AT_ONCE);
     expect(taken(look, { taking: AT_ONCE })).toEqual([]);
     expect(taken(look, { load: 9, mostRuns: 11 })).toHaveLength(2);
   });
 
-  it('leaves a run to one that has fewer, for a while; not to one that is full', () => {
+  it('defers for a few polls to a peer with fewer runs, unless that peer is full', () => {
     const runs = [run('a', 'gone')];
     expect(taken({ peers: [peer('idle', 0)], gone: ['gone'], runs }, { load: 5 })).toEqual([]);
     const seen = new Map([['a', 3]]);
@@ -47,19 +47,19 @@ describe('a host', () => {
     expect(taken({ peers: [peer('full', 0, 0)], gone: ['gone'], runs }, { load: 5 })).toEqual(['a']);
   });
 
-  it('leaves runs that it could not go on with', () => {
+  it('skips runs that it failed to resume', () => {
     const runs = [run('a', 'gone')];
     expect(taken({ peers: [], gone: ['gone'], runs }, { avoided: new Set(['a']) })).toEqual([]);
   });
 
-  it('whose disk is full leaves its runs to others, where one has room', () => {
+  it('with a full disk releases its runs if a peer has capacity', () => {
     const held = [run('a', 'me'), { ...run('b', 'me'), hosting: { stage: 'paused' } as const }];
     expect(runsToLeave(held, [peer('there', 1)], true)).toEqual([held[0]]);
     expect(runsToLeave(held, [peer('full as well', 1, 0)], true)).toEqual([]);
     expect(runsToLeave(held, [peer('there', 1)], false)).toEqual([]);
   });
 
-  it('has lost what another took after it, and nothing by a look that is older than its own taking', () => {
+  it('loses a run only to a higher term, and ignores stale snapshots', () => {
     const held = new Map([
       ['a', { term: 3 }],
       ['b', { term: 3 }],

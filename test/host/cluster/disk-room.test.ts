@@ -11,7 +11,7 @@ it.skipIf(!existsSync('/proc/self'))(
       await room.look();
       return room.isFull;
     };
-    // Nothing can be kept in Linux's list of processes.
+    // /proc reports no free space.
     expect(await Promise.all(['/proc', tmpdir(), '/nowhere'].map(looked))).toEqual([true, false, false]);
   },
 );

@@ -11,7 +11,7 @@ import { readSecret } from '../secrets.ts';
 const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-copy-'));
 const LARGE = 5 * 2 ** 20;
 
-/** A run's folder, and its copy as a database and a blob store have it. */
+/** A run folder and its replica in a fake database and blob store. */
 function begun() {
   const folder = path.join(scratch(), 'flower');
   mkdirSync(folder);
@@ -34,8 +34,8 @@ function begun() {
 }
 const OF = { copy: 'c', host: 'gone' };
 
-describe('the copy of a folder', () => {
-  it('has what another host needs, with paths that hold there, and secrets that only their owner reads', async () => {
+describe('the replica of a run folder', () => {
+  it('restores on another host with valid paths and private secrets', async () => {
     const { folder, files, blobs, copy } = begun();
     await copy.look(folder, true);
     const there = path.join(scratch(), 'deep/er/flower');
@@ -47,7 +47,7 @@ describe('the copy of a folder', () => {
     expect(existsSync(path.join(there, 'run.lock'))).toBe(false);
   });
 
-  it('takes of a log that has grown only its end, and forgets the end that it had', async () => {
+  it('copies only the tail of a grown log, and deletes the previous tail', async () => {
     const { folder, files, blobs, copy } = begun();
     await copy.look(folder, true);
     const before = await blobs.list();
@@ -62,7 +62,7 @@ describe('the copy of a folder', () => {
     expect(readFileSync(path.join(there, 'metrics.jsonl'), 'utf8').slice(-2)).toBe('ab');
   });
 
-  it('stays as it is where another host has the run by now', async () => {
+  it('is not changed after another host has taken over the run', async () => {
     const { folder, files, blobs, lose, copy } = begun();
     await copy.look(folder, true);
     const [before, kept] = [new Map(files), await blobs.list()];
@@ -73,7 +73,7 @@ describe('the copy of a folder', () => {
     expect(await blobs.list()).toEqual(expect.arrayContaining([...kept]));
   });
 
-  it('touches no other run of that name, and no folder that is newer than it', async () => {
+  it('overwrites neither another run with that name nor a newer folder', async () => {
     const { folder, files, blobs, copy } = begun();
     await copy.look(folder, true);
     const other = path.join(scratch(), 'flower');
@@ -88,19 +88,19 @@ describe('the copy of a folder', () => {
     expect(readFileSync(path.join(folder, 'metrics.jsonl'), 'utf8').slice(-5)).toBe('newer');
   });
 
-  it('of a newer version is known by its run file', () => {
+  it('is recognized as from a newer version by its run file', () => {
     const { folder } = begun();
     const file = path.join(folder, 'run.yaml');
     requireKnown(file);
     appendFileSync(file, 'inner: { ofNextYear: 1 }\n');
     expect(() => requireKnown(file)).toThrow(
-      /Another version of Heliotrope had the run: .*unknown key inner.ofNextYear/,
+      /Another version of Heliotrope started this run: .*unknown key inner.ofNextYear/,
     );
   });
 
-  it('is none where its host ended before it was whole', async () => {
+  it('is rejected if its host exited before it was complete', async () => {
     await expect(
       restoreFolder(path.join(scratch(), 'flower'), OF, new Map(), new FileBlobs(scratch())),
-    ).rejects.toThrow(/no whole copy of flower/);
+    ).rejects.toThrow(/an incomplete copy of flower/);
   });
 });

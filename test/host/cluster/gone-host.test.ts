@@ -6,10 +6,10 @@ import type { Cluster } from '../../../src/host/failover/cluster.ts';
 import { RunHost } from '../../../src/host/host.ts';
 import { hostOptions } from '../host-options.ts';
 
-/** Nobody listens there any more. */
+/** A peer that no longer listens. */
 const GONE = { host: 'a', name: 'process 1 on a', addresses: ['127.0.0.1:1'], fingerprint: null };
 
-/** A host of two, whose other one was killed a moment ago. */
+/** A host whose only peer was just killed. */
 async function hostBeside(change: object) {
   const runs = mkdtempSync(path.join(tmpdir(), 'heliotrope-gone-'));
   const cluster = {
@@ -38,18 +38,18 @@ async function hostBeside(change: object) {
 it.each([
   ['is not known to be gone', { whoHas: async () => GONE }],
   ['is gone, and no other has taken the run', { isMoving: () => true }],
-])('an island that asks for data while their host %s is to ask again, and no error is told', async (_, change) => {
+])("tells an island to retry its data request, without logging a fault, when the run's host %s", async (_, change) => {
   const { ask, faults } = await hostBeside(change);
   const answer = await ask('/v1/runs/x-0123abcd/coordinator/data/rows');
   expect([answer.status, answer.headers.get('retry-after')]).toEqual([503, '1']);
-  expect(await answer.json()).toEqual({ error: 'The run is between two hosts.' });
+  expect(await answer.json()).toEqual({ error: 'The run is moving to another host.' });
   expect(faults).toEqual([]);
 });
 
 it.each([
-  ['is not known to be gone', { whoHas: async () => GONE }, /does not answer.*another takes the run within seconds/],
-  ['is gone', { isMoving: () => true }, /another one takes it within seconds/],
-])('whoever asks about a run whose host %s is told that another takes it', async (_, change, what) => {
+  ['is not known to be gone', { whoHas: async () => GONE }, /does not respond.*another takes over within seconds/],
+  ['is gone', { isMoving: () => true }, /Another host should take over within seconds/],
+])("tells an API client about the failover when the run's host %s", async (_, change, what) => {
   const { ask } = await hostBeside(change);
   const answer = await ask('/v1/runs/x');
   const { code, detail, remedy } = (await answer.json()) as Record<string, string>;

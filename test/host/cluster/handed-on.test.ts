@@ -9,8 +9,8 @@ const word = {
 } as const;
 const said = signWord(KEY, asked, word);
 
-describe('what a host says of a request that it hands on', () => {
-  it('is taken from one that knows the key', () => {
+describe('the signed header of a proxied request', () => {
+  it('is accepted with the shared key', () => {
     expect(readWord(KEY, { ...asked, headers: { [HANDED_ON]: said } })).toEqual(word);
   });
 
@@ -21,7 +21,7 @@ describe('what a host says of a request that it hands on', () => {
     ['changed on its way', asked, said.replace(/^./, 'A')],
     ['without a signature', asked, said.split('.')[0]!],
     ['empty', asked, ''],
-  ])('counts for nothing when it is %s', (_, request, given) => {
+  ])('is ignored when it is %s', (_, request, given) => {
     expect(readWord(KEY, { ...request, headers: { [HANDED_ON]: given } })).toBeUndefined();
   });
 });

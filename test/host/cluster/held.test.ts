@@ -7,7 +7,7 @@ import { Held } from '../../../src/host/failover/owned-run.ts';
 
 afterEach(() => vi.useRealTimers());
 
-it('a run is let go also where its newest logs cannot be copied', async () => {
+it('releases a run even if its latest logs cannot be copied', async () => {
   const runs = mkdtempSync(path.join(tmpdir(), 'heliotrope-held-'));
   mkdirSync(path.join(runs, 'flower'));
   writeFileSync(path.join(runs, 'flower', 'metrics.jsonl'), 'a'.repeat(2 ** 20));
@@ -16,7 +16,7 @@ it('a run is let go also where its newest logs cannot be copied', async () => {
     asked.push(sql);
     return [];
   };
-  // The store is away for this host alone.
+  // The blob store is unreachable from this host only.
   const blobs = { put: () => new Promise(() => {}), list: () => new Promise(() => {}) } as unknown as BlobStore;
   const run = { name: 'flower', copy: 'c', host: 'own', term: 1, hosting: { stage: 'live' } } as const;
   vi.useFakeTimers();

@@ -16,30 +16,25 @@ it.each([
     'is encrypted where this one is not',
     host('a', 'a:1'),
     host('b', 'b:1', 'ff'),
-    /not encrypted, and those to .* b are:/,
+    /not encrypted, but those to .* b are,/,
   ],
   [
     'is not encrypted where this one is',
     host('a', 'a:1', 'ff'),
     host('b', 'b:1'),
-    /encrypted, and those to .* b are not:/,
+    /encrypted, but those to .* b are not,/,
   ],
-  [
-    'is said to be at the same address',
-    host('a', 'a:1'),
-    host('b', 'a:1'),
-    /both said to be reached at a:1.*--reached-at/,
-  ],
+  ['is said to be at the same address', host('a', 'a:1'), host('b', 'a:1'), /both advertise a:1.*--reached-at/],
   [
     'keeps its tensors elsewhere',
     { ...host('a', 'a:1'), blobs: 's3://one' },
     { ...host('b', 'b:1'), blobs: 's3://two' },
-    /in s3:\/\/one, and .* b in s3:\/\/two: neither can go on/,
+    /in s3:\/\/one, but .* b stores them in s3:\/\/two, so neither can take over/,
   ],
-])('a host says that another %s', (_, own, peer, what) => {
+])('warns when a peer %s', (_, own, peer, what) => {
   expect(misfits(own, [host('c', 'c:1', own.fingerprint), peer])).toEqual([expect.stringMatching(what)]);
 });
 
-it('says nothing of hosts that fit, and of one that stands by and listens nowhere yet', () => {
+it('does not warn about matching peers or a standby without an address', () => {
   expect(misfits(host('a', 'a:1', 'ff'), [host('b', 'b:1', '00'), host('c', '')])).toEqual([]);
 });

@@ -8,7 +8,7 @@ import {
   SilenceWatch,
 } from '../../../src/host/failover/failure-detector.ts';
 
-/** Looks once a beat from 0 on. @returns when the host counted as gone for the first time; undefined where it never did */
+/** Polls once per heartbeat. @returns when the host was first declared down, or undefined if never */
 function goneAtMs(heardAt: (ms: number) => Omit<Heard, 'host'> | 'no answer', forMs = 60_000): number | undefined {
   const watch = new SilenceWatch();
   for (let ms = 0; ms <= forMs; ms += BEAT_MS) {
@@ -19,26 +19,26 @@ function goneAtMs(heardAt: (ms: number) => Omit<Heard, 'host'> | 'no answer', fo
 }
 
 describe('a host', () => {
-  it('that beats is there, also when a beat is late now and then', () => {
+  it('is up while it sends heartbeats, even late ones', () => {
     expect(goneAtMs((ms) => ({ beat: Math.floor(ms / 5_000), isConnected: true }))).toBeUndefined();
   });
 
-  it('that was killed is gone as soon as its connection has been away for a moment', () => {
+  it('is down soon after it is killed and its connection closes', () => {
     const killed = (ms: number) => ({ beat: Math.min(ms, 20_000), isConnected: ms <= 20_000 });
     expect(goneAtMs(killed)).toBe(20_000 + DISCONNECTED_MS);
   });
 
-  it('that stands still with its connection open is gone after a longer while', () => {
+  it('is down after the longer timeout if it hangs with its connection open', () => {
     expect(goneAtMs((ms) => ({ beat: Math.min(ms, 20_000), isConnected: true }))).toBe(20_000 + SILENT_MS);
   });
 
-  it('that connects anew in time was never gone', () => {
+  it('stays up if it reconnects in time', () => {
     const cut = (ms: number) => ({ beat: ms < 9_000 ? 1 : ms, isConnected: ms < 7_000 || ms >= 9_000 });
     expect(goneAtMs(cut)).toBeUndefined();
   });
 
-  it('is not taken for gone after the database was away for everybody', () => {
-    // For half a minute nobody could write; then each comes back within two seconds.
+  it('is not declared down after a database outage', () => {
+    // The database is down for 30 seconds, and every host reconnects within two.
     const away = (ms: number) =>
       ms > 10_000 && ms < 40_000
         ? ('no answer' as const)
@@ -47,19 +47,19 @@ describe('a host', () => {
   });
 });
 
-describe('a host whose database does not answer', () => {
-  /** @returns when it finds that it is alone, if it asks the others once a beat */
+describe('a host that cannot reach the database', () => {
+  /** @returns when the host detects a partition, polling its peers once per heartbeat */
   const aloneAtMs = (answersOthers: (ms: number) => boolean): number | undefined => {
     const watch = new AloneWatch();
     for (let ms = SILENT_MS; ms <= 60_000; ms += BEAT_MS) if (watch.look(answersOthers(ms), ms)) return ms;
     return undefined;
   };
 
-  it('is alone where the others go on', () => {
+  it('detects a partition if its peers stay ready', () => {
     expect(aloneAtMs(() => true)).toBeLessThan(2 * SILENT_MS);
   });
 
-  it('is not where the others notice a moment later, or find the database again a moment earlier', () => {
+  it('detects none if its peers only notice the outage later or reconnect sooner', () => {
     expect(aloneAtMs((ms) => ms < SILENT_MS + 2_000 || (ms > 40_000 && ms < 44_000))).toBeUndefined();
   });
 });

@@ -9,8 +9,8 @@ const away: Answer = () => {
 };
 const isOver: Answer = () => [{ name: 'a', copy: 'c', host: 'other', term: 1, hosting: '{"stage":"over"}' }];
 
-describe('a host that stands by', () => {
-  it('waits for a database that is away, and says so once', async () => {
+describe('a standby host', () => {
+  it('waits out a database outage and reports it once', async () => {
     const answers = [away, away, isOver];
     const said: string[] = [];
     const cluster = {
@@ -21,6 +21,6 @@ describe('a host that stands by', () => {
       ask: async () => answers.shift()!(),
     } as unknown as Cluster;
     expect(await standByRun(cluster, 'a', new AbortController().signal, () => {})).toBe('over');
-    expect(said).toEqual(['The database cannot be used. This host waits for it.']);
+    expect(said).toEqual(['The database cannot be used. This host waits for the database.']);
   });
 });

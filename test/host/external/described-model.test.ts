@@ -120,7 +120,7 @@ describe('a run of PyTorch islands', () => {
 
   it('exchanges what its first island trains, and saves every tensor by its saved name, across restarts', async () => {
     await submit();
-    // Leaves a checkpoint with the tensors of the file.
+    // The restart leaves a checkpoint with the tensors of model.weights.
     await restart();
     const linkNow = async (): Promise<string> => (await (await host.find('tuned'))!.now()).invitation!;
     const link = await linkNow();
@@ -149,7 +149,7 @@ describe('a run of PyTorch islands', () => {
     expect(inResult('config.json').toString()).toBe(DESCRIPTION.files['config.json']);
   }, 120_000);
 
-  it('trains the whole file with an island that describes nothing, and keeps its buffers', async () => {
+  it('trains all tensors of the file with an island that sends no description, and keeps the buffers', async () => {
     const link = await submit();
     await takePart(link, { leavesAfter: 1 });
     expect(await post(link, DESCRIPTION, NEW_HEAD)).toMatchObject({ state: 'settled' });
@@ -162,7 +162,7 @@ describe('a run of PyTorch islands', () => {
     expect(inResult('config.json').toString()).toBe('{"num_labels": 2, "torch_dtype": "float32"}');
   }, 120_000);
 
-  it('saves an adapter without its base, and stays open after a description that it refuses', async () => {
+  it('saves an adapter without its base, and stays open after a rejected description', async () => {
     const adapter: ModelDescription = {
       format: 'peft',
       exchanged: [{ name: 'stem.lora_A.weight', shape: [1] }],
@@ -191,15 +191,15 @@ describe("matching an island's model with model.weights", () => {
     return matchWeights(description, weights).finally(weights.close);
   }
 
-  it('says which tensors are new, and which are left out', async () => {
+  it('reports which tensors are new and which are omitted', async () => {
     const tensors = DESCRIPTION.saved.filter(({ name }) => name !== 'norm.running_var');
     expect((await matched({ ...DESCRIPTION, saved: tensors })).notices).toEqual([
-      expect.stringMatching(/not in model\.weights with their shape.*\(1\): head\.weight/),
-      expect.stringMatching(/the result lacks them \(1\): norm\.running_var/),
+      expect.stringMatching(/not in model\.weights with the same shape.*\(1\): head\.weight/),
+      expect.stringMatching(/the result omits them \(1\): norm\.running_var/),
     ]);
   });
 
-  it('finds a renamed tensor by its content, and keeps of tied names those that the weights have', async () => {
+  it('finds a renamed tensor by content, and keeps the tied name that the weights use', async () => {
     const renamed = { ...DESCRIPTION, saved: DESCRIPTION.saved.filter(({ name }) => name !== 'stem.weight') };
     renamed.saved.push(saved('net.stem', [5, 6, 7], { tied: 'stem' }), saved('net.twin', [5, 6, 7], { tied: 'stem' }));
     const tensors = (await matched(renamed)).saved.filter(({ tied }) => tied !== undefined);
@@ -228,7 +228,7 @@ describe("matching an island's model with model.weights", () => {
     [{ tensor: 'experts', view: { offset: 0, strides: [] } }, /is not part of an exchanged tensor/],
     [{ tensor: 'other' }, /is not part of an exchanged tensor/],
     [{}, /experts is exchanged, and not all of it is saved/],
-  ])('finds the fault of a saved tensor %j', (more, fault) => {
+  ])('detects an inconsistent saved tensor %j', (more, fault) => {
     expect(descriptionFault(DESCRIPTION)).toBeUndefined();
     expect(descriptionFault(withSaved(saved('experts.1.weight', [0, 0], more)))).toMatch(fault);
   });

@@ -15,7 +15,7 @@ interface Stored {
 
 const WIDTHS: Readonly<Record<string, number>> = { F64: 8, I64: 8, F32: 4, BF16: 2, F16: 2, U8: 1, F8_E4M3: 1 };
 
-/** A file as the reference writer makes it, of any types; zeros where no bytes are given. */
+/** A safetensors file as the reference implementation writes it. Tensors without bytes are zero. */
 function fileOf(tensors: Readonly<Record<string, Stored>>): Uint8Array {
   const header: Record<string, unknown> = {};
   const parts: Uint8Array[] = [];
@@ -36,7 +36,7 @@ const exchanged = (tensors: Readonly<Record<string, Stored>>, origin: Origin = '
   exchangedTensors([readSafetensors(fileOf(tensors), 'm.safetensors')], 'm.safetensors', origin);
 const singles = (...values: number[]): Uint8Array => new Uint8Array(Float32Array.from(values).buffer);
 
-describe('what is exchanged of a model that only PyTorch knows', () => {
+describe('the exchanged tensors of an external model', () => {
   it.each([
     ['model.embed_tokens.weight', 'embedding'],
     ['transformer.wte.weight', 'embedding'],
@@ -53,11 +53,11 @@ describe('what is exchanged of a model that only PyTorch knows', () => {
     expect(exchanged({ [name]: { shape: [2, 3] } }).tensors).toMatchObject([{ name, role, rows: 2, elements: 6 }]);
   });
 
-  it('a norm within an embedding is no embedding: it has no rows', () => {
+  it('does not treat a 1-D tensor in an embedding module as an embedding', () => {
     expect(exchanged({ 'embeddings.weight': { shape: [4] } }).tensors).toMatchObject([{ role: 'other' }]);
   });
 
-  it('halves of both kinds are read as singles', () => {
+  it('reads bfloat16 and float16 as float32', () => {
     const { sources } = exchanged({
       a: { type: 'BF16', shape: [2], bytes: Uint8Array.of(0x80, 0x3f, 0x00, 0xbf) },
       b: { type: 'F16', shape: [2], bytes: Uint8Array.of(0x00, 0x3c, 0x00, 0xb8) },
@@ -65,13 +65,13 @@ describe('what is exchanged of a model that only PyTorch knows', () => {
     for (const name of ['a', 'b']) expect([...sources.get(name)!.read(0, 2)]).toEqual([1, -0.5]);
   });
 
-  it('a single number has no dimension; what is empty is left out', () => {
+  it('keeps scalars and excludes empty tensors', () => {
     const { tensors, notices } = exchanged({ temperature: { shape: [] }, none: { shape: [0, 4] } });
     expect(tensors).toEqual([{ name: 'temperature', shape: [], elements: 1, role: 'other' }]);
-    expect(notices).toEqual([expect.stringMatching(/^Not trained, as they are no parameters .*: none\.$/)]);
+    expect(notices).toEqual([expect.stringMatching(/^These buffers are not trained .*: none\.$/)]);
   });
 
-  it('integers and buffers are left out with a sentence, and quantized weights refused', () => {
+  it('excludes integers and buffers with a notice, and rejects quantized weights', () => {
     const norm = {
       'bn.weight': { shape: [2] },
       'bn.running_mean': { shape: [2] },
@@ -83,10 +83,10 @@ describe('what is exchanged of a model that only PyTorch knows', () => {
     expect(notices[0]).toContain('bn.running_mean, bn.num_batches_tracked, h.0.attn.bias');
     for (const type of ['U8', 'F8_E4M3'])
       expect(() => exchanged({ 'a.weight': { type, shape: [4] } })).toThrow(/a\.weight is of type .*quantized/);
-    expect(() => exchanged({ ids: { type: 'I64', shape: [4] } })).toThrow(/no tensor of floating-point numbers/);
+    expect(() => exchanged({ ids: { type: 'I64', shape: [4] } })).toThrow(/no floating-point tensor/);
   });
 
-  it('a head that is the embedding is trained once, by the name that PyTorch has it by', () => {
+  it('trains a tied head once, under its PyTorch name', () => {
     const bytes = singles(1, 2, 3, 4);
     const tied = {
       'lm_head.weight': { shape: [2, 2], bytes },
@@ -96,17 +96,17 @@ describe('what is exchanged of a model that only PyTorch knows', () => {
     const { tensors, notices } = exchanged(tied);
     expect(tensors.map(({ name }) => name)).toEqual(['model.embed_tokens.weight', 'model.norm.weight']);
     expect(notices).toEqual([
-      'lm_head.weight is the same as model.embed_tokens.weight, and is trained by that name alone.',
+      'lm_head.weight is tied to model.embed_tokens.weight and is trained under that name only.',
     ]);
     const untied = { ...tied, 'lm_head.weight': { shape: [2, 2], bytes: singles(1, 2, 3, 5) } };
     expect(exchanged(untied).tensors).toHaveLength(3);
-    // An island that gives its parameters has two, whatever is in them.
+    // Uploaded parameters are never deduplicated.
     expect(exchanged(tied, 'parameters').tensors).toHaveLength(3);
   });
 
-  it('names have 512 characters at most, and tensors eight dimensions', () => {
+  it('limits names to 512 characters and tensors to eight dimensions', () => {
     expect(exchanged({ ['n'.repeat(512)]: { shape: [1] } }).tensors[0]!.name).toHaveLength(512);
-    expect(() => exchanged({ ['n'.repeat(513)]: { shape: [1] } })).toThrow(/a name of 513 characters/);
+    expect(() => exchanged({ ['n'.repeat(513)]: { shape: [1] } })).toThrow(/the tensor name .* has 513 characters/);
     expect(() => exchanged({ deep: { shape: Array(9).fill(1) } })).toThrow(/more than 8 dimensions/);
   });
 });
@@ -116,7 +116,7 @@ const name = fc.array(segment, { minLength: 1, maxLength: 6 }).map((parts) => pa
 const shape = fc.array(fc.integer({ min: 1, max: 5 }), { maxLength: 5 });
 const models = fc.uniqueArray(fc.tuple(name, shape), { selector: ([each]) => each, minLength: 1, maxLength: 24 });
 
-it('any valid tensors come out of their manifest as they went in, however they are cut', () => {
+it('round-trips any valid tensors through the manifest, for any fragmentation', () => {
   fc.assert(
     fc.property(models, fc.nat(), (model, seed) => {
       let next = seed;

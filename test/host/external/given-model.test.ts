@@ -16,7 +16,7 @@ import { relayOptions } from '../../relay/relay-options.ts';
 import { hostOptions } from '../host-options.ts';
 import { takePart } from './scripted-island.ts';
 
-/** A run file without weights: its first island gives the model. */
+/** A run file without weights, so the first island uploads the model. */
 const RUN = `
 model: { architecture: external }
 outer: { strategy: fedavg, innerSteps: 5, fragments: 2 }
@@ -50,7 +50,7 @@ interface Gift {
   readonly run?: string;
   /** Ends the connection after so many bytes. */
   readonly cutAt?: number;
-  /** Sends the rest only then. */
+  /** Delays the rest of the body until this settles. */
   readonly until?: Promise<unknown>;
 }
 
@@ -60,14 +60,14 @@ interface Answer {
   readonly retryAfter: string | undefined;
 }
 
-/** As an island gives its model. */
+/** Uploads a model as an island does. */
 function give(link: string, { bytes = MODEL, headers = {}, run, cutAt, until }: Gift = {}): Promise<Answer> {
   const { addresses, run: place, invitation } = readLink(link);
   const digest = createHash('sha256').update(bytes).digest('base64');
   return new Promise((resolve, reject) => {
     const put = request(`http://${addresses[0]}/v1/runs/${run ?? place}/model`, {
       method: 'PUT',
-      // Whoever says that more will come leaves a connection that is good for nothing else.
+      // A connection with an incomplete body cannot be reused.
       agent: false,
       headers: {
         authorization: `Bearer ${invitation}`,
@@ -98,8 +98,8 @@ function give(link: string, { bytes = MODEL, headers = {}, run, cutAt, until }: 
 const submit = async (): Promise<string> => (await host.submit({ file: RUN, name: 'given' })).invitation;
 const state = async () => (await host.find('given'))!.now();
 
-describe('a run whose first island gives its model', () => {
-  it('says so, takes the model, begins by itself, and ends with what was trained, by the names that came', async () => {
+describe('a run whose first island uploads the model', () => {
+  it('waits, accepts the upload, starts automatically and saves the result under the uploaded names', async () => {
     const link = await submit();
     expect(await state()).toMatchObject({ state: 'preparing', standing: { reason: 'awaits-model' }, invitation: link });
     expect((await takePart(link)).end).toMatchObject({ kind: 'refused', code: 'HELIO-4010', retryAfterS: 3 });
@@ -131,9 +131,9 @@ describe('a run whose first island gives its model', () => {
     ['without its hash', { headers: { 'repr-digest': 'md5=:AA==:' } }, 400, /Repr-Digest/],
     ['with the hash of another', { headers: { 'repr-digest': `sha-256=:${'A'.repeat(43)}=:` } }, 400, /damaged/],
     ['that is no safetensors file', { bytes: Buffer.from('PK\u0003\u0004 a pickle') }, 422, /not a whole safetensors/],
-    ['larger than the disk', { headers: { 'content-length': 2 ** 45 } }, 413, /takes .* at most/],
+    ['larger than the disk', { headers: { 'content-length': 2 ** 45 } }, 413, /accepts at most/],
     ['for a run that is not there', { run: 'other' }, 404, /no run other/],
-  ])('refuses a model %s, and waits on', async (_, gift, status, why) => {
+  ])('rejects a model %s and keeps waiting', async (_, gift, status, why) => {
     const link = await submit();
     const answer = await give(link, gift);
     expect([answer.status, answer.body]).toEqual([status, expect.stringMatching(why)]);
@@ -142,14 +142,14 @@ describe('a run whose first island gives its model', () => {
     expect(await give(link)).toMatchObject({ status: 201 });
   });
 
-  it('refuses a model that its own settings cannot cut', async () => {
+  it('rejects a model with fewer tensors than fragments', async () => {
     const link = await submit();
     const bytes = encodeSafetensors(new Map([['one', { shape: [2], data: new Float32Array(2) }]]));
     expect(await give(link, { bytes })).toMatchObject({ status: 422, body: expect.stringContaining('fragments 2') });
     expect((await state()).standing.reason).toBe('awaits-model');
   });
 
-  it('has a relay wait that is there before the model', async () => {
+  it('lets a relay wait for the upload', async () => {
     const link = await submit();
     const { addresses, run, invitation } = readLink(link);
     const said: string[] = [];
@@ -157,14 +157,16 @@ describe('a run whose first island gives its model', () => {
     const place = { invitation: invitation!, run: run!, routes, folder: path.join(folder, 'relay') };
     const relay = await Relay.open(await relayOptions(said, { ...place, patienceS: 20 }));
     const over = relay.run();
-    await expect.poll(() => said).toContainEqual(expect.stringContaining('awaits its model'));
+    await expect
+      .poll(() => said)
+      .toContainEqual(expect.stringContaining('is waiting for its first island to upload the model'));
     expect(await give(link)).toMatchObject({ status: 201 });
     await expect.poll(() => said).toContainEqual(expect.stringContaining('islands can now join'));
     await relay.close();
     await over;
   });
 
-  it('takes one at a time; after an upload that was cut off the next may', async () => {
+  it('accepts one upload at a time, and another after an aborted one', async () => {
     const link = await submit();
     const { promise, resolve } = Promise.withResolvers<void>();
     const first = give(link, { until: promise });
@@ -176,7 +178,7 @@ describe('a run whose first island gives its model', () => {
 
     const { invitation } = await host.submit({ file: RUN, name: 'cut' });
     await expect(give(invitation, { cutAt: 40 })).rejects.toThrow();
-    // Until the host has seen that nobody sends any more.
+    // Retry until the host has noticed the aborted upload.
     await expect.poll(async () => (await give(invitation)).status).toBe(201);
   });
 
@@ -186,7 +188,7 @@ describe('a run whose first island gives its model', () => {
     await host.resumeAll();
   };
 
-  it('waits on after its host was killed, without what had come, and can be removed', async () => {
+  it('keeps waiting after a host restart, discards a partial upload, and can be removed', async () => {
     await submit();
     const part = path.join(folder, 'runs/given/initial.part.safetensors');
     writeFileSync(part, MODEL.subarray(0, 40));
@@ -198,14 +200,14 @@ describe('a run whose first island gives its model', () => {
     expect(existsSync(path.join(folder, 'runs/given'))).toBe(false);
   });
 
-  it('begins with the model that it had when its host was killed', async () => {
+  it('starts with a model that was uploaded before the host was killed', async () => {
     await submit();
     writeFileSync(path.join(folder, 'runs/given/initial.safetensors'), MODEL);
     await beginAnew();
     expect((await state()).state).toBe('gathering');
   });
 
-  it('shows what an island measures on data that it holds out, and gives its checkpoints as files', async () => {
+  it("shows an island's own validation loss, and exports checkpoints", async () => {
     const link = await submit();
     await give(link);
     await expect.poll(async () => (await state()).state).toBe('gathering');
@@ -223,7 +225,7 @@ describe('a run whose first island gives its model', () => {
     release();
   });
 
-  it('an island of this package is told what to do, while the model is awaited and when it is there', async () => {
+  it('tells a built-in island to use PyTorch, before and after the upload', async () => {
     const link = await submit();
     const { addresses, run, invitation } = readLink(link);
     const join = async () =>

@@ -20,23 +20,23 @@ export interface ScriptedOptions {
   readonly name?: string;
   readonly identity?: Identity;
   readonly evaluates?: boolean;
-  /** What training makes of a number in a round. */
+  /** The change that a round of training makes to each value. */
   readonly train?: (value: number) => number;
-  /** Stops taking part after so many merged fragments, without a word. */
+  /** Disconnects without notice after this many merged fragments. */
   readonly leavesAfter?: number;
 }
 
 export interface Scripted {
   readonly welcome: Told<'welcome'> | undefined;
   readonly preparation: unknown;
-  /** Why the run was over, or what it was refused with. */
+  /** The reason that the run ended, or the refusal. */
   readonly end: Told<'stop'>['reason'] | Told<'refused'> | 'left';
-  /** What it has of the model. */
+  /** The island's copy of the model. */
   readonly parameters: ReadonlyMap<string, Float32Array>;
   readonly heard: readonly CoordinatorMessage['kind'][];
 }
 
-/** Takes part as a PyTorch island does: it knows the protocol and its tensors by name, and nothing else of Heliotrope. */
+/** Joins like a PyTorch island, using only the protocol and tensor names. */
 export async function takePart(link: string, options: ScriptedOptions = {}): Promise<Scripted> {
   const { name = 'torch', evaluates = false, train = (value) => value + 1, leavesAfter } = options;
   const identity = options.identity ?? (await newIdentity());
@@ -151,7 +151,7 @@ export async function takePart(link: string, options: ScriptedOptions = {}): Pro
       }
       if (wanted.delete(content.fragment) && wanted.size === 0) channel.send({ kind: 'ready', restored: null });
     };
-    // In the order in which it came, as an island has to.
+    // Messages must be handled in order.
     let before: Promise<void> = Promise.resolve();
     socket.on('message', (data: Buffer, isBinary) => {
       before = before.then(async () => {

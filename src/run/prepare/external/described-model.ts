@@ -28,7 +28,7 @@ export function descriptionIn({ metadata }: Safetensors): ModelDescription {
   );
 }
 
-/** @throws HelioError HELIO-3001 when a tensor is no longer where it was matched */
+/** @throws HelioError HELIO-3001 if a matched tensor is no longer in its file */
 export function openDescribed(
   model: MatchedModel,
   uploaded: Safetensors,
@@ -40,7 +40,7 @@ export function openDescribed(
     throw new HelioError(
       'HELIO-3001',
       `${source === undefined ? "The first island's model" : 'model.weights'} has no ${source ?? name} of shape [${shape.join(', ')}].`,
-      'Restore the files that the run began with.',
+      'Restore the files that the run started with.',
     );
   };
   const parts = Map.groupBy(model.saved, ({ tensor }) => tensor);
@@ -51,7 +51,11 @@ export function openDescribed(
       const own = parts.get(name)!.map((part) => ({ ...part, values: initial(part) }));
       const quantized = own.find(({ values }) => values.stored !== undefined);
       if (quantized !== undefined)
-        throw new HelioError('HELIO-3001', `${quantized.name} is exchanged, and is no float.`, 'Send it as float32.');
+        throw new HelioError(
+          'HELIO-3001',
+          `${quantized.name} is exchanged but is not a floating-point tensor.`,
+          'Send it as float32.',
+        );
       const whole = own.find(({ view }) => view === undefined);
       if (whole !== undefined) return [name, { ...whole.values, shape }];
       const assemble = (): Float32Array => {
@@ -83,7 +87,7 @@ export function openDescribed(
   };
 }
 
-/** The saved tensors that are exchanged ones, or parts of those. */
+/** The saved tensors that are exchanged tensors or views of them. */
 export function savedFrom(
   { saved }: MatchedModel,
   exchanged: ReadonlyMap<string, TensorSource>,
@@ -118,7 +122,7 @@ function eachElement({ shape, view }: MatchedTensor, visit: (index: number, at: 
   along(0, offset);
 }
 
-/** Keys of a config.json that say how it was saved or used, and nothing about the model. */
+/** Keys of config.json that describe how the model was saved or used, not its architecture. */
 const BOOKKEEPING = new Set([
   '_name_or_path',
   'transformers_version',
@@ -128,13 +132,13 @@ const BOOKKEEPING = new Set([
   'pretrained_cfg',
 ]);
 
-/** The files of `model.weights`, and the island's where those are missing or describe another model. */
+/** The companion files of `model.weights`, or the island's if those are missing or describe a different model. */
 function filesOf(model: MatchedModel, weights: Weights | undefined): Pick<OpenedExternal, 'beside' | 'notices'> {
   const given = Object.entries(model.files).map(([name, text]) => [name, Buffer.from(text)] as const);
   const beside = new Map<string, Uint8Array>([...given, ...(weights?.beside ?? [])]);
   const replace = (name: keyof MatchedModel['files']): unknown => beside.set(name, Buffer.from(model.files[name]!));
   if (model.format === 'peft') {
-    // Beside a config.json, `from_pretrained` would take the folder for the base model.
+    // With a config.json present, `from_pretrained` would treat the folder as the base model.
     beside.delete('config.json');
     replace('adapter_config.json');
     return { beside, notices: [] };
@@ -145,7 +149,7 @@ function filesOf(model: MatchedModel, weights: Weights | undefined): Pick<Opened
   const differing = Object.keys(here!).filter(
     (key) => Object.hasOwn(there!, key) && !BOOKKEEPING.has(key) && !isDeepStrictEqual(here![key], there![key]),
   );
-  // A key that the file lacks has the library's default there, and may have another value on the island.
+  // A key missing from the file takes the library's default, which may differ from the island's value.
   const isExtended = Object.keys(here!).some((key) => !Object.hasOwn(there!, key) && !BOOKKEEPING.has(key));
   if (differing.length > 0 || isExtended) replace('config.json');
   const what = `The result has the islands' config.json, which differs from that of model.weights in ${differing.join(', ')}.`;

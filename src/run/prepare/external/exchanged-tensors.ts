@@ -6,40 +6,48 @@ import type { TensorLayout } from '../../../outer/fragments.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { severalOf } from '../../../util/format.ts';
 
-/** Which tensors of a model that only PyTorch knows are trained, and how they are merged: their names, shapes and numbers are all that there is to go by. */
+/**
+ * Decides which tensors of an external (PyTorch) model are trained and how they are merged, from only their names,
+ * shapes and values.
+ */
 
 /**
- * parameters: an island's `named_parameters()`, taken as they are. state: a saved `state_dict()`, in which buffers and tied weights may be as well, and
- * `named_parameters()` has neither.
+ * `parameters`: an island's `named_parameters()`, used as is. `state`: a saved `state_dict()`, which may also contain
+ * buffers and tied weights.
  */
 export type Origin = 'parameters' | 'state';
 
 export interface Exchanged {
-  /** In the order of their names: however files are written, the run is cut the same. */
+  /** Sorted by name, so that the fragments do not depend on the file layout. */
   readonly tensors: readonly TensorLayout[];
   readonly sources: ReadonlyMap<string, TensorSource>;
-  /** Tensors that are not exchanged, and reach the result unchanged. */
+  /** Tensors that are not exchanged and are copied to the result unchanged. */
   readonly kept: ReadonlyMap<string, TensorSource>;
-  /** What was left out, a sentence each. */
+  /** One notice per group of excluded tensors. */
   readonly notices: readonly string[];
 }
 
-/** The module that owns a tensor says what it is: `model.embed_tokens.weight`, `transformer.wte.weight`, `shared.weight`, `output.weight`. */
+/**
+ * Recognizes embeddings by module name: `model.embed_tokens.weight`, `transformer.wte.weight`, `shared.weight`,
+ * `output.weight`.
+ */
 const EMBEDDING = /(^|\.)(\w*embed\w*|wte|wpe|shared|(lm_)?head)(\.weight)?$|^output\.weight$/i;
-/** Of weights that are one tensor in PyTorch, it has the name that comes first in the model; a head, and a part's own embedding, come later. */
+/**
+ * PyTorch names a tied weight after its first occurrence in the model. A shared embedding comes first, and a head last.
+ */
 const SHARED = /(^|\.)shared\.weight$/;
 const HEAD = /(^|\.)((lm_)?head|embed_out|decoder|output)\.weight$/;
 
-/** Buffers of numbers: statistics of a normalization, frequencies of rotary positions, masks of attention. */
+/** Floating-point buffers: normalization statistics, rotary frequencies and attention masks. */
 const BUFFER = /(^|\.)(running_mean|running_var|num_batches_tracked|inv_freq|masked_bias)$/;
 const isMask = (name: string, { shape }: TensorSource): boolean => shape.length === 4 && /(^|\.)attn\.bias$/.test(name);
 
-/** What a manifest holds (`protocol/manifest.ts`). */
-const MOST = { tensors: 100_000, nameCharacters: 512, dimensions: 8 };
+/** Limits of a manifest. */
+const LIMITS = { tensors: 100_000, nameCharacters: 512, dimensions: 8 };
 
 /**
- * @param place where the files are, for messages
- * @throws HelioError HELIO-3001 when nothing of them can be trained, or what cannot be is a weight
+ * @param place the files' location, for messages
+ * @throws HelioError HELIO-3001 if no tensor is trainable or a weight is quantized
  */
 export function exchangedTensors(files: readonly Safetensors[], place: string, origin: Origin): Exchanged {
   const sources = new Map<string, TensorSource>();
@@ -65,21 +73,21 @@ export function exchangedTensors(files: readonly Safetensors[], place: string, o
       ...(kept.size === 0
         ? []
         : [
-            `Not trained, as they are no parameters (they are saved, and running statistics are averaged where islands support that): ${severalOf([...kept.keys()])}.`,
+            `These buffers are not trained (they are saved, and running statistics are averaged if the islands support it): ${severalOf([...kept.keys()])}.`,
           ]),
-      ...Array.from(tied, ([name, other]) => `${name} is the same as ${other}, and is trained by that name alone.`),
+      ...Array.from(tied, ([name, other]) => `${name} is tied to ${other} and is trained under that name only.`),
     ],
   };
 }
 
 function requireBounds(names: readonly string[], sources: Exchanged['sources'], place: string): void {
-  if (names.length === 0) throw untrainable(place, 'no tensor of floating-point numbers is in it');
-  if (names.length > MOST.tensors) throw untrainable(place, `it has more than ${MOST.tensors} tensors`);
-  const long = names.find((name) => name.length > MOST.nameCharacters || name === '');
+  if (names.length === 0) throw untrainable(place, 'it has no floating-point tensor');
+  if (names.length > LIMITS.tensors) throw untrainable(place, `it has more than ${LIMITS.tensors} tensors`);
+  const long = names.find((name) => name.length > LIMITS.nameCharacters || name === '');
   if (long !== undefined)
-    throw untrainable(place, `${JSON.stringify(long.slice(0, 80))} is a name of ${long.length} characters`);
-  const deep = names.find((name) => sources.get(name)!.shape.length > MOST.dimensions);
-  if (deep !== undefined) throw untrainable(place, `${deep} has more than ${MOST.dimensions} dimensions`);
+    throw untrainable(place, `the tensor name ${JSON.stringify(long.slice(0, 80))} has ${long.length} characters`);
+  const deep = names.find((name) => sources.get(name)!.shape.length > LIMITS.dimensions);
+  if (deep !== undefined) throw untrainable(place, `${deep} has more than ${LIMITS.dimensions} dimensions`);
 }
 
 export function layoutOf(name: string, source: TensorSource): TensorLayout {
@@ -95,7 +103,10 @@ export function layoutOf(name: string, source: TensorSource): TensorLayout {
   };
 }
 
-/** Embeddings and heads that are one tensor in the model and were saved under each of its names. @returns by name, the one that it is trained by */
+/**
+ * Finds tied embeddings and heads that were saved under several names.
+ * @returns a map from each duplicate name to the name that is trained
+ */
 function tiedNames(sources: Exchanged['sources']): ReadonlyMap<string, string> {
   const rank = (name: string): number => (SHARED.test(name) ? 0 : HEAD.test(name) ? 2 : 1);
   const candidates = [...sources.keys()]
@@ -111,14 +122,14 @@ function tiedNames(sources: Exchanged['sources']): ReadonlyMap<string, string> {
   return tied;
 }
 
-/** Numbers that are compared at a time: two tensors that differ do so at once. */
-const COMPARED = 2 ** 20;
+/** Elements compared per chunk. Different tensors usually differ in the first chunk. */
+const COMPARE_CHUNK = 2 ** 20;
 
 function isSame(a: TensorSource, b: TensorSource): boolean {
   if (a.shape.join() !== b.shape.join()) return false;
   const elements = elementsOf(a);
-  for (let at = 0; at < elements; at += COMPARED) {
-    const [own, other] = [a, b].map((each) => bytesOf(each.read(at, Math.min(elements, at + COMPARED))));
+  for (let at = 0; at < elements; at += COMPARE_CHUNK) {
+    const [own, other] = [a, b].map((each) => bytesOf(each.read(at, Math.min(elements, at + COMPARE_CHUNK))));
     if (Buffer.compare(own!, other!) !== 0) return false;
   }
   return true;

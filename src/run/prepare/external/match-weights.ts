@@ -10,7 +10,7 @@ import type { Weights } from './open-model.ts';
 /** Decides where the initial value of each tensor of an island's model comes from: `model.weights`, or that island. */
 
 export interface MatchedTensor extends SavedTensor {
-  /** Its name in `model.weights`; undefined where the first island uploads it. */
+  /** The tensor's name in `model.weights`, or undefined if the first island uploads it. */
   readonly source?: string | undefined;
 }
 
@@ -20,10 +20,10 @@ export interface MatchedModel extends Omit<ModelDescription, 'saved'> {
   readonly notices: readonly string[];
 }
 
-/** @throws HelioError HELIO-4006 when the island's model is another than that of the weights, or its frozen tensors differ from them */
+/** @throws HelioError HELIO-4006 if the island's model or its frozen tensors do not match the weights */
 export async function matchWeights(description: ModelDescription, weights: Weights | undefined): Promise<MatchedModel> {
   const isAdapter = weights?.beside.has('adapter_config.json') === true;
-  // Without the base at hand, there is nothing to compare it with.
+  // Base tensors cannot be compared unless the host has the base model.
   const tensors = description.saved.filter(({ base }) => base === undefined || (weights !== undefined && !isAdapter));
   if (weights === undefined) return { ...description, saved: tensors, notices: [] };
   if (isAdapter) requireSameAdapter(description, weights);
@@ -44,9 +44,9 @@ export async function matchWeights(description: ModelDescription, weights: Weigh
     notices: [
       ...notice(
         added.map(({ name }) => name),
-        'not in model.weights with their shape, so the first island gave their initial values',
+        'not in model.weights with the same shape, so the first island uploaded their initial values',
       ),
-      ...notice(unused, "in model.weights and not in the islands' model, so the result lacks them"),
+      ...notice(unused, "in model.weights but not in the islands' model, so the result omits them"),
     ],
   };
 }
@@ -56,7 +56,10 @@ const namesOf = ({ name, aliases = [] }: MatchedTensor): readonly string[] => [n
 const notice = (names: readonly string[], what: string): readonly string[] =>
   names.length === 0 ? [] : [`Tensors that are ${what} (${names.length}): ${severalOf(names)}.`];
 
-/** By name and shape; what is left, by content, as a wrapper may have renamed it. @returns names in the weights, by the island's names */
+/**
+ * Matches tensors by name and shape, then the rest by content, because a wrapper may have renamed them.
+ * @returns a map from the island's names to the names in the weights
+ */
 async function findSources(
   tensors: readonly SavedTensor[],
   weights: Weights['tensors'],
@@ -91,9 +94,12 @@ async function findSources(
   return sources;
 }
 
-const SAME_FILES = 'Load the model from the same files as the host, or leave model.weights out of the run file.';
+const SAME_FILES = 'Load the model from the same files as the host, or remove model.weights from the run file.';
 
-/** A new head or an adapter is fine-tuning. Another width or depth is a mistake, which would silently discard the weights. */
+/**
+ * Allows a new head or an adapter (fine-tuning). Rejects a different width or depth, which would silently discard the
+ * weights.
+ */
 function requireSameModel(
   matched: readonly MatchedTensor[],
   weights: Weights['tensors'],
@@ -114,7 +120,7 @@ function requireSameModel(
   const anyLayer = (name: string): string => name.replaceAll(/\d+/g, '#');
   const repeated = new Set(found.flatMap(({ name, source }) => [anyLayer(name), anyLayer(source!)]));
   const extra = added.find((each) => repeated.has(anyLayer(each.name)) && !namesOf(each).some((n) => weights.has(n)));
-  // A fused tensor of a base cannot be loaded from an adapter's file.
+  // A fused tensor of a base model cannot be loaded from an adapter file.
   const lacking = extra ?? added.find(({ base, view }) => base !== undefined && view !== undefined);
   if (lacking !== undefined) throw refusal(difference(lacking), SAME_FILES);
   const surplus = unused.find((name) => repeated.has(anyLayer(name)));
@@ -142,15 +148,15 @@ export function jsonObjectOf(text: string): Readonly<Record<string, unknown>> {
   }
 }
 
-/** Elements or bytes that are hashed between two turns of the event loop. */
-const HASHED_AT_ONCE = 2 ** 22;
+/** Elements or bytes hashed before yielding to the event loop. */
+const HASH_CHUNK = 2 ** 22;
 
 async function sha256Of(source: TensorSource): Promise<string> {
   const hash = createHash('sha256');
   const { stored } = source;
   const length = stored?.byteLength ?? elementsOf(source);
-  for (let at = 0; at < length; at += HASHED_AT_ONCE) {
-    hash.update((stored ?? source).read(at, Math.min(length, at + HASHED_AT_ONCE)));
+  for (let at = 0; at < length; at += HASH_CHUNK) {
+    hash.update((stored ?? source).read(at, Math.min(length, at + HASH_CHUNK)));
     await nextTurn();
   }
   return hash.digest('hex');

@@ -9,11 +9,11 @@ import { HelioError } from '../../../util/errors.ts';
 import { isBesideWeights } from '../../folder/model-files.ts';
 import { type Exchanged, exchangedTensors, type Origin } from './exchanged-tensors.ts';
 
-/** A model that only PyTorch knows, as it is in files: each tensor is read when it is asked for. */
+/** An external (PyTorch) model on disk. Tensors are read lazily. */
 export interface OpenedExternal extends Exchanged {
-  /** Running statistics, which are exchanged beside `tensors`. Only an island's description names them. */
+  /** Running statistics, which are exchanged along with `tensors`. Only an island's description identifies them. */
   readonly statistics?: Exchanged['tensors'];
-  /** Files that came with it, as they are: config.json, the tokenizer's … */
+  /** Unmodified companion files, such as config.json and the tokenizer. */
   readonly beside: ReadonlyMap<string, Uint8Array>;
 }
 
@@ -39,7 +39,7 @@ export function openExternal(place: string, origin: Origin): OpenedExternal {
   }
 }
 
-/** @throws HelioError HELIO-3001 when `place` is no safetensors file and no folder of such, or is damaged */
+/** @throws HelioError HELIO-3001 if `place` is not a safetensors file or a folder of them, or is damaged */
 export function openWeightFiles(place: string): Weights {
   const inFolder = isFolder(place);
   const files: Safetensors[] = [];
@@ -61,14 +61,17 @@ const safetensorsIn = (folder: string): readonly string[] =>
     .filter((name) => name.endsWith('.safetensors'))
     .map((name) => path.join(folder, name));
 
-/** A folder's only safetensors file counts whatever its name: PEFT, diffusers and variants such as `model.fp16.safetensors` have their own. */
+/**
+ * A folder's only safetensors file is used whatever its name, because PEFT, diffusers and variants such as
+ * `model.fp16.safetensors` name it differently.
+ */
 function filesIn(folder: string): readonly string[] {
   const [usual, all] = [weightFiles(folder), safetensorsIn(folder)];
   const isIndexed = existsSync(path.join(folder, 'model.safetensors.index.json'));
   return all.length === 1 && !isIndexed ? all : usual;
 }
 
-/** @throws HelioError HELIO-3001 when there is nothing that can be read */
+/** @throws HelioError HELIO-3001 if `place` holds no readable weights */
 function isFolder(place: string): boolean {
   const isNamedFile = path.extname(place) === '.safetensors';
   const stat = statSync(place, { throwIfNoEntry: false });
@@ -79,10 +82,10 @@ function isFolder(place: string): boolean {
   if (stat !== undefined && isNamedFile) return false;
   throw new HelioError(
     'HELIO-3001',
-    stat === undefined ? `The weights ${place} are not there.` : `${place} is no safetensors file.`,
+    stat === undefined ? `The weights ${place} do not exist.` : `${place} is not a safetensors file.`,
     stat === undefined
-      ? 'Correct model.weights; it is relative to the run file. Left out, the first island gives the model.'
-      : 'Save one: save_file(dict(model.named_parameters()), "init.safetensors") of safetensors.torch.',
+      ? 'Correct model.weights, which is relative to the run file. If it is omitted, the first island uploads the model.'
+      : 'Create one with safetensors.torch: save_file(dict(model.named_parameters()), "init.safetensors").',
   );
 }
 

@@ -18,20 +18,23 @@ import type { Origin } from './exchanged-tensors.ts';
 import type { MatchedModel } from './match-weights.ts';
 import { type OpenedExternal, openExternal, openWeightFiles, type Weights } from './open-model.ts';
 
-/** In a run's folder: the model that its first island gave. */
-const GIVEN = 'initial.safetensors';
-export const givenModelIn = (folder: string): string => path.join(folder, GIVEN);
-/** Beside it, where that island described its model: a {@link MatchedModel}. */
+/** File in the run folder that holds the model uploaded by the first island. */
+const UPLOADED_MODEL = 'initial.safetensors';
+export const givenModelIn = (folder: string): string => path.join(folder, UPLOADED_MODEL);
+/** File that holds the {@link MatchedModel}, if the island described its model. */
 export const matchedModelIn = (folder: string): string => path.join(folder, 'initial.json');
 
 export interface ExternalRun extends PreparedRun {
-  /** Tensors that are not exchanged, and reach the result unchanged. */
+  /** Tensors that are not exchanged and are copied to the result unchanged. */
   readonly kept: OpenedExternal['kept'];
   /** Undefined until an island has described the model; islands of earlier versions never do. */
   readonly described: MatchedModel | undefined;
 }
 
-/** What a run file says of such a run, before there is a model. @throws HelioError HELIO-1001 for settings that contradict */
+/**
+ * Validates the run file of an external model before the model is available.
+ * @throws HelioError HELIO-1001 for contradictory settings
+ */
 export function checkExternal(job: Job): void {
   checkOuter(job);
   checkEnergyPlan(job);
@@ -44,10 +47,9 @@ export interface InitialModel {
 }
 
 /**
- * What training begins with: what the run file names, or what the first island gave.
- *
- * @param folder where relative paths start; of a run that goes on, its own
- * @returns undefined while the model is awaited
+ * The initial weights: `model.weights`, or the first island's upload.
+ * @param folder base of relative paths; for a resumed run, its own folder
+ * @returns undefined until the model is uploaded
  */
 export function initialModelOf({ model }: Job, folder: string): InitialModel | undefined {
   if (model.weights !== undefined) return { place: placeOfModel(model.weights, folder), origin: 'state' };
@@ -55,20 +57,21 @@ export function initialModelOf({ model }: Job, folder: string): InitialModel | u
   return existsSync(place) ? { place, origin: 'parameters' } : undefined;
 }
 
-/** Bytes of a welcome beside the manifest: the run file, above all. */
-const BESIDE_MANIFEST_BYTES = 256 * 1024;
+/** Bytes reserved in the welcome message for everything but the manifest, mainly the run file. */
+const WELCOME_RESERVE_BYTES = 256 * 1024;
 
 /**
- * A run whose model only PyTorch knows: it is settled as soon as its tensors are. Data, and how they become numbers, are each island's own affair.
- *
- * @throws HelioError HELIO-1001 when there are more fragments than tensors, HELIO-3001 when the model cannot be read or trained
+ * Prepares a run for an external (PyTorch) model. Only its tensors are needed: each island loads and preprocesses its
+ * own data.
+ * @throws HelioError HELIO-1001 if there are more fragments than tensors, HELIO-3001 if the model cannot be read or
+ * trained
  */
 export function prepareExternal(job: Job, folder: string, { place, origin }: InitialModel): ExternalRun {
   checkExternal(job);
   return prepareOpened(job, folder, openExternal(place, origin), place, undefined);
 }
 
-/** The same for a model that an island has described. @throws HelioError as {@link prepareExternal} */
+/** Like {@link prepareExternal}, for a model that an island has described. */
 export const prepareDescribed = (
   job: Job,
   folder: string,
@@ -77,14 +80,14 @@ export const prepareDescribed = (
   weights: Weights | undefined,
 ): ExternalRun => prepareOpened(job, folder, openDescribed(model, uploaded, weights), 'The model', model);
 
-/** A run that goes on, if an island has described its model. @throws HelioError as {@link prepareExternal} */
+/** Prepares a resumed run if an island has described its model. @throws HelioError as {@link prepareExternal} */
 export function reopenDescribed(job: Job, folder: string): ExternalRun | undefined {
   const [given, matched] = [givenModelIn(folder), matchedModelIn(folder)];
   if (!existsSync(given) || !existsSync(matched)) return undefined;
   checkExternal(job);
   const model = readJson<MatchedModel>(matched);
   if (model === undefined)
-    throw new HelioError('HELIO-3001', `${matched} is not JSON.`, 'Restore the folder from a copy.');
+    throw new HelioError('HELIO-3001', `${matched} is not JSON.`, 'Restore the folder from a backup.');
   const { weights } = job.model;
   const opened = weights === undefined ? undefined : openWeightFiles(placeOfModel(weights, folder));
   return prepareDescribed(job, folder, model, openSafetensors(given), opened);
@@ -99,12 +102,12 @@ function prepareOpened(
 ): ExternalRun {
   const cut = cutIntoFragments(tensors, job.outer.fragments, job.outer.fragmentation);
   const fragments = withStatistics(cut, statistics);
-  const welcomeBytes = JSON.stringify(manifestOf(fragments)).length + BESIDE_MANIFEST_BYTES;
+  const welcomeBytes = JSON.stringify(manifestOf(fragments)).length + WELCOME_RESERVE_BYTES;
   if (welcomeBytes > MAX_WELCOME_BYTES)
     throw new HelioError(
       'HELIO-1002',
-      `${place} has ${tensors.length} tensors, whose names and shapes take ${welcomeBytes} bytes of at most ${MAX_WELCOME_BYTES}.`,
-      'Stack tensors that are alike, such as those of experts.',
+      `${place} has ${tensors.length} tensors, whose names and shapes take ${welcomeBytes} bytes. The limit is ${MAX_WELCOME_BYTES}.`,
+      'Stack similar tensors, such as the weights of experts.',
     );
   const elements = tensors.reduce((sum, tensor) => sum + tensor.elements, 0);
   const preparation = { kind: 'external', ...(described && { fingerprint: described.fingerprint }) } as const;

@@ -9,7 +9,9 @@ import type { PreparedRun } from '../prepare-run.ts';
 import { savedFrom } from './described-model.ts';
 import type { ExternalRun } from './prepare-external.ts';
 
-/** Writes a model that only PyTorch knows as its own library would: exchanged tensors, those that stayed as they were, and the files beside them. */
+/**
+ * Saves an external (PyTorch) model in its library's layout: exchanged tensors, unchanged tensors and companion files.
+ */
 export function saveExternal(
   folder: string,
   { fragments, beside, kept = new Map(), described }: PreparedRun & Partial<ExternalRun>,
@@ -31,7 +33,10 @@ export function saveExternal(
 const sorted = (tensors: readonly (readonly [string, TensorSource])[]): ReadonlyMap<string, TensorSource> =>
   new Map(tensors.toSorted(([a], [b]) => (a < b ? -1 : 1)));
 
-/** `from_pretrained` rounds weights to the type that config.json names, and the result is in float32. Latin-1 keeps every other byte. */
+/**
+ * Sets the dtype in config.json to float32, because `from_pretrained` rounds weights to it. Latin-1 preserves all other
+ * bytes.
+ */
 const inFloat32 = (config: Uint8Array): Uint8Array =>
   Buffer.from(
     Buffer.from(config)

@@ -1,0 +1,82 @@
+import { type Chosen, choose } from '../../core/matching/choose.ts';
+import { isStalled } from '../../core/model/health.ts';
+import type { BidView, LeaseView, OrderView } from '../../server/schema.ts';
+import { isAffordable, isPaidByWork, priceOf, takenHow } from '../bid-text.ts';
+import type { LeaseMonitor } from './lease-monitor.ts';
+import type { TenantOptions } from './options.ts';
+
+/** How long to wait for competing bids after the first one. */
+const COMPARE_MS = 4_000;
+
+/** Logs incoming bids and, after a short wait for competitors, accepts the best ones. */
+export class BidSelector {
+  readonly #options: TenantOptions;
+  readonly #monitor: LeaseMonitor;
+  readonly #loggedBids = new Set<string>();
+  /** When the first bid arrived, for each undecided order. */
+  readonly #firstBidMs = new Map<string, number>();
+
+  constructor(options: TenantOptions, monitor: LeaseMonitor) {
+    this.#options = options;
+    this.#monitor = monitor;
+  }
+
+  /** Whether an order is waiting for competing bids. `decide` must then be called again soon. */
+  get isComparing(): boolean {
+    return this.#firstBidMs.size > 0;
+  }
+
+  /** Stops comparing the bids of an order that is no longer open. */
+  forget(order: string): void {
+    this.#firstBidMs.delete(order);
+  }
+
+  async decide(order: OrderView, all: readonly BidView[], leases: readonly LeaseView[]): Promise<void> {
+    const { client, accepts, invite, say, budgetMicro } = this.#options;
+    const open = all.filter(({ standing }) => standing.state === 'open');
+    // Check affordability as if all wanted islands had this price, because their costs add up.
+    const { islands: wanted } = order.wants;
+    const bids = accepts
+      ? open.filter((bid) => isPaidByWork(bid) && isAffordable({ ...bid, islands: wanted }, budgetMicro))
+      : open;
+    for (const bid of open) {
+      if (this.#loggedBids.has(bid.id)) continue;
+      this.#loggedBids.add(bid.id);
+      say(`bid ${bid.id} of ${bid.name}: ${priceOf(bid)}${takenHow(bid, accepts, bids.includes(bid))}`);
+    }
+    const chosen = this.#choose(order, bids, leases);
+    if (!accepts || chosen.length === 0) return void this.#firstBidMs.delete(order.id);
+    const sinceMs = this.#firstBidMs.get(order.id) ?? performance.now();
+    this.#firstBidMs.set(order.id, sinceMs);
+    if (performance.now() - sinceMs < COMPARE_MS) return;
+    this.#firstBidMs.delete(order.id);
+    for (const { bid, islands, hours } of chosen) {
+      const { reliability } = bids.find(({ id }) => id === bid)!;
+      await client.send({
+        kind: 'accept',
+        bid,
+        islands,
+        ...(hours === null ? {} : { hours }),
+        invitation: await invite(islands, reliability),
+      });
+    }
+  }
+
+  /** Providers that were replaced in this run rank last, and cannot replace another lease during their cooldown. */
+  #choose(order: OrderView, bids: readonly BidView[], leases: readonly LeaseView[]): readonly Chosen[] {
+    const held = leases.filter((lease) => lease.order === order.id && lease.standing.state !== 'closed');
+    const stalled = new Set(held.filter(isStalled).map(({ provider }) => provider));
+    const working = held.filter((lease) => !isStalled(lease));
+    const nowS = performance.now() / 1000;
+    const tierOf = ({ provider }: BidView): number =>
+      stalled.has(provider) || this.#monitor.isCoolingDown(provider, nowS)
+        ? 2
+        : Number(this.#monitor.wasReplaced(provider));
+    const chosen: Chosen[] = [];
+    for (const [tier, kept] of [working, working, held].entries()) {
+      const candidates = bids.filter((bid) => tierOf(bid) === tier);
+      chosen.push(...choose(candidates, order.wants.islands, [...kept, ...chosen], this.#options.prefer));
+    }
+    return chosen;
+  }
+}

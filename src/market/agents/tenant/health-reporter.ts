@@ -1,0 +1,55 @@
+import { setTimeout as wait } from 'node:timers/promises';
+import { HelioError } from '../../../util/errors.ts';
+import { sanitized } from '../../../util/terminal-text.ts';
+import { isStalled } from '../../core/model/health.ts';
+import type { LeaseView } from '../../server/schema.ts';
+import type { LeaseMonitor, SeenIsland } from './lease-monitor.ts';
+import type { TenantOptions } from './options.ts';
+
+const HEALTH_CHECK_MS = 2_000;
+
+/** Reports what the run's coordinator sees of each lease's islands, so that the market can replace stalled leases. */
+export class HealthReporter {
+  readonly #options: TenantOptions;
+  readonly #monitor: LeaseMonitor;
+  /** By lease: the last state that a market without `report-health` rejected. */
+  readonly #unsupported = new Map<string, string>();
+
+  constructor(options: TenantOptions, monitor: LeaseMonitor) {
+    this.#options = options;
+    this.#monitor = monitor;
+  }
+
+  /** Reports each change in the health of the current leases, until the signal is aborted. */
+  async watch(leases: () => readonly LeaseView[], signal: AbortSignal): Promise<void> {
+    const { islands } = this.#options;
+    while (islands !== undefined && !signal.aborted) {
+      const islandsOf = leases().length === 0 ? undefined : await islands();
+      for (const lease of leases()) {
+        const isDue = lease.standing.state === 'active' && lease.beganS <= Date.now() / 1000;
+        if (islandsOf === undefined || !isDue || signal.aborted) this.#monitor.forget(lease.id);
+        else await this.#report(lease, islandsOf(lease));
+      }
+      await wait(HEALTH_CHECK_MS, undefined, { signal }).catch(() => {});
+    }
+  }
+
+  async #report(lease: LeaseView, islands: readonly SeenIsland[]): Promise<void> {
+    const { client, say } = this.#options;
+    const health = this.#monitor.observe(lease, islands, performance.now() / 1000, Date.now() / 1000);
+    if (health === undefined || health.state === lease.health?.state) return;
+    if (this.#unsupported.get(lease.id) === health.state) return;
+    try {
+      await client.send({ kind: 'report-health', lease: lease.id, ...health });
+    } catch (error) {
+      if (!(error instanceof HelioError)) throw error;
+      // The next check retries, unless an older market does not know the command.
+      if (error.code !== 'HELIO-7001') return;
+      this.#unsupported.set(lease.id, health.state);
+      if (isStalled({ health }))
+        say(
+          `lease ${lease.id}: ${health.state.replaceAll('-', ' ')}. ${sanitized(health.detail ?? 'Its island is not training.')} This market's version cannot replace it; ask its operator to upgrade`,
+        );
+    }
+  }
+}

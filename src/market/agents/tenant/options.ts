@@ -1,0 +1,40 @@
+import type { SignedReceipt } from '../../../coordinator/store/receipts.ts';
+import type { Preference } from '../../../protocol/run-file/market.ts';
+import type { LeaseEnergy, RunOfLease, Wants } from '../../core/model/terms.ts';
+import type { LeaseView, Mine } from '../../server/schema.ts';
+import type { MarketClient } from '../market-client.ts';
+import type { SeenIsland } from './lease-monitor.ts';
+
+export interface TenantOptions {
+  readonly client: MarketClient;
+  readonly run: RunOfLease;
+  readonly wants: Wants;
+  /** Held in escrow for the run; the unused part is refunded. */
+  readonly budgetMicro: number;
+  /** Whether bids are accepted automatically. */
+  readonly accepts: boolean;
+  /** How matching bids are ranked; default: by price. */
+  readonly prefer?: Preference | undefined;
+  /** Whether the order stays open for the whole run. Otherwise the unfilled part is cancelled after two minutes. */
+  readonly stands: boolean;
+  /** Creates an invitation link for this many islands. */
+  readonly invite: (islands: number, reliability: number) => Promise<string>;
+  /** The receipts signed by the run's host; at least the newest ones. */
+  readonly receipts: () => Promise<readonly SignedReceipt[]>;
+  /** Energy use and emissions so far, by island name. */
+  readonly energy: () => Promise<ReadonlyMap<string, LeaseEnergy>>;
+  /** The reason for each ban by the coordinator, by island name. */
+  readonly banned: () => Promise<ReadonlyMap<string, string>>;
+  /** The evidence against each island that failed verification, by public key. */
+  readonly refuted: () => ReadonlyMap<string, string>;
+  /**
+   * The coordinator's current view of each lease's islands; undefined while it is unreachable. Without this option,
+   * stalled leases are not replaced.
+   */
+  readonly islands?: () => Promise<((lease: LeaseView) => readonly SeenIsland[]) | undefined>;
+  readonly say: (sentence: string) => void;
+  /** Called with each new state from the market. */
+  readonly onNews?: (deployment: string, mine: Mine) => void;
+  /** Aborted when the run is over. */
+  readonly signal: AbortSignal;
+}

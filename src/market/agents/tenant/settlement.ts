@@ -1,0 +1,145 @@
+import type { SignedReceipt } from '../../../coordinator/store/receipts.ts';
+import { HelioError } from '../../../util/errors.ts';
+import type { CommandOf } from '../../core/model/commands.ts';
+import { HELD } from '../../core/verification-rate.ts';
+import type { LeaseView } from '../../server/schema.ts';
+import { sumOfEnergy } from '../lease-energy.ts';
+import { MOST_RECEIPTS } from '../market-client.ts';
+import { MergedTokens, newestOf } from './merged-tokens.ts';
+import type { TenantOptions } from './options.ts';
+
+/** The tenant's side of payment: checks each lease against the host's receipts, then confirms or rejects its work. */
+export class Settlement {
+  readonly #options: TenantOptions;
+  readonly #merged = new MergedTokens();
+  /** The receipts last fetched from the host. */
+  #receipts: readonly SignedReceipt[] = [];
+  /** Island names by public key. */
+  readonly #names = new Map<string, string>();
+  /** Unconfirmed tokens by lease, with the time and model version at which they were first seen. */
+  readonly #unchecked = new Map<string, { readonly tokens: number; readonly atMs: number; readonly merged: number }>();
+  /** The newest model version in any receipt. */
+  #newest = 0;
+  /** Leases whose energy was reported. */
+  readonly #energyReported = new Set<string>();
+  /** Leases whose work was rejected. */
+  readonly #rejected = new Set<string>();
+
+  constructor(options: TenantOptions) {
+    this.#options = options;
+  }
+
+  isRejected({ id }: LeaseView): boolean {
+    return this.#rejected.has(id);
+  }
+
+  hasReportedEnergy({ id }: LeaseView): boolean {
+    return this.#energyReported.has(id);
+  }
+
+  /** Whether the market has counted all merged work of a lease, or the work was rejected. */
+  isSettled({ id, keys, tokens }: LeaseView): boolean {
+    return this.#rejected.has(id) || this.#merged.of(keys) <= tokens;
+  }
+
+  /** Rejects all unpaid and future work of leases whose islands were banned or failed verification. */
+  async reject(leases: readonly LeaseView[]): Promise<void> {
+    const { client, say } = this.#options;
+    const refuted = this.#options.refuted();
+    const banned = await this.#options.banned();
+    const objectionTo = (key: string): Omit<CommandOf<'reject'>, 'kind' | 'lease'> | undefined => {
+      const evidence = refuted.get(key);
+      if (evidence !== undefined) return { check: 'computed-again', evidence };
+      const why = banned.get(this.#names.get(key) ?? '');
+      return why === undefined ? undefined : { check: 'banned', evidence: why };
+    };
+    for (const { id, keys } of leases) {
+      const why = this.#rejected.has(id) ? undefined : keys.map(objectionTo).find((each) => each !== undefined);
+      if (why === undefined) continue;
+      await client.send({ kind: 'reject', lease: id, ...why });
+      this.#rejected.add(id);
+      say(`lease ${id}: its unpaid work is rejected. ${why.evidence}`);
+    }
+  }
+
+  /** Confirms merged tokens, which releases payment, once the verification hold has passed or the run is over. */
+  async confirm(leases: readonly LeaseView[], isOver: boolean): Promise<void> {
+    const { client } = this.#options;
+    const open = leases.filter(
+      ({ id, tokens, confirmedTokens }) => tokens > confirmedTokens && !this.#rejected.has(id),
+    );
+    if (open.length === 0 || !(await this.countReceipts())) return;
+    for (const { id, keys, tokens } of open) {
+      const known = this.#unchecked.get(id) ?? { tokens, atMs: performance.now(), merged: this.#newest };
+      this.#unchecked.set(id, known);
+      const isHeld = this.#newest < known.merged + HELD.rounds || performance.now() < known.atMs + 1000 * HELD.seconds;
+      if (isHeld && !isOver) continue;
+      this.#unchecked.delete(id);
+      const checked = isOver ? tokens : known.tokens;
+      // Do not confirm if the market counts more tokens than the coordinator merged.
+      if (this.#merged.of(keys) >= checked) await client.send({ kind: 'confirm', lease: id, tokens: checked });
+    }
+  }
+
+  /** Reports the energy use of each lease's islands. */
+  async reportEnergy(leases: readonly LeaseView[]): Promise<void> {
+    if (leases.length === 0) return;
+    const energy = await this.#options.energy();
+    for (const { id, keys, confirmedTokens } of leases) {
+      this.#energyReported.add(id);
+      // An island that lost its key has a new key under the same name.
+      const names = new Set(keys.map((key) => this.#names.get(key) ?? ''));
+      const used = [...names].flatMap((name) => energy.get(name) ?? []);
+      if (used.length === 0) continue;
+      const sum = used.reduce(sumOfEnergy);
+      await this.#options.client.send({ kind: 'confirm', lease: id, tokens: confirmedTokens, energy: sum });
+    }
+  }
+
+  /**
+   * Fetches and counts the host's receipts. Returns false if the host is unreachable, as it briefly is when a run ends.
+   */
+  async countReceipts(): Promise<boolean> {
+    try {
+      this.#receipts = await this.#options.receipts();
+      const receipts = this.#receipts.map(({ receipt }) => receipt);
+      this.#merged.take(receipts);
+      for (const { key, island, merged } of receipts) {
+        this.#names.set(key, island);
+        this.#newest = Math.max(this.#newest, merged);
+      }
+      return true;
+    } catch (error) {
+      if (error instanceof HelioError) return false;
+      throw error;
+    }
+  }
+
+  /**
+   * Submits receipts that providers lack because an island was killed or left before its last merge, so that all merged
+   * work is paid.
+   */
+  async submitMissingReceipts(deployment: string): Promise<void> {
+    const { client, banned } = this.#options;
+    const mine = await client.mine();
+    const bannedNames = await banned();
+    for (const { id, keys, tokens, deployment: of } of mine.leases) {
+      const missing = this.#merged.of(keys) - tokens;
+      if (
+        of !== deployment ||
+        missing <= 0 ||
+        this.#rejected.has(id) ||
+        keys.some((key) => bannedNames.has(this.#names.get(key) ?? ''))
+      )
+        continue;
+      const receipts = newestOf(this.#receipts, keys, missing);
+      for (let from = 0; from < receipts.length; from += MOST_RECEIPTS)
+        await client.send({ kind: 'work', lease: id, receipts: receipts.slice(from, from + MOST_RECEIPTS) });
+    }
+    const after = await client.mine();
+    await this.confirm(
+      after.leases.filter((lease) => lease.deployment === deployment),
+      true,
+    );
+  }
+}

@@ -90,7 +90,7 @@ it('a run asks for machines that have room for it, and are done by its deadline'
   // An SDL that asks for less memory than the model takes is no reason to rent what is too small.
   const machines = { islands: 1, memoryGB: 2 };
   expect(wantsFor(job({}), 1, 1e9, { machines }).memoryGB).toBe(50);
-  expect(() => requireRentable(job({ data: { paths: 'x.txt', private: true } }))).toThrow('rented ones have none');
+  expect(() => requireRentable(job({ data: { paths: 'x.txt', private: true } }))).toThrow('rented islands have none');
 });
 
 it('a home is offered again after each start of its machine', () => {
@@ -120,7 +120,7 @@ it('says what a day would bring, by the sun and by how much is rented', () => {
   const window = { islands: 1, chance: 0.5, perHourMicro: 100_000, gPerKWh: 41 };
   const sunny = { ...OFFER, perHourMicro: 100_000, windows: [{ ...window, fromS: 0, untilS: 8 * 3_600 }] };
   expect(earnings(sunny, { offered: 3, rented: 2 })).toBe(
-    'it expects to train 2.0 h a day: at most 0.2 credits for 0.4 kWh; 0.1 credits where it is rented like this market now (50 %)',
+    "expected training time: 2.0 h a day, earning at most 0.2 credits for 0.4 kWh; 0.1 credits at this market's current utilization (50 %)",
   );
   expect(earnings({ ...sunny, windows: [] }, { offered: 0, rented: 0 })).toContain('24.0 h a day: at most 2.4 credits');
 });

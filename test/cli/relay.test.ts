@@ -19,7 +19,7 @@ it('is one process at a time: two would take the connection from each other for 
 it('needs the link of a run, and says so to whoever gives it a code', async () => {
   const options = { dataCache: 1, patience: 1, merges: 1 };
   const context = { json: false, runs: '', environment: {} };
-  await expect(relay('navy-tern-81', options, context)).rejects.toThrow(/is a code.*needs the link/);
+  await expect(relay('navy-tern-81', options, context)).rejects.toThrow(/is a join code.*needs an invitation link/);
 });
 
 it.each([

@@ -54,5 +54,5 @@ it('an island that trains one step of four is found out and not paid, and the bo
   expect((await mineOf('tenant')).funds.availableMicro).toBe(5e6 - honest.funds.availableMicro - heldMicro);
   expect(rented.leases.length).toBe(2);
   const verified = await run(['ledger', 'verify', '--operator', ...books], folder);
-  expect(verified.stdout).toContain('all balances together are 0');
+  expect(verified.stdout).toContain('the balances sum to 0');
 }, 280_000);

@@ -29,7 +29,7 @@ it('follows its owner’s mode at once, says where it stands, and computes at th
   const none = await status();
   expect([none.status, none.stderr]).toEqual([
     2,
-    expect.stringMatching(/No run is named, and no island.*heliotrope status RUN/s),
+    expect.stringMatching(/No run is named, and this machine is not set up.*heliotrope status RUN/s),
   ]);
   const flags = [
     '--lat',
@@ -46,7 +46,7 @@ it('follows its owner’s mode at once, says where it stands, and computes at th
   const made = await run(['provide', ...flags, '--mode', 'sun-sometimes'], folder);
   expect([made.status, made.stderr]).toEqual([
     2,
-    expect.stringContaining('Give one of: off, sun, sun-and-battery, always.'),
+    expect.stringContaining('Use one of: off, sun, sun-and-battery, always.'),
   ]);
   expect((await run(['provide', ...flags, '--mode', 'always'], folder)).status).toBe(0);
   const site = path.join(folder, 'home/site/site.yaml');
@@ -109,7 +109,7 @@ it('follows its owner’s mode at once, says where it stands, and computes at th
   const off = await run(['provide', '--mode', 'off'], folder);
   expect([off.status, off.stdout]).toEqual([
     0,
-    expect.stringMatching(/^Its mode is off now\. An island that runs by .*site\.yaml follows at once\./),
+    expect.stringMatching(/^The mode is now off\. A running island that uses .*site\.yaml applies it immediately\./),
   ]);
   expect(readFileSync(site, 'utf8')).toBe(written.replace('mode: always', 'mode: off'));
   await home.said('the site file changed: the new policy is in effect');

@@ -81,7 +81,7 @@ describe('an island in a home', { timeout: 180_000 }, () => {
     const paused = await run(['pause', '--for', '2h'], folder);
     expect([paused.status, paused.stdout]).toEqual([
       0,
-      expect.stringMatching(/^Paused until \w+ \d\d:\d\d; sooner with heliotrope resume/),
+      expect.stringMatching(/^Paused until \w+ \d\d:\d\d; to resume earlier: heliotrope resume/),
     ]);
     await home.said('not training: Paused by you until');
     await expect.poll(async () => (await attic())?.status, { timeout: 20_000, interval: 300 }).toBe('away');
@@ -373,7 +373,7 @@ policy: { mode: always }
   });
 
   it.each([
-    [['pause', '--for', '2h', '--until', '18:00'], 'Give one of them'],
+    [['pause', '--for', '2h', '--until', '18:00'], 'Use only one of them'],
     [['pause', '--until', 'tomorrow'], 'Use HH:MM, such as 18:00'],
     [['drain', '--for', '60d'], 'longer than 31 days'],
   ])('%j says what is wrong', async (args, message) => {

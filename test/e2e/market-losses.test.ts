@@ -63,7 +63,7 @@ it('a home whose sun goes says so, one that is killed is replaced, and both are 
   const homes = await Promise.all(['attic', 'barn', 'cellar'].map(mine));
   const due = sumOf(homes.map(({ funds, payments }) => funds.availableMicro + sumOf(payments.map(pendingMicro))));
   expect(due).toBe(rented.billedMicro);
-  expect((await operate('ledger', 'verify', '--operator')).stdout).toContain('all balances together are 0');
+  expect((await operate('ledger', 'verify', '--operator')).stdout).toContain('the balances sum to 0');
 }, 300_000);
 
 /** Tokens of which an island has the signature of its run's host. */

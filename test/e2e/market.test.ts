@@ -36,7 +36,7 @@ it('rents islands of three homes, trains on them, and pays each for what was mer
   );
   expect((await ask<readonly object[]>(homes[0]!, 'ledger', 'receipts')).length).toBe(1);
   expect((await mine('tenant')).funds).toMatchObject({ availableMicro: 5e6 - paid, heldMicro: 0 });
-  expect((await operate('ledger', 'verify', '--operator')).stdout).toContain('all balances together are 0');
+  expect((await operate('ledger', 'verify', '--operator')).stdout).toContain('the balances sum to 0');
 
   for (const { child } of providers) child.kill('SIGINT');
   expect((await Promise.all(providers.map(({ done }) => done))).map(({ status }) => status)).toEqual([0, 0, 0]);

@@ -55,7 +55,7 @@ describe('models of other kinds', () => {
     expect(summary.accuracy!.before!).toBeLessThan(0.3);
     expect(summary.accuracy!.after!).toBeGreaterThan(0.9);
     const { stdout } = await run(['eval', 'digits'], folder);
-    expect(stdout).toMatch(/nats an example · 9\d\.\d\d % right/);
+    expect(stdout).toMatch(/nats per example · 9\d\.\d\d % accuracy/);
   });
 
   it('images: a perceptron reads them too', async () => {

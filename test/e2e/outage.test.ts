@@ -104,7 +104,9 @@ policy: { mode: sun-and-battery, startDelayS: 0, minOffMinutes: 0 }
     // It sleeps without a connection: the coordinator knows what it said last, and does not count it as gone.
     await expect.poll(async () => (await attic()).asleepSinceS, soon).toBeGreaterThan(Date.now() / 1000 - 300);
     expect(await attic()).toMatchObject({ status: 'away', tokens: dark.tokens });
-    expect((await run(['status', 'outage'], folder)).stdout).toMatch(/grid outage: .* \(said .* ago; it sleeps\)/);
+    expect((await run(['status', 'outage'], folder)).stdout).toMatch(
+      /grid outage: .* \(reported .* ago; the island is asleep\)/,
+    );
 
     Object.assign(home, { batteryW: 700, percent: 70 });
     await expect.poll(async () => (await attic()).status, soon).toBe('training');

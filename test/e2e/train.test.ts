@@ -103,7 +103,9 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     expect(sampled.stdout.startsWith('Anne')).toBe(true);
     expect((await run(['sample', 'latest', '--tokens', '5'], folder)).status).toBe(0);
     const long = await run(['sample', 'four', '--prompt', 'Anne '.repeat(500), '--tokens', '1'], folder);
-    expect(long.stderr).toMatch(/The prompt has \d+ tokens, and the model sees \d+ at once: its beginning is not read/);
+    expect(long.stderr).toMatch(
+      /The prompt has \d+ tokens, and the model's context is \d+ tokens: the beginning is ignored/,
+    );
     const listed = JSON.parse((await run(['runs', '--json'], folder)).stdout) as { name: string; latest: boolean }[];
     expect(listed.map((r) => [r.name, r.latest])).toEqual([
       ['alone', true],

@@ -48,11 +48,11 @@ export interface ExportOptions {
 }
 
 export interface ImportOptions {
-  /** Takes the host's keys over that are in it: it is the importer's own run. */
+  /** Also import the host's keys from the archive. Use this only for the importer's own runs. */
   readonly withKeys?: boolean;
 }
 
-/** Writes a whole run, wherever its stores are, into one file to keep or to take elsewhere. */
+/** Writes a complete run, including the contents of external stores, to one archive. */
 export async function exportRun(run: string, options: ExportOptions, context: CommandContext): Promise<number> {
   const folder = findRun(context.runs, run);
   const withKeys = options.withKeys === true;
@@ -65,7 +65,7 @@ export async function exportRun(run: string, options: ExportOptions, context: Co
       recursive: true,
       filter: (source) => {
         const name = path.relative(folder, source).replaceAll(path.sep, '/');
-        // Blobs come from their store, wherever it is.
+        // Blobs are copied from the blob store below.
         if (name === BLOBS || name.startsWith(`${BLOBS}/`)) return false;
         return name === '' || (name === 'adapter' && statSync(source).isDirectory()) || isOfRun(name, withKeys);
       },
@@ -87,7 +87,7 @@ export async function exportRun(run: string, options: ExportOptions, context: Co
     mkdirSync(path.join(scratch, BLOBS));
     for (const hash of blobsOf(history))
       await pipeline(blobs.getPieces(hash), createWriteStream(path.join(scratch, BLOBS, hash)));
-    // With keys it is nobody else's: whoever has them is the host.
+    // An archive with keys lets its holder act as the host, so only the owner may read it.
     closeSync(openSync(out, 'w', withKeys ? 0o600 : 0o666));
     if (withKeys) chmodSync(out, 0o600);
     await create({ gzip: true, cwd: scratch, file: out, portable: true }, ['.']);
@@ -97,7 +97,10 @@ export async function exportRun(run: string, options: ExportOptions, context: Co
     rmSync(scratch, { recursive: true, force: true });
   }
   if (context.json) printJson({ run: job.name, file: out });
-  else print(`${job.name} is in ${path.relative('', out)}. Elsewhere: heliotrope runs import ${path.basename(out)}`);
+  else
+    print(
+      `Exported ${job.name} to ${path.relative('', out)}. To import it on another machine: heliotrope runs import ${path.basename(out)}`,
+    );
   return 0;
 }
 
@@ -110,11 +113,11 @@ async function copyKeys(folder: string, into: string): Promise<void> {
   }
 }
 
-/** Makes a run of this folder of what was exported; it is resumed as any other. Everything is looked at before anything of it is kept. */
+/** Imports an exported run into the runs folder. The archive is fully validated before anything is kept. */
 export async function importRun(file: string, options: ImportOptions, context: CommandContext): Promise<number> {
   const withKeys = options.withKeys === true;
   makeFolder(context.runs);
-  // On the same disk, which has room for it, or nothing has.
+  // Unpack on the destination's disk, so that the files can be renamed into place.
   const scratch = mkdtempSync(path.join(context.runs, '.import-'));
   const unpacked = path.join(scratch, 'run');
   let unlock = (): void => {};
@@ -124,23 +127,23 @@ export async function importRun(file: string, options: ImportOptions, context: C
     const job = keptJobOf(unpacked);
     requireIdentity(unpacked, file);
     const read = readHistory(path.join(unpacked, HISTORY));
-    // Whoever has no keys of the host is another host: who was let in before is nobody that this one knows.
+    // Without the host's keys this is a new host, so previously admitted islands must join again.
     const history = withKeys && hasKeys ? read : withoutKeys(read);
     await verifyBlobs(path.join(unpacked, BLOBS), blobsOf(history));
     const made = createRunFolder(context.runs, job.name);
     const { folder, keptAs } = made;
     unlock = made.unlock;
-    await takeOver(unpacked, folder, history, { run: job.name, asHost: withKeys && hasKeys });
+    await moveIntoRunFolder(unpacked, folder, history, { run: job.name, asHost: withKeys && hasKeys });
     if (context.json)
-      printJson({ run: job.name, folder, keptAs: keptAs ?? null, keys: withKeys && hasKeys, reads: placesOf(job) });
+      printJson({ run: job.name, folder, keptAs: keptAs ?? null, keys: withKeys && hasKeys, reads: localPathsOf(job) });
     else {
       if (keptAs !== undefined) print(`the earlier run is kept in ${path.relative('', keptAs)}`);
       if (hasKeys && !withKeys)
         print("The host's keys in the file were not imported. For a run of your own, use --with-keys.");
       if (others > 0) print(`${count(others, 'file')} that do not belong to a run were not imported.`);
-      if (placesOf(job).length > 0)
+      if (localPathsOf(job).length > 0)
         print(
-          `Its run.yaml reads ${sanitized(placesOf(job).join(', '))}: the archive names these paths, so check them before you resume.`,
+          `Its run.yaml reads ${sanitized(localPathsOf(job).join(', '))}: the archive names these paths, so check them before you resume.`,
         );
       const isFinished = readJson<Summary>(path.join(folder, 'summary.json'))?.status === 'finished';
       const next = isFinished
@@ -155,13 +158,18 @@ export async function importRun(file: string, options: ImportOptions, context: C
   return 0;
 }
 
-interface Taken {
+interface ImportedAs {
   readonly run: string;
-  /** With the host's keys. */
+  /** Whether the host's keys are imported. */
   readonly asHost: boolean;
 }
 
-async function takeOver(unpacked: string, folder: string, history: History, { run, asHost }: Taken): Promise<void> {
+async function moveIntoRunFolder(
+  unpacked: string,
+  folder: string,
+  history: History,
+  { run, asHost }: ImportedAs,
+): Promise<void> {
   for (const name of readdirSync(unpacked))
     if (name !== HISTORY)
       renameSync(path.join(unpacked, name), isRunSecret(name) ? secretFile(folder, name) : path.join(folder, name));
@@ -169,29 +177,29 @@ async function takeOver(unpacked: string, folder: string, history: History, { ru
   await store.load(history);
   if (asHost) await takeReceipts(folder, store);
   await store.close();
-  // Whoever wrote the archive may know the one that was.
+  // Create a new admin token, since the archive's author may know the old one.
   adminTokenOf(folder);
 }
 
-/** Every blob is read once: a damaged one is found now, and not in the middle of a run. */
+/** Reads every blob once, so that corruption is found now and not in the middle of a run. */
 async function verifyBlobs(folder: string, hashes: ReadonlySet<string>): Promise<void> {
   const blobs = new FileBlobs(folder);
   for (const hash of hashes) for await (const _ of blobs.getPieces(hash));
   for (const hash of await blobs.list()) if (!hashes.has(hash)) await blobs.delete(hash);
 }
 
-/** It is part of names that islands keep their own checkpoints under. */
+/** Validates run.id, which becomes part of the paths of islands' checkpoints. */
 function requireIdentity(folder: string, file: string): void {
   if (/^[0-9a-f]{8}\s*$/.test(readFileSync(path.join(folder, 'run.id'), 'utf8'))) return;
   throw new HelioError(
     'HELIO-3001',
     `${file} is not an exported run: its run.id is not valid.`,
-    'Give a complete file that `heliotrope runs export` wrote.',
+    'Pass a complete file written by `heliotrope runs export`.',
   );
 }
 
-/** What the run reads of the machine that hosts it. */
-const placesOf = (job: Job): readonly string[] =>
+/** The local paths that a run reads on its host. */
+const localPathsOf = (job: Job): readonly string[] =>
   [...namedData(job), job.model.base, job.model.weights].filter(
     (place): place is string => place !== undefined && hubNameOf(place) === undefined && !isHubDataset(place),
   );

@@ -19,9 +19,9 @@ export interface DashboardOptions {
   readonly public?: boolean;
 }
 
-const USUAL_PORT = 7_430;
-/** The link is opened at once, or a new one is made. */
-const LINK_S = 600;
+const DEFAULT_PORT = 7_430;
+/** Validity of a sign-in link. */
+const LINK_VALID_S = 600;
 
 export function registerDashboard({ command, finish, context }: Registrar): void {
   command(
@@ -38,14 +38,17 @@ export function registerDashboard({ command, finish, context }: Registrar): void
     .action(async (options: DashboardOptions) => finish(await dashboard(options, context())));
 }
 
-/** Shows the runs of a folder in a browser, without hosting any. Where somebody shows them already, it makes a link to there. */
+/**
+ * Serves the dashboard for a runs folder without hosting any run. If a server already shows these runs, prints a link
+ * to it.
+ */
 export async function dashboard(options: DashboardOptions, context: CommandContext): Promise<number> {
-  const { port = USUAL_PORT, public: isPublic = false } = options;
+  const { port = DEFAULT_PORT, public: isPublic = false } = options;
   const signal = stopSignal();
   const grants = new Grants(context.runs);
   const link = (page: string): string => {
     const terms = { name: 'heliotrope dashboard', role: 'operator', run: null, island: null } as const;
-    return `${page}/${isPublic ? '' : `#open=${grants.make({ kind: 'link', ...terms, forS: LINK_S }).secret}`}`;
+    return `${page}/${isPublic ? '' : `#open=${grants.make({ kind: 'link', ...terms, forS: LINK_VALID_S }).secret}`}`;
   };
   const own = { listens: { host: '127.0.0.1', port }, secure: false, certificate: null };
   const shown = isPublic
@@ -53,7 +56,7 @@ export async function dashboard(options: DashboardOptions, context: CommandConte
     : await whereShown(options.port === undefined ? hostsOf(context.runs) : [], own, context);
   if (shown !== undefined) {
     print(link(pageOf(shown)));
-    tell('These runs are shown there already. This link opens one browser, within ten minutes.');
+    tell('A running server already shows these runs. This link signs in one browser and is valid for ten minutes.');
     return 0;
   }
   const runs = new EndedRuns(context.runs);
@@ -70,7 +73,11 @@ export async function dashboard(options: DashboardOptions, context: CommandConte
   });
   const server = createAdaptorServer({ fetch: app.fetch, overrideGlobalObjects: false });
   print(link(`http://127.0.0.1:${await listen(server, port)}`));
-  tell(isPublic ? 'Ctrl-C ends it.' : 'This link opens one browser, within ten minutes. Ctrl-C ends it.');
+  tell(
+    isPublic
+      ? 'Press Ctrl-C to stop.'
+      : 'This link signs in one browser and is valid for ten minutes. Press Ctrl-C to stop.',
+  );
   await untilAborted(signal);
   close();
   server.close();
@@ -79,7 +86,7 @@ export async function dashboard(options: DashboardOptions, context: CommandConte
   return 0;
 }
 
-/** Hosts that may be up: that of many runs, and those of one. */
+/** The addresses of hosts that may be running: the multi-run host, and single-run hosts. */
 function hostsOf(runs: string): readonly HostAddress[] {
   const hosted = listRuns(runs)
     .map((run) => path.join(runs, run))

@@ -11,7 +11,7 @@ import { word } from '../deploy/shell.ts';
 
 export type DeployKind = 'torchrun' | 'slurm' | 'kubernetes' | 'jobset' | 'trainjob' | 'akash';
 
-/** What a kind has no option for is left out. */
+/** Options that a target does not have are undefined. */
 export interface DeployOptions {
   readonly name: string;
   readonly gpus: number;
@@ -23,13 +23,13 @@ export interface DeployOptions {
   readonly image?: string;
   readonly namespace?: string;
   readonly claim?: string;
-  /** ACT an hour. */
+  /** ACT per hour. */
   readonly maxPrice?: number;
   readonly out?: string;
 }
 
-/** For a rank's own threads, its loader's and its exchange. */
-const CORES_OF_A_RANK = 4;
+/** CPU cores for one rank's training, data loading and communication threads. */
+const CORES_PER_RANK = 4;
 
 export function registerDeploy(registrar: Registrar): void {
   const { command } = registrar;
@@ -43,27 +43,30 @@ export function registerDeploy(registrar: Registrar): void {
   );
 }
 
-/** Prints or writes a file that starts a PyTorch island. The invitation is no part of it; how it gets there is told beside it. */
+/**
+ * Prints or writes a file that starts a PyTorch island. The file omits the invitation; stderr explains how to supply
+ * it.
+ */
 export function deploy(
   kind: DeployKind,
   words: readonly string[],
   options: DeployOptions,
   context: CommandContext,
 ): number {
-  requireProper(words, options.script);
-  const { name, gpus, script, nodes = 1, cpus = CORES_OF_A_RANK * Math.max(1, gpus), memory } = options;
+  validateArguments(words, options.script);
+  const { name, gpus, script, nodes = 1, cpus = CORES_PER_RANK * Math.max(1, gpus), memory } = options;
   const island: DeployedIsland = { name, nodes, gpus, cpus, memoryGiB: memory, script, arguments: words };
-  const file = written(kind, island, options);
+  const file = render(kind, island, options);
   if (options.out !== undefined) save(options.out, file);
   if (context.json) printJson({ kind, name, file });
-  // Not by `print`: it would write the commands in it as they are typed here.
+  // Not `print`, which would rewrite the `heliotrope` commands in the file.
   else if (options.out === undefined) process.stdout.write(file);
   tell(
     kind === 'akash'
-      ? toAkash(options)
+      ? akashInstructions(options)
       : kind === 'torchrun' || kind === 'slurm'
-        ? toOwnHost(kind, options)
-        : toClusters(options),
+        ? hostInstructions(kind, options)
+        : clusterInstructions(options),
   );
   return 0;
 }
@@ -76,73 +79,73 @@ function save(out: string, file: string): void {
   }
 }
 
-/** @throws HelioError HELIO-1006 when the file would give the invitation away, or start what cannot start */
-function requireProper(words: readonly string[], script: string | undefined): void {
+/** @throws HelioError HELIO-1006 if the arguments contain an invitation or are invalid for the built-in loop */
+function validateArguments(words: readonly string[], script: string | undefined): void {
   if ([script ?? '', ...words].some((word) => /invitation=(?!none\b)/.test(word))) {
     throw new HelioError(
       'HELIO-1006',
-      'An invitation is secret, and whoever reads the file would have it.',
-      'Leave the link out: how to hand it over is told beside the file.',
+      'An invitation is secret, and anyone who can read the file would have it.',
+      'Remove the link. The command prints how to supply it separately.',
     );
   }
   const [first] = words;
   if (script === undefined && first !== undefined && !first.startsWith('-')) {
     throw new HelioError(
       'HELIO-1006',
-      `Our own training loop has options only, and ${JSON.stringify(first)} is none.`,
-      'To train with a script of yours, name it with --script.',
+      `The built-in training loop takes only options, and ${JSON.stringify(first)} is not an option.`,
+      'To use your own training script, pass it with --script.',
     );
   }
 }
 
-function written(kind: DeployKind, island: DeployedIsland, options: DeployOptions): string {
+function render(kind: DeployKind, island: DeployedIsland, options: DeployOptions): string {
   switch (kind) {
     case 'torchrun':
       return hostScript(island);
     case 'slurm':
       return slurmScript(island);
     case 'kubernetes':
-      return asYaml(job(island, placeOf(options)));
+      return asYaml(job(island, clusterTargetOf(options)));
     case 'jobset':
-      return asYaml(jobSet(island, placeOf(options)));
+      return asYaml(jobSet(island, clusterTargetOf(options)));
     case 'trainjob':
-      return asYaml(trainJob(island, placeOf(options)));
+      return asYaml(trainJob(island, clusterTargetOf(options)));
     case 'akash':
-      return akashSdl(island, placeOf(options).image, options.maxPrice ?? usualPrice(island));
+      return akashSdl(island, clusterTargetOf(options).image, options.maxPrice ?? defaultPrice(island));
   }
 }
 
-function placeOf({ image, namespace, claim }: DeployOptions): ClusterPlace {
+function clusterTargetOf({ image, namespace, claim }: DeployOptions): ClusterPlace {
   if (image !== undefined) return { image, namespace, claim };
   throw new HelioError(
     'HELIO-1006',
-    'A cluster needs a container image, and --image names none.',
-    'Build one from deploy/Dockerfile.torch, push it to a registry that the cluster reads, and name it: --image registry.example.org/me/island:1.',
+    'This target needs a container image, and --image is missing.',
+    'Build one from deploy/Dockerfile.torch, push it to a registry that the cluster can pull from, and pass it: --image registry.example.org/me/island:1.',
   );
 }
 
-const placeIn = ({ out }: DeployOptions): string => (out === undefined ? 'FILE' : word(out));
+const outputName = ({ out }: DeployOptions): string => (out === undefined ? 'FILE' : word(out));
 
-function toOwnHost(kind: 'torchrun' | 'slurm', options: DeployOptions): string {
+function hostInstructions(kind: 'torchrun' | 'slurm', options: DeployOptions): string {
   const folder = stateFolder(options.name);
-  return `The invitation is no part of this file. Where the island runs, paste the link and press Ctrl-D:
+  return `The file does not contain the invitation. On the island's machine, paste the link and press Ctrl-D:
   (umask 077; mkdir -p ${folder}; cat > ${folder}/invitation)
-Then: ${kind === 'slurm' ? 'sbatch' : 'sh'} ${placeIn(options)}`;
+Then: ${kind === 'slurm' ? 'sbatch' : 'sh'} ${outputName(options)}`;
 }
 
-/** What one GPU of the larger kinds costs there an hour, and a few cores without one. */
-const usualPrice = ({ gpus }: DeployedIsland): number => (gpus === 0 ? 0.2 : 3 * gpus);
+/** A typical hourly price on Akash: per large GPU, or for a few CPU cores. */
+const defaultPrice = ({ gpus }: DeployedIsland): number => (gpus === 0 ? 0.2 : 3 * gpus);
 
-const toAkash = (options: DeployOptions): string =>
-  `The invitation is no part of this file. Write the link behind HELIOTROPE_INVITATION= in ${placeIn(options)}: whoever leases
-you the machine reads it, and the chain has a hash alone. Then deploy it: https://console.akash.network, or provider-services.`;
+const akashInstructions = (options: DeployOptions): string =>
+  `The file does not contain the invitation. Put the link after HELIOTROPE_INVITATION= in ${outputName(options)}: whoever leases
+you the machine reads it, and the blockchain stores only a hash. Then deploy it: https://console.akash.network, or provider-services.`;
 
-function toClusters(options: DeployOptions): string {
+function clusterInstructions(options: DeployOptions): string {
   const { name, namespace, claim, nodes = 1 } = options;
   const shared = `\nAll ${nodes} nodes write to the claim ${claim}: its access mode must be ReadWriteMany.`;
-  return `The invitation is no part of this file. Once in each cluster, with the link in a file \`invitation\`:
+  return `The file does not contain the invitation. Once in each cluster, with the link in a file \`invitation\`:
   tr -d '\\n' < invitation | kubectl create secret generic ${secretOf(name)} --from-file=link=/dev/stdin${namespace === undefined ? '' : ` --namespace ${namespace}`}
-Then: kubectl apply -f ${placeIn(options)}. For another cluster, add --context NAME to both commands.${claim === undefined || nodes === 1 ? '' : shared}`;
+Then: kubectl apply -f ${outputName(options)}. For another cluster, add --context NAME to both commands.${claim === undefined || nodes === 1 ? '' : shared}`;
 }
 
 /** Adds one subcommand of `heliotrope deploy` for each kind of target. */
@@ -165,7 +168,7 @@ export function addDeployCommands(places: Command, { finish, context, isJson }: 
       .option(
         '--script <file>',
         'path of your training script on the island; default: the built-in training loop',
-        like(/^[^-]/, 'It must be a file, as train.py. What follows -- are its arguments.'),
+        like(/^[^-]/, 'It must be a file, such as train.py. Pass its arguments after --.'),
       )
       .option('--out <file>', 'file to write; default: stdout')
       .option(...JSON_OPTION)

@@ -19,7 +19,7 @@ export function registerDoctor({ command, finish, context }: Registrar): void {
     .action(async (options: { readonly site?: string }) => finish(await doctor(options, context())));
 }
 
-/** Says what this machine has for training, what is missing, and the command that brings it. */
+/** Checks this machine's resources for training, and suggests a fix for each problem. */
 export async function doctor({ site }: { readonly site?: string }, context: CommandContext): Promise<number> {
   const energy = await energyFindings({
     siteFile: path.resolve(site ?? path.join(siteFolder(context.environment), 'site.yaml')),
@@ -91,7 +91,7 @@ function disk(runs: string): Finding {
   };
 }
 
-/** Execution providers of ONNX Runtime, as `--device` takes them; what a GPU here would need. */
+/** Checks ONNX Runtime's execution providers (the values of `--device`), and whether a GPU needs PyTorch. */
 function providers(): readonly Finding[] {
   const error = onnxRuntimeError();
   if (error !== undefined) return [{ name: 'ONNX Runtime', ok: false, found: error.what, fix: error.remedy }];

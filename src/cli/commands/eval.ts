@@ -42,9 +42,9 @@ export interface EvalOptions {
   readonly tokens?: number;
 }
 
-/** Held-out batches, and of text its tokens and characters for a figure that does not depend on the tokenizer. */
+/** Evaluation batches and, for text, the ratio needed for bits per character. */
 interface HeldOut {
-  /** Several tables are measured one by one: each may be of others. */
+  /** One part per file, so that each table is also scored separately. */
   readonly parts: readonly { readonly file: string | undefined; readonly batches: BatchList }[];
   readonly tokensPerCharacter: number | null;
 }
@@ -60,7 +60,7 @@ export function registerEval({ command, finish, context }: Registrar): void {
     .action(async (run: string, options: EvalOptions) => finish(await evaluate(run, options, context())));
 }
 
-/** Measures a trained model on its run's held-out data, or on all of other data. */
+/** Evaluates a trained model on its run's held-out data, or on other data. */
 export async function evaluate(run: string, options: EvalOptions, context: CommandContext): Promise<number> {
   const folder = await findModel(context.runs, run);
   requireRunnableModel(folder);
@@ -74,7 +74,7 @@ export async function evaluate(run: string, options: EvalOptions, context: Comma
     : await heldOutExamples(job, folder, options.data);
   const { parts, tokensPerCharacter } = heldOut;
   if (options.data === undefined && holdsOutOwn(job)) checkHostExamples(job, run, parts[0]!.batches);
-  // Tokenizing, which holds whoever else would be called, is over: from here on a request to end is heard, and ends in good order.
+  // Install the handlers only now: tokenizing blocks the event loop, so they could not have run earlier.
   for (const signal of ENDING) process.once(signal, () => process.exit(130));
   const trainer = await Trainer.create(
     { ...trainingOf(job, model), runtime: nodeRuntime(), threads: availableParallelism() },
@@ -113,7 +113,7 @@ export async function evaluate(run: string, options: EvalOptions, context: Comma
   if (context.json) printJson(result);
   else if (tokensPerCharacter !== null)
     print(
-      `loss ${loss.toFixed(4)} nats a token · perplexity ${Math.exp(loss).toFixed(2)} · ${((loss / Math.LN2) * tokensPerCharacter).toFixed(3)} bits a character · ${integer(tokens)} tokens`,
+      `loss ${loss.toFixed(4)} nats per token · perplexity ${Math.exp(loss).toFixed(2)} · ${((loss / Math.LN2) * tokensPerCharacter).toFixed(3)} bits per character · ${integer(tokens)} tokens`,
     );
   else if (r2 !== null)
     print(
@@ -121,30 +121,30 @@ export async function evaluate(run: string, options: EvalOptions, context: Comma
     );
   else
     print(
-      `loss ${loss.toFixed(4)} nats an example · ${((100 * (correct ?? 0)) / tokens).toFixed(2)} % right · ${count(tokens, 'example')}`,
+      `loss ${loss.toFixed(4)} nats per example · ${((100 * (correct ?? 0)) / tokens).toFixed(2)} % accuracy · ${count(tokens, 'example')}`,
     );
   if (!context.json && files.length > 1)
     for (const { file, accuracy, ...part } of files)
       print(
-        `  ${file}: loss ${part.loss.toPrecision(4)}${accuracy === undefined ? '' : ` · ${(100 * accuracy).toFixed(2)} % right`} · ${count(part.tokens, 'example')}`,
+        `  ${file}: loss ${part.loss.toPrecision(4)}${accuracy === undefined ? '' : ` · ${(100 * accuracy).toFixed(2)} % accuracy`} · ${count(part.tokens, 'example')}`,
       );
   return 0;
 }
 
-/** A shared result names no data: they stayed with the host. */
+/** A shared model has no data paths; the data stay with the host. */
 function requireDataHere(job: Job, run: string): void {
   if (!namedData(job).includes(WITHHELD)) return;
   throw new HelioError(
     'HELIO-1006',
     `${run} is a shared model, which holds no data to evaluate it on.`,
-    `Name your own: \`heliotrope eval ${run} --data FILE\`.`,
+    `Pass your own data: \`heliotrope eval ${run} --data FILE\`.`,
   );
 }
 
-/** With fewer held-out examples, the host's file of a federation only describes the columns. */
+/** With fewer held-out examples than this, a federation host's file only describes the columns. */
 const MIN_HOST_EXAMPLES = 10;
 
-/** In a federation the held-out data are at the sites, and the host's own file may be invented. */
+/** In a federation the held-out data are at the sites, and the host's own file may be synthetic. */
 function checkHostExamples(job: Job, run: string, batches: BatchList): void {
   const examples = [...batches].reduce((sum, batch) => sum + batch.count, 0);
   const source = `${count(examples, 'example')} held out from the host's ${namedData(job)
@@ -160,7 +160,7 @@ function checkHostExamples(job: Job, run: string, batches: BatchList): void {
   tell(sanitized(`Evaluating on ${source}, not on the sites' data. ${remedy}`));
 }
 
-/** What a run was told; of a model from elsewhere, which has no run, what is needed to read other text with it. */
+/** The run's job or, for a model without a run file, a minimal job that reads the given text. */
 function jobOf(folder: string, model: ModelConfig, data: readonly string[] | undefined): Job {
   const file = path.join(folder, 'run.yaml');
   if (existsSync(file)) return keptJobOf(folder);
@@ -171,11 +171,11 @@ function jobOf(folder: string, model: ModelConfig, data: readonly string[] | und
   throw new HelioError(
     'HELIO-1006',
     `${folder} is not the folder of a run, so it has no held-out data.`,
-    'Name the text to measure it on: --data other.txt.',
+    'Pass the text to evaluate on: --data other.txt.',
   );
 }
 
-/** Of the targets, averaged over the outputs: what predicting each one's mean would be wrong by. */
+/** The variance of the targets, averaged over outputs: the mean squared error of always predicting the mean. */
 function varianceOf(batches: readonly Batch[]): number {
   const outputs = batches[0]!.targetShape[1] ?? 1;
   const columns = Array.from({ length: outputs }, (_, j) =>
@@ -192,7 +192,7 @@ function varianceOf(batches: readonly Batch[]): number {
   );
 }
 
-/** A long text is tokenized into files beside what else Heliotrope keeps, and never in memory as a whole. */
+/** Text is tokenized into scratch files in the state folder, so that it is never fully in memory. */
 async function heldOutText(
   job: Job,
   folder: string,
@@ -219,12 +219,12 @@ async function heldOutText(
   return { parts: [{ file: undefined, batches }], tokensPerCharacter: targetsIn(text.tokens) / characters };
 }
 
-/** What the run held out; of other files every example. */
+/** The run's held-out examples, or all examples of other files. */
 async function heldOutExamples(job: Job, folder: string, data: readonly string[] | undefined): Promise<HeldOut> {
-  // The saved model predicts in the targets' own units, and is measured in them.
+  // The saved model predicts in the targets' original units, so they are not scaled.
   const file = path.join(folder, 'preparation.json');
   if (!existsSync(file))
-    throw new HelioError('HELIO-3001', `${folder} has no preparation.json.`, 'Restore the folder from a copy.');
+    throw new HelioError('HELIO-3001', `${folder} has no preparation.json.`, 'Restore the folder from a backup.');
   const { targetScaling: _, ...preparation } = JSON.parse(readFileSync(file, 'utf8')) as Preparation & {
     readonly kind: 'table';
   };
@@ -246,7 +246,7 @@ async function heldOutExamples(job: Job, folder: string, data: readonly string[]
   return { parts, tokensPerCharacter: null };
 }
 
-/** Tables and folders of images are measured one by one. Of a folder with splits, the test split is measured. */
+/** Each table or image folder is scored separately. A folder with splits contributes its test split. */
 function partsOf(job: Job, preparation: Preparation, data: readonly string[]): readonly (readonly string[])[] {
   if ('table' in job.data) return data.map((file) => [file]);
   if (preparation.kind !== 'images' || !data.every(isFolder)) return [data];

@@ -49,7 +49,7 @@ export function registerExport({ command, finish, context }: Registrar): void {
     .action(async (run: string, options: ExportOptions) => finish(await exportModel(run, options, context())));
 }
 
-/** Writes a trained model in the layout of another program. */
+/** Exports a trained model in the format of another library. */
 export async function exportModel(run: string, options: ExportOptions, context: CommandContext): Promise<number> {
   const folder = await findModel(context.runs, run);
   const partial = whyPartial(folder);
@@ -64,10 +64,10 @@ export async function exportModel(run: string, options: ExportOptions, context: 
   return 0;
 }
 
-/** As it was named; where nobody named it, without the way to this folder. */
+/** The output path as the user gave it, or else relative to the working directory. */
 export const shownPlace = (out: string, named: string | undefined): string => named ?? (path.relative('', out) || '.');
 
-/** How what was written is used, in one line. */
+/** A one-line usage example for each format. */
 const USE: Readonly<Record<ExportFormat, (out: string) => string>> = {
   transformers: (out) => `AutoModelForCausalLM.from_pretrained(${JSON.stringify(out)})`,
   onnx: (out) => `onnxruntime.InferenceSession(${JSON.stringify(out)})`,
@@ -75,7 +75,7 @@ const USE: Readonly<Record<ExportFormat, (out: string) => string>> = {
   peft: (out) => `PeftModel.from_pretrained(base, ${JSON.stringify(out)})`,
 };
 
-/** A model that only PyTorch knows: its files as the run wrote them, which are those that came with it. */
+/** Copies the files of an external PyTorch model as the run saved them. */
 function copyExternal(folder: string, out: string | undefined): string {
   requireWeights(folder);
   const place = path.resolve(out ?? path.join(folder, 'transformers'));
@@ -85,7 +85,7 @@ function copyExternal(folder: string, out: string | undefined): string {
   return place;
 }
 
-/** The adapter that PEFT islands trained, as the run wrote it. */
+/** Copies the adapter that PEFT islands trained. */
 function copyExternalAdapter(folder: string, out: string | undefined): string {
   requireWeights(folder);
   const files = ['adapter_config.json', 'adapter_model.safetensors'];
@@ -111,7 +111,7 @@ function useInPyTorch(out: string, shown: string): string {
     : `safetensors.torch.load_file(${JSON.stringify(path.join(shown, 'model.safetensors'))})`;
 }
 
-/** @returns where it is now */
+/** Returns the output path. */
 function write(run: string, { format, type, out }: ExportOptions, runs: string): string {
   switch (format) {
     case 'onnx':
@@ -125,7 +125,7 @@ function write(run: string, { format, type, out }: ExportOptions, runs: string):
   }
 }
 
-/** With a model of which no more is in memory than what is being written. */
+/** Opens a model lazily, so that only the tensor being written is in memory. */
 function withOpened(runs: string, run: string, work: (trained: TrainedLanguageModel) => string): string {
   const trained = openLanguageModel(runs, run);
   try {
@@ -150,7 +150,7 @@ function writeOnnx(folder: string, out: string | undefined): string {
   }
 }
 
-/** What other programs call a language model's input and output. */
+/** The conventional input and output names of a language model. */
 const ONNX_NAMES = { input: 'input_ids', outputs: 'logits' };
 
 function writeTransformers(trained: TrainedLanguageModel, out: string | undefined): string {
@@ -169,7 +169,7 @@ function writeGguf(trained: TrainedLanguageModel, type: GgufType, out?: string):
   return file;
 }
 
-/** The adapters of a run that trained some, for the base that it names. */
+/** Exports a run's LoRA adapters, with a reference to their base model. */
 function writePeft(folder: string, runs: string, out: string | undefined): string {
   if (isExternalRun(folder)) return copyExternalAdapter(folder, out);
   const adapter = path.join(folder, 'adapter');

@@ -18,7 +18,7 @@ export interface InitOptions {
   readonly target?: string;
 }
 
-/** Checking text trains a tokenizer, which is too slow for more. */
+/** Larger text is not checked, because checking trains a tokenizer. */
 const MAX_CHECKED_TEXT_BYTES = 2 ** 21;
 /** Checking a folder decodes all its images. */
 const MAX_CHECKED_IMAGE_BYTES = 2 ** 25;

@@ -15,7 +15,7 @@ import { askCoordinator, askOtherHost } from '../common/host-client.ts';
 
 export interface InviteOptions {
   readonly role: 'island';
-  /** Seconds; a day when left out. */
+  /** Seconds; default: one day. */
   readonly expires?: number;
   readonly uses: number;
   readonly list?: boolean;
@@ -46,7 +46,7 @@ export function registerInvite({ command, finish, context }: Registrar): void {
     .action(async (run: string, options: InviteOptions) => finish(await invite(run, options, context())));
 }
 
-/** Makes a link that lets islands into a run, as often and as long as it says. */
+/** Creates, lists or revokes invitation links. */
 export async function invite(run: string, options: InviteOptions, context: CommandContext): Promise<number> {
   const { expires = DAY_S, uses, role, list, revoke, andIslands } = options;
   let folder: string;
@@ -57,14 +57,14 @@ export async function invite(run: string, options: InviteOptions, context: Comma
   }
   const issued = issuedIn(folder);
   if (list === true) {
-    const came = await askCoordinator<readonly Invited[]>(folder, 'GET', '/v1/invitations');
-    return show(withIssued(came, issued, Date.now() / 1000), context);
+    const used = await askCoordinator<readonly Invited[]>(folder, 'GET', '/v1/invitations');
+    return show(withIssued(used, issued, Date.now() / 1000), context);
   }
   if (revoke !== undefined) {
     const at = `/v1/invitations/${encodeURIComponent(revoke)}/revoke`;
     const taken = await askCoordinator<Invited>(folder, 'POST', at, { islands: andIslands === true });
     if (taken.islands === 0 && !issued.has(revoke))
-      tell(`No island joined with ${revoke}, and it was not made here. Check the ID with --list.`);
+      tell(`No island joined with ${revoke}, and it was not created on this host. Check the ID with --list.`);
     return show([described(taken, issued.get(revoke))], context);
   }
   if (readJson<Summary>(path.join(folder, 'summary.json'))?.status === 'finished')
@@ -82,13 +82,13 @@ export async function invite(run: string, options: InviteOptions, context: Comma
   else {
     print(`heliotrope join '${link}'`);
     if (isOnlyHere(served))
-      tell(`only this machine can use it; for others, start its host anew: ${openingCommand(folder)}`);
+      tell(`only this machine can use the link; for other machines, restart the host with: ${openingCommand(folder)}`);
     tell(`to revoke it: heliotrope invite ${run} --revoke ${id}`);
   }
   return 0;
 }
 
-/** To a run that another host of the same database has: that one makes the link, and keeps the list. */
+/** Creates an invitation to a run on another host of the same cluster. That host signs the link and keeps the list. */
 async function inviteElsewhere(
   run: string,
   { expires = DAY_S, uses, role, list, revoke }: InviteOptions,
@@ -100,8 +100,8 @@ async function inviteElsewhere(
     await askOtherHost(missing, context, 'GET', at);
     throw new HelioError(
       'HELIO-1006',
-      `${run} is at another host, which keeps the list of its invitations.`,
-      'Give this command on the machine of that host.',
+      `${run} runs on another host, which keeps the list of its invitations.`,
+      "Run this command on that host's machine.",
     );
   }
   const terms = { uses, expiresS: Math.round(expires) };
@@ -117,13 +117,13 @@ async function inviteElsewhere(
 
 const WHAT: Readonly<Record<Listed['by'], string>> = {
   serve: 'the link that serve prints',
-  invite: 'a link made by invite',
-  other: 'a code, or made elsewhere',
+  invite: 'a link created by invite',
+  other: 'a join code, or created elsewhere',
 };
 
 interface Listed extends Invited {
   readonly by: Issued['by'] | 'other';
-  /** Islands that it lets in, and until when; null where it was not made by this host: a code's, say. */
+  /** The use limit and expiry; null if this host did not create the invitation, as with a join code. */
   readonly uses: number | null;
   readonly expiresAt: string | null;
 }
@@ -135,24 +135,24 @@ const described = (invited: Invited, issued: Issued | undefined): Listed => ({
   expiresAt: issued === undefined ? null : new Date(1000 * issued.expiresAt).toISOString(),
 });
 
-/** Those that islands came with or that were taken back, and those that are still good. */
-function withIssued(came: readonly Invited[], issued: ReadonlyMap<string, Issued>, nowS: number): readonly Listed[] {
-  const known = new Set(came.map(({ invitation }) => invitation));
+/** Lists used and revoked invitations, followed by unused ones that have not expired. */
+function withIssued(used: readonly Invited[], issued: ReadonlyMap<string, Issued>, nowS: number): readonly Listed[] {
+  const known = new Set(used.map(({ invitation }) => invitation));
   const unused = [...issued.values()]
     .filter(({ id, expiresAt }) => !known.has(id) && expiresAt > nowS)
     .map(({ id }) => ({ invitation: id, islands: 0, revoked: false }));
-  return [...came, ...unused].map((each) => described(each, issued.get(each.invitation)));
+  return [...used, ...unused].map((each) => described(each, issued.get(each.invitation)));
 }
 
 function show(invitations: readonly Listed[], context: CommandContext): number {
   if (context.json) printJson(invitations);
-  else if (invitations.length === 0) print('There is no invitation to this run.');
+  else if (invitations.length === 0) print('This run has no invitations.');
   else {
     print(`${'ID'.padEnd(14)} ${'islands'.padEnd(16)} ${'valid until, UTC'.padEnd(18)} what`);
     for (const { invitation, islands, revoked, uses, expiresAt, by } of invitations) {
-      const came = `${integer(islands)}${uses === null ? '' : ` of ${integer(uses)}`}`;
+      const used = `${integer(islands)}${uses === null ? '' : ` of ${integer(uses)}`}`;
       const until = revoked ? 'revoked' : (expiresAt?.slice(0, 16).replace('T', ' ') ?? '–');
-      print(`${invitation.padEnd(14)} ${came.padEnd(16)} ${until.padEnd(18)} ${WHAT[by]}`);
+      print(`${invitation.padEnd(14)} ${used.padEnd(16)} ${until.padEnd(18)} ${WHAT[by]}`);
     }
   }
   return 0;

@@ -141,7 +141,7 @@ export function addLedgerCommands(ledger: Command, around: Around): void {
         await topUp(
           like(
             ACCOUNT,
-            'The account must be like funds:KEY, as its owner sees it in `heliotrope ledger statement`.',
+            'The account must have the form funds:KEY, as shown to its owner by `heliotrope ledger statement`.',
           )(account),
           credits,
           options,

@@ -48,7 +48,7 @@ export function registerMeters({ command, finish, context }: Registrar): void {
     .action(async (template: string, options: CheckOptions) => finish(await checkMeter(template, options, context())));
 }
 
-/** One line for each template. */
+/** Lists the meter templates. */
 export function listMeters(context: CommandContext): number {
   const templates = templateNames().map((name) => {
     const { about, source, settings } = readTemplate(name);
@@ -66,7 +66,7 @@ export function listMeters(context: CommandContext): number {
   return 0;
 }
 
-/** Reads a meter once, and says what there is, and what is wrong. */
+/** Reads a meter once, and reports its values and any problems. */
 export async function checkMeter(
   nameOrFile: string,
   { host, port, set, at, peak }: CheckOptions,
@@ -97,14 +97,14 @@ export async function checkMeter(
   return exitCode(outcomes, findings);
 }
 
-/** What the owner of such a device has to switch on. */
+/** The template's setup notes, such as what to enable on the device. */
 const hintOf = (nameOrFile: string): string =>
   templateNames().includes(nameOrFile) || /[./\\]/.test(nameOrFile) ? (readTemplate(nameOrFile).notes ?? '') : '';
 
 const failed = (outcomes: readonly Outcome[]): boolean =>
   outcomes.some((outcome) => !outcome.ok && !isAbsent(outcome, outcomes));
 
-/** A part that is not installed is no fault, unless the device has no part at all. */
+/** A component that is not installed is not an error, unless the device has no values at all. */
 const isAbsent = (outcome: Outcome, all: readonly Outcome[]): boolean =>
   !outcome.ok && outcome.absent === true && all.some(({ ok }) => ok);
 
@@ -132,7 +132,7 @@ function show(
   const colour = (code: number, text: string): string =>
     colorful(context.environment) ? `\u001b[${code}m${text}\u001b[39m` : text;
   print(sanitized(name));
-  let said: HelioError | undefined;
+  let lastProblem: HelioError | undefined;
   for (const outcome of outcomes) {
     const label = `  ${outcome.quantity.padEnd(15)}`;
     if (outcome.ok) {
@@ -142,11 +142,11 @@ function show(
       print(`${label}${amount(outcome.quantity, value, unit).padStart(14)}   ${how}`);
       if (origin.insteadOf !== undefined) print(`${' '.repeat(34)}instead of ${sanitized(origin.insteadOf)}`);
     } else if (isAbsent(outcome, outcomes)) print(`${label}${'not installed'.padStart(14)}`);
-    else if (outcome.problem === said) print(`${label}${colour(31, 'unknown'.padStart(14))}   as above`);
+    else if (outcome.problem === lastProblem) print(`${label}${colour(31, 'unknown'.padStart(14))}   as above`);
     else {
-      said = outcome.problem;
-      print(`${label}${colour(31, 'unknown'.padStart(14))}   ${said.code} ${sanitized(said.what)}`);
-      print(`${' '.repeat(34)}${sanitized(said.remedy)}`);
+      lastProblem = outcome.problem;
+      print(`${label}${colour(31, 'unknown'.padStart(14))}   ${lastProblem.code} ${sanitized(lastProblem.what)}`);
+      print(`${' '.repeat(34)}${sanitized(lastProblem.remedy)}`);
     }
   }
   for (const { severity, what, remedy } of findings) {
@@ -163,14 +163,15 @@ function amount(quantity: Quantity, value: number, unit: string): string {
   return `${shown.toLocaleString('en', { maximumFractionDigits: digits }).replace('-', '−')} ${as === 'C' ? '°C' : as}`;
 }
 
-const MOST_SETTINGS = 50;
+const MAX_SETTINGS = 50;
 
 /** @throws HelioError HELIO-1006 */
 function settingsOf(pairs: readonly string[]): Settings {
   const settings = new Map<string, string>();
-  for (const pair of pairs.slice(0, MOST_SETTINGS)) {
+  for (const pair of pairs.slice(0, MAX_SETTINGS)) {
     const equals = pair.indexOf('=');
-    if (equals < 1) throw new HelioError('HELIO-1006', `--set ${pair} sets nothing.`, 'Write it as --set key=value.');
+    if (equals < 1)
+      throw new HelioError('HELIO-1006', `--set ${pair} has no key and value.`, 'Write it as --set key=value.');
     const text = withAbsoluteSecretPath(pair.slice(equals + 1), process.cwd());
     settings.set(
       pair.slice(0, equals),

@@ -28,11 +28,11 @@ export function registerOwner({ command, finish, context }: Registrar): void {
       .action((options: OwnerOptions) => finish(owner(kind, options, context())));
 }
 
-/** `pause`, `resume` and `drain`: what an owner says by hand. It holds until the time that is said, across restarts. */
+/** `pause`, `resume` and `drain`: manual overrides of the energy policy. They persist across restarts. */
 export function owner(kind: Override['kind'], options: OwnerOptions, context: CommandContext): number {
   const untilMs = untilOf(options, Date.now());
   const folder = siteFolder(context.environment);
-  // Resuming without a time takes back what was said before: the policy decides again.
+  // Resuming without a time clears the override, so that the policy applies again.
   const override = kind === 'resume' && untilMs === null ? null : { kind, untilMs };
   writeOverride(folder, override);
   if (context.json) printJson({ kind, untilMs });
@@ -44,11 +44,11 @@ function sentenceOf(kind: Override['kind'], untilMs: number | null): string {
   const until = untilMs === null ? '' : ` until ${localText(untilMs)}`;
   switch (kind) {
     case 'pause':
-      return `Paused${until === '' ? ' until you resume it: heliotrope resume' : `${until}; sooner with heliotrope resume`}.`;
+      return `Paused${until === '' ? ' until you resume it: heliotrope resume' : `${until}; to resume earlier: heliotrope resume`}.`;
     case 'drain':
-      return `It hands in what it has trained and then pauses${until === '' ? ' until you resume it: heliotrope resume' : until}.`;
+      return `The island uploads its current update and then pauses${until === '' ? ' until you resume it: heliotrope resume' : until}.`;
     case 'resume':
-      return untilMs === null ? 'The policy decides again.' : `It trains${until}, whatever the sun does.`;
+      return untilMs === null ? 'The energy policy applies again.' : `Training${until}, regardless of solar power.`;
   }
 }
 
@@ -57,18 +57,18 @@ const localText = (ms: number): string =>
     ms,
   );
 
-const LONGEST_S = 31 * 86_400;
+const MAX_OVERRIDE_S = 31 * 86_400;
 
-/** @throws HelioError HELIO-1006 when both are given, or the time is none */
+/** @throws HelioError HELIO-1006 if both options are given, or the time is invalid */
 function untilOf({ for: forS, until }: OwnerOptions, nowMs: number): number | null {
   if (forS !== undefined && until !== undefined)
-    throw new HelioError('HELIO-1006', '--for and --until are both given.', 'Give one of them.');
+    throw new HelioError('HELIO-1006', '--for and --until are both given.', 'Use only one of them.');
   if (forS !== undefined) {
-    if (forS > LONGEST_S)
+    if (forS > MAX_OVERRIDE_S)
       throw new HelioError(
         'HELIO-1006',
         `--for ${forS} s is longer than 31 days.`,
-        'Leave it out to pause until you resume.',
+        'Omit it to pause until you resume.',
       );
     return nowMs + 1000 * forS;
   }

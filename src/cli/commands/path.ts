@@ -13,9 +13,9 @@ export function registerPath({ command, finish, context }: Registrar): void {
 }
 
 /**
- * `heliotrope path`: prints where the package, or one of its files, is.
+ * `heliotrope path`: prints the location of the package or one of its files.
  *
- * @throws HelioError HELIO-1006 when it has no such file
+ * @throws HelioError HELIO-1006 if the file does not exist
  */
 export function printPackagePath(name: string | undefined, context: CommandContext): number {
   const file = path.join(PACKAGE_FOLDER, name ?? '');

@@ -39,7 +39,7 @@ export interface ProvideOptions extends Flags, MeterOptions, ProvideOnMarket {
 }
 
 /** Options that may be given when the site file already exists. */
-const OF_NO_FILE: ReadonlySet<string> = new Set([
+const OPTIONS_FOR_EXISTING_SITE: ReadonlySet<string> = new Set([
   'install',
   'json',
   'force',
@@ -108,7 +108,7 @@ export function registerProvide({ command, finish, context }: Registrar): void {
     );
 }
 
-/** Sets a home up: asks, writes site.yaml, shows what it would have done, and what today and tomorrow bring. */
+/** Sets up a home: asks the setup questions, writes site.yaml, and previews when the machine would train. */
 export async function provide(
   link: string | undefined,
   options: ProvideOptions,
@@ -117,26 +117,26 @@ export async function provide(
   const folder = siteFolder(context.environment);
   const file = path.join(folder, 'site.yaml');
   if (options.uninstall === true) return uninstall(folder, options, context);
-  // A link or a price that is none is told before anything is asked.
+  // Validate the link and prices before asking any questions.
   if (link !== undefined) readLink(link);
   pricesOf(options);
   const market = options.market ?? (isForRent(options) ? context.environment.HELIOTROPE_MARKET : undefined);
   if (market === undefined && isForRent(options))
     throw new HelioError(
       'HELIO-1006',
-      'A price is given, and no market.',
-      'Give --market URL, or set HELIOTROPE_MARKET: `heliotrope market serve` prints the address.',
+      'A price or notice period is set, but no market.',
+      'Pass --market URL, or set HELIOTROPE_MARKET. `heliotrope market serve` prints the address.',
     );
   const isNew = !existsSync(file) || options.force === true;
-  const changes = Object.keys(options).some((key) => !OF_NO_FILE.has(key));
+  const changes = Object.keys(options).some((key) => !OPTIONS_FOR_EXISTING_SITE.has(key));
   if (!isNew && changes)
     throw new HelioError(
       'HELIO-1006',
-      `${file} is there already.`,
-      'Change it with an editor; or begin anew with --force: the old one is kept as site.yaml.1.',
+      `${file} already exists.`,
+      'Edit the file, or start over with --force; the old file is kept as site.yaml.1.',
     );
   if (isNew) await setUp(file, options, context);
-  else if (options.mode !== undefined) giveMode(file, options.mode, context);
+  else if (options.mode !== undefined) setMode(file, options.mode, context);
   const site = readSiteFile(file);
   const preview = previewOf(site, await checkMeters(site), Date.now(), colorful(context.environment));
   if (!context.json) for (const line of preview.lines) print(line);
@@ -153,11 +153,11 @@ export async function provide(
   return 0;
 }
 
-/** Of a home that is set up; its owner's file stays as it is otherwise, and an island that runs by it follows at once. */
-function giveMode(file: string, text: string, { json }: CommandContext): void {
+/** Changes only the mode in an existing site file. A running island picks it up immediately. */
+function setMode(file: string, text: string, { json }: CommandContext): void {
   const mode = parseMode('--mode', text);
   if (changeMode(file, mode) && !json)
-    print(`Its mode is ${mode} now. An island that runs by ${file} follows at once.`);
+    print(`The mode is now ${mode}. A running island that uses ${file} applies it immediately.`);
 }
 
 async function setUp(file: string, options: ProvideOptions, { json }: CommandContext): Promise<void> {
@@ -201,8 +201,8 @@ function serviceOf(name: string, file: string, folder: string, link: string, off
   if (service === undefined)
     throw new HelioError(
       'HELIO-1006',
-      `There is no service for ${process.platform} here.`,
-      'Start `heliotrope join LINK --site FILE` by your own means.',
+      `Installing a service is not supported on ${process.platform}.`,
+      'Run `heliotrope join LINK --site FILE` with your own service manager.',
     );
   return service;
 }
@@ -219,11 +219,11 @@ function install(
     throw new HelioError(
       'HELIO-1006',
       '--install needs the link of a run.',
-      'Give it: heliotrope provide LINK --install.',
+      'Pass it as an argument: heliotrope provide LINK --install.',
     );
   const service = serviceOf(site.name, file, folder, link, offers);
   // A service that is already running would keep its old link.
-  if (readInstalled(folder).length > 0) for (const [program, ...args] of service.uninstall) runOrSay(program!, args);
+  if (readInstalled(folder).length > 0) for (const [program, ...args] of service.uninstall) runOrWarn(program!, args);
   for (const { file: target, content, mode, encoding } of service.files) {
     makeFolder(path.dirname(target));
     writeWhole(target, Buffer.from(content, encoding), mode);
@@ -233,45 +233,47 @@ function install(
     path.join(folder, 'service.json'),
     JSON.stringify({ files: service.files.map(({ file: target }) => target) }),
   );
-  const isRunning = service.install.map(([program, ...args]) => runOrSay(program!, args)).every(Boolean);
-  const installed = isRunning ? 'Installed as a service.' : 'The service is written, and does not run yet.';
+  const isRunning = service.install.map(([program, ...args]) => runOrWarn(program!, args)).every(Boolean);
+  const installed = isRunning
+    ? 'Installed as a service.'
+    : 'The service files are written, but the service is not running.';
   if (json) return;
   print(`${installed}\nLogs: ${service.logs}\nRemove it: heliotrope provide --uninstall`);
   if (service.note !== undefined) print(service.note);
 }
 
-/** Every file that `provide` wrote, and the service. */
+/** Removes the service and every file that `provide` wrote. */
 function uninstall(folder: string, { keepKey }: ProvideOptions, { json, environment }: CommandContext): number {
   const service = serviceOf('home', path.join(folder, 'site.yaml'), folder, 'none');
   const known = readInstalled(folder);
-  if (known.length > 0) for (const [program, ...args] of service.uninstall) runOrSay(program!, args);
-  // An island that was started by hand would write again what is taken away.
+  if (known.length > 0) for (const [program, ...args] of service.uninstall) runOrWarn(program!, args);
+  // An island that was started manually would recreate the deleted files.
   if (existsSync(folder)) lockSite(folder, 'Stop it, and uninstall again.')();
   for (const file of known) rmSync(file, { force: true });
-  // Before its file is gone.
+  // Read the name before deleting the site file.
   const name = siteNameIn(folder);
   rmSync(folder, { recursive: true, force: true });
   rmSync(path.join(stateFolder(environment), 'leases'), { recursive: true, force: true });
   const kept = keepKey === true ? undefined : forgetIsland(stateFolder(environment), name);
   if (json) printJson({ uninstalled: true, keyKept: kept?.isKeyKept ?? true, otherIslands: kept?.folders ?? null });
   else {
-    print(farewell(name, kept));
+    print(uninstallMessage(name, kept));
     const account = path.join(stateFolder(environment), 'market.key');
-    if (existsSync(account)) print(`Its account on markets stays: who has ${account} has its credits.`);
+    if (existsSync(account)) print(`The market account is kept: ${account} is the key to its credits.`);
   }
   return 0;
 }
 
-function farewell(name: string | undefined, kept: Remaining | undefined): string {
-  if (kept === undefined) return 'Gone, but for the key of this machine and what its islands kept of their runs.';
+function uninstallMessage(name: string | undefined, kept: Remaining | undefined): string {
+  if (kept === undefined) return "Uninstalled. The key of this machine and its islands' run data are kept.";
   if (name === undefined)
-    return 'Gone, but for the key of this machine: site.yaml cannot be read, so nobody knows which island was its.';
+    return "Uninstalled. The key of this machine is kept, because site.yaml is unreadable and the island's name is unknown.";
   if (kept.folders > 0)
-    return `Gone, with all of the island ${name}. The key of this machine stays: other islands of it have ${count(kept.folders, 'run')}.`;
-  return `Gone, without a trace. The island ${name} has no key any more: --keep-key keeps it.`;
+    return `Uninstalled, with all data of the island ${name}. The key of this machine is kept: other islands use it for ${count(kept.folders, 'run')}.`;
+  return `Uninstalled completely, including the key of the island ${name}. Use --keep-key to keep the key.`;
 }
 
-/** What its site file says; undefined where there is none that can be read. */
+/** The island's name in site.yaml; undefined if the file is unreadable. */
 function siteNameIn(folder: string): string | undefined {
   try {
     return readSiteFile(path.join(folder, 'site.yaml')).name;
@@ -291,14 +293,14 @@ function readInstalled(folder: string): readonly string[] {
   }
 }
 
-/** @returns whether it worked */
-function runOrSay(program: string, args: readonly string[]): boolean {
+/** Runs a command and reports a failure. Returns whether it succeeded. */
+function runOrWarn(program: string, args: readonly string[]): boolean {
   try {
     execFileSync(program, args, { stdio: 'pipe', timeout: 30_000 });
     return true;
   } catch (error) {
     tell(
-      `This did not work: ${program} ${args.join(' ')} (${sanitized(error instanceof Error ? error.message.split('\n')[0]! : String(error), 200)}). Do it by hand.`,
+      `This command failed: ${program} ${args.join(' ')} (${sanitized(error instanceof Error ? error.message.split('\n')[0]! : String(error), 200)}). Run it manually.`,
     );
     return false;
   }

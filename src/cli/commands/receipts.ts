@@ -13,7 +13,7 @@ import { receiptsOf } from '../common/run-receipts.ts';
 
 export interface ReceiptsOptions {
   readonly island?: string;
-  /** The key of the host that is to have signed them; left out: the one that each names. */
+  /** The host key that must have signed the receipts; default: the key in each receipt. */
   readonly host?: string;
 }
 
@@ -28,7 +28,7 @@ export function registerReceipts({ command, finish, context }: Registrar): void 
     .action(async (run: string, options: ReceiptsOptions) => finish(await receipts(run, options, context())));
 }
 
-/** What was merged of each island, and whether the host signed it: of a run here, or of an island's own file. */
+/** Summarizes each island's merged work and verifies the signatures, for a local run or an island's receipts file. */
 export async function receipts(place: string, options: ReceiptsOptions, context: CommandContext): Promise<number> {
   const isFile = place.endsWith('.jsonl') && existsSync(place);
   const found = isFile ? await ofFile(place) : await ofRun(place, options, context);
@@ -37,7 +37,7 @@ export async function receipts(place: string, options: ReceiptsOptions, context:
     found
       .filter(({ receipt }) => options.island === undefined || receipt.island === options.island)
       .map(async ({ receipt, signature, host }) => {
-        const key = options.host ?? host ?? nobody(place);
+        const key = options.host ?? host ?? missingHost(place);
         return { ...receipt, signature, host: key, valid: await isGenuine(receipt, signature, key) };
       }),
   );
@@ -46,7 +46,7 @@ export async function receipts(place: string, options: ReceiptsOptions, context:
   else {
     const byIsland = Map.groupBy(checked, ({ island }) => island);
     for (const [island, theirs] of byIsland) {
-      // Each fragment's receipts cover all that was trained since its one before: those of several are about the same tokens.
+      // Each fragment's receipts cover the same tokens, so take the maximum, not the sum.
       const byFragment = [...Map.groupBy(theirs, ({ fragment }) => fragment).values()];
       const tokens = Math.max(...byFragment.map((of) => of.reduce((sum, each) => sum + each.tokens, 0)));
       const last = new Date(1000 * theirs.reduce((newest, { atS }) => Math.max(newest, atS), 0)).toISOString();
@@ -59,7 +59,7 @@ export async function receipts(place: string, options: ReceiptsOptions, context:
   return wrong === 0 ? 0 : 1;
 }
 
-/** What it counts; of one that was brought here without its run file nobody knows. */
+/** The unit that a run counts in; unknown if its run file is missing. */
 function unitOfRun(folder: string): string {
   const file = path.join(folder, 'run.yaml');
   return existsSync(file) ? unitOf(keptJobOf(folder)) : 'tokens or examples';
@@ -70,11 +70,11 @@ function verdict(all: number, wrong: number, hosts: readonly string[]): string {
   return wrong === 0 ? `All are signed by ${whom}.` : `${integer(wrong)} of ${integer(all)} are NOT signed by ${whom}.`;
 }
 
-function nobody(file: string): never {
+function missingHost(file: string): never {
   throw new HelioError(
     'HELIO-1006',
-    `The host whose signatures ${file} should have is not named.`,
-    'Give the public key of the host: --host KEY.',
+    `The receipts in ${file} do not name the host that signed them.`,
+    "Pass the host's public key: --host KEY.",
   );
 }
 
@@ -82,7 +82,7 @@ async function ofFile(file: string): Promise<readonly ReceiptOfFile[]> {
   const found: ReceiptOfFile[] = [];
   let cutOff = 0;
   for await (const each of readReceipts(file, () => cutOff++)) found.push(each);
-  if (cutOff > 0) tell(`${cutOff} lines of ${file} were cut off, and are left out`);
+  if (cutOff > 0) tell(`skipped ${cutOff} truncated lines of ${file}`);
   return found;
 }
 
@@ -92,7 +92,7 @@ async function ofRun(
   context: CommandContext,
 ): Promise<readonly ReceiptOfFile[]> {
   const folder = findRun(context.runs, run);
-  // Of a run that was exported elsewhere: another host has signed them.
+  // An imported run has receipts that another host signed.
   const brought = path.join(folder, RECEIPTS_FILE);
   const before = existsSync(brought) ? await ofFile(brought) : [];
   return [...before, ...(await receiptsOf(folder, island))];

@@ -51,7 +51,7 @@ export function registerRelay({ command, finish, context }: Registrar): void {
     .action(async (link: string | undefined, options: RelayOptions) => finish(await relay(link, options, context())));
 }
 
-/** Stands between a run and the islands of a region, until the run is over. */
+/** Runs a relay between the coordinator and a region's islands, until the run ends. */
 export async function relay(
   argument: string | undefined,
   options: RelayOptions,
@@ -64,13 +64,13 @@ export async function relay(
       `--name ${name} is not a valid name for a relay.`,
       'Use up to 63 lower-case letters, digits and dashes.',
     );
-  // What stands on a command line is seen by all users of a machine; the environment is not.
+  // Command lines are visible to all users of a machine; the environment is not.
   const where = argument ?? context.environment.HELIOTROPE_INVITATION ?? '';
   if (CODE_PATTERN.test(where))
     throw new HelioError(
       'HELIO-1006',
-      `${where} is a code, which lets in one island; a relay needs the link, and passes it on to its islands.`,
-      'The host prints one: `heliotrope invite RUN --uses 100`. Give it in quotes: `heliotrope relay LINK`.',
+      `${where} is a join code, which admits one island. A relay needs an invitation link that it can share with its islands.`,
+      'Create one on the host with `heliotrope invite RUN --uses 100`, and pass it in quotes: `heliotrope relay LINK`.',
     );
   const link = readLink(where);
   const { invitation } = link;
@@ -78,12 +78,12 @@ export async function relay(
   if (invitation === null || run === undefined)
     throw new HelioError(
       'HELIO-1006',
-      'This link has no invitation, and a relay passes its own on to its islands.',
-      'Make one on the host: `heliotrope invite RUN --uses 100`.',
+      'This link has no invitation, and a relay needs one to share with its islands.',
+      'Create one on the host: `heliotrope invite RUN --uses 100`.',
     );
   const folder = options.state ?? path.join(stateFolder(context.environment), 'relays', `${run}-${name}`);
   const unlock = lockRelay(folder, name);
-  // Islands look for it where it was.
+  // Reuse the previous address, where its islands reconnect.
   const before = lastServed(folder);
   const { host, port, ...encryption } = placeOf(
     { ...options, port: options.port ?? before?.listens.port ?? 7_421 },
@@ -106,10 +106,10 @@ export async function relay(
     origins: options.allowOrigin ?? [],
     tls: { ...options, tls: tlsChoice({ host, ...encryption }) },
     say: (sentence) => tell(`${name}: ${sentence}`),
-    onFault: (error, place) => tell(`${name}: an internal error (${place}): ${faultText(error)}`),
+    onFault: (error, place) => tell(`${name}: internal error (${place}): ${faultText(error)}`),
   });
   writeServed(folder, own.served);
-  tell(`${name}: asking the host of the run to let it in; then it prints its link`);
+  tell(`${name}: connecting to the run's host; the link for islands follows once the relay is admitted`);
   const stop = stopSignal();
   let isStopped = stop.aborted;
   stop.addEventListener('abort', () => {
@@ -124,7 +124,7 @@ export async function relay(
       if (!context.json && isLoopback(host) && options.announce === undefined)
         tell(`${name}: only this machine can use this link: for others, start the relay with --host 0.0.0.0`);
     });
-    tell(`${name}: ${isStopped ? 'stopped; its islands go on with the coordinator itself' : 'the run is over'}`);
+    tell(`${name}: ${isStopped ? 'stopped; its islands continue directly with the coordinator' : 'the run is over'}`);
     return isStopped ? 130 : 0;
   } finally {
     await own.close();
@@ -139,10 +139,11 @@ function printLink(name: string, link: string, { json }: CommandContext): void {
 }
 
 /**
- * Two relays with one key would take the coordinator's connection from each other for ever, and their islands would never be merged.
+ * Locks the relay's folder. Two relays with the same key would keep displacing each other's connection to the
+ * coordinator, and their islands would never be merged.
  *
- * @returns lets it go
- * @throws HelioError HELIO-1005 when another process is this relay
+ * @returns a function that releases the lock
+ * @throws HelioError HELIO-1005 if another process holds it
  */
 export function lockRelay(folder: string, name: string): () => void {
   makeFolder(folder);
@@ -152,8 +153,8 @@ export function lockRelay(folder: string, name: string): () => void {
     if (!isLocked(error)) throw explainSystemError(error, `lock the relay in ${folder}`);
     throw new HelioError(
       'HELIO-1005',
-      `Another process on this machine is the relay ${name} of this run already.`,
-      'Stop it first; or start this one with another --name.',
+      `The relay ${name} of this run is already running on this machine.`,
+      'Stop it first, or start this one with another --name.',
       { cause: error },
     );
   }

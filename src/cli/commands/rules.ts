@@ -7,22 +7,22 @@ import { HelioError } from '../../util/errors.ts';
 import { type CommandContext, type Registrar, stopSignal } from '../common/context.ts';
 
 /**
- * What an island that is no Node process says of itself, one JSON object a line:
- * - `{begin: {run, island}}`: what the machine uses from now on is for this run;
- * - `{trained: {tokens, computeMs}}`: since the last time;
- * - `{plan}`: when the run plans that it takes power from the grid, or null;
- * - `{settle: standing | null}`: it rests, or its part in the run is over. Answered by `{settled: true}`.
+ * Messages on stdin from a non-Node island, one JSON object per line:
+ * - `{begin: {run, island}}`: attribute the machine's energy to this run from now on;
+ * - `{trained: {tokens, computeMs}}`: work since the previous message;
+ * - `{plan}`: the run's plan for grid power, or null;
+ * - `{settle: status | null}`: the island is paused, or has left the run. The reply is `{settled: true}`.
  */
-const wordSchema = z.union([
+const messageSchema = z.union([
   z.strictObject({ begin: z.object({ run: z.string().max(80), island: z.string().max(63) }) }),
   z.strictObject({ trained: z.object({ tokens: z.int().min(0), computeMs: z.number().min(0) }) }),
   z.strictObject({ plan: gridPlanSchema.nullable() }),
   z.strictObject({ settle: standingSchema.nullable() }),
 ]);
-type Word = z.output<typeof wordSchema>;
+type IslandMessage = z.output<typeof messageSchema>;
 
-/** How often the books are looked at. */
-const BOOKS_MS = 1_000;
+/** Interval at which the energy log is polled. */
+const ENERGY_POLL_MS = 1_000;
 
 export function registerRules({ command, finish, context }: Registrar): void {
   command(
@@ -33,24 +33,25 @@ export function registerRules({ command, finish, context }: Registrar): void {
 }
 
 /**
- * Keeps another program to the rules of this home, until its input ends. It is told, one JSON object a line,
- * `{rules: {rest, dutyShare, share}}` at the start and whenever that changes, `{energy}` as the protocol's message has it, and `{say}` for its owner.
+ * Streams this home's energy policy to another program until stdin closes. Each output line is one JSON object:
+ * `{rules: {rest, dutyShare, share}}` at the start and on each change, `{energy}` as in the protocol's `energy`
+ * message, or `{say}` with a message for the owner.
  */
 export async function rules(siteFile: string, { environment }: CommandContext): Promise<number> {
-  const tell = (news: object): void => void process.stdout.write(`${JSON.stringify(news)}\n`);
-  const home = await openHomeOf(siteFile, environment, (say) => tell({ say }));
-  const news = new News(home, tell);
+  const emit = (news: object): void => void process.stdout.write(`${JSON.stringify(news)}\n`);
+  const home = await openHomeOf(siteFile, environment, (say) => emit({ say }));
+  const news = new ChangeEmitter(home, emit);
   home.governor.watch(() => news.rules());
   news.rules();
-  const timer = setInterval(() => news.energy(), BOOKS_MS);
+  const timer = setInterval(() => news.energy(), ENERGY_POLL_MS);
   const input = createInterface({ input: process.stdin });
   stopSignal().addEventListener('abort', () => input.close());
   try {
     for await (const line of input) {
-      const word = read(line);
-      hear(home, word);
+      const message = read(line);
+      handle(home, message);
       news.energy();
-      if ('settle' in word) tell({ settled: true });
+      if ('settle' in message) emit({ settled: true });
     }
   } finally {
     clearInterval(timer);
@@ -60,16 +61,16 @@ export async function rules(siteFile: string, { environment }: CommandContext): 
   return 0;
 }
 
-/** Tells what is another than it was. */
-class News {
+/** Emits the policy's decision and the energy totals when they change. */
+class ChangeEmitter {
   readonly #home: OpenHome;
-  readonly #tell: (news: object) => void;
+  readonly #emit: (news: object) => void;
   #rules = '';
   #energy: OpenHome['books']['handIn'];
 
-  constructor(home: OpenHome, tell: (news: object) => void) {
+  constructor(home: OpenHome, emit: (news: object) => void) {
     this.#home = home;
-    this.#tell = tell;
+    this.#emit = emit;
   }
 
   rules(): void {
@@ -78,31 +79,31 @@ class News {
     const text = JSON.stringify(rules);
     if (text === this.#rules) return;
     this.#rules = text;
-    this.#tell({ rules });
+    this.#emit({ rules });
   }
 
   energy(): void {
     const { handIn } = this.#home.books;
     if (handIn === undefined || handIn.totals === this.#energy?.totals) return;
     this.#energy = handIn;
-    this.#tell({ energy: handIn });
+    this.#emit({ energy: handIn });
   }
 }
 
-function hear({ governor, books }: OpenHome, word: Word): void {
-  if ('begin' in word) return books.begin(word.begin.run, word.begin.island);
-  if ('plan' in word) return governor.planned(word.plan);
-  if ('settle' in word) return books.settle(word.settle);
-  const { tokens, computeMs } = word.trained;
+function handle({ governor, books }: OpenHome, message: IslandMessage): void {
+  if ('begin' in message) return books.begin(message.begin.run, message.begin.island);
+  if ('plan' in message) return governor.planned(message.plan);
+  if ('settle' in message) return books.settle(message.settle);
+  const { tokens, computeMs } = message.trained;
   books.trained(tokens);
   governor.stepped(tokens, computeMs);
 }
 
-function read(line: string): Word {
+function read(line: string): IslandMessage {
   try {
-    return wordSchema.parse(JSON.parse(line));
+    return messageSchema.parse(JSON.parse(line));
   } catch (error) {
-    const remedy = 'The lines that are understood stand in src/cli/commands/rules.ts.';
+    const remedy = 'See src/cli/commands/rules.ts for the accepted messages.';
     throw new HelioError('HELIO-1006', `This line on stdin cannot be read: ${line.slice(0, 200)}`, remedy, {
       cause: error,
     });

@@ -10,7 +10,7 @@ import { type CommandContext, print, printJson, tell } from '../common/context.t
 export async function runSecrets(run: string, context: CommandContext): Promise<number> {
   const folder = findRun(context.runs, run);
   const inside = secretsInFolder(folder);
-  // A shared model, an exported archive or a project folder with a run.yaml.
+  // The folder is a shared model, an exported archive, or a project folder with a run.yaml.
   if (inside.length === 0 && findSecrets(folder) === folder)
     throw new HelioError(
       'HELIO-1005',

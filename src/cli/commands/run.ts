@@ -9,10 +9,10 @@ import { withJson } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
 import { askHost } from '../common/host-client.ts';
 
-/** Runs of a host that takes many: `heliotrope serve` without a run file. */
+/** The `run` commands, which manage the runs of a multi-run host. */
 
 export interface RunOptions {
-  /** Of another machine; left out, the host of this folder of runs. */
+  /** The URL of a remote host; default: the host of the runs folder. */
   readonly host?: string;
 }
 
@@ -55,16 +55,16 @@ export async function submit(
   { host, name }: RunOptions & { readonly name?: string },
   context: CommandContext,
 ): Promise<number> {
-  const text = readSource(file, { code: 'HELIO-1001', what: 'run file', where: 'Check its name.' });
+  const text = readSource(file, { code: 'HELIO-1001', what: 'run file', where: 'Check its path.' });
   const called =
     name ??
     path
       .basename(file)
       .replace(/\.ya?ml$/, '')
       .replace(/[^A-Za-z0-9._-]/g, '-');
-  // Another machine's disk has other folders: there, paths start at what its operator opened.
+  // A remote host resolves paths against its own --data-root folders.
   const from = host === undefined ? { from: path.dirname(path.resolve(file)) } : {};
-  tell('asking the host, which reads the data and prepares the model');
+  tell('submitting the run; the host is reading the data and preparing the model');
   const sent = { file: text, name: called, ...from };
   const done = await askHost<{ readonly run: string; readonly invitation: string }>(
     host,
@@ -75,7 +75,7 @@ export async function submit(
   );
   if (context.json) printJson(done);
   else {
-    print(`${done.run} waits for islands. To join:`);
+    print(`${done.run} is waiting for islands. To join:`);
     print(`heliotrope join '${done.invitation}'`);
   }
   return 0;
@@ -99,9 +99,9 @@ export async function list({ host }: RunOptions, context: CommandContext): Promi
 }
 
 const DONE = {
-  stop: 'ends with a checkpoint and a report.',
+  stop: 'is stopping, with a checkpoint and a report.',
   pause: 'is paused; its islands wait for it.',
-  resume: 'goes on.',
+  resume: 'is resumed.',
   remove: 'is deleted.',
 } as const;
 export type RunChange = keyof typeof DONE;
@@ -113,7 +113,7 @@ export async function change(
   context: CommandContext,
 ): Promise<number> {
   if (!/^[A-Za-z0-9][A-Za-z0-9._-]{0,95}$/.test(run))
-    throw new HelioError('HELIO-1006', `${run} is no name of a run.`, '`heliotrope run list` lists them.');
+    throw new HelioError('HELIO-1006', `${run} is not a valid run name.`, 'List the runs with `heliotrope run list`.');
   await askHost(host, context, 'POST', `/v1/runs/${run}/commands`, { kind }, run);
   if (context.json) printJson({ run, done: kind });
   else print(`${run} ${DONE[kind]}`);

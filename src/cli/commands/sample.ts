@@ -14,7 +14,7 @@ import { number, whole } from '../common/arguments.ts';
 import { type CommandContext, printJson, type Registrar, tell } from '../common/context.ts';
 
 export interface SampleCommandOptions {
-  /** Left out: what the run's report lets it continue. */
+  /** Default: the run's `sample.prompt`. */
   readonly prompt?: string;
   readonly tokens: number;
   readonly temperature: number;
@@ -40,7 +40,7 @@ export function registerSample({ command, finish, context }: Registrar): void {
     .action(async (run: string, options: SampleCommandOptions) => finish(await sample(run, options, context())));
 }
 
-/** Lets a trained model continue a prompt, or answer it, and prints the text as it comes. */
+/** Generates text from a prompt and streams it to stdout. */
 export async function sample(run: string, options: SampleCommandOptions, context: CommandContext): Promise<number> {
   const { folder, model, parameters, tokenizer } = loadIfItFits(context.runs, await findModel(context.runs, run));
   const threads = availableParallelism();
@@ -48,13 +48,13 @@ export async function sample(run: string, options: SampleCommandOptions, context
   const { length } = promptIds(tokenizer, { ...options, prompt });
   if (length > model.contextLength)
     tell(
-      `The prompt has ${length} tokens, and the model sees ${model.contextLength} at once: its beginning is not read.`,
+      `The prompt has ${length} tokens, and the model's context is ${model.contextLength} tokens: the beginning is ignored.`,
     );
   const used = withRoomFor(model, tokenizer, { ...options, prompt });
   const generator = await Generator.create(nodeRuntime(), used, parameters, threads);
   let text = options.chat === true ? '' : prompt;
   const write = (piece: string): void => {
-    // A model writes what it was taught, and who taught it what is not known.
+    // Model output is untrusted and may contain terminal control characters.
     if (!context.json) process.stdout.write(plain(piece));
   };
   write(text);
@@ -80,7 +80,7 @@ function loadIfItFits(runs: string, run: string): TrainedLanguageModel {
   }
 }
 
-/** Of a folder that is no run of ours nobody knows what it is about. */
+/** The run's sample prompt, or a generic one for a model folder without a run file. */
 const promptOf = (folder: string): string => {
   const file = path.join(folder, 'run.yaml');
   return (existsSync(file) ? keptJobOf(folder).sample.prompt : undefined) ?? 'The';

@@ -78,7 +78,7 @@ export function registerSite({ command, finish, context }: Registrar): void {
     );
 }
 
-/** Signs a contract with this site's key: `join --contract` takes part in that run alone. */
+/** Signs a contract with this site's key. `join --contract` then joins only the run that it describes. */
 export async function approve(
   file: string,
   { state }: { readonly state?: string },
@@ -93,21 +93,22 @@ export async function approve(
   if (asJson) printJson(contract);
   else {
     for (const line of contractLines(terms)) print(line);
-    print(`\nApproved by the key ${identity.publicKey}. Take part: heliotrope join LINK --data … --contract ${file}`);
+    print(`\nApproved by the key ${identity.publicKey}. To join: heliotrope join LINK --data … --contract ${file}`);
   }
   return 0;
 }
 
-/** Takes an approval back: a site that takes part by it leaves within a second or two. */
+/** Revokes an approval. An island that uses the contract leaves the run within about two seconds. */
 export function revoke(file: string, { json: asJson }: CommandContext): number {
   const contract: Contract = { terms: readContract(file).terms, approval: null };
   writeWhole(file, `${JSON.stringify(contract, null, 2)}\n`);
   if (asJson) printJson(contract);
-  else print('Taken back. What the site handed in before is part of the model, and cannot be taken out of it.');
+  else
+    print('Approval revoked. Updates that the site has already uploaded are part of the model and cannot be removed.');
   return 0;
 }
 
-/** Says what has left this site, and whether its log is as it was written. */
+/** Summarizes what this site has sent, and verifies that its audit log is unmodified. */
 export async function audit(
   file: string,
   { csv, html }: { readonly csv?: boolean; readonly html?: string },
@@ -115,7 +116,7 @@ export async function audit(
 ): Promise<number> {
   if (html !== undefined) {
     writeWhole(html, await auditHtml(file));
-    print(`Written: ${html}. A browser prints it, also into a PDF.`);
+    print(`Written: ${html}. Open it in a browser to print it or save it as a PDF.`);
     return 0;
   }
   const sums = new Map<string, { times: number; bytes: number }>();
@@ -139,7 +140,7 @@ export async function audit(
       print(`${sanitized(kind).padEnd(14)} ${count(sum.times, 'time')}, ${bytes(sum.bytes)}`);
     print(
       isWhole
-        ? `All ${entries} entries are as they were written, up to ${sanitized(last)}.`
+        ? `All ${entries} entries are unmodified, up to ${sanitized(last)}.`
         : `CHANGED after entry ${genuine} of ${entries}.`,
     );
   }

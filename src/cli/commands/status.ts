@@ -25,8 +25,8 @@ import { type CommandContext, colorful, print, printJson, type Registrar } from 
 import { showHome, showUnstartedHome } from '../common/home-standing.ts';
 import { askAboutRun, askCoordinator, askHost, askOtherHost, type Status } from '../common/host-client.ts';
 
-/** Of what an island says of itself. */
-const MOST_WHAT = 200;
+/** Maximum displayed length of an island's own status text. */
+const MAX_STATUS_CHARS = 200;
 
 export function registerStatus({ command, finish, context }: Registrar): void {
   command(
@@ -46,9 +46,9 @@ export function registerStatus({ command, finish, context }: Registrar): void {
     );
 }
 
-/** The state of a run that is served on this machine, or its report. */
+/** Shows the live status of a run, its report if it has ended, or this provider's status if no run is named. */
 export async function status(named: string | undefined, context: CommandContext): Promise<number> {
-  if (named === undefined) return ofThisHome(context);
+  if (named === undefined) return showProvider(context);
   const run = named;
   let folder: string;
   try {
@@ -59,22 +59,22 @@ export async function status(named: string | undefined, context: CommandContext)
   const summary = readJson<Summary>(path.join(folder, 'summary.json'));
   const isShared = readHosting(folder)?.copy !== undefined;
   const now = await askCoordinator<Status>(folder, 'GET', '/v1/status').catch((error: unknown) => {
-    // Nobody serves it: where it has ended, there is its report.
+    // If no host is serving the run, fall back to its report.
     const isAbsent = error instanceof HelioError && /^HELIO-(4002|1005)$/.test(error.code);
     if (isAbsent && (summary !== undefined || isExternalRun(folder) || isShared)) return undefined;
     throw error;
   });
   if (now === undefined && summary === undefined && isShared)
-    return ofAnotherHost(run, context).catch((error: unknown) => {
+    return showFromCluster(run, context).catch((error: unknown) => {
       if (!(error instanceof HelioError) || error.code !== 'HELIO-4002') throw error;
       throw new HelioError(
         error.code,
-        `${run} may go on at another host, and the one of this folder does not answer.`,
-        'Ask where another host runs, or start this one again: `heliotrope serve`, with the --store and --blobs that it had.',
+        `The host of this runs folder is unreachable; ${run} may have failed over to another host.`,
+        'Run this command on another host of the cluster, or restart this host: `heliotrope serve` with its previous --store and --blobs.',
       );
     });
-  if (now === undefined && summary === undefined) return awaiting(folder, context);
-  if (now === undefined) return ended(summary!, folder, context);
+  if (now === undefined && summary === undefined) return showAwaitingModel(folder, context);
+  if (now === undefined) return showReport(summary!, folder, context);
   const joinRequests = await askCoordinator<readonly JoinRequest[]>(folder, 'GET', '/v1/join-requests');
   const simulation = simulationOf({ folder });
   // `knocks` is the deprecated name of `joinRequests`.
@@ -86,49 +86,51 @@ export async function status(named: string | undefined, context: CommandContext)
     );
     if (simulation !== undefined) print(`  ${simulation.label}; the energy below is that of this computer`);
     if (now.checkpoint !== null && now.checkpointMissing.length > 0)
-      print(`  checkpoint ${now.checkpoint} is without ${severalOf(now.checkpointMissing)}`);
+      print(`  checkpoint ${now.checkpoint} lacks the state of ${severalOf(now.checkpointMissing)}`);
     const plan = await askCoordinator<{ readonly message: string }>(folder, 'GET', '/v1/plan').catch(() => undefined);
     if (plan !== undefined) print(`  plan: ${plan.message}`);
     for (const { relay, islands } of now.relays ?? []) print(`  relay ${relay}: ${count(islands, 'island')}`);
     if (now.energy !== undefined) print(`  ${energyLine(now.energy)}`);
     const unit = unitOf(keptJobOf(folder));
     for (const { island, step, tokens, offences, standing, relay, asleepSinceS = null, energy, link } of now.islands) {
-      const offended = offences > 0 ? ` · ${count(offences, 'offence')}` : '';
+      const violations = offences > 0 ? ` · ${count(offences, 'violation')}` : '';
       const { state, reason, next, fix } = standing;
-      const what = next === null ? '' : `: ${sanitized(next.what, MOST_WHAT)}`;
+      const what = next === null ? '' : `: ${sanitized(next.what, MAX_STATUS_CHARS)}`;
       const asleep =
         asleepSinceS === null
           ? ''
-          : ` (said ${duration(Math.max(0, Date.now() / 1000 - asleepSinceS))} ago; it sleeps)`;
+          : ` (reported ${duration(Math.max(0, Date.now() / 1000 - asleepSinceS))} ago; the island is asleep)`;
       print(
-        `  ${island.padEnd(24)} ${sanitized(state).padEnd(9)} step ${String(step ?? '–').padStart(7)}  ${integer(tokens)} ${unit}${relay === undefined ? '' : ` · through ${relay}`}${offended}`,
+        `  ${island.padEnd(24)} ${sanitized(state).padEnd(9)} step ${String(step ?? '–').padStart(7)}  ${integer(tokens)} ${unit}${relay === undefined ? '' : ` · through ${relay}`}${violations}`,
       );
-      const carries = link === undefined ? '' : linkWords(link);
-      if (carries !== '') print(`  ${' '.repeat(24)} ${carries}`);
+      const linkSummary = link === undefined ? '' : linkWords(link);
+      if (linkSummary !== '') print(`  ${' '.repeat(24)} ${linkSummary}`);
       if (energy !== undefined && energy.coveredS > 0)
         print(
           `  ${' '.repeat(24)} ${watthours(energy.totalWh)} in ${duration(energy.coveredS)}: ${sourceShares(energy)} (${qualityShares(energy)})`,
         );
       if ((energy?.refused ?? null) !== null)
-        print(`  ${' '.repeat(24)} its last claim of energy is not counted: ${sanitized(energy!.refused!, MOST_WHAT)}`);
+        print(
+          `  ${' '.repeat(24)} its last energy report was rejected: ${sanitized(energy!.refused!, MAX_STATUS_CHARS)}`,
+        );
       print(`  ${' '.repeat(24)} ${reason.replaceAll('-', ' ')}${what}${asleep}${fix === null ? '' : ` · ${fix}`}`);
     }
     const sites = siteLines(
       now.islands.flatMap(({ island, measured }) => (measured === undefined ? [] : [{ island, ...measured }])),
     );
-    for (const line of sites.length === 0 ? [] : ['how good the model is at each site:', ...sites]) print(`  ${line}`);
+    for (const line of sites.length === 0 ? [] : ['model quality at each site:', ...sites]) print(`  ${line}`);
     for (const request of joinRequests)
       print(`  ${describeJoinRequest(request)}; heliotrope admit ${run} ${request.island}`);
   }
   return 0;
 }
 
-/** A run whose first island is to give its model. */
-const awaiting = async (folder: string, context: CommandContext): Promise<number> =>
+/** Shows a run that is waiting for its first island to upload the model. */
+const showAwaitingModel = async (folder: string, context: CommandContext): Promise<number> =>
   show(await askAboutRun<Run>(folder), context);
 
-/** Hosts of one database answer for each other. @throws HelioError where none of them has it */
-const ofAnotherHost = async (run: string, context: CommandContext): Promise<number> =>
+/** Shows a run through this folder's host, which forwards the request within its cluster. */
+const showFromCluster = async (run: string, context: CommandContext): Promise<number> =>
   show(await askHost<Run>(undefined, context, 'GET', `/v1/runs/${encodeURIComponent(run)}`), context);
 
 function show(run: Run, context: CommandContext): number {
@@ -141,7 +143,7 @@ function show(run: Run, context: CommandContext): number {
 }
 
 /** @throws HelioError HELIO-1006 if no home is set up on this machine */
-function ofThisHome(context: CommandContext): number {
+function showProvider(context: CommandContext): number {
   const folder = siteFolder(context.environment);
   const shown = readStanding(folder);
   if (shown !== undefined) return showHome(shown, folder, context);
@@ -151,15 +153,15 @@ function ofThisHome(context: CommandContext): number {
   const named = runs.length === 0 ? '' : ` Runs here: ${runs.join(', ')}.`;
   throw new HelioError(
     'HELIO-1006',
-    'No run is named, and no island of a home has run on this machine.',
-    `Name a run: \`heliotrope status RUN\`.${named} \`heliotrope provide\` sets a home up.`,
+    'No run is named, and this machine is not set up as a provider.',
+    `Name a run: \`heliotrope status RUN\`.${named} \`heliotrope provide\` sets up a provider.`,
   );
 }
 
 const energyLine = (energy: RunEnergy): string =>
   `${watthours(energy.totalWh)}, ${gramsCO2e(energy.attributionalG)} by source, ${gramsCO2e(energy.counterfactualG)} counterfactual (${qualityShares(energy) || 'assumed'})`;
 
-function ended(summary: Summary, folder: string, context: CommandContext): number {
+function showReport(summary: Summary, folder: string, context: CommandContext): number {
   if (context.json) {
     printJson(summary);
     return 0;
@@ -169,7 +171,7 @@ function ended(summary: Summary, folder: string, context: CommandContext): numbe
   return 0;
 }
 
-/** Lets in an island that asks to join, or declines it. */
+/** Accepts or refuses an island's join request. */
 export async function admit(
   run: string,
   island: string,

@@ -16,7 +16,7 @@ export interface TokenOptions {
   readonly island?: string;
 }
 
-const QUARTER_S = 90 * 86_400;
+const DEFAULT_VALID_S = 90 * 86_400;
 
 export function registerToken({ command, finish, context }: Registrar): void {
   const token = command(
@@ -43,35 +43,38 @@ export function registerToken({ command, finish, context }: Registrar): void {
     .action((id: string) => finish(revokeToken(id, context())));
 }
 
-/** Makes a token for programs that ask this host. */
+/** Creates an API token for this host. */
 export function makeToken(options: TokenOptions, context: CommandContext): number {
-  const { role, name = role, expires = QUARTER_S, run = null, island = null } = options;
+  const { role, name = role, expires = DEFAULT_VALID_S, run = null, island = null } = options;
   if ((role === 'owner') !== (island !== null) || (island !== null && run === null))
     throw new HelioError(
       'HELIO-1006',
       `--role ${role} ${island === null ? 'is given without --island' : 'is given with --island'}${run === null ? ' and without --run' : ''}.`,
-      'An owner has an island of a run, and nobody else: `heliotrope token make --role owner --run RUN --island NAME`.',
+      'Only the owner role takes an island, and it needs both options: `heliotrope token make --role owner --run RUN --island NAME`.',
     );
   if (name.length > MAX_NAME_CHARS)
     throw new HelioError(
       'HELIO-1006',
       `--name has ${name.length} characters.`,
-      `Use at most ${MAX_NAME_CHARS}: it only says what the token is for.`,
+      `Use at most ${MAX_NAME_CHARS}; the name is only a label.`,
     );
   const { secret, grant } = new Grants(context.runs).make({ kind: 'token', name, role, run, island, forS: expires });
   if (context.json) printJson({ token: secret, ...shown(grant) });
   else {
     print(secret);
-    tell(`It is shown this once. To revoke it: heliotrope token revoke ${grant.id}`);
+    tell(`The token is shown only once. To revoke it: heliotrope token revoke ${grant.id}`);
   }
   return 0;
 }
 
-/** Lists who may ask this host: programs by tokens, browsers by their cookies, and links that nobody has opened. */
+/** Lists API tokens, browser sessions and unused sign-in links. */
 export function listTokens(context: CommandContext): number {
   const grants = new Grants(context.runs).list();
   if (context.json) printJson(grants.map(shown));
-  else if (grants.length === 0) print('Nobody: `heliotrope token make` makes a token, `heliotrope dashboard` a link.');
+  else if (grants.length === 0)
+    print(
+      'No tokens or sessions. Create a token with `heliotrope token make`, or a sign-in link with `heliotrope dashboard`.',
+    );
   for (const { id, kind, role, run, island, name, expiresS } of context.json ? [] : grants) {
     const what = island === null ? (run ?? 'all runs') : `${island} of ${run}`;
     const until = new Date(1000 * expiresS).toISOString().slice(0, 16).replace('T', ' ');

@@ -5,21 +5,22 @@ import { HelioError } from '../../util/errors.ts';
 import { type DeployedIsland, identity, torchrun } from './island.ts';
 import { forKubelet } from './kubernetes.ts';
 
-/** An island on Akash, the peer-to-peer market of containers: its Stack Definition Language, version 2.0. */
+/** Generates an island's deployment for Akash, a container marketplace, in its Stack Definition Language 2.0. */
 
 /** For PyTorch with CUDA, the model and its checkpoints. */
 const DISK = '40Gi';
-const USUAL_MEMORY_GIB = 16;
+const DEFAULT_MEMORY_GIB = 16;
 
 /**
- * Akash's providers reject a manifest without a global port ("zero global services": chain-sdk, go/manifest/v2beta3/groups.go). An island only dials
- * out, so the discard port (RFC 863) is exposed, on which nothing listens.
+ * Akash's providers reject a manifest without a global port ("zero global services": chain-sdk,
+ * go/manifest/v2beta3/groups.go). Islands make only outgoing connections, so the unused discard port (RFC 863) is
+ * exposed.
  */
 const UNUSED_PORT = 9;
-/** NCCL and data loaders exchange tensors through /dev/shm, of which a container gets 64 MB. */
+/** NCCL and data loaders exchange tensors through /dev/shm, which has only 64 MB by default. */
 const SHARED_MEMORY_MIB_PER_GPU = 2_048;
 
-/** Of one service, as the chain enforces them (chain-sdk, go/node/deployment/v1beta5/validation_config.go). */
+/** Per-service limits that the chain enforces (chain-sdk, go/node/deployment/v1beta5/validation_config.go). */
 const LIMITS = {
   '--gpus': 24,
   '--cpus': 384,
@@ -34,16 +35,19 @@ function requireWithinLimits(values: Readonly<Record<keyof typeof LIMITS, number
       throw new HelioError(
         'HELIO-1006',
         `${option} is ${value}, and Akash accepts at most ${limit} for one service.`,
-        `Give ${option} ${limit} or less.`,
+        `Use ${option} ${limit} or less.`,
       );
   }
 }
 
-/** @param perHour the most that a lease may cost, in ACT @throws HelioError HELIO-1006 for a size or price that Akash would reject */
+/**
+ * @param perHour the maximum hourly price, in ACT
+ * @throws HelioError HELIO-1006 for a size or price that Akash would reject
+ */
 export function akashSdl(island: DeployedIsland, image: string, perHour: number): string {
-  const { name, gpus, cpus, memoryGiB = USUAL_MEMORY_GIB } = island;
+  const { name, gpus, cpus, memoryGiB = DEFAULT_MEMORY_GIB } = island;
   requireWithinLimits({ '--gpus': gpus, '--cpus': cpus, '--memory': memoryGiB, '--max-price': perHour });
-  // Only for several GPUs: fewer providers offer volumes in RAM.
+  // Request it only for several GPUs, since fewer providers offer RAM volumes.
   const sharedMiB = Math.min(gpus * SHARED_MEMORY_MIB_PER_GPU, (1_024 * memoryGiB) / 2);
   const shared =
     gpus > 1 ? [{ name: 'shm', size: `${sharedMiB}Mi`, attributes: { class: 'ram', persistent: false } }] : [];
@@ -53,7 +57,7 @@ export function akashSdl(island: DeployedIsland, image: string, perHour: number)
       [name]: {
         image,
         command: ['sh', '-euc'],
-        // Its providers are Kubernetes clusters.
+        // Akash providers run Kubernetes.
         args: [forKubelet(`${identity(name)}\nexec ${torchrun(island, [])}\n`)],
         env: ['HELIOTROPE_INVITATION=', `HELIOTROPE_STATE=/var/lib/heliotrope/${name}`],
         expose: [{ port: UNUSED_PORT, to: [{ global: true }] }],
@@ -77,5 +81,5 @@ export function akashSdl(island: DeployedIsland, image: string, perHour: number)
     },
     deployment: { [name]: { anywhere: { profile: name, count: 1 } } },
   };
-  return `# An island of a Heliotrope run, on Akash. Write its invitation behind HELIOTROPE_INVITATION= before you deploy it.\n# Akash requires a global port; nothing listens on the one that is exposed.\n${stringify(sdl, { lineWidth: 0 })}`;
+  return `# An island of a Heliotrope run, on Akash. Put its invitation link after HELIOTROPE_INVITATION= before you deploy it.\n# Akash requires a global port; nothing listens on the one that is exposed.\n${stringify(sdl, { lineWidth: 0 })}`;
 }

@@ -1,8 +1,8 @@
 import { type DeployedIsland, identity, torchrun } from './island.ts';
 
-/** Scripts for machines on which somebody logs in: a host with GPUs, and a cluster with Slurm. */
+/** Shell scripts that start an island on a GPU host or a Slurm cluster. */
 
-/** The folder of an island of this name, as its owner's shell writes it. */
+/** An island's state folder, as a shell path. */
 export const stateFolder = (name: string): string => `~/.local/state/heliotrope/${name}`;
 
 const prepare = (name: string): string => `set -eu
@@ -19,7 +19,7 @@ if [ -z "\${HELIOTROPE_INVITATION:-}" ]; then
 fi
 export HELIOTROPE_INVITATION`;
 
-/** Whatever it is started by: a terminal, systemd, a container. Signals reach torchrun, which passes them on. */
+/** A script for a terminal, systemd or a container. It execs torchrun, which forwards signals to the ranks. */
 export const hostScript = (island: DeployedIsland): string => `#!/bin/sh
 # An island of a Heliotrope run, on this machine. It ends when the run is over; Ctrl-C leaves the run.
 # As a service: systemd-run --user --unit=${island.name} -E PATH -p Restart=on-failure -p RestartSec=30 -p KillMode=mixed sh "$PWD/THIS_FILE"
@@ -37,12 +37,12 @@ export function slurmScript(island: DeployedIsland): string {
     `cpus-per-task=${cpus}`,
     ...(memoryGiB === undefined ? [] : [`mem=${memoryGiB}G`]),
   ];
-  // Jobs of others may share the first node, so each has a port of its own.
+  // Other jobs may share the first node, so the port depends on the job id.
   const endpoint = ['--rdzv-endpoint="$first:$((20000 + SLURM_JOB_ID % 10000))"'];
   return `#!/bin/bash
 # An island of a Heliotrope run. Partition, account and time limit as usual: sbatch --time=24:00:00 THIS_FILE
 ${asked.map((option) => `#SBATCH --${option}`).join('\n')}
-# Once at a time. Preempted or out of time, it comes back.
+# Run one instance at a time, and requeue after preemption or at the time limit.
 #SBATCH --dependency=singleton
 #SBATCH --signal=B:USR1@60
 #SBATCH --requeue
@@ -51,7 +51,7 @@ ${prepare(name)}
 ${nodes === 1 ? '' : 'first=$(scontrol show hostnames "$SLURM_JOB_NODELIST" | head -n 1)\n'}srun --kill-on-bad-exit=1 --cpus-per-task=${cpus} \\
   ${torchrun(island, endpoint)} &
 step=$!
-# A minute before its time is over, the island leaves the run, and waits in the queue for its next turn.
+# One minute before the time limit, leave the run and requeue the job.
 again() {
   scancel --signal=TERM "$SLURM_JOB_ID"
   wait "$step" && exit

@@ -1,59 +1,61 @@
 import { word } from './shell.ts';
 
-/** An island that is to be started somewhere else. Pure: what is written for it, and nothing that starts it. */
+/** Describes an island to deploy. This folder only generates files; it starts nothing. */
 export interface DeployedIsland {
   readonly name: string;
   readonly nodes: number;
-  /** Of each node; 0: it trains on processors. */
+  /** GPUs per node; 0 trains on the CPU. */
   readonly gpus: number;
-  /** Cores of each node. */
+  /** CPU cores per node. */
   readonly cpus: number;
-  /** Of each node; undefined: what one gets there who asks for nothing. */
+  /** Memory per node; undefined uses the cluster's default. */
   readonly memoryGiB: number | undefined;
-  /** A training script of the user's, where the island finds it; undefined: our own loop. */
+  /** The path of the user's training script on the island; undefined uses the built-in loop. */
   readonly script: string | undefined;
-  /** Of that script, or of our own loop. */
+  /** Arguments of the script or the built-in loop. */
   readonly arguments: readonly string[];
 }
 
-/** How often torchrun restarts all ranks after one has died. Then it gives up, and is itself restarted by whoever runs it. */
-const RESTARTS = 5;
-/** How long each of these looks for a host that does not answer: one whose run is over shall not hold GPUs for days. */
-const PATIENCE_S = 600;
+/** How often torchrun restarts all ranks after a failure, before it exits and its supervisor takes over. */
+const MAX_RESTARTS = 5;
+/**
+ * How long each attempt retries an unreachable host. It is limited so that a finished run does not hold GPUs for days.
+ */
+const RETRY_TIMEOUT_S = 600;
 
 /**
- * What is done before the launcher starts, as lines of a POSIX shell: `HELIOTROPE_STATE` names a folder that stays.
+ * POSIX shell lines that run before torchrun. `HELIOTROPE_STATE` must name a persistent folder.
  *
- * An island's name belongs to its key (the coordinator refuses it with another). So it is made with the key's folder, and one file can start an island in
- * each of several clusters.
+ * The coordinator binds an island's name to its key, so a random name is generated once and stored beside the key. One
+ * file can therefore start islands in several clusters.
  */
 export const identity = (name: string): string => `export HELIOTROPE_NAME HELIOTROPE_STATE
 mkdir -p "$HELIOTROPE_STATE"
-# Its name in the run is kept beside its key: with both it is this island that comes back.
+# The name is stored beside the key, so that a restart rejoins as the same island.
 [ -s "$HELIOTROPE_STATE/name" ] || echo "${name}-$(od -An -N2 -tx1 /dev/urandom | tr -d ' ')" > "$HELIOTROPE_STATE/name"
 [ -n "\${HELIOTROPE_NAME:-}" ] || read -r HELIOTROPE_NAME < "$HELIOTROPE_STATE/name"
-# Without this, ranks that PyTorch restarts wait for those that died.
+# Without this, restarted ranks wait for the dead ones.
 export TORCH_DISABLE_SHARE_RDZV_TCP_STORE=1`;
 
 /**
  * The command that starts the ranks of one node.
  *
- * @param endpoint where the nodes of an island find each other, as words of a shell; not used by an island of one node
+ * @param endpoint shell arguments for the rendezvous; unused for a single node
  */
 export function torchrun(
-  { name, nodes, gpus, script, arguments: words }: DeployedIsland,
+  { name, nodes, gpus, script, arguments: args }: DeployedIsland,
   endpoint: readonly string[],
 ): string {
   const program =
     script === undefined
-      ? `-m heliotrope join --device ${gpus === 0 ? 'cpu' : 'cuda'} --name "$HELIOTROPE_NAME" --patience ${PATIENCE_S}`
+      ? `-m heliotrope join --device ${gpus === 0 ? 'cpu' : 'cuda'} --name "$HELIOTROPE_NAME" --patience ${RETRY_TIMEOUT_S}`
       : word(forTorchrun(script));
   return [
-    `torchrun --nnodes=${nodes} --nproc-per-node=${Math.max(1, gpus)} --max-restarts=${RESTARTS}`,
+    `torchrun --nnodes=${nodes} --nproc-per-node=${Math.max(1, gpus)} --max-restarts=${MAX_RESTARTS}`,
     nodes === 1 ? '--standalone' : ['--rdzv-backend=c10d', `--rdzv-id=${name}`, ...endpoint].join(' '),
-    [program, ...words.map((each) => word(forTorchrun(each)))].join(' '),
+    [program, ...args.map((each) => word(forTorchrun(each)))].join(' '),
   ].join(' \\\n  ');
 }
 
-/** It takes `$local_rank` in arguments for a variable of its own, and `$$` for `$` (torch.distributed.elastic.utils.macros). */
+/** torchrun substitutes `$local_rank` in arguments, and reads `$$` as `$` (torch.distributed.elastic.utils.macros). */
 const forTorchrun = (argument: string): string => argument.replaceAll('$', () => '$$');

@@ -1,29 +1,31 @@
 import { stringify } from 'yaml';
 import { type DeployedIsland, identity, torchrun } from './island.ts';
 
-/** Manifests of an island that is one job in one cluster: a Job, a JobSet, or a TrainJob of Kubeflow's. */
+/** Kubernetes manifests that run one island as a Job, a JobSet or a Kubeflow TrainJob. */
 
 export interface ClusterPlace {
   readonly image: string;
   readonly namespace: string | undefined;
-  /** A PersistentVolumeClaim for its key and checkpoints; undefined: they last as long as its pod. */
+  /** A PersistentVolumeClaim for the key and checkpoints; if undefined, they are deleted with the pod. */
   readonly claim: string | undefined;
 }
 
-/** The Secret that has the invitation, under the key `link`. Each island has one: they may take part in different runs. */
+/**
+ * The Secret that holds the invitation under the key `link`. Each island has its own, as they may join different runs.
+ */
 export const secretOf = (name: string): string => `${name}-invitation`;
 
-/** Kubeflow's runtimes call the job, and the container that trains, so. */
+/** Kubeflow's runtimes use this name for the job and its training container. */
 const NODE = 'node';
 const PORT = 29_500;
 const STATE = '/var/lib/heliotrope';
-const KEPT_S = 86_400;
-/** torchrun gives its ranks 30 s of it to leave the run. */
-const LEAVING_S = 60;
-/** How often a job begins anew: weeks on machines that are taken away every day, and hours where its host is gone. */
-const RESTARTS = 20;
-/** Of a JobSet, each of whose jobs begins anew six times. */
-const RESTARTS_OF_ALL = 3;
+const TTL_AFTER_FINISHED_S = 86_400;
+/** torchrun gives its ranks 30 s of this grace period to leave the run. */
+const GRACE_PERIOD_S = 60;
+/** Enough restarts for weeks of daily preemption, or for hours of an unreachable host. */
+const MAX_RESTARTS = 20;
+/** Restarts of a whole JobSet, each of whose jobs retries six times. */
+const MAX_JOBSET_RESTARTS = 3;
 /** The user of deploy/Dockerfile.torch. */
 const GROUP = 10_001;
 
@@ -34,42 +36,48 @@ export const asYaml = (manifests: readonly Manifest[]): string =>
     .map((each) => stringify(each, { lineWidth: 0, aliasDuplicateObjects: false }))
     .join('---\n')}`;
 
-/** An Indexed Job, and the Service by which the nodes of one with several find each other. */
-export function job(island: DeployedIsland, place: ClusterPlace): readonly Manifest[] {
+/** An Indexed Job and, for several nodes, a headless Service for the rendezvous. */
+export function job(island: DeployedIsland, target: ClusterPlace): readonly Manifest[] {
   const { name, nodes } = island;
-  const metadata = metadataOf(island, place);
+  const metadata = metadataOf(island, target);
   const service = {
     apiVersion: 'v1',
     kind: 'Service',
     metadata,
     spec: { clusterIP: 'None', publishNotReadyAddresses: true, selector: metadata.labels },
   };
-  const spec = { backoffLimit: RESTARTS, ttlSecondsAfterFinished: KEPT_S, ...jobSpec(island, place, `${name}-0`) };
+  const spec = {
+    backoffLimit: MAX_RESTARTS,
+    ttlSecondsAfterFinished: TTL_AFTER_FINISHED_S,
+    ...jobSpec(island, target, `${name}-0`),
+  };
   return [...(nodes === 1 ? [] : [service]), { apiVersion: 'batch/v1', kind: 'Job', metadata, spec }];
 }
 
-/** The same for clusters with JobSet, which restarts it as a whole, and which Kueue can queue. */
-export function jobSet(island: DeployedIsland, place: ClusterPlace): readonly Manifest[] {
-  const template = { spec: jobSpec(island, place, firstOf(island)) };
+/** A JobSet, which restarts as a whole and which Kueue can queue. */
+export function jobSet(island: DeployedIsland, target: ClusterPlace): readonly Manifest[] {
+  const template = { spec: jobSpec(island, target, firstOf(island)) };
   const spec = {
-    failurePolicy: { maxRestarts: RESTARTS_OF_ALL },
-    ttlSecondsAfterFinished: KEPT_S,
+    failurePolicy: { maxRestarts: MAX_JOBSET_RESTARTS },
+    ttlSecondsAfterFinished: TTL_AFTER_FINISHED_S,
     replicatedJobs: [{ name: NODE, replicas: 1, template }],
   };
-  return [{ apiVersion: 'jobset.x-k8s.io/v1alpha2', kind: 'JobSet', metadata: metadataOf(island, place), spec }];
+  return [{ apiVersion: 'jobset.x-k8s.io/v1alpha2', kind: 'JobSet', metadata: metadataOf(island, target), spec }];
 }
 
-/** The same for clusters with Kubeflow Trainer 2.2 or later, whose runtime has a pod's outline. */
-export function trainJob(island: DeployedIsland, place: ClusterPlace): readonly Manifest[] {
-  const { resources, securityContext, volumeMounts, ...container } = containerOf(island, place, firstOf(island));
-  const pod = { ...podOf(place), containers: [{ name: NODE, securityContext, volumeMounts }] };
+/** A TrainJob for Kubeflow Trainer 2.2 or later, whose runtime supplies the pod template. */
+export function trainJob(island: DeployedIsland, target: ClusterPlace): readonly Manifest[] {
+  const { resources, securityContext, volumeMounts, ...container } = containerOf(island, target, firstOf(island));
+  const pod = { ...podOf(target), containers: [{ name: NODE, securityContext, volumeMounts }] };
   const replicatedJobs = [{ name: NODE, template: { spec: { template: { spec: pod } } } }];
   const spec = {
     runtimeRef: { name: 'torch-distributed' },
     trainer: { numNodes: island.nodes, ...container, resourcesPerNode: resources },
     runtimePatches: [{ manager: 'heliotrope', trainingRuntimeSpec: { template: { spec: { replicatedJobs } } } }],
   };
-  return [{ apiVersion: 'trainer.kubeflow.org/v1alpha1', kind: 'TrainJob', metadata: metadataOf(island, place), spec }];
+  return [
+    { apiVersion: 'trainer.kubeflow.org/v1alpha1', kind: 'TrainJob', metadata: metadataOf(island, target), spec },
+  ];
 }
 
 const metadataOf = ({ name }: DeployedIsland, { namespace }: ClusterPlace) => ({
@@ -81,18 +89,18 @@ const metadataOf = ({ name }: DeployedIsland, { namespace }: ClusterPlace) => ({
 /** The first pod of a JobSet. */
 const firstOf = ({ name }: DeployedIsland): string => `${name}-${NODE}-0-0`;
 
-function jobSpec(island: DeployedIsland, place: ClusterPlace, first: string) {
+function jobSpec(island: DeployedIsland, target: ClusterPlace, first: string) {
   const pod = {
-    // In place, where its key and its checkpoints are.
+    // Restart in place, to keep the key and checkpoints.
     restartPolicy: 'OnFailure',
     subdomain: island.name,
-    // It asks nothing of the cluster, and no variable of a Service shall look like a setting.
+    // The island needs no API access, and Service variables could be mistaken for settings.
     automountServiceAccountToken: false,
     enableServiceLinks: false,
-    ...podOf(place),
-    containers: [{ name: NODE, ...containerOf(island, place, first) }],
+    ...podOf(target),
+    containers: [{ name: NODE, ...containerOf(island, target, first) }],
   };
-  const { labels } = metadataOf(island, place);
+  const { labels } = metadataOf(island, target);
   return {
     completionMode: 'Indexed',
     completions: island.nodes,
@@ -102,22 +110,22 @@ function jobSpec(island: DeployedIsland, place: ClusterPlace, first: string) {
 }
 
 const podOf = ({ claim }: ClusterPlace) => ({
-  terminationGracePeriodSeconds: LEAVING_S,
+  terminationGracePeriodSeconds: GRACE_PERIOD_S,
   securityContext: { runAsNonRoot: true, fsGroup: GROUP, seccompProfile: { type: 'RuntimeDefault' } },
   volumes: [
     { name: 'state', ...(claim === undefined ? { emptyDir: {} } : { persistentVolumeClaim: { claimName: claim } }) },
-    // Ranks and loaders share memory, and a container has 64 MB of it.
+    // Ranks and data loaders need more than the default 64 MB of shared memory.
     { name: 'shared-memory', emptyDir: { medium: 'Memory' } },
   ],
 });
 
-/** @param first name of the pod in which the nodes meet */
+/** @param first the name of the pod that hosts the rendezvous */
 function containerOf(island: DeployedIsland, { image }: ClusterPlace, first: string) {
   const { name, gpus, cpus, memoryGiB } = island;
   const memory = memoryGiB === undefined ? {} : { memory: `${memoryGiB}Gi` };
   const endpoint = [
     `--rdzv-endpoint=${first}.${name}:${PORT}`,
-    // Its own name may not be known yet when the first pod asks whether it is meant.
+    // The first pod's DNS name may not resolve yet when torchrun checks whether it is the host.
     '--rdzv-conf=is_host=$((JOB_COMPLETION_INDEX == 0))',
   ];
   const script = `${identity(name)}\nexec ${torchrun(island, endpoint)}\n`;
@@ -132,7 +140,7 @@ function containerOf(island: DeployedIsland, { image }: ClusterPlace, first: str
       requests: { cpu: String(cpus), ...memory },
       limits: { ...(gpus === 0 ? {} : { 'nvidia.com/gpu': String(gpus) }), ...memory },
     },
-    // With that of its pod, what namespaces of the level `restricted` demand.
+    // Together with the pod's settings, this meets the `restricted` Pod Security level.
     securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: ['ALL'] } },
     volumeMounts: [
       { name: 'state', mountPath: STATE },
@@ -141,5 +149,5 @@ function containerOf(island: DeployedIsland, { image }: ClusterPlace, first: str
   };
 }
 
-/** The kubelet takes `$(NAME)` in a command for a variable, and `$$` for `$`. */
+/** The kubelet expands `$(NAME)` in a command, and reads `$$` as `$`. */
 export const forKubelet = (text: string): string => text.replace(/\$(?=[$(])/g, () => '$$');

@@ -1,3 +1,3 @@
-/** A word of a POSIX shell, which takes it as it is written here. */
+/** Quotes a string as one literal POSIX shell argument. */
 export const word = (text: string): string =>
   /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;

@@ -6,18 +6,22 @@ import { whyUnchecked } from '../../run/verification/checkable.ts';
 import { findingsIn } from '../../run/verification/findings-file.ts';
 import { count } from '../../util/format.ts';
 
-/** What a tenant is told of the checks of his rented islands. */
+/** Reports the verification of rented islands' work to their tenant. */
 
-/** Why there will be none; undefined where there will be. @param folder of the run */
+/**
+ * A notice if this run's work cannot be verified; otherwise undefined.
+ *
+ * @param folder the run's folder
+ */
 export function checkNotice(folder: string, { flopPerToken }: Wants): string | undefined {
   const { job } = readRunFile(path.join(folder, 'run.yaml'));
-  // Adapters are small, whatever they are trained on.
+  // Adapters are small regardless of the base model's size.
   const parameters = job.model.lora === undefined ? flopPerToken / flopPerTokenOf(1) : 0;
   const why = whyUnchecked(job, parameters);
-  return why && `what rented islands train is not computed again (docs/market.md): ${why}`;
+  return why && `the work of rented islands is not verified (docs/market.md): ${why}`;
 }
 
-/** Evidence against islands, by their keys. */
+/** The evidence against islands that failed verification, by public key. */
 export const refutedIn = (folder: string): ReadonlyMap<string, string> =>
   new Map(
     Object.entries(findingsIn(folder).islands).flatMap(([key, { refuted }]) =>
@@ -25,15 +29,15 @@ export const refutedIn = (folder: string): ReadonlyMap<string, string> =>
     ),
   );
 
-/** What checks have shown. */
+/** Summary lines of the verification results. */
 export function* checkedLines(folder: string): Generator<string> {
   const { handedInTokens, repeatedTokens, islands } = findingsIn(folder);
   if (repeatedTokens === 0) return;
   const share = ((100 * repeatedTokens) / handedInTokens).toPrecision(2);
   const all = Object.values(islands);
-  const liars = all.filter(({ refuted }) => refuted !== null);
+  const failed = all.filter(({ refuted }) => refuted !== null);
   const stood = all.reduce((sum, each) => sum + each.stood, 0);
-  const found = liars.length === 0 ? 'all' : count(stood, 'round');
-  yield `computed again: ${share} % of what they handed in; ${found} stood`;
-  for (const { island, refuted } of liars) yield `  ${island} is not paid. ${refuted}`;
+  const found = failed.length === 0 ? 'all' : count(stood, 'round');
+  yield `verified by recomputation: ${share} % of the uploaded work; ${found} passed`;
+  for (const { island, refuted } of failed) yield `  ${island} is not paid. ${refuted}`;
 }

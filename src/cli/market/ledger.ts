@@ -11,7 +11,7 @@ import { type CommandContext, print, printJson, tell } from '../common/context.t
 import { askMarketHost } from '../common/host-client.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 
-/** Credits: what came in and went out, what an operator confirms, and whether the market's books are whole. */
+/** The `ledger` commands: statements, deposits, payouts, operator actions and journal verification. */
 
 export async function statement(
   { deployment, csv, ...options }: MarketOptions & { readonly deployment?: string; readonly csv?: boolean },
@@ -28,12 +28,12 @@ export async function statement(
       );
     const { funds } = await market.mine();
     print(
-      `${formatCredits(funds.availableMicro)} credits to spend, of the account ${fundsOf(market.identity.publicKey)}`,
+      `${formatCredits(funds.availableMicro)} credits available in the account ${fundsOf(market.identity.publicKey)}`,
     );
     if (funds.owedMicro > 0)
       print(`${formatCredits(funds.owedMicro)} credits are owed to providers: they are paid first.`);
-    if (funds.claimedMicro > 0) print(`${formatCredits(funds.claimedMicro)} credits are still to come from tenants.`);
-    if (lines.length === 0) print('To pay in, ask the operator of the market, and tell him that account.');
+    if (funds.claimedMicro > 0) print(`${formatCredits(funds.claimedMicro)} credits are owed to you by tenants.`);
+    if (lines.length === 0) print('To add credits, ask the operator of the market to top up this account.');
   }
   return 0;
 }
@@ -41,7 +41,7 @@ export async function statement(
 function positiveCredits(text: string): number {
   const amountMicro = parseCredits(text);
   if (amountMicro > 0) return amountMicro;
-  throw new HelioError('HELIO-7001', `The amount is ${text} credits.`, 'Give more than 0.');
+  throw new HelioError('HELIO-7001', `The amount is ${text} credits.`, 'Use an amount above 0.');
 }
 
 export async function deposit(
@@ -52,7 +52,7 @@ export async function deposit(
 ): Promise<number> {
   const market = await openMarket(options, context);
   await market.send({ kind: 'deposit', deployment, amountMicro: positiveCredits(credits) });
-  return done({ deployment, deposited: credits }, `${credits} more credits are set aside for ${deployment}.`, context);
+  return done({ deployment, deposited: credits }, `Added ${credits} credits to the escrow of ${deployment}.`, context);
 }
 
 export async function payout(
@@ -63,7 +63,7 @@ export async function payout(
 ): Promise<number> {
   const market = await openMarket(options, context);
   const id = await market.send({ kind: 'payout', amountMicro: positiveCredits(credits), to });
-  return done({ payout: id }, `${credits} credits are held until the operator has sent them: ${id}.`, context);
+  return done({ payout: id }, `${credits} credits are held until the operator sends the payout ${id}.`, context);
 }
 
 const operate = (
@@ -72,7 +72,10 @@ const operate = (
   id = randomBytes(10).toString('hex'),
 ): Promise<{ readonly id: string }> => askMarketHost(context, 'POST', '/v1/market/operator/commands', { id, command });
 
-/** @param account as `funds:KEY`: a key may begin with a dash, which options do @param reference of the payment that the operator has seen: the same one is credited once */
+/**
+ * @param account `funds:KEY`; a bare key may begin with a dash and be parsed as an option
+ * @param reference identifies the real payment; each reference is credited once
+ */
 export async function topUp(
   account: string,
   credits: string,
@@ -89,23 +92,21 @@ export async function topUp(
   return done({ account, credits, reference }, `${credits} credits for ${account} (${reference}).`, context);
 }
 
-/** What waits for the operator: payments to send, and disputes to decide. */
+/** Lists the payouts or disputes that await the operator. */
 export async function desk(kind: 'payouts' | 'disputes', context: CommandContext): Promise<number> {
   const { payouts, disputes } = await askMarketHost<Desk>(context, 'GET', '/v1/market/operator/desk');
   if (context.json) printJson(kind === 'payouts' ? payouts : disputes);
   else if (kind === 'payouts') {
     for (const { id, amountMicro, to, key } of payouts)
-      print(`${id}  ${formatCredits(amountMicro)} credits of ${key} to ${sanitized(to, 200)}`);
-    print(payouts.length === 0 ? 'Nobody waits for a payout.' : 'When one is sent: heliotrope ledger paid PAYOUT');
+      print(`${id}  ${formatCredits(amountMicro)} credits from ${key} to ${sanitized(to, 200)}`);
+    print(payouts.length === 0 ? 'No pending payouts.' : 'After sending one: heliotrope ledger paid PAYOUT');
   } else {
     for (const { id, coveredMicro, owedMicro, objection, answer, provider, tenant } of disputes) {
-      print(`${id}  ${formatCredits(coveredMicro + owedMicro)} credits of ${tenant} for ${provider}`);
+      print(`${id}  ${formatCredits(coveredMicro + owedMicro)} credits from ${tenant} to ${provider}`);
       print(`    the tenant: ${sanitized(`${objection?.check}: ${objection?.evidence}`, 1_000)}`);
       if (answer !== null) print(`    the provider: ${sanitized(answer, 1_000)}`);
     }
-    print(
-      disputes.length === 0 ? 'There is no dispute.' : 'To decide one: heliotrope ledger decide PAYMENT paid|unpaid',
-    );
+    print(disputes.length === 0 ? 'No open disputes.' : 'To decide one: heliotrope ledger decide PAYMENT paid|unpaid');
   }
   return 0;
 }
@@ -114,7 +115,7 @@ export async function endPayout(id: string, paid: boolean, context: CommandConte
   await operate(context, { kind: 'end-payout', payout: id, paid });
   return done(
     { payout: id, paid },
-    paid ? `${id} is paid.` : `${id} is refused, and its credits are free again.`,
+    paid ? `${id} is paid.` : `${id} is refused, and its credits are available again.`,
     context,
   );
 }
@@ -124,7 +125,10 @@ export async function decide(payment: string, paid: boolean, context: CommandCon
   return done({ payment, paid }, `${payment} is ${paid ? '' : 'not '}paid.`, context);
 }
 
-/** Reads the journal from its beginning, and says where it is broken. The operator's own has all contents; others check the chain, and what is theirs. */
+/**
+ * Verifies the journal from its first record. The operator can check all contents; others check the hash chain and
+ * their own records.
+ */
 export async function verify(
   { operator, ...options }: MarketOptions & { readonly operator?: boolean },
   context: CommandContext,
@@ -141,10 +145,8 @@ export async function verify(
   }
   check.end();
   const { number, hash } = check.head;
-  const what = check.isWhole
-    ? 'every transfer was covered, and all balances together are 0'
-    : 'nothing before was changed';
-  if (market !== undefined) tell('keep the hash: whoever has it notices when anything before it is changed');
+  const what = check.isWhole ? 'every transfer was covered, and the balances sum to 0' : 'the hash chain is intact';
+  if (market !== undefined) tell('keep this hash to detect later changes to the journal');
   return done(
     { records: number, hash, isWhole: check.isWhole },
     `${integer(number)} records: ${what}. ${hash}`,

@@ -8,31 +8,34 @@ import { flopPerTokenOf } from '../../market/core/model/throughput.ts';
 import { BENCHMARK_PARAMETERS } from '../../run/estimate/benchmark.ts';
 import { assumedIntensity, type Rehearsal, rehearse, SLOT_MS, type Slot } from '../provide/rehearsal.ts';
 
-/** What a home offers on a market: its machine as it was measured, in the hours in which sun, battery and owner will let it train. */
+/**
+ * Builds a home's market offer from its measured speed and the hours in which its energy policy is expected to allow
+ * training.
+ */
 
 const AHEAD_DAYS = 2;
 const AHEAD_MS = AHEAD_DAYS * 24 * 3_600_000;
-/** A half hour in which it trains less is none of a window. */
-const LEAST_SHARE = 0.5;
+/** A half-hour slot belongs to a window only if the machine trains for at least this fraction of it. */
+const MIN_TRAINING_SHARE = 0.5;
 
 export interface Machine {
-  /** Of the benchmark's model. */
+  /** Throughput on the benchmark model. */
   readonly tokensPerS: number;
   readonly speeds?: OfferTerms['speeds'];
   readonly accelerator: string | null;
   readonly prices: Prices;
   readonly region: string | null;
-  /** As its owner says. */
+  /** As stated by the owner. */
   readonly uplinkMbitPerS: number | null;
   readonly attributes: OfferTerms['attributes'];
 }
 
-/** @returns undefined where it is not expected to train in the days to come */
+/** @returns undefined if the machine is not expected to train in the next two days */
 export function offerOf(site: Site, machine: Machine, nowMs: number): OfferTerms | undefined {
   const ahead = rehearse(site, nowMs, nowMs + AHEAD_MS);
   const { prices, accelerator, tokensPerS, speeds, region, uplinkMbitPerS, attributes } = machine;
   const { gPerKWh, perHourMicro } = termsOf(site, prices, ahead.slots);
-  const isAlways = site.policy.mode === 'always' && ahead.slots.every(({ trains }) => trains > LEAST_SHARE);
+  const isAlways = site.policy.mode === 'always' && ahead.slots.every(({ trains }) => trains > MIN_TRAINING_SHARE);
   const windows = isAlways ? [] : windowsOf(ahead, (slots) => termsOf(site, prices, slots));
   if (!isAlways && windows.length === 0) return undefined;
   return {
@@ -52,7 +55,7 @@ export function offerOf(site: Site, machine: Machine, nowMs: number): OfferTerms
   };
 }
 
-/** What an hour costs and emits, by where its power comes from. */
+/** The hourly price and carbon intensity, which depend on the power source. */
 type Terms = Pick<Window, 'perHourMicro' | 'gPerKWh'>;
 
 function termsOf(site: Site, prices: Prices, slots: readonly Slot[]): Terms {
@@ -64,11 +67,11 @@ function termsOf(site: Site, prices: Prices, slots: readonly Slot[]): Terms {
   return { perHourMicro, gPerKWh: Math.round(gPerKWh) };
 }
 
-/** Half hours that follow each other, in which it is expected to train. */
+/** Groups consecutive training slots into availability windows. */
 function windowsOf({ slots }: Rehearsal, terms: (slots: readonly Slot[]) => Terms): Window[] {
   const runs: Slot[][] = [];
   for (const slot of slots) {
-    if (slot.trains < LEAST_SHARE) continue;
+    if (slot.trains < MIN_TRAINING_SHARE) continue;
     const last = runs.at(-1);
     if (last?.at(-1)?.fromMs === slot.fromMs - SLOT_MS) last.push(slot);
     else runs.push([slot]);
@@ -82,7 +85,7 @@ function windowsOf({ slots }: Rehearsal, terms: (slots: readonly Slot[]) => Term
   }));
 }
 
-/** What a day would bring, as `utilisation × price`, and the power that it takes: nobody rents a machine all day long. */
+/** Describes the expected daily earnings (utilization × price) and energy use. */
 export function earnings(
   { windows, perHourMicro, watts }: OfferTerms,
   { offered, rented }: { readonly offered: number; readonly rented: number },
@@ -91,13 +94,13 @@ export function earnings(
     windows.length === 0
       ? 24
       : windows.reduce((sum, { fromS, untilS, chance }) => sum + ((untilS - fromS) / 3_600) * chance, 0) / AHEAD_DAYS;
-  // With this one there is one more to rent.
+  // Count this machine as one more on offer.
   const share = rented / (Math.max(offered, rented) + 1);
   const aDay = (part: number): string => `${formatCredits(Math.round(part * hours * perHourMicro))} credits`;
   const power = `${((hours * watts) / 1_000).toFixed(1)} kWh`;
   const now =
     rented === 0
-      ? 'nobody rents on this market now'
-      : `${aDay(share)} where it is rented like this market now (${Math.round(100 * share)} %)`;
-  return `it expects to train ${hours.toFixed(1)} h a day: at most ${aDay(1)} for ${power}; ${now}`;
+      ? 'this market has no active leases now'
+      : `${aDay(share)} at this market's current utilization (${Math.round(100 * share)} %)`;
+  return `expected training time: ${hours.toFixed(1)} h a day, earning at most ${aDay(1)} for ${power}; ${now}`;
 }

@@ -14,14 +14,17 @@ export interface MarketOptions {
   readonly market?: string;
 }
 
-/** The market that is named, or that of the environment, or the one of this folder of runs. Whoever uses it is known by a key of this account. */
+/**
+ * Connects to the market of `--market`, HELIOTROPE_MARKET or the runs folder, in that order, with this user's market
+ * key.
+ */
 export async function openMarket({ market }: MarketOptions, context: CommandContext): Promise<MarketClient> {
   const url = market ?? context.environment.HELIOTROPE_MARKET ?? ownMarket(context);
   if (url === undefined)
     throw new HelioError(
       'HELIO-1006',
-      'No market is named.',
-      'Give --market URL, or set HELIOTROPE_MARKET: `heliotrope market serve` prints the address.',
+      'No market is specified.',
+      'Pass --market URL, or set HELIOTROPE_MARKET. `heliotrope market serve` prints the address.',
     );
   const key = path.join(stateFolder(context.environment), 'market.key');
   return MarketClient.open(url, await keptIdentity(key));

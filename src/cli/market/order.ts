@@ -22,9 +22,9 @@ import { type Conditions, requireRentable, wantsFor, withSdl } from './wants.ts'
 import { timeOf } from './windows.ts';
 import { workloadOf } from './workload.ts';
 
-/** What a tenant does beside `train --on market`: look before he orders, and rent islands for a run that is hosted already. */
+/** Tenant commands: preview offers and prices, and rent islands for a run that is already hosted. */
 
-/** What a run would order, before it is hosted. */
+/** The requirements that a run file's order would have. */
 async function plannedWants(
   job: Job,
   folder: string,
@@ -35,7 +35,7 @@ async function plannedWants(
   return { ...wantsFor(job, islands, prepared.parameterCount, options), workload: workloadOf(prepared) };
 }
 
-/** Which offers a run file would find, and what excluded the others. Nothing is ordered. */
+/** Shows which offers match a run file, and why the others do not. Nothing is ordered. */
 export async function plan(
   file: string,
   asked: MarketOptions & Conditions & { readonly islands?: number },
@@ -57,7 +57,11 @@ export async function plan(
   return found.fit.length === 0 ? 1 : 0;
 }
 
-/** What an order would cost now for its hours, and whom it would have. @param isDepth also all others that fit: what the next island costs */
+/**
+ * Shows a quote for an order's hours.
+ *
+ * @param isDepth also list the matching offers that would not be accepted
+ */
 export async function quote(
   file: string,
   isDepth: boolean,
@@ -89,10 +93,10 @@ function* quoteLines(
     const price = priceOf({ islands: isDepth ? islands : taken, perMTokensMicro, gPerKWh });
     yield `  ${name.padEnd(24)} ${hours}  ${price}${chance < 0.995 ? `, ${Math.round(100 * chance)} % likely` : ''}`;
   }
-  if (depth.length === 0) yield 'Nobody fits. What excludes them: heliotrope market plan RUN.yaml';
+  if (depth.length === 0) yield 'No offer matches. To see why: heliotrope market plan RUN.yaml';
 }
 
-/** All that is offered, or the open orders that one's own offer fits. */
+/** Lists all offers, or the open orders that this provider's offer matches. */
 export async function list(
   kind: 'offers' | 'orders',
   options: MarketOptions,
@@ -105,19 +109,19 @@ export async function list(
   else {
     for (const { offer, freeIslands } of offers)
       print(
-        `${offer.name.padEnd(24)} ${count(freeIslands, 'island')} free at ${formatCredits(offer.perHourMicro)} credits an hour, ${integer(offer.gPerKWh)} g/kWh`,
+        `${offer.name.padEnd(24)} ${count(freeIslands, 'island')} free at ${formatCredits(offer.perHourMicro)} credits per hour, ${integer(offer.gPerKWh)} g/kWh`,
       );
     for (const { id, run, room } of orders) print(`${id}  ${count(room, 'island')} for ${run.id}`);
     if (offers.length + orders.length === 0)
-      print(kind === 'offers' ? 'Nobody offers an island now.' : 'No open order fits your offer.');
+      print(kind === 'offers' ? 'No islands are on offer now.' : 'No open order matches your offer.');
   }
   return 0;
 }
 
 const OVER = new Set<Run['state']>(['finished', 'interrupted', 'failed']);
-const LOOK_MS = 3_000;
+const POLL_INTERVAL_MS = 3_000;
 
-/** Rents islands for a run that is hosted on this machine, until it is over. */
+/** Rents islands for a run that is hosted on this machine, until the run ends. */
 export async function order(
   run: string,
   asked: MarketOptions &
@@ -139,11 +143,11 @@ export async function order(
   const over = new AbortController();
   stopSignal().addEventListener('abort', () => over.abort());
   let answeredMs = performance.now();
-  const look = setInterval(async () => {
+  const poll = setInterval(async () => {
     const stage = await stageOf(folder);
     if (stage === 'alive') answeredMs = performance.now();
-    else if (stage === 'over' || performance.now() - answeredMs > STOPPED_MS) over.abort();
-  }, LOOK_MS);
+    else if (stage === 'over' || performance.now() - answeredMs > HOST_RESTART_GRACE_MS) over.abort();
+  }, POLL_INTERVAL_MS);
   try {
     const rented = await rentFor(folder, wantsFor(job, options.islands ?? job.islands, parameters, options, progress), {
       client,
@@ -157,15 +161,18 @@ export async function order(
     if (context.json) printJson(rented);
     else for (const line of [...rentedLines(rented), ...checkedLines(folder)]) print(line);
   } finally {
-    clearInterval(look);
+    clearInterval(poll);
   }
   return 0;
 }
 
-/** One whose host was stopped may go on, and its islands are not kept for ever. */
-const STOPPED_MS = 60_000;
+/** How long islands stay rented after the run's host has stopped, in case it restarts. */
+const HOST_RESTART_GRACE_MS = 60_000;
 
-/** Of a run whose host does not answer: its summary says how it ended, or that of the time before. Without one its host may be back in a moment. */
+/**
+ * The state of a run. If its host is unreachable, this falls back to summary.json, which may be from an earlier start.
+ * Without a summary, the host is assumed to be restarting.
+ */
 async function stageOf(folder: string): Promise<'alive' | 'over' | 'stopped'> {
   try {
     return OVER.has((await askAboutRun<Run>(folder)).state) ? 'over' : 'alive';
@@ -175,7 +182,7 @@ async function stageOf(folder: string): Promise<'alive' | 'over' | 'stopped'> {
   }
 }
 
-/** Takes a bid for an order of one's own; the run's host is on this machine, and lets its islands in. */
+/** Accepts a bid on one of this tenant's orders. The run must be hosted on this machine, to create the invitation. */
 export async function accept(
   id: string,
   options: MarketOptions & { readonly islands?: number },

@@ -7,7 +7,7 @@ import type { ProviderOptions } from '../../market/agents/provider/provider.ts';
 import { MICRO, parseCredits } from '../../market/core/ledger/money.ts';
 import { type Prices, priceForMicro, pricesSchema } from '../../market/core/matching/pricing.ts';
 
-/** One number is enough; a file says more. */
+/** The pricing rules from `--prices FILE`, with `--price` overriding the hourly margin. */
 export function pricesOf({ price, prices }: { readonly price?: string; readonly prices?: string }): Prices {
   const known = prices === undefined ? pricesSchema.parse({}) : readPrices(prices);
   return price === undefined ? known : { ...known, hour: parseCredits(price) / MICRO };
@@ -15,7 +15,7 @@ export function pricesOf({ price, prices }: { readonly price?: string; readonly 
 
 function readPrices(file: string): Prices {
   const prices = parseYaml(
-    readSource(file, { code: 'HELIO-7001', what: 'price file', where: 'docs/market.md has one.' }),
+    readSource(file, { code: 'HELIO-7001', what: 'price file', where: 'See docs/market.md for an example.' }),
     {
       file,
       schema: pricesSchema,
@@ -23,18 +23,20 @@ function readPrices(file: string): Prices {
       published: 'docs/market.md',
     },
   );
-  // As a run file's data, it is where the file is.
+  // The script's path is relative to the price file.
   const script = prices.script === undefined ? undefined : path.resolve(path.dirname(file), prices.script);
   return { ...prices, script };
 }
 
-const LOOK_MS = 60_000;
+const UTILIZATION_REFRESH_MS = 60_000;
 
-/** What an hour costs for an order: by how much of the market is rented, who asks, and what a program of the owner's says. */
+/**
+ * Returns a function that prices an order by market utilization, the tenant's trust score and the provider's script.
+ */
 export function priceAsker(prices: Prices, client: MarketClient): NonNullable<ProviderOptions['priceFor']> {
   let known = { atMs: performance.now(), islands: client.about.islands };
   return async (order, usualMicro) => {
-    if (performance.now() - known.atMs > LOOK_MS)
+    if (performance.now() - known.atMs > UTILIZATION_REFRESH_MS)
       known = { atMs: performance.now(), islands: (await client.look()).islands };
     const { offered, rented } = known.islands;
     const around = { rented: rented / Math.max(1, offered, rented), trust: order.trust };

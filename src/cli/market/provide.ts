@@ -20,11 +20,11 @@ import { measureSpeeds } from './workload.ts';
 
 export interface ProvideOnMarket {
   readonly market?: string;
-  /** Credits for an hour of training. */
+  /** Credits per hour of training. */
   readonly price?: string;
   /** Seconds. */
   readonly notice?: number;
-  /** File with rules for the price. */
+  /** A file of pricing rules. */
   readonly prices?: string;
   readonly threads?: number;
   readonly region?: string;
@@ -33,13 +33,13 @@ export interface ProvideOnMarket {
   readonly attribute?: Readonly<Record<string, string>>;
 }
 
-const USUAL_NOTICE_S = 60;
+const DEFAULT_NOTICE_S = 60;
 const VALID_S = 120;
-/** What the site file says, and the sun, are looked at again so often. */
-const OFFER_MS = 300_000;
+/** Interval at which the offer is rebuilt from the site file and the solar forecast. */
+const OFFER_REFRESH_MS = 300_000;
 const LOG_BYTES = 4 * 2 ** 20;
 
-/** Offers this home's machine on a market, and trains for whoever rents it, until it is told to end. */
+/** Offers this machine on a market and trains for its tenants, until the process is stopped. */
 export async function provideOnMarket(
   site: Site,
   siteFile: string,
@@ -47,7 +47,7 @@ export async function provideOnMarket(
   context: CommandContext,
 ): Promise<number> {
   const {
-    notice = USUAL_NOTICE_S,
+    notice = DEFAULT_NOTICE_S,
     threads = availableParallelism(),
     region = null,
     uplink = null,
@@ -68,16 +68,16 @@ export async function provideOnMarket(
   };
   let known = { atMs: performance.now(), terms: offerOf(site, machine, Date.now()) };
   const offer = () => {
-    if (performance.now() - known.atMs > OFFER_MS)
+    if (performance.now() - known.atMs > OFFER_REFRESH_MS)
       known = { atMs: performance.now(), terms: offerOf(readSiteFile(siteFile), machine, Date.now()) };
     return known.terms;
   };
   tell(
-    `offered as ${site.name}: ${integer(tokensPerS)} tokens/s of a small GPT-2, ${formatCredits(known.terms?.perHourMicro ?? MICRO * prices.hour)} credits an hour of training`,
+    `offered as ${site.name}: ${integer(tokensPerS)} tokens/s on a small GPT-2, ${formatCredits(known.terms?.perHourMicro ?? MICRO * prices.hour)} credits per hour of training`,
   );
   tell(
     known.terms === undefined
-      ? 'by its rules and its sun it will not train in the next two days, and is offered as soon as it will'
+      ? 'the energy policy and solar forecast allow no training in the next two days; the machine is offered as soon as they do'
       : earnings(known.terms, client.about.islands),
   );
   const provider = new Provider({
@@ -96,8 +96,8 @@ export async function provideOnMarket(
   return 0;
 }
 
-/** Why a home stops for longer than a cloud or a visitor at its keyboard. */
-const LASTING: ReadonlySet<string> = new Set<Reason>([
+/** Pause reasons that last longer than a passing cloud or a short use of the machine. */
+const LONG_PAUSE_REASONS: ReadonlySet<string> = new Set<Reason>([
   'no-sun',
   'planned-later',
   'quiet-hours',
@@ -107,19 +107,22 @@ const LASTING: ReadonlySet<string> = new Set<Reason>([
   'dear-power',
   'data-budget',
 ]);
-/** Without a better forecast. */
-const LEAST_REST_S = 1_800;
+/** The minimum assumed length of such a pause. */
+const MIN_PAUSE_S = 1_800;
 
-/** Until when this home keeps its islands from training, by what they last said; undefined: it does not, or not for long. */
+/**
+ * The Unix time until which the energy policy pauses training, from the status file; undefined if there is no long
+ * pause.
+ */
 function restsUntilS(folder: string, nowMs: number): number | undefined {
   const home = readStanding(folder);
   if (home === undefined || !isRunning(home, nowMs)) return undefined;
   const { state, reason, next } = home.standing;
-  if (state !== 'away' || !LASTING.has(reason)) return undefined;
-  return Math.max(next?.atS ?? 0, nowMs / 1000 + LEAST_REST_S);
+  if (state !== 'away' || !LONG_PAUSE_REASONS.has(reason)) return undefined;
+  return Math.max(next?.atS ?? 0, nowMs / 1000 + MIN_PAUSE_S);
 }
 
-/** The command that offers this home again, as a service does after each start. */
+/** The CLI arguments with which a service restarts this offer. */
 export const offerWords = ({
   market,
   price,
@@ -143,13 +146,13 @@ export const offerWords = ({
   ...Object.entries(attribute ?? {}).flatMap(([name, value]) => ['--attribute', `${name}=${value}`]),
 ];
 
-/** Islands live by the rules of this home, as if its owner had joined the run himself. */
+/** Starts leased islands with `join --site`, so that they follow this home's energy policy. */
 const islandStarter =
-  (siteFile: string, threads: number, standingFolder: string): StartIsland =>
+  (siteFile: string, threads: number, statusFolder: string): StartIsland =>
   ({ name, folder, invitation }) => {
     makeFolder(folder);
     const log = new LogFile(folder, 'island.log', LOG_BYTES, tell);
-    const words = [
+    const args = [
       'join',
       '--name',
       name,
@@ -161,7 +164,7 @@ const islandStarter =
       String(threads),
       '--parent',
     ];
-    const child = spawnSelf(words, 'pipe', { HELIOTROPE_INVITATION: invitation });
+    const child = spawnSelf(args, 'pipe', { HELIOTROPE_INVITATION: invitation });
     const { promise: trains, resolve } = Promise.withResolvers<void>();
     child.stdout!.resume();
     child.stderr!.setEncoding('utf8').on('data', (text: string) => {
@@ -170,9 +173,9 @@ const islandStarter =
     });
     return {
       trains,
-      // Its folder may be deleted then: the last line is written before.
+      // Flush the log first, because the folder may be deleted once this resolves.
       ended: new Promise((settle) => child.once('close', (status) => void log.flush().then(() => settle(status)))),
-      isPaused: () => readStanding(standingFolder)?.standing.state === 'away',
+      isPaused: () => readStanding(statusFolder)?.standing.state === 'away',
       stop: () => void child.stdin!.end(),
     };
   };

@@ -7,7 +7,7 @@ import { type CommandContext, print, printJson } from '../common/context.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 import { timeOf } from './windows.ts';
 
-/** Each lease with what was trained in it, from which power, and what that cost. */
+/** Lists each lease with its tokens, energy sources and cost. */
 export async function receipts(
   { csv, ...options }: MarketOptions & { readonly csv?: boolean },
   context: CommandContext,
@@ -17,7 +17,7 @@ export async function receipts(
   else if (context.json) printJson(leases.map(({ invitation: _, ...receipt }) => receipt));
   else {
     for (const lease of leases) print(lineOf(lease, key));
-    if (leases.length === 0) print('You have had no lease here in the last day.');
+    if (leases.length === 0) print('You have had no leases on this market in the last 24 hours.');
   }
   return 0;
 }

@@ -25,10 +25,10 @@ import { receiptsOf } from '../common/run-receipts.ts';
 import { checkNotice, refutedIn } from './checked.ts';
 import { hostedWorkloadOf } from './workload.ts';
 
-/** How long an island may come with its link; coming back is free. */
-const LINK_S = 30 * 86_400;
+/** Validity of a lease's invitation for the first join. Reconnects need no invitation. */
+const INVITATION_VALID_S = 30 * 86_400;
 
-/** What the run's host signs and invites with is in its folder. */
+/** Runs a tenant's agent for a run hosted on this machine, using the keys in the run's folder. */
 export async function rentFor(
   folder: string,
   wants: Wants,
@@ -60,17 +60,19 @@ export async function rentFor(
   return tenant.run();
 }
 
-/** Coordinators of earlier versions do not say with which invitation an island joined. */
+/** Older coordinators do not report which invitation an island used. */
 type ListedIsland = Status['islands'][number] & { readonly invitation?: string | null };
 
-/** @returns undefined while the coordinator does not answer */
+/** @returns undefined while the coordinator is unreachable */
 async function islandsByLease(folder: string): Promise<((lease: LeaseView) => readonly SeenIsland[]) | undefined> {
   const asking = askCoordinator<{ readonly islands: readonly ListedIsland[] }>(folder, 'GET', '/v1/status');
   const status = await asking.catch(() => undefined);
   return status && ((lease) => islandsOfLease(status.islands, lease));
 }
 
-/** The islands that joined with a lease's invitation. Where the coordinator does not say, those that a provider's agent named after the lease. */
+/**
+ * The islands that joined with a lease's invitation. With an older coordinator, islands are matched by name instead.
+ */
 export function islandsOfLease<Island extends Pick<ListedIsland, 'island' | 'invitation'>>(
   islands: readonly Island[],
   lease: Pick<LeaseView, 'id' | 'invitation'>,
@@ -81,7 +83,7 @@ export function islandsOfLease<Island extends Pick<ListedIsland, 'island' | 'inv
   );
 }
 
-/** A bid that was accepted through the API may carry any text. */
+/** A bid that was accepted through the API may have any text as its invitation. */
 function invitationIdOf(link: string): string | undefined {
   try {
     return claimedInvitation(readLink(link).invitation ?? '')?.id;
@@ -91,7 +93,7 @@ function invitationIdOf(link: string): string | undefined {
   }
 }
 
-/** When the run is over, nobody is banned any more. */
+/** The ban reasons by island name; empty if the coordinator is unreachable. */
 const bannedOf = (folder: string): Promise<ReadonlyMap<string, string>> =>
   askCoordinator<Pick<Status, 'islands'>>(folder, 'GET', '/v1/status').then(
     ({ islands }) =>
@@ -103,24 +105,36 @@ const bannedOf = (folder: string): Promise<ReadonlyMap<string, string>> =>
     () => new Map(),
   );
 
-/** Asked of its coordinator, or read from its summary where that has ended. */
+/** Energy by island, from the coordinator or, after the run, from its summary. */
 const energyOf = async (folder: string): Promise<ReadonlyMap<string, LeaseEnergy>> => {
   const now = await askCoordinator<Pick<Status, 'islands'>>(folder, 'GET', '/v1/status').catch(() => undefined);
   return energyByIsland(now?.islands ?? readJson<Summary>(path.join(folder, 'summary.json'))?.islandDetails ?? []);
 };
 
-/** Where a run is that its host knows by this identity. @throws HelioError HELIO-1005 when it is not in this folder of runs */
+/**
+ * Finds a run's folder by the run's id.
+ *
+ * @throws HelioError HELIO-1005 if it is not in the runs folder
+ */
 export function folderOfRun(id: string, { runs }: CommandContext): string {
   const folder = listRuns(runs)
     .map((name) => path.join(runs, name))
     .find((each) => lastServed(each)?.run === id);
   if (folder !== undefined) return folder;
-  throw new HelioError('HELIO-1005', `The run ${id} is not in ${runs}.`, 'Name its folder of runs: --runs FOLDER.');
+  throw new HelioError(
+    'HELIO-1005',
+    `The run ${id} is not in ${runs}.`,
+    'Pass the folder that contains it with --runs FOLDER.',
+  );
 }
 
-/** A link for islands that are paid. @param reliability of their provider: how often their work is computed again follows from it */
+/**
+ * Creates an invitation link for rented islands.
+ *
+ * @param reliability the provider's reliability, which sets how often their work is verified
+ */
 export async function invitationTo(folder: string, islands: number, reliability: number): Promise<string> {
-  const terms = { id: newInvitationId(), uses: islands, expiresAt: Math.floor(Date.now() / 1000 + LINK_S) };
+  const terms = { id: newInvitationId(), uses: islands, expiresAt: Math.floor(Date.now() / 1000 + INVITATION_VALID_S) };
   const link = await inviteTo(readServed(folder), await runKeyOf(folder), terms);
   noteIssued(folder, { ...terms, by: 'invite', checked: chanceOfCheck(reliability) });
   return link;

@@ -6,13 +6,13 @@ import { MARKET_PORT } from '../common/choices.ts';
 import { type CommandContext, onParentGone, print, stopSignal, tell, untilAborted } from '../common/context.ts';
 
 export interface MarketServeOptions extends Omit<ServeOptions, 'lan' | 'wait' | 'lease' | 'storePatience'> {
-  /** Percent of what is paid for work. */
+  /** Percent of each payment for work. */
   readonly fee?: number;
   /** Seconds. */
   readonly silence?: number;
 }
 
-/** A market in a process of its own, until it is told to end. */
+/** Hosts a standalone market until the process is stopped. */
 export async function serveMarket(options: MarketServeOptions, context: CommandContext): Promise<number> {
   const controller = new AbortController();
   stopSignal().addEventListener('abort', () => controller.abort());
@@ -21,7 +21,7 @@ export async function serveMarket(options: MarketServeOptions, context: CommandC
   const before = readHostAddress(folder);
   const at = placeOf(before === undefined ? { ...options, port: options.port ?? MARKET_PORT } : options, before);
   const host = await RunHost.open({
-    // It hosts no run: what is for those is never used.
+    // The run options are unused, since this host has no runs.
     ...hostOptions({ ...options, lan: false, wait: 0, lease: 0, storePatience: 0 }, at, context),
     folder,
     dataRoots: [],
@@ -33,7 +33,7 @@ export async function serveMarket(options: MarketServeOptions, context: CommandC
     },
     emit: (_, line) => {
       if (line.kind === 'notice') tell(line.sentence);
-      if (line.kind === 'fault') tell(`an internal error (${line.place}): ${line.what}`);
+      if (line.kind === 'fault') tell(`internal error (${line.place}): ${line.what}`);
     },
   });
   print(host.dashboard.replace('/#', '/market#'));
@@ -46,8 +46,8 @@ export async function serveMarket(options: MarketServeOptions, context: CommandC
   return 0;
 }
 
-/** Says where the market is, to people and to commands on this machine. */
+/** Saves the market's address for local commands, and prints it. */
 export function openForBusiness(host: RunHost, { runs }: CommandContext): void {
   writeHostAddress(marketFolder(runs), host.address);
-  tell(`its market, for providers and tenants: --market '${host.marketUrl}'`);
+  tell(`market address for providers and tenants: --market '${host.marketUrl}'`);
 }

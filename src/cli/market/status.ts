@@ -9,7 +9,7 @@ import { type CommandContext, print, printJson } from '../common/context.ts';
 import { done } from './ledger.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 
-/** What of the market is one's own, as tenant and as provider, and what can be done with it. */
+/** Commands that show and change a participant's orders, leases and payments. */
 
 export async function marketStatus(
   options: MarketOptions & { readonly all?: boolean },
@@ -24,11 +24,11 @@ export async function marketStatus(
 function* statusLines(mine: Mine, nowS: number, all: boolean): Generator<string> {
   const alive = <Row extends { readonly standing: Standing }>(rows: readonly Row[]): readonly Row[] =>
     rows.filter(({ standing }) => all || !['closed', 'lost'].includes(standing.state));
-  yield `${formatCredits(mine.funds.availableMicro)} credits to spend, of the account ${fundsOf(mine.key)}`;
+  yield `${formatCredits(mine.funds.availableMicro)} credits available in the account ${fundsOf(mine.key)}`;
   if (mine.offer !== null)
     yield `offer ${mine.offer.name}: ${count(mine.offer.islands, 'island')}${mine.offer.region === null ? '' : ` in ${mine.offer.region}`}`;
   for (const { id, run, standing } of alive(mine.deployments)) yield* lines('deployment', id, run.id, standing, nowS);
-  // An open group has an order, which says more.
+  // An open group is represented by its order.
   for (const { id, deployment, standing } of alive(mine.groups))
     if (!['open', 'closed'].includes(standing.state)) yield* lines('group', id, `of ${deployment}`, standing, nowS);
   for (const { id, wants, room, standing } of alive(mine.orders))
@@ -53,19 +53,17 @@ function* lines(
 ): Generator<string> {
   yield `${kind.padEnd(11)} ${id.padEnd(26)} ${state.padEnd(9)} ${sanitized(what, 200)}`;
   const inS = next?.atS == null ? '' : ` (${next.atS > nowS ? `in ${duration(next.atS - nowS)}` : 'now'})`;
-  if (next !== null)
-    yield `${' '.repeat(12)}${sanitized(next.what, 600)}${inS}${fix === null ? '' : ` To help: ${fix}`}`;
+  if (next !== null) yield `${' '.repeat(12)}${sanitized(next.what, 600)}${inS}${fix === null ? '' : ` Try: ${fix}`}`;
 }
 
-/** One lease with its payments: what was asked for, trained, found and paid. */
+/** Shows one lease and its payments. */
 export async function lease(id: string, options: MarketOptions, context: CommandContext): Promise<number> {
   const mine = await (await openMarket(options, context)).mine();
   const found = { ...mine, deployments: [], groups: [], orders: [], bids: [] };
   const leases = mine.leases.filter((each) => each.id === id);
   const payments = mine.payments.filter((each) => each.lease === id);
   if (context.json) printJson({ lease: leases[0] ?? null, payments });
-  else if (leases.length === 0)
-    print(`You have no lease ${id}. See those that you have: heliotrope market status --all`);
+  else if (leases.length === 0) print(`You have no lease ${id}. List your leases with: heliotrope market status --all`);
   else
     for (const line of [...statusLines({ ...found, leases, payments }, Date.now() / 1000, true)].slice(1)) print(line);
   return leases.length === 0 ? 1 : 0;
@@ -73,7 +71,7 @@ export async function lease(id: string, options: MarketOptions, context: Command
 
 export async function closeLease(id: string, options: MarketOptions, context: CommandContext): Promise<number> {
   await (await openMarket(options, context)).send({ kind: 'close-lease', lease: id });
-  return done({ lease: id, closed: true }, `The lease ${id} is closed. What was trained is paid.`, context);
+  return done({ lease: id, closed: true }, `The lease ${id} is closed. Completed work is still paid.`, context);
 }
 
 export async function audit(id: string, options: MarketOptions, context: CommandContext): Promise<number> {
@@ -82,7 +80,7 @@ export async function audit(id: string, options: MarketOptions, context: Command
   const key = market.identity.publicKey;
   return done(
     { lease: id, auditor: key },
-    `Signed. Who trusts you rents these islands with --signed-by=${key}`,
+    `Audit signed. Tenants who trust you can require it with --signed-by=${key}`,
     context,
   );
 }
@@ -105,5 +103,5 @@ export async function dispute(
   context: CommandContext,
 ): Promise<number> {
   await (await openMarket(options, context)).send({ kind: 'dispute', payment, answer });
-  return done({ payment, disputed: true }, `The operator decides about ${payment}.`, context);
+  return done({ payment, disputed: true }, `The dispute of ${payment} awaits the operator's decision.`, context);
 }

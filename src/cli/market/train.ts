@@ -30,12 +30,12 @@ export interface OnMarket
   readonly stand?: boolean;
 }
 
-/** How long a run waits while the market has no island for it. */
+/** How long a run waits for rented islands. */
 const WAIT_S = 86_400;
 const LEASE_S = 15;
-const STORE_PATIENCE_S = 60;
+const STORE_TIMEOUT_S = 60;
 
-/** Hosts a run here, and rents its islands: order, bids, leases, training and receipts in one command. */
+/** `train --on market`: hosts a run on this machine and rents its islands. */
 export async function trainOnMarket(
   file: string | undefined,
   asked: OnMarket,
@@ -45,23 +45,23 @@ export async function trainOnMarket(
   if (options.budget === undefined)
     throw new HelioError(
       'HELIO-1006',
-      '--on market is given without --budget.',
-      'Say how many credits the run may cost: --budget 20.',
+      '--on market needs --budget.',
+      'Set the maximum cost in credits, such as --budget 20.',
     );
   const budgetMicro = parseCredits(options.budget);
   const folder = options.resume === undefined ? undefined : findRun(context.runs, options.resume);
   requireRentable(readRunFile(folder === undefined ? file! : path.join(folder, 'run.yaml')).job);
   const client = await openMarket(options, context);
   const { funds, key } = await client.mine();
-  // Before anything is prepared; a run that goes on may have its credits set aside already.
+  // Fail early. A resumed run may already have its credits in escrow.
   if (options.resume === undefined && funds.availableMicro < budgetMicro)
     throw new HelioError(
       'HELIO-7003',
-      `You have ${formatCredits(funds.availableMicro)} credits on this market, and the run may cost ${options.budget}.`,
+      `You have ${formatCredits(funds.availableMicro)} credits on this market, less than the budget of ${options.budget}.`,
       `Lower --budget, or ask the market's operator to top up your account ${fundsOf(key)}.`,
     );
   const before = folder === undefined ? undefined : lastServed(folder);
-  // The islands come from elsewhere, unless the market itself is here.
+  // Listen on all interfaces for remote islands, unless the market is local.
   const at = placeOf(before !== undefined || client.isHere ? options : { host: '0.0.0.0', ...options }, before);
   const stop = new AbortController();
   stopSignal().addEventListener('abort', () => stop.abort());
@@ -87,7 +87,7 @@ export async function trainOnMarket(
       say,
       signal: over.signal,
     }).then(
-      // Its credits may be used up: the run ends with a checkpoint, and goes on when there are more.
+      // If the credits run out, the run stops with a checkpoint and can be resumed.
       (rented) => {
         stop.abort();
         return rented;
@@ -101,7 +101,7 @@ export async function trainOnMarket(
   };
   const summary = await hostRun({
     ...hostOptions(
-      { ...options, lan: false, wait: WAIT_S, lease: LEASE_S, storePatience: STORE_PATIENCE_S },
+      { ...options, lan: false, wait: WAIT_S, lease: LEASE_S, storePatience: STORE_TIMEOUT_S },
       at,
       context,
     ),
@@ -111,13 +111,13 @@ export async function trainOnMarket(
       if (line.kind === 'serving') begin(line);
       if (line.kind === 'record') display.take(line.record);
       if (line.kind === 'notice') display.say(line.sentence);
-      if (line.kind === 'fault') display.say(`an internal error (${line.place}): ${line.what}`);
+      if (line.kind === 'fault') display.say(`internal error (${line.place}): ${line.what}`);
     },
     stop: stop.signal,
   }).finally(() => over.abort());
   display.finish();
   const rented = await renting;
-  // What was trained is trained, also where the market does not answer any more.
+  // A market failure does not invalidate a finished run.
   if (failure !== undefined && summary?.status !== 'finished') throw failure;
   if (failure !== undefined) tell(`${String(failure)} See \`heliotrope market status\`.`);
   if (summary === undefined) return 0;
@@ -130,6 +130,6 @@ export async function trainOnMarket(
     for (const line of checkedLines(path.join(context.runs, summary.name))) print(line);
   }
   if (summary.status === 'interrupted')
-    tell(`To go on: heliotrope train --resume ${summary.name} --on market --budget ${options.budget}`);
+    tell(`To resume: heliotrope train --resume ${summary.name} --on market --budget ${options.budget}`);
   return exitStatusOf(summary);
 }

@@ -11,44 +11,48 @@ import { sanitized } from '../../util/terminal-text.ts';
 import { nextTime } from '../../util/time-of-day.ts';
 import { tell } from '../common/context.ts';
 
-/** What a tenant asks of islands, as options of a command. */
+/** A tenant's requirements for islands, as command options. */
 export interface Conditions {
   /** g/kWh */
   readonly maxCarbon?: number;
-  /** Credits for a million tokens. */
+  /** Credits per million tokens. */
   readonly maxPrice?: string;
-  /** Tokens a second of each. */
+  /** Tokens per second of each island. */
   readonly minSpeed?: number;
-  /** Mbit/s of each. */
+  /** Mbit/s of each island. */
   readonly minUplink?: number;
   /** 0 to 1 */
   readonly minReliability?: number;
   readonly region?: readonly string[];
   readonly attribute?: Readonly<Record<string, string>>;
-  /** Keys of auditors. */
+  /** Public keys of trusted auditors. */
   readonly signedBy?: readonly string[];
-  /** `22:00-06:00`, by the clocks here. */
+  /** `22:00-06:00`, in local time. */
   readonly hours?: string;
-  /** File that was written for Akash: its machines are wanted. */
+  /** An Akash SDL file that describes the machines. */
   readonly sdl?: string;
   readonly prefer?: Preference;
-  /** Of that file. */
+  /** The requirements parsed from `sdl`. */
   readonly machines?: SdlGroup['wants'];
 }
 
 type Asked = Conditions & { readonly islands?: number };
-const MOST_SDL_BYTES = 262_144;
+const MAX_SDL_BYTES = 262_144;
 
-/** The same with what its SDL asks for; what else is asked for goes before that. @throws HelioError HELIO-7001 with line and key where it is wrong */
+/**
+ * Adds the requirements of `--sdl` to the options. Explicit options take precedence.
+ *
+ * @throws HelioError HELIO-7001 with the line and key of an error in the file
+ */
 export function withSdl<T extends Asked>(options: T): T & Asked {
   const { sdl: file, islands } = options;
   if (file === undefined) return options;
   const source = readSource(file, { code: 'HELIO-7001', what: 'SDL', where: '`heliotrope deploy akash` writes one.' });
-  if (source.length > MOST_SDL_BYTES)
+  if (source.length > MAX_SDL_BYTES)
     throw new HelioError(
       'HELIO-7001',
-      `${file} has ${source.length} letters, and an SDL has ${MOST_SDL_BYTES} at most.`,
-      'Name a file that Akash would take.',
+      `${file} has ${source.length} characters; the limit for an SDL file is ${MAX_SDL_BYTES}.`,
+      'Pass a valid Akash SDL file.',
     );
   const [group, another] = groupsOf(
     parseYaml(source, { file, schema: sdlSchema, code: 'HELIO-7001', published: 'https://akash.network/docs' }),
@@ -56,8 +60,8 @@ export function withSdl<T extends Asked>(options: T): T & Asked {
   if (group === undefined || another !== undefined)
     throw new HelioError(
       'HELIO-7001',
-      `${file}: deployment has ${group === undefined ? 'nothing' : 'several services or placements'}, and a run has islands of one kind.`,
-      'Keep the one in which islands train.',
+      `${file}: deployment has ${group === undefined ? 'no service' : 'several services or placements'}, and a run needs exactly one.`,
+      'Keep only the service that describes the islands.',
     );
   if (group.leftOut.length > 0)
     tell(
@@ -66,14 +70,14 @@ export function withSdl<T extends Asked>(options: T): T & Asked {
   return { ...options, islands: islands ?? group.wants.islands, machines: group.wants };
 }
 
-/** What a run file wishes, and what is asked for beside, which goes before that. */
+/** Merges the run file's `market` section with the options, which take precedence. */
 export function withWishes<T extends Conditions>({ market }: Pick<Job, 'market'>, options: T): T & Conditions {
-  const { maxPrice, ...wishes } = market ?? {};
+  const { maxPrice, ...requirements } = market ?? {};
   const given = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined)) as T;
-  return { ...wishes, ...(maxPrice === undefined ? {} : { maxPrice: maxPrice.toFixed(6) }), ...given };
+  return { ...requirements, ...(maxPrice === undefined ? {} : { maxPrice: maxPrice.toFixed(6) }), ...given };
 }
 
-/** The next such hours; those that have begun, from now on. */
+/** The next occurrence of a daily time range, or its remainder if it has begun. */
 export function hoursOf(text: string, nowMs: number): Hours {
   const [from = '', until = ''] = text.split('-').map((time) => time.trim());
   const untilMs = nextTime('--hours', until, nowMs);
@@ -81,20 +85,23 @@ export function hoursOf(text: string, nowMs: number): Hours {
   return { fromS: Math.floor((fromMs > untilMs ? nowMs : fromMs) / 1000), untilS: Math.floor(untilMs / 1000) };
 }
 
-/** Memory that an island of ours takes, in bytes a parameter: four fifths of what `npm run bench sizes` found, so that nobody is left out who would do. */
-const WHOLE_BYTES = 50;
+/**
+ * Island memory in bytes per parameter: 80 % of what `npm run bench sizes` measures, so that no adequate machine is
+ * excluded.
+ */
+const FULL_TRAINING_BYTES = 50;
 const ADAPTER_BYTES = 11;
 
-/** Where a run is when it rents islands. */
+/** A run's progress at the time it rents islands. */
 export interface Progress {
-  /** Share of its tokens, 0 to 1. */
+  /** The fraction of its tokens that is trained. */
   readonly done: number;
-  /** Islands that train already. */
+  /** Islands that are already training. */
   readonly others: number;
 }
 export const BEGINNING: Progress = { done: 0, others: 0 };
 
-/** What a run itself asks of the machines that it rents: room for its model, and the speed that keeps its deadline. */
+/** The requirements that follow from the run itself: memory for the model, and throughput to meet its deadline. */
 export function needsOf(
   { model, energy, stop }: Job,
   islands: number,
@@ -102,7 +109,7 @@ export function needsOf(
   { done, others }: Progress,
   nowMs: number,
 ) {
-  const bytes = (model.lora === undefined ? WHOLE_BYTES : ADAPTER_BYTES) * parameters;
+  const bytes = (model.lora === undefined ? FULL_TRAINING_BYTES : ADAPTER_BYTES) * parameters;
   const leftS = energy.plan === undefined ? 0 : (Date.parse(energy.plan.deadline) - nowMs) / 1000;
   return {
     memoryGB: Math.ceil(bytes / 1e8) / 10,
@@ -112,17 +119,17 @@ export function needsOf(
   };
 }
 
-/** @throws HelioError HELIO-1006 where islands of strangers could not take part */
+/** @throws HelioError HELIO-1006 if the run cannot use rented islands */
 export function requireRentable({ data }: Pick<Job, 'data'>): void {
   if (data.private)
     throw new HelioError(
       'HELIO-1006',
-      'The run has data.private: each island trains on data of its own, and rented ones have none.',
-      'Leave data.private out, and the data are sent to the islands that you rent; or invite their owners.',
+      'The run has data.private: each island trains on its own data, and rented islands have none.',
+      'Remove data.private to send the data to rented islands, or invite the data owners instead.',
     );
 }
 
-/** What is ordered for a run: what it needs, what its file wishes, and what is asked for beside. */
+/** The requirements of a run's order: its own needs, its run file's `market` section, and the options. */
 export function wantsFor(
   job: Job,
   islands: number,
@@ -132,7 +139,7 @@ export function wantsFor(
 ): Wants {
   const needs = needsOf(job, islands, parameters, progress, Date.now());
   const wants = wantsOf(islands, parameters, withWishes(job, options));
-  // An SDL may ask for less than the model takes.
+  // An SDL may request less memory than the model needs.
   return { ...needs, ...wants, memoryGB: Math.max(needs.memoryGB, wants.memoryGB ?? 0) };
 }
 

@@ -8,7 +8,7 @@ import { done } from './ledger.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 import { folderOfRun, invitationTo } from './rent.ts';
 
-/** Capacity in the hours to come, and leases that change hands. */
+/** Commands for future capacity and for reselling leases. */
 
 export async function windows(options: MarketOptions, context: CommandContext): Promise<number> {
   const { hours, forSale } = await (await openMarket(options, context)).windows();
@@ -18,7 +18,7 @@ export async function windows(options: MarketOptions, context: CommandContext): 
       const price =
         cheapestMicro === null
           ? ''
-          : `from ${formatCredits(cheapestMicro)} credits an hour, half of them below ${formatCredits(medianMicro!)}; from ${Math.round(cleanestGPerKWh!)} g/kWh`;
+          : `from ${formatCredits(cheapestMicro)} credits per hour, median ${formatCredits(medianMicro!)}; from ${Math.round(cleanestGPerKWh!)} g/kWh`;
       const expected = islands - expectedIslands < 0.05 ? '' : ` (${expectedIslands.toFixed(1)} expected)`;
       print(`${timeOf(fromS)}  ${`${count(islands, 'island')}${expected}`.padEnd(28)} ${price}`);
     }
@@ -53,14 +53,14 @@ export async function resell(
   await (await openMarket(options, context)).send({ kind: 'resell', lease, premiumMicro, ...part });
   const what =
     keep === true
-      ? 'is not for sale any more'
+      ? 'is no longer for sale'
       : fromS === undefined
-        ? 'is for sale; it trains for you until somebody takes it'
-        : `is for sale from ${timeOf(fromS)} on; until then it is yours in any case`;
+        ? 'is for sale; it keeps training for you until it is sold'
+        : `is for sale from ${timeOf(fromS)} on; you keep the hours before that`;
   return done({ lease, premiumMicro, ...part }, `The lease ${lease} ${what}.`, context);
 }
 
-/** @param order one of his own; left out: the newest that lacks islands */
+/** @param order one of this tenant's orders; default: the newest open one */
 export async function takeOver(
   lease: string,
   order: string | undefined,
@@ -74,11 +74,11 @@ export async function takeOver(
   if (asking === undefined)
     throw new HelioError(
       'HELIO-7005',
-      order === undefined ? 'You have no order that lacks islands.' : `You have no order ${order}.`,
-      'Order some, and take the lease over then: `heliotrope market order RUN --budget CREDITS --by-hand`.',
+      order === undefined ? 'You have no open order.' : `You have no order ${order}.`,
+      'Place an order first: `heliotrope market order RUN --budget CREDITS --by-hand`.',
     );
   const { run, id: asked } = asking;
-  // An order's name is that of its group, and its number.
+  // An order's id is its group's id followed by a number.
   const group = asked.slice(0, asked.lastIndexOf('.'));
   const islands = forSale.find((each) => each.lease === lease)?.islands ?? 1;
   const invitation = await invitationTo(folderOfRun(run.id, context), islands, NEWCOMER);

@@ -14,14 +14,19 @@ import { BENCHMARK_PARAMETERS, BENCHMARK_TRAINING, measureSpeed } from '../../ru
 import { readJson } from '../../run/folder/run-folder.ts';
 import { folderPreparation, type OwnRun, prepareRun } from '../../run/prepare/prepare-run.ts';
 
-/** One operation count for both sides of a bid: a tenant describes its run with it, and a provider measures its machine with it. */
+/**
+ * One FLOP count for both sides of a bid: tenants describe their runs with it, and providers measure their machines
+ * with it.
+ */
 
 type Training = Pick<TrainerOptions, 'model' | 'optimizer' | 'batchSize' | 'microBatches' | 'recompute'>;
 
-/** Encoding an update and applying a merge, as operations per trained parameter. Assumed. */
+/** Assumed FLOPs per trained parameter to encode an update and apply a merge. */
 const MERGE_FLOP_PER_PARAMETER = 2_000;
 
-/** Forward pass of one token or example: two operations per weight and use, and attention (PaLM, arXiv 2204.02311, appendix B). */
+/**
+ * Forward FLOPs of one token or example: two per weight and use, plus attention (PaLM, arXiv 2204.02311, appendix B).
+ */
 function forwardFlop(model: ModelConfig): number {
   const weights = 2 * countParameters(parametersOf(model));
   if (isLanguage(model)) return weights + 4 * model.layers * model.width * model.contextLength;
@@ -34,7 +39,7 @@ function forwardFlop(model: ModelConfig): number {
   );
 }
 
-/** Tokens or examples in a step, with prompts and padding. */
+/** Tokens or examples per step, including prompts and padding. */
 const positionsPerStep = ({ model, batchSize, microBatches = 1 }: Training): number =>
   batchSize * microBatches * (isLanguage(model) ? model.contextLength : 1);
 
@@ -55,7 +60,9 @@ export function flopPerStep(training: Training): number {
   return passes + (optimizer.newtonSchulzSteps ?? 3) * iteration;
 }
 
-/** What a paid token of a run costs an island. Only targets of the loss are paid: prompts, padding, validation and merges add to their cost. */
+/**
+ * An island's cost per paid token. Only loss targets are paid, so prompts, padding, validation and merges add to it.
+ */
 export function workloadOf(run: OwnRun): Workload {
   const { job, model, targets, fragments, trainedCount, heldOutTokens } = run;
   const { outer, evaluation } = job;
@@ -75,7 +82,7 @@ export function workloadOf(run: OwnRun): Workload {
   };
 }
 
-/** The same for a run that is hosted in a folder. @returns undefined for a question, or a model that only PyTorch knows */
+/** The workload of a hosted run; undefined for federated analytics and external models. */
 export async function hostedWorkloadOf(job: Job, folder: string): Promise<Workload | undefined> {
   if (isExternal(job) || isQuestion(job)) return undefined;
   const preparation =
@@ -83,21 +90,25 @@ export async function hostedWorkloadOf(job: Job, folder: string): Promise<Worklo
   return workloadOf(await prepareRun(job, folder, preparation));
 }
 
-/** Models of 9 k and 137 k parameters. Above the benchmark's 0.94 M, efficiency changes little. */
+/** Models of 9 k and 137 k parameters. Above the benchmark model's 0.94 M, efficiency changes little. */
 const SMALL_PROBES = [
   { sizes: { vocabularySize: 300, contextLength: 32, width: 16, layers: 1 }, batchSize: 4 },
   { sizes: { vocabularySize: 512, contextLength: 64, width: 64, layers: 2 }, batchSize: 4 },
 ] as const;
-/** Their steps take milliseconds: more of them steady the median. */
+/** Their steps take milliseconds, so more are needed for a stable median. */
 const SMALL_PROBE_STEPS = 15;
 
 export interface MachineSpeeds {
-  /** Of the benchmark's model. */
+  /** Throughput on the benchmark model. */
   readonly tokensPerS: number;
   readonly speeds: Speeds;
 }
 
-/** Trains a few steps of three model sizes. @param nowMs the clock; a benchmark passes CPU time */
+/**
+ * Measures a few training steps at three model sizes.
+ *
+ * @param nowMs the clock; benchmarks pass CPU time
+ */
 export async function measureSpeeds(threads: number, nowMs?: () => number): Promise<MachineSpeeds> {
   const pointOf = (training: Training, parameters: number, tokensPerS: number) => ({
     flopPerToken: flopPerTokenOf(parameters),

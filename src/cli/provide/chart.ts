@@ -5,7 +5,7 @@ import type { Slot } from './rehearsal.ts';
 const LEVELS = ' ▁▂▃▄▅▆▇█';
 const ROWS = 4;
 
-/** A day as a terminal shows it: the sun as bars, and below them when it trains. 48 columns and a margin. */
+/** A terminal chart of one day: solar power as bars, with the training periods below. 48 columns plus a margin. */
 export function dayChart(
   title: string,
   slots: readonly Slot[],
@@ -14,13 +14,13 @@ export function dayChart(
   colorful: boolean,
 ): readonly string[] {
   const { yellow, green, dim, bold } = pc.createColors(colorful);
-  const most = Math.max(500, ...slots.map(({ pvW }) => pvW));
+  const maxW = Math.max(500, ...slots.map(({ pvW }) => pvW));
   const rows = Array.from({ length: ROWS }, (_, row) => {
     const floor = (ROWS - 1 - row) / ROWS;
     const bars = slots
-      .map(({ pvW }) => LEVELS[Math.max(0, Math.min(8, Math.round(8 * ROWS * (pvW / most - floor))))])
+      .map(({ pvW }) => LEVELS[Math.max(0, Math.min(8, Math.round(8 * ROWS * (pvW / maxW - floor))))])
       .join('');
-    const label = row === 0 ? `${(most / 1_000).toFixed(1)} kW` : '';
+    const label = row === 0 ? `${(maxW / 1_000).toFixed(1)} kW` : '';
     return `${label.padStart(8)} ${yellow(bars)}`;
   });
   const trains = slots

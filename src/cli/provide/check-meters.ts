@@ -53,7 +53,7 @@ function tellReport(template: string, { outcomes, notes }: MeterReport): void {
 }
 
 /**
- * Finds out which questions the meters answer.
+ * Reads the meters once to find out which setup questions they make unnecessary.
  *
  * @param canEstimate whether the owner has described the panels, or can be asked to
  * @throws HelioError HELIO-6104 for a refused login; a meter's error if no power is measured and none can be estimated
@@ -77,8 +77,8 @@ export async function probeMeters(meters: readonly MeterEntry[], canEstimate: bo
 /**
  * The location set in Home Assistant, rounded to about 1 km.
  *
- * @param meter the entry made of `--home-assistant`
- * @returns undefined if it has none or cannot be asked; {@link probeMeters} reports why
+ * @param meter the entry built from `--home-assistant`
+ * @returns undefined if it has none or is unreachable; {@link probeMeters} reports why
  */
 export async function homeAssistantLocation(meter: MeterEntry): Promise<HomeLocation | undefined> {
   const { scheme, host, port, path = '', token } = meter;

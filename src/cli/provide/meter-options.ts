@@ -37,20 +37,20 @@ function homeAssistantMeter(address: string, tokenFile: string | undefined): Met
     throw new HelioError(
       'HELIO-1006',
       `--home-assistant ${address} is not an HTTP address.`,
-      'Give it like http://homeassistant.local:8123.',
+      'Use a URL such as http://homeassistant.local:8123.',
     );
   if (tokenFile === undefined)
     throw new HelioError(
       'HELIO-1006',
       'Home Assistant needs a long-lived access token.',
-      'Create one on the Security tab of your profile there, save it in a file, and give --token-file FILE.',
+      'Create one on the Security tab of your profile there, save it in a file, and pass --token-file FILE.',
     );
   // Home Assistant's tokens are JSON Web Tokens. The error for a missing file would print it.
   if (/^eyJ[\w-]+\.[\w-]+\.[\w-]+$/.test(tokenFile))
     throw new HelioError(
       'HELIO-1006',
-      '--token-file is given the token itself, not a file name.',
-      'Save the token in a file, and give --token-file token.txt.',
+      '--token-file got the token itself instead of a file name.',
+      'Save the token in a file, and pass --token-file token.txt.',
     );
   readSecretFile(tokenFile, 'the token of Home Assistant');
   const scheme = url.protocol.slice(0, -1);
@@ -76,7 +76,7 @@ function parseMeter(text: string): MeterEntry {
       throw new HelioError(
         'HELIO-1006',
         `--meter ${template} has a setting that is not KEY=VALUE.`,
-        'Give it like shelly-pro-3em,host=192.168.1.20. Put a password with a comma into a file: password=@FILE.',
+        'Use a form such as shelly-pro-3em,host=192.168.1.20. Put a password that has a comma in a file: password=@FILE.',
       );
     const value = pair.slice(at + 1);
     // A password such as 007 must keep its digits.

@@ -2,7 +2,7 @@ import { HelioError } from '../../util/errors.ts';
 import { parseDegrees } from './quantities.ts';
 import { findTown } from './towns.ts';
 
-/** An answer to "where is the home?". Only a town has a label and a time zone; a single number is a latitude. */
+/** A parsed home location. Only a town has a label and a time zone; a single number is a latitude. */
 export interface Place {
   readonly latitudeDeg: number;
   readonly longitudeDeg?: number;
@@ -34,7 +34,7 @@ export function parsePlace(flag: string, text: string, preferredTimeZone: string
   throw new HelioError(
     'HELIO-1006',
     `${flag} ${text} is not in the list of towns${namesake === undefined ? '' : `, but ${namesake.label} is`}.`,
-    'Give a nearby town with more than 50,000 inhabitants, or latitude and longitude like 52.5, 13.4.',
+    'Use a nearby town with more than 50,000 inhabitants, or latitude and longitude such as 52.5, 13.4.',
   );
 }
 

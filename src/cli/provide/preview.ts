@@ -1,4 +1,4 @@
-/** What `provide` shows of a site: the simulated last 24 hours, today and tomorrow. */
+/** The preview that `provide` shows: a simulation of the last 24 hours, today and tomorrow. */
 import { clockTime } from '../../energy/policy/local-time.ts';
 import { watts } from '../../energy/policy/rules.ts';
 import { leastTrainW } from '../../energy/site/site-file.ts';
@@ -49,7 +49,7 @@ export function previewOf(site: Site, readings: Readings, nowMs: number, colorfu
       '',
       ...dayChart('tomorrow', tomorrow.slots, timeZone, nowMs, colorful),
       '',
-      `Assumed: an average household, ${clouds}, and nobody using the machine.`,
+      `Assumed: an average household, ${clouds}, and an otherwise idle machine.`,
     ],
   };
 }

@@ -1,8 +1,11 @@
 import { HelioError } from '../../util/errors.ts';
 
-/** What people write for powers, energies, directions and hours. A number alone is read as the unit that a home has it in. */
+/**
+ * Parsers for user-typed powers, energies, directions and hours. A bare number gets the unit that is plausible for a
+ * home.
+ */
 
-const wrong = (flag: string, text: string, remedy: string): HelioError =>
+const invalid = (flag: string, text: string, remedy: string): HelioError =>
   new HelioError('HELIO-1006', `${flag} ${text} cannot be read.`, remedy);
 
 const number = (text: string): number => Number(text.trim().replace(',', '.'));
@@ -11,33 +14,33 @@ const number = (text: string): number => Number(text.trim().replace(',', '.'));
 const numberIn = (unit: string, text: string): number =>
   /^w/i.test(unit) && /^[1-9]\d{0,2}[.,]\d{3}$/.test(text) ? Number(text.replace(/[.,]/, '')) : number(text);
 
-/** `8 kW`, `8000 W`, `8`: kW. @returns W; 0 for `no` and `none` */
+/** Parses `8 kW`, `8000 W` or `8` (kW) into W; `no` and `none` are 0. */
 export function parsePower(flag: string, text: string): number {
   if (/^(no|none|0)$/i.test(text.trim())) return 0;
   const [, value, unit = 'kw'] = /^\s*([\d.,]+)\s*(kwp?|wp?)?\s*$/i.exec(text) ?? [];
   const read = value === undefined ? Number.NaN : numberIn(unit, value);
-  // Nobody has a roof of 5,000 kW, and many have one of 5,000 W.
+  // A bare 5000 means W: no home has 5,000 kW of panels.
   const isWatts = unit.toLowerCase().startsWith('w') || (!/k/i.test(text) && read >= 100);
-  if (!(read > 0 && read < 1e6)) throw wrong(flag, text, 'Give it like 8 kW or 8000 W; or none.');
+  if (!(read > 0 && read < 1e6)) throw invalid(flag, text, 'Use a value such as 8 kW, 8000 W or none.');
   return isWatts ? read : 1_000 * read;
 }
 
-/** `300 W`, `0.3 kW`, `300`: W. What a machine draws, which no home has in kW. @returns W */
+/** Parses a machine's power draw into W: `300 W`, `0.3 kW` or `300` (W). */
 export function parseWatts(flag: string, text: string): number {
   const isNumber = /^\s*[\d.,]+\s*$/.test(text);
-  // Half a watt drives no machine, and half a kilowatt drives a large one.
+  // A bare number below 3 is only plausible as kW.
   const powerW = parsePower(flag, isNumber ? `${text.trim()} ${number(text) < 3 ? 'kW' : 'W'}` : text);
   if (powerW > 0) return powerW;
-  throw wrong(flag, text, 'Give it like 300 W.');
+  throw invalid(flag, text, 'Use a value such as 300 W.');
 }
 
-/** `10 kWh`, `10000 Wh`, `10`: kWh. @returns Wh; 0 for `no` and `none` */
+/** Parses `10 kWh`, `10000 Wh` or `10` (kWh) into Wh; `no` and `none` are 0. */
 export function parseEnergy(flag: string, text: string): number {
   if (/^(no|none|0)$/i.test(text.trim())) return 0;
   const [, value, unit = 'kwh'] = /^\s*([\d.,]+)\s*(kwh|wh)?\s*$/i.exec(text) ?? [];
   const read = value === undefined ? Number.NaN : numberIn(unit, value);
   const isWattHours = unit.toLowerCase() === 'wh' || (!/k/i.test(text) && read >= 200);
-  if (!(read > 0 && read < 1e6)) throw wrong(flag, text, 'Give it like 10 kWh or 10000 Wh; or none.');
+  if (!(read > 0 && read < 1e6)) throw invalid(flag, text, 'Use a value such as 10 kWh, 10000 Wh or none.');
   return isWattHours ? read : 1_000 * read;
 }
 
@@ -52,7 +55,7 @@ function azimuthOf(text: string): number {
   return point === -1 ? Number(text.replace(/°$/, '')) : 22.5 * point;
 }
 
-/** `south`, `south-west`, `225`; two of them, like `east-and-west`, are two halves of a roof. @returns degrees clockwise from north */
+/** Parses `south`, `south-west` or `225` into degrees clockwise from north. `east-and-west` gives two roof halves. */
 export function parseFacing(flag: string, text: string): readonly number[] {
   const parts = text
     .trim()
@@ -61,7 +64,7 @@ export function parseFacing(flag: string, text: string): readonly number[] {
   return parts.map((part) => {
     const named = azimuthOf(part);
     if (part === '' || !(named >= 0 && named <= 360))
-      throw wrong(flag, text, 'Give it like south, south-west, 225, or east and west.');
+      throw invalid(flag, text, 'Use a direction such as south, south-west, 225, or east and west.');
     return named;
   });
 }
@@ -75,7 +78,7 @@ function clockTime(text: string): string | undefined {
   return time <= '24:00' ? time : undefined;
 }
 
-/** `22:00-06:00` or `10pm to 6am`, several with commas; `none`. */
+/** Parses `22:00-06:00`, `10pm to 6am`, a comma-separated list of those, or `none`. */
 export function parseHours(flag: string, text: string): readonly { readonly from: string; readonly to: string }[] {
   if (/^(no|none|never)?$/i.test(text.trim())) return [];
   return text.split(',').map((part) => {
@@ -84,24 +87,24 @@ export function parseHours(flag: string, text: string): readonly { readonly from
     // In `1-5pm` the start is probably 13:00, and in `10-6am` 22:00.
     const isAmbiguous = ends.filter((end) => /m\s*$/i.test(end)).length === 1;
     if (from === undefined || to === undefined || ends.length > 2 || isAmbiguous)
-      throw wrong(flag, text, 'Give it like 22:00-06:00 or 10pm-6am; or none.');
+      throw invalid(flag, text, 'Use a range such as 22:00-06:00, 10pm-6am or none.');
     return { from, to };
   });
 }
 
-export function parseDegrees(flag: string, text: string, most: number): number {
+export function parseDegrees(flag: string, text: string, max: number): number {
   const read = number(text.replace(/°$/, ''));
-  if (text.trim() === '' || !(Math.abs(read) <= most)) throw wrong(flag, text, `Give degrees, −${most} to ${most}.`);
+  if (text.trim() === '' || !(Math.abs(read) <= max)) throw invalid(flag, text, `Use degrees from −${max} to ${max}.`);
   return read;
 }
 
-export function parseShareOf(flag: string, text: string, most: number): number {
+export function parseShareOf(flag: string, text: string, max: number): number {
   const read = number(text.replace(/[°%]$/, ''));
-  if (text.trim() === '' || !(read >= 0 && read <= most)) throw wrong(flag, text, `Give a number from 0 to ${most}.`);
+  if (text.trim() === '' || !(read >= 0 && read <= max)) throw invalid(flag, text, `Use a number from 0 to ${max}.`);
   return read;
 }
 
-/** `20` or `20%`. A bare `0.2` is refused: as 0.2 % it would leave the home almost nothing. */
+/** Parses `20` or `20%`. A bare `0.2` is rejected: as 0.2 % it would leave the home almost no reserve. */
 export function parsePercent(flag: string, text: string): number {
   const percent = parseShareOf(flag, text, 100);
   if (percent === 0 || percent >= 1 || text.includes('%')) return percent;

@@ -14,7 +14,7 @@ import {
 } from './quantities.ts';
 import { placeOf, systemTimeZone } from './time-zones.ts';
 
-/** What is asked of a home: each answer is also a flag, so that a script asks nothing. */
+/** The setup questions of `provide`. Each has a flag, so that scripts need no prompts. */
 export interface Flags {
   readonly name?: string;
   readonly town?: string;
@@ -32,7 +32,7 @@ export interface Flags {
   readonly idleOnly?: boolean;
 }
 
-/** What devices tell, so that it need not be asked. */
+/** What the meters measure, so that the matching questions can be skipped. */
 export interface Metered {
   readonly power: boolean;
   readonly battery: boolean;
@@ -61,7 +61,7 @@ export interface Answers {
   readonly idleOnly: boolean;
 }
 
-/** Asks a person; undefined where there is none to ask. */
+/** Prompts the user, showing `usual` as the default answer. */
 export type Ask = (question: string, usual: string) => Promise<string>;
 
 /** Reads an option, or asks for it until the answer is valid, or takes its default. */
@@ -100,7 +100,11 @@ async function askLocation(
   known: Place | undefined,
 ): Promise<Pick<Answers, 'placeLabel' | 'latitudeDeg' | 'longitudeDeg' | 'timeZone'>> {
   if (flags.town !== undefined && (flags.lat ?? flags.lon) !== undefined)
-    throw new HelioError('HELIO-1006', 'Both --town and coordinates are given.', 'Give --town, or --lat and --lon.');
+    throw new HelioError(
+      'HELIO-1006',
+      'Both --town and coordinates are given.',
+      'Use either --town, or --lat and --lon.',
+    );
   const timeZone = flags.timeZone ?? known?.timeZone ?? systemTimeZone();
   const guess = placeOf(timeZone);
   const place: Place =
@@ -118,7 +122,7 @@ async function askLocation(
   const longitudeDeg = await answer(
     '--lon',
     flags.lon ?? place.longitudeDeg?.toString(),
-    'Longitude, east is +',
+    'Longitude (east is positive)',
     guess && String(guess.longitudeDeg),
     (flag, text) => parseDegrees(flag, text, 180),
   );
@@ -137,48 +141,60 @@ async function askLocation(
 export async function askAll(flags: Flags, ask: Ask | undefined, metered: Metered = NOTHING): Promise<Answers> {
   const answer = answerWith(ask);
   const location = await askLocation(flags, answer, metered.place);
-  // Where a meter measures the home's power, its panels need no description.
-  const usualRoof = ask === undefined && !metered.power ? undefined : 'none';
+  // If a meter measures the home's power, the panels need no description.
+  const defaultRoof = ask === undefined && !metered.power ? undefined : 'none';
   const roofW =
     metered.power && flags.roof === undefined
       ? 0
-      : await answer('--roof', flags.roof, 'How big are the panels? Like 8 kW; none', usualRoof, parsePower);
+      : await answer(
+          '--roof',
+          flags.roof,
+          'Peak power of the solar panels (such as 8 kW, or none)',
+          defaultRoof,
+          parsePower,
+        );
   const south = location.latitudeDeg >= 0 ? 'south' : 'north';
   const tiltDeg =
     roofW === 0
       ? 0
-      : await answer('--tilt', flags.tilt, 'How steep are they, in degrees? 0 is flat', '30', (flag, text) =>
+      : await answer('--tilt', flags.tilt, 'Tilt of the panels in degrees (0 is flat)', '30', (flag, text) =>
           parseShareOf(flag, text, 90),
         );
   const facingDeg =
     roofW === 0
       ? []
-      : await answer('--facing', flags.facing, 'Which way do they face? Like south; east and west', south, parseFacing);
+      : await answer(
+          '--facing',
+          flags.facing,
+          'Direction of the panels (such as south, or east and west)',
+          south,
+          parseFacing,
+        );
   const batteryWh =
     metered.battery && flags.battery === undefined
       ? 0
-      : await answer('--battery', flags.battery, 'How big is the battery? Like 10 kWh; none', 'none', parseEnergy);
+      : await answer('--battery', flags.battery, 'Battery capacity (such as 10 kWh, or none)', 'none', parseEnergy);
   const reservePercent =
     batteryWh === 0 && flags.reserve === undefined
       ? DEFAULT_RESERVE_PERCENT
       : await answer(
           '--reserve',
           flags.reserve,
-          'How much of it is reserved for the home, in percent?',
+          'Battery charge reserved for the home, in percent',
           String(DEFAULT_RESERVE_PERCENT),
           parsePercent,
         );
   const quiet = await answer(
     '--quiet',
     flags.quiet,
-    'When should it never train? Like 22:00-06:00; none',
+    'Quiet hours without training (such as 22:00-06:00, or none)',
     'none',
     parseHours,
   );
   const trainW = await answer(
     '--power',
     flags.power,
-    'How much power does this machine draw at full load? Like 300 W',
+    'Power draw of this machine at full load (such as 300 W)',
     '200 W',
     parseWatts,
   );
@@ -187,18 +203,19 @@ export async function askAll(flags: Flags, ask: Ask | undefined, metered: Metere
   const offered = MODES.filter(
     (mode) => (mode !== 'sun' || hasSun) && (mode !== 'sun-and-battery' || (hasSun && hasBattery)),
   );
-  const usualMode: Mode = !hasSun ? 'always' : hasBattery ? 'sun-and-battery' : 'sun';
+  const defaultMode: Mode = !hasSun ? 'always' : hasBattery ? 'sun-and-battery' : 'sun';
   const mode = await answer(
     '--mode',
     flags.mode,
     `When may it train? ${offered.join(', ')}`,
-    usualMode,
+    defaultMode,
     (flag, text) => {
       const chosen = parseMode(flag, text);
-      // An option is checked with the whole site file. A typed answer is checked now, so that the others are not lost.
+      // A flag is validated with the whole site file. A typed answer is validated now, so that the other answers are
+      // not lost.
       if (flags.mode !== undefined || offered.includes(chosen)) return chosen;
       const needs = hasSun ? 'a battery that training may use' : 'solar panels';
-      throw new HelioError('HELIO-1006', `The mode ${chosen} needs ${needs}.`, `Give one of: ${offered.join(', ')}.`);
+      throw new HelioError('HELIO-1006', `The mode ${chosen} needs ${needs}.`, `Use one of: ${offered.join(', ')}.`);
     },
   );
   return {
@@ -220,6 +237,6 @@ const missing = (flag: string): HelioError =>
   new HelioError(
     'HELIO-1006',
     `${flag} is missing, and no questions are asked without a terminal or with --yes.`,
-    // A script's author learns of all of them at once.
-    'Give the location (--town Berlin, or --lat and --lon) and the size of the panels (--roof 8kW, or --roof none). Every other option has a default.',
+    // List all required options at once.
+    'Pass the location (--town Berlin, or --lat and --lon) and the size of the panels (--roof 8kW, or --roof none). Every other option has a default.',
   );

@@ -8,14 +8,14 @@ const MINUTE_MS = 60_000;
 const STEP_MS = 2 * MINUTE_MS;
 export const SLOT_MS = 30 * MINUTE_MS;
 
-/** Half an hour of a site's day, as its policy would have lived it. */
+/** One simulated half hour of a site's day. */
 export interface Slot {
   readonly fromMs: number;
   readonly pvW: number;
   readonly loadW: number;
-  /** Share of it in which it trains. */
+  /** The fraction of the slot spent training. */
   readonly trains: number;
-  /** What training takes of sun and battery, and in all. */
+  /** Training energy from solar and battery, and in total. */
   readonly sunWh: number;
   readonly computeWh: number;
   readonly batteryPercent: number | undefined;
@@ -32,17 +32,17 @@ export interface Rehearsal {
     | undefined;
 }
 
-/** What clouds let through: as the site file says, and as usual where it names a service. */
+/** The fraction of clear-sky irradiance: from the site file, or 0.7 if the file names a weather service. */
 export const assumedCloudFactor = ({ weather }: Site): number =>
   weather.kind === 'clear-sky' ? weather.cloudFactor : 0.7;
 
-/** Of its grid, in g/kWh: as the site file says, and the world's average where it names a service. */
+/** Grid carbon intensity in g/kWh: from the site file, or the world average if the file names a service. */
 export const assumedIntensity = ({ grid: { intensity } }: Site): number =>
   intensity.kind === 'constant' ? intensity.gPerKWh : 475;
 
 /**
- * What a site's machine would do between two moments, by its policy, the sun, an average household and clouds that let a stated share through. The battery begins
- * half full, a day before, so that its charge is its own.
+ * Simulates a site's energy policy over a time range, with an average household and a fixed cloud factor. The
+ * simulation starts a day early with a half-full battery, so that the initial charge does not matter.
  */
 export function rehearse(site: Site, fromMs: number, toMs: number): Rehearsal {
   const cloudFactor = assumedCloudFactor(site);
@@ -75,7 +75,7 @@ export function rehearse(site: Site, fromMs: number, toMs: number): Rehearsal {
   let starts = 0;
   let best: Rehearsal['best'];
   for (let nowMs = startMs; nowMs < toMs; nowMs += STEP_MS) {
-    // What stops it besides the sun (who uses the machine, signals) nobody knows beforehand.
+    // User activity and grid signals cannot be predicted, so they are left out.
     const now = home.now(nowMs, Math.max(site.machine.idleW, powerW));
     const decision = decide(now, {}, { policy: site.policy, timeZone: site.location.timeZone }, memory, nowMs);
     memory = decision.memory;
@@ -85,7 +85,7 @@ export function rehearse(site: Site, fromMs: number, toMs: number): Rehearsal {
     home.advance(nowMs + STEP_MS, powerW);
     if (nowMs < fromMs) continue;
     const { pvW, loadW } = seen!;
-    // Any moment of daylight beats the night, when the household uses the least.
+    // Prefer any daylight moment to the night, when the household load is lowest.
     const isBetter = best === undefined || (best.pvW > 0 === pvW > 0 ? pvW - loadW > best.pvW - best.loadW : pvW > 0);
     if (isBetter) best = { atMs: nowMs, pvW, loadW, standing: decision.standing };
     const slotMs = Math.floor(nowMs / SLOT_MS) * SLOT_MS;
@@ -118,7 +118,7 @@ export function rehearse(site: Site, fromMs: number, toMs: number): Rehearsal {
   }));
   return {
     slots: mean,
-    // The first and the last slot may be parts.
+    // Count steps, since the first and last slot may be partial.
     trainedHours: slots.reduce((sum, { trains }) => sum + (trains * STEP_MS) / 3_600_000, 0),
     starts,
     computeWh,

@@ -1,7 +1,7 @@
 import { stringify } from 'yaml';
 import { type Answers, DEFAULT_RESERVE_PERCENT } from './questions.ts';
 
-/** `site.yaml` as a person would have written it: each part with a word about it. */
+/** Renders the setup answers as a commented `site.yaml`. */
 export function siteText(
   {
     name,
@@ -22,7 +22,7 @@ export function siteText(
   evcc?: { readonly host: string; readonly port: number },
 ): string {
   const lines = [
-    '# Written by `heliotrope provide`. Every key: docs/energy-policy.md and schema/site.schema.json.',
+    '# Written by `heliotrope provide`. All keys are described in docs/energy-policy.md and schema/site.schema.json.',
     `name: ${stringify(name).trim()}`,
     `location: { latitudeDeg: ${latitudeDeg}, longitudeDeg: ${longitudeDeg}, timeZone: ${timeZone} }`,
   ];
@@ -36,22 +36,22 @@ export function siteText(
   if (batteryWh > 0)
     lines.push(
       '',
-      '# reservePercent is yours: training never touches it.',
+      '# reservePercent is kept for the home: training never uses it.',
       `battery: { capacityWh: ${batteryWh}, chargeW: ${Math.round(batteryWh / 2)}, dischargeW: ${Math.round(batteryWh / 2)}, reservePercent: ${reservePercent} }`,
     );
   if (evcc !== undefined)
     lines.push(
       '',
-      '# evcc measures the home. Cars that charge with the sun come before training.',
+      '# evcc measures the home. Solar car charging takes priority over training.',
       `evcc: { host: ${JSON.stringify(evcc.host)}, port: ${evcc.port}, vehiclesFirst: true, cheapHours: false }`,
     );
   lines.push(
     '',
-    '# What this machine draws.',
+    '# Power draw of this machine, in W.',
     `machine: { idleW: ${Math.min(40, Math.round(0.2 * trainW))}, trainW: ${trainW} }`,
     '',
     evcc === undefined
-      ? '# Devices that measure the home: heliotrope meters list. Without one, sun and household are estimated.'
+      ? '# Devices that measure the home: heliotrope meters list. Without one, solar power and household load are estimated.'
       : '# Other devices that measure the home: heliotrope meters list.',
     meters.length === 0 ? 'meters: []' : 'meters:',
     ...meters.map((meter) => `  - ${JSON.stringify(meter)}`),
@@ -65,7 +65,7 @@ export function siteText(
     const stop = Math.min(90, Math.max(30, reservePercent + 10));
     lines.push(`  batteryStartPercent: ${Math.max(60, Math.min(95, stop + 20))}`, `  batteryStopPercent: ${stop}`);
   } else if (reservePercent !== DEFAULT_RESERVE_PERCENT) {
-    // A battery that only a meter knows has no `battery` section to hold its reserve.
+    // A battery that is known only from a meter has no `battery` section for its reserve.
     const stop = Math.min(99, Math.max(30, reservePercent));
     lines.push(`  batteryStartPercent: ${Math.max(60, Math.min(100, stop + 20))}`, `  batteryStopPercent: ${stop}`);
   }

@@ -1,4 +1,4 @@
-/** A place for each time zone's name, to begin with: the city that it is called after. Its owner can do better. */
+/** The default location for each time zone: the city that it is named after. */
 const PLACES: Readonly<Record<string, readonly [latitudeDeg: number, longitudeDeg: number]>> = {
   'Africa/Cairo': [30.04, 31.24],
   'Africa/Casablanca': [33.57, -7.59],
@@ -73,7 +73,7 @@ const PLACES: Readonly<Record<string, readonly [latitudeDeg: number, longitudeDe
 
 export const systemTimeZone = (): string => Intl.DateTimeFormat().resolvedOptions().timeZone;
 
-/** @returns undefined for a zone that is called after no place here */
+/** @returns undefined for a time zone that is not in the table */
 export function placeOf(timeZone: string): { readonly latitudeDeg: number; readonly longitudeDeg: number } | undefined {
   const place = Object.hasOwn(PLACES, timeZone) ? PLACES[timeZone] : undefined;
   return place === undefined ? undefined : { latitudeDeg: place[0], longitudeDeg: place[1] };

@@ -47,7 +47,7 @@ describe('heliotrope deploy', () => {
   });
 
   it('refuses a script that is not named as one, and Kubernetes without an image', () => {
-    expect(() => run('torchrun', ['train.py'])).toThrow('name it with --script');
-    expect(() => run('trainjob', [])).toThrow('--image names none');
+    expect(() => run('torchrun', ['train.py'])).toThrow('pass it with --script');
+    expect(() => run('trainjob', [])).toThrow('--image is missing');
   });
 });

@@ -139,7 +139,7 @@ it.each([
     ['services:', `services:\n${Array.from({ length: 101 }, (_, i) => `  s${i}: { image: x }`).join('\n')}`],
     /:2:\d+: services.*more than 100 keys/,
   ],
-  ['a megabyte', ['services:', `# ${'x'.repeat(1e6)}\nservices:`], /an SDL has 262144 at most/],
+  ['a megabyte', ['services:', `# ${'x'.repeat(1e6)}\nservices:`], /the limit for an SDL file is 262144/],
   [
     'several services',
     [

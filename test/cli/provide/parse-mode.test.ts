@@ -14,7 +14,9 @@ it.each([
 ])('the mode %s', (text, mode) => expect(parseMode('--mode', text)).toBe(mode));
 
 it.each(['green', '', 'toString', 'sun only'])('%j is no mode, and the four are named', (text) =>
-  expect(() => parseMode('--mode', text)).toThrow(/is no mode\. Give one of: off, sun, sun-and-battery, always\./),
+  expect(() => parseMode('--mode', text)).toThrow(
+    /is not a valid mode\. Use one of: off, sun, sun-and-battery, always\./,
+  ),
 );
 
 it.each(['sun', 'sun-only', 'sun-and-battery', 'sun-battery'])('the site file and the API accept %s too', (mode) => {

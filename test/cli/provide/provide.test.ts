@@ -132,7 +132,7 @@ it('asks what is not given, takes the usual answer for an empty line, and asks a
     batteryWh: 10_000,
     mode: 'sun-and-battery',
   });
-  expect(asked.filter((question) => question.includes('How big are the panels'))).toHaveLength(2);
+  expect(asked.filter((question) => question.includes('Peak power of the solar panels'))).toHaveLength(2);
 });
 
 it('a day as a terminal shows it: 48 columns, sun and training where they are, and now', () => {
@@ -189,7 +189,7 @@ describe('the service', () => {
     expect(service.files.map(({ content }) => content).join('\n')).toMatch(/join.*--name.*home.*--site/s);
   });
 
-  it('is installed and taken away without a trace', async () => {
+  it('is installed and taken away Uninstalled completely', async () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-provide-'));
     const bin = path.join(folder, 'bin');
     const calls = path.join(folder, 'calls');
@@ -227,7 +227,7 @@ describe('the service', () => {
     mkdirSync(path.join(folder, 'state/islands/tiny-0123abcd-home'), { recursive: true });
     writeFileSync(path.join(folder, 'state/island.key'), 'key');
     const gone = await run(['provide', '--uninstall'], folder, env);
-    expect([gone.status, gone.stdout]).toEqual([0, expect.stringContaining('without a trace')]);
+    expect([gone.status, gone.stdout]).toEqual([0, expect.stringContaining('Uninstalled completely')]);
     expect(readFileSync(calls, 'utf8')).toMatch(/--user disable --now heliotrope-home\.service/);
     expect([existsSync(unit), existsSync(path.join(folder, 'state'))]).toEqual([false, false]);
     expect(readdirSync(path.join(folder, 'user/.config/systemd/user'))).toEqual([]);
@@ -251,7 +251,7 @@ describe('the service', () => {
     const gone = await run(['provide', '--uninstall'], folder, env);
     expect([gone.status, gone.stdout]).toEqual([
       0,
-      'Gone, with all of the island attic. The key of this machine stays: other islands of it have 3 runs.\n',
+      'Uninstalled, with all data of the island attic. The key of this machine is kept: other islands use it for 3 runs.\n',
     ]);
     expect(readdirSync(islands).toSorted()).toEqual(others.toSorted());
     expect(existsSync(key)).toBe(true);

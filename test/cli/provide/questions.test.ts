@@ -38,7 +38,7 @@ describe('the location', () => {
   });
 
   it.each(['Nowhere-on-Sea', 'Berlin, FR', ',', '100, 10'])('refuses %j', (text) =>
-    expect(() => parsePlace('--town', text, 'UTC')).toThrow(/Give (a nearby town|degrees)/),
+    expect(() => parsePlace('--town', text, 'UTC')).toThrow(/Use (a nearby town|degrees)/),
   );
 
   it('takes the time zone from the town unless one is given', async () => {

@@ -7,16 +7,16 @@ export interface Batch {
   /** Token ids [batch, context], or features [batch, …]. */
   readonly input: BigInt64Array | Float32Array;
   readonly shape: readonly number[];
-  /** The next token at each position [batch · context], classes [batch], or numbers to predict [batch, n]. */
+  /** The next token at each position [batch · context], classes [batch], or regression targets [batch, n]. */
   readonly targets: BigInt64Array | Float32Array;
   readonly targetShape: readonly number[];
   /** Loss weight of each output row: 0 masks a target (padding, a prompt). */
   readonly weights: Float32Array;
-  /** Σ weights. */
+  /** Sum of the weights. */
   readonly count: number;
 }
 
-/** A list whose batches may be made on demand, so that only one is in memory. An array is one, too. */
+/** A list of batches that may be built lazily, so that only one is in memory. An array is also a BatchList. */
 export interface BatchList extends Iterable<Batch> {
   readonly length: number;
   at(index: number): Batch | undefined;
@@ -30,10 +30,12 @@ export const batchList = (length: number, make: (index: number) => Batch): Batch
   },
 });
 
-/** Examples by their number, for whoever draws them at random. */
+/** Random access to examples by index, for callers that do their own sampling. */
 export interface ExampleReader {
   readonly count: number;
-  /** A batch of `rows` rows, as many of them masked as are not filled. The loss of each example is a mean, so that all weigh alike. */
+  /**
+   * A batch of `rows` rows; unfilled rows are masked. Each example's loss is a mean, so all examples have equal weight.
+   */
   read(numbers: readonly number[], rows: number): Batch;
 }
 
@@ -41,11 +43,11 @@ export interface ExampleReader {
 export type BatchSource = (step: number) => Batch;
 
 /**
- * Where windows of a token stream begin, in epochs: each epoch starts at another offset, cuts the stream into windows
- * that do not overlap and visits them in a new random order (of a long stream, chapter by chapter).
+ * Start offsets of training windows in a token stream. Each epoch starts at a random offset, splits the stream into
+ * non-overlapping windows and shuffles them (block by block for a long stream).
  *
- * @param length tokens of the stream, at least `context + 1`
- * @returns the place of window number `index` (from 0)
+ * @param length tokens in the stream, at least `context + 1`
+ * @returns a function from a window's index (from 0) to its offset
  */
 export function windowStarts(length: number, context: number, seed: number): (index: number) => number {
   const windowsPerEpoch = Math.max(1, Math.floor((length - context) / context));
@@ -59,7 +61,7 @@ export function windowStarts(length: number, context: number, seed: number): (in
   };
 }
 
-/** Draws windows of a token stream, see {@link windowStarts}. */
+/** Samples windows of a token stream; see {@link windowStarts}. */
 export function batchesOf(stream: TokenStream, batch: number, context: number, seed: number): BatchSource {
   const start = windowStarts(stream.length, context, seed);
   return (step) => {
@@ -69,9 +71,9 @@ export function batchesOf(stream: TokenStream, batch: number, context: number, s
 }
 
 /**
- * Draws whole documents, one a row, cut or padded to the context: padding is masked.
+ * Samples one document per row, truncated or padded to the context length. Padding is masked.
  *
- * @param documents where each document begins in the stream; the last one ends with it
+ * @param documents start offset of each document; the last one ends with the stream
  */
 export function documentBatchesOf(
   stream: TokenStream,
@@ -93,7 +95,7 @@ export function documentBatchesOf(
     );
 }
 
-/** Documents by their number, cut to the context. */
+/** Random access to documents, truncated to the context length. */
 export const documentsByNumber = (stream: TokenStream, documents: Float64Array, context: number): ExampleReader => ({
   count: documents.length,
   read(numbers, rows) {
@@ -108,16 +110,19 @@ export const documentsByNumber = (stream: TokenStream, documents: Float64Array, 
   },
 });
 
-/** Tokens that stay in one chapter of a long stream: sixteen pieces of what a coordinator delivers, or thirty-two where a token has four bytes. */
-const STRETCH_TOKENS = 2 ** 20;
+/**
+ * Tokens per contiguous segment of the block shuffle. A block then spans 16 of the pieces that a coordinator delivers,
+ * or 32 with four-byte tokens.
+ */
+const SEGMENT_TOKENS = 2 ** 20;
 
-/** Offset and order of an epoch, the newest one kept. @param tokens of each of the `count` */
+/** The offset and shuffle order of an epoch; the latest is cached. @param tokens per item */
 function epochs(count: number, tokens: number, seed: number, offsetOf: (epoch: number) => number) {
   let cached = { epoch: -1, offset: 0, order: (index: number): number => index };
-  const stretch = Math.max(1, Math.round(STRETCH_TOKENS / tokens));
+  const segment = Math.max(1, Math.round(SEGMENT_TOKENS / tokens));
   return (epoch: number) => {
     if (cached.epoch !== epoch)
-      cached = { epoch, offset: offsetOf(epoch), order: chapters(count, stretch, seed, epoch) };
+      cached = { epoch, offset: offsetOf(epoch), order: chapters(count, segment, seed, epoch) };
     return cached;
   };
 }
@@ -128,7 +133,10 @@ const documentAt = (stream: TokenStream, documents: Float64Array, place: number,
   return stream.read(begin, Math.min(context + 1, end - begin));
 };
 
-/** How many targets each document has left once it is cut to the context: prompts have none, and may fill it. */
+/**
+ * The number of loss targets in each document after truncation. Prompt tokens are not targets, and may fill the
+ * context.
+ */
 export const targetsOfDocuments = (stream: TokenStream, documents: Float64Array, context: number): readonly number[] =>
   Array.from(documents, (_, place) =>
     documentAt(stream, documents, place, context)
@@ -136,16 +144,16 @@ export const targetsOfDocuments = (stream: TokenStream, documents: Float64Array,
       .reduce((count, id) => count + (isMasked(id) ? 0 : 1), 0),
   );
 
-/** Windows of a stream in order, `batch` at a time; rows that pad the last batch are masked. */
+/** Windows of a stream in order, `batch` at a time. Padding rows of the last batch are masked. */
 export function evaluationBatches(stream: TokenStream, batch: number, context: number, maxTokens: number): BatchList {
   const all = Math.floor((stream.length - 1) / context);
   const windows = Math.max(1, Math.min(all, Math.floor(maxTokens / context)));
-  // Spread over the whole held-out text when it is longer than what is evaluated.
+  // If the held-out text exceeds `maxTokens`, sample it evenly.
   const start = (i: number): number => Math.floor((i * all) / windows) * context;
   return inBatches(windows, batch, context, (i) => stream.read(start(i), context + 1));
 }
 
-/** As {@link evaluationBatches} for whole documents, spread over all of them. */
+/** Like {@link evaluationBatches}, with evenly sampled whole documents. */
 export function documentEvaluationBatches(
   stream: TokenStream,
   documents: Float64Array,
@@ -164,7 +172,7 @@ const inBatches = (count: number, batch: number, context: number, read: (row: nu
     return tokenBatch(rows, batch, context);
   });
 
-/** Inputs are a row's tokens without the last, targets those without the first. Padding is masked. */
+/** Next-token prediction: inputs omit each row's last token, and targets its first. Padding is masked. */
 export function tokenBatch(rows: readonly Uint32Array[], batch: number, context: number): Batch {
   const input = new BigInt64Array(batch * context);
   const targets = new BigInt64Array(batch * context);

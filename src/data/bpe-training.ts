@@ -19,11 +19,11 @@ export interface TokenizerJson {
 }
 
 /**
- * Learns a vocabulary: the 256 bytes, then the most frequent pairs (ties by the smaller pair of ids), then
+ * Trains a vocabulary: the 256 bytes, then the most frequent pairs (ties go to the smaller pair of ids), then
  * `<|endoftext|>`.
  *
  * @param vocabularySize at least 257
- * @param tooFew what to do when the texts have too few repeated pairs for so many tokens: refuse, or be content with fewer
+ * @param tooFew if the texts have too few repeated pairs for that size: throw, or return a smaller vocabulary
  * @throws HelioError HELIO-1004
  */
 export function trainBpe(
@@ -41,7 +41,7 @@ export function trainBpe(
       throw new HelioError(
         'HELIO-1004',
         `tokenizer.vocabularySize ${vocabularySize} is more than the corpus supports: it has repeated pairs for ${symbols.length + 1} tokens.`,
-        `Ask for at most ${symbols.length + 1}, or give more text.`,
+        `Set it to at most ${symbols.length + 1}, or add more text.`,
       );
     }
     merges.push(`${symbols[pair[0]]} ${symbols[pair[1]]}`);
@@ -71,7 +71,7 @@ class PairLearner {
   constructor(words: readonly Word[]) {
     this.#words = words;
     words.forEach(({ ids, count }, index) => {
-      for (let i = 0; i + 1 < ids.length; i++) this.#found(ids[i]! * PAIR + ids[i + 1]!, count, index);
+      for (let i = 0; i + 1 < ids.length; i++) this.#increment(ids[i]! * PAIR + ids[i + 1]!, count, index);
     });
     for (const [pair, count] of this.#counts) this.#heap.push(count, pair);
   }
@@ -98,17 +98,17 @@ class PairLearner {
           next.push(ids[i]!);
           continue;
         }
-        // Pairs of a neighbour and a part become pairs of the neighbour and the merged token.
+        // Each neighbor now forms a pair with the merged token instead of with one of its halves.
         const before = next.at(-1);
         if (before !== undefined) {
-          this.#lost(before * PAIR + left, count);
-          this.#found(before * PAIR + id, count, index);
+          this.#decrement(before * PAIR + left, count);
+          this.#increment(before * PAIR + id, count, index);
           grown.add(before * PAIR + id);
         }
         const after = ids[i + 2];
         if (after !== undefined) {
-          this.#lost(right * PAIR + after, count);
-          this.#found(id * PAIR + after, count, index);
+          this.#decrement(right * PAIR + after, count);
+          this.#increment(id * PAIR + after, count, index);
           grown.add(id * PAIR + after);
         }
         next.push(id);
@@ -121,19 +121,19 @@ class PairLearner {
     for (const pair of grown) this.#heap.push(this.#counts.get(pair)!, pair);
   }
 
-  #found(pair: number, count: number, index: number): void {
+  #increment(pair: number, count: number, index: number): void {
     this.#counts.set(pair, (this.#counts.get(pair) ?? 0) + count);
     const holders = this.#wordsWith.get(pair);
     if (holders === undefined) this.#wordsWith.set(pair, [index]);
     else if (holders.at(-1) !== index) holders.push(index);
   }
 
-  #lost(pair: number, count: number): void {
+  #decrement(pair: number, count: number): void {
     this.#counts.set(pair, (this.#counts.get(pair) ?? 0) - count);
   }
 }
 
-/** A binary heap of pairs: the largest count first, among equals the smaller pair. */
+/** A max-heap of pairs by count. Ties go to the smaller pair. */
 class PairHeap {
   readonly #items: { readonly count: number; readonly pair: number }[] = [];
 
@@ -143,10 +143,10 @@ class PairHeap {
     let at = items.length;
     items.push(item);
     while (at > 0) {
-      const above = (at - 1) >> 1;
-      if (!precedes(item, items[above]!)) break;
-      items[at] = items[above]!;
-      at = above;
+      const parent = (at - 1) >> 1;
+      if (!precedes(item, items[parent]!)) break;
+      items[at] = items[parent]!;
+      at = parent;
     }
     items[at] = item;
   }
@@ -158,12 +158,12 @@ class PairHeap {
     if (last === undefined || items.length === 0) return top;
     let at = 0;
     for (;;) {
-      let below = 2 * at + 1;
-      if (below >= items.length) break;
-      if (below + 1 < items.length && precedes(items[below + 1]!, items[below]!)) below++;
-      if (!precedes(items[below]!, last)) break;
-      items[at] = items[below]!;
-      at = below;
+      let child = 2 * at + 1;
+      if (child >= items.length) break;
+      if (child + 1 < items.length && precedes(items[child + 1]!, items[child]!)) child++;
+      if (!precedes(items[child]!, last)) break;
+      items[at] = items[child]!;
+      at = child;
     }
     items[at] = last;
     return top;
@@ -175,7 +175,7 @@ const precedes = (
   b: { readonly count: number; readonly pair: number },
 ): boolean => a.count > b.count || (a.count === b.count && a.pair < b.pair);
 
-/** A pair of ids as one number. */
+/** Base for encoding a pair of ids as one number. */
 const PAIR = 2 ** 26;
 
 function countWords(texts: Iterable<string>): readonly Word[] {

@@ -2,31 +2,32 @@ import { HelioError } from '../util/errors.ts';
 import { type Batch, type BatchList, type BatchSource, batchList, type ExampleReader } from './batches.ts';
 import { permutation } from './permutation.ts';
 
-/** Examples of a fixed size, each with a class or with numbers to predict. */
+/** Fixed-size examples, each with a class label or regression targets. */
 export interface ExampleSet {
   readonly count: number;
   /** Shape of one example: [features], or [channels, height, width]. */
   readonly shape: readonly number[];
-  /** Row by row. A table's are float64, so that large values such as time stamps keep their digits until they are scaled. */
+  /**
+   * Row-major. Tables use float64, so that large values such as timestamps keep their precision until they are scaled.
+   */
   readonly features: Float32Array | Float64Array;
-  /** A class each, or `outputs` numbers each. */
+  /** One class, or `outputs` regression targets, per example. */
   readonly targets: BigInt64Array | Float64Array;
-  /** Classes, or numbers to predict. */
+  /** The number of classes or regression targets. */
   readonly outputs: number;
 }
 
-/** Examples that are read one by one: those of a set, or those that are delivered in pieces. */
+/** Row access to examples, either in an {@link ExampleSet} or delivered by the coordinator. */
 export interface ExampleRows {
   readonly shape: readonly number[];
   readonly outputs: number;
-  /** Whether numbers are to be predicted, and no class. */
+  /** True for regression, false for classification. */
   readonly numeric: boolean;
   features(row: number): ArrayLike<number>;
-  /** A class, or `outputs` numbers. */
+  /** A class, or `outputs` regression targets. */
   targets(row: number): ArrayLike<number>;
 }
 
-/** The rows of a set. */
 export function rowsOfSet({ features, targets, shape, outputs }: ExampleSet): ExampleRows {
   const size = sizeOf({ shape });
   const common = { shape, outputs, features: (row: number) => features.subarray(row * size, (row + 1) * size) };
@@ -35,16 +36,16 @@ export function rowsOfSet({ features, targets, shape, outputs }: ExampleSet): Ex
     : { ...common, numeric: false, targets: (row) => [Number(targets[row])] };
 }
 
-/** How many of the first `count` documents or rows are held out: always the share that was asked for, rounded down. */
+/** How many of the first `count` documents or rows are held out: `count · share`, rounded down. */
 export const heldOutOfFirst = (count: number, share: number): number => Math.floor(count * share + ROUNDING);
-/** Products such as 1,000 · 0.007 may come out a little below the whole number that they are. */
+/** Floating-point products such as 1,000 · 0.007 can fall just below the exact integer. */
 const ROUNDING = 1e-6;
 
 /** Whether row or document `index` is held out: with 0.1 the tenth, the twentieth, and so on. */
 export const isHeldOut = (index: number, share: number): boolean =>
   heldOutOfFirst(index + 1, share) > heldOutOfFirst(index, share);
 
-/** Row numbers of the training and held-out part, evenly spread. */
+/** Row indexes of the training and validation splits. Validation rows are evenly spaced. */
 export function splitExamples(
   count: number,
   share: number,
@@ -54,11 +55,11 @@ export function splitExamples(
   return { training: rows.filter((i) => !held(i)), validation: rows.filter(held) };
 }
 
-/** Rows of one shard: `count` runs of nearly equal length. */
+/** The rows of shard `index`, one of `count` contiguous ranges of nearly equal length. */
 export const shardOfRows = (rows: Uint32Array, index: number, count: number): Uint32Array =>
   rows.subarray(Math.floor((rows.length * index) / count), Math.floor((rows.length * (index + 1)) / count));
 
-/** Draws rows in epochs, each in a new random order. */
+/** Samples batches of rows, reshuffled in each epoch. */
 export function exampleBatchesOf(set: ExampleRows, rows: Uint32Array, batch: number, seed: number): BatchSource {
   let cached = { epoch: -1, order: (index: number): number => index };
   const row = (index: number): number => {
@@ -74,7 +75,7 @@ export function exampleBatchesOf(set: ExampleRows, rows: Uint32Array, batch: num
     );
 }
 
-/** Rows by their number. */
+/** Random access to rows by index. */
 export const rowsByNumber = (set: ExampleRows, rows: Uint32Array): ExampleReader => ({
   count: rows.length,
   read: (numbers, batch) =>
@@ -85,9 +86,14 @@ export const rowsByNumber = (set: ExampleRows, rows: Uint32Array): ExampleReader
     ),
 });
 
-/** At most `most` rows, evenly spread; rows that pad the last batch are masked. */
-export function exampleEvaluationBatches(set: ExampleRows, rows: Uint32Array, batch: number, most: number): BatchList {
-  const count = Math.min(rows.length, Math.max(1, most));
+/** At most `maxRows` evenly spaced rows. Padding rows of the last batch are masked. */
+export function exampleEvaluationBatches(
+  set: ExampleRows,
+  rows: Uint32Array,
+  batch: number,
+  maxRows: number,
+): BatchList {
+  const count = Math.min(rows.length, Math.max(1, maxRows));
   const chosen = Array.from({ length: count }, (_, i) => rows[Math.floor((i * rows.length) / count)]!);
   return batchList(Math.ceil(count / batch), (b) => exampleBatch(set, chosen.slice(b * batch, (b + 1) * batch), batch));
 }
@@ -110,23 +116,26 @@ function exampleBatch(set: ExampleRows, rows: readonly number[], batch: number):
 }
 
 /**
- * Standardization: (x − mean) / deviation. It is measured once for a run, on the coordinator's training rows, so that
- * every island uses the same.
+ * Standardization: (x − mean) / standard deviation. The coordinator computes it once from its training rows, and all
+ * islands use it.
  */
 export interface Scaling {
   readonly mean: readonly number[];
   readonly deviation: readonly number[];
 }
 
-/** Mean and deviation of each of `groups` equal parts of an example, over the given rows. */
+/**
+ * Mean and standard deviation over the given rows, for each of `groups` equal parts of an example (columns or
+ * channels).
+ */
 export const measureScaling = (set: ExampleSet, rows: Uint32Array, groups: number): Scaling =>
   measure(set.features, sizeOf(set), rows, groups);
 
-/** Mean and deviation of each number to predict. */
+/** Mean and standard deviation of each regression target. */
 export const measureTargets = ({ targets, outputs }: ExampleSet, rows: Uint32Array): Scaling =>
   measure(numbersOf(targets), outputs, rows, outputs);
 
-/** In two passes, so that a large mean does not cancel the digits of the variance. */
+/** Uses two passes to avoid catastrophic cancellation in the variance. */
 function measure(values: Float32Array | Float64Array, size: number, rows: Uint32Array, groups: number): Scaling {
   const each = size / groups;
   const n = rows.length * each;
@@ -150,7 +159,7 @@ function measure(values: Float32Array | Float64Array, size: number, rows: Uint32
 /** Scales features in place. */
 export const applyScaling = (set: ExampleSet, scaling: Scaling): void => scale(set.features, sizeOf(set), scaling);
 
-/** Scales numbers to predict in place. */
+/** Scales regression targets in place. */
 export const applyTargetScaling = (set: ExampleSet, scaling: Scaling): void =>
   scale(numbersOf(set.targets), set.outputs, scaling);
 
@@ -166,15 +175,15 @@ const sizeOf = ({ shape }: Pick<ExampleSet, 'shape'>): number => shape.reduce((p
 
 function numbersOf(targets: ExampleSet['targets']): Float64Array {
   if (targets instanceof Float64Array) return targets;
-  throw new TypeError('classes have no scale');
+  throw new TypeError('class labels cannot be scaled');
 }
 
-/** @throws HelioError HELIO-1003 when there are too few examples for a batch to be drawn from */
+/** @throws HelioError HELIO-1003 if there are no rows */
 export function checkExamples(rows: Uint32Array, what: string): void {
   if (rows.length > 0) return;
   throw new HelioError(
     'HELIO-1003',
     `${what} has no examples.`,
-    'Give more data, fewer islands, or another share to hold out.',
+    'Add data, use fewer islands, or change data.heldOut.',
   );
 }

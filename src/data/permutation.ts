@@ -1,7 +1,7 @@
 /**
- * A seeded permutation of 0 … count − 1 that needs no memory: a Feistel network over the next power of four, walked
- * until it falls inside the range (cycle walking, Black and Rogaway 2002). So a shuffled data set of any size resumes at
- * any place at once.
+ * A seeded permutation of 0 … count − 1 in constant memory: a Feistel network over the next power of four, applied
+ * until the result is in range (cycle walking, Black and Rogaway 2002). A shuffled data set of any size can therefore
+ * resume at any index.
  *
  * @param count at most 2⁵²
  */
@@ -13,49 +13,48 @@ export function permutation(count: number, ...seeds: readonly number[]): (index:
     let left = Math.floor(value / half);
     let right = value % half;
     for (const key of keys) [left, right] = [right, (left ^ mix(key, right)) & (half - 1)];
-    // A shift by 31 bits at most: half is at most 2²⁶.
+    // The bitwise operations fit in 32 bits because `half` is at most 2²⁶.
     return (left >>> 0) * half + (right >>> 0);
   };
   return (index) => {
-    // From outside the walk may never come inside.
-    if (!(index >= 0 && index < count)) throw new RangeError(`There is no place ${index} among ${count}.`);
+    // Cycle walking from an out-of-range index might never terminate.
+    if (!(index >= 0 && index < count)) throw new RangeError(`Index ${index} is out of range for ${count} items.`);
     let value = once(index);
     while (value >= count) value = once(value);
     return value;
   };
 }
 
-/** Stretches of a chapter. */
-const STRETCHES = 16;
+const SEGMENTS_PER_BLOCK = 16;
 
 /**
- * The same for a sequence that may be longer than what can be held: in chapters, one after the other. A chapter is sixteen stretches of neighbours, drawn from all
- * of the sequence, and its places are visited in random order. So whoever reads by this order needs one chapter at a time. A sequence of no more than one
- * chapter is shuffled as a whole.
+ * A block shuffle for sequences too long to hold in memory. Each block consists of 16 contiguous segments drawn at
+ * random from the whole sequence, and is shuffled internally, so a reader needs only one block at a time. A sequence of
+ * up to one block is shuffled as a whole.
  *
- * @param stretch neighbours that stay in one chapter
+ * @param segment length of a segment
  */
-export function chapters(count: number, stretch: number, ...seeds: readonly number[]): (index: number) => number {
-  const whole = Math.floor(count / stretch);
-  if (whole <= STRETCHES) return permutation(count, ...seeds);
+export function chapters(count: number, segment: number, ...seeds: readonly number[]): (index: number) => number {
+  const whole = Math.floor(count / segment);
+  if (whole <= SEGMENTS_PER_BLOCK) return permutation(count, ...seeds);
   const drawn = permutation(whole, ...seeds);
-  const length = STRETCHES * stretch;
+  const length = SEGMENTS_PER_BLOCK * segment;
   let cached = { chapter: -1, order: (place: number): number => place };
   return (index) => {
     const chapter = Math.floor(index / length);
     const begin = chapter * length;
-    // What is left of the sequence behind its last whole stretch stays there: it is the end of the last chapter.
+    // The remainder after the last whole segment belongs to the last block.
     const size = Math.min(length, count - begin);
     if (cached.chapter !== chapter) cached = { chapter, order: permutation(size, ...seeds, chapter + 1) };
     const place = begin + cached.order(index - begin);
-    const number = Math.floor(place / stretch);
-    return number < whole ? drawn(number) * stretch + (place % stretch) : place;
+    const number = Math.floor(place / segment);
+    return number < whole ? drawn(number) * segment + (place % segment) : place;
   };
 }
 
 const ROUNDS = 6;
 
-/** The finalizer of MurmurHash3 over both words. */
+/** Mixes two words with the MurmurHash3 finalizer. */
 function mix(hash: number, value: number): number {
   let h = Math.imul(hash ^ (value | 0) ^ Math.imul(Math.floor(value / 2 ** 32) | 0, 0x9e3779b1), 0x85ebca6b);
   h = Math.imul(h ^ (h >>> 13), 0xc2b2ae35);

@@ -1,6 +1,6 @@
 import { counted } from '../formats/problems.ts';
 
-/** Different findings that are kept. Field names come from the data, so there could be any number. */
+/** Limit on distinct findings. They contain field names from the data, so their number is otherwise unbounded. */
 const MAX_FINDINGS = 40;
 
 /** Counts what a reader drops, converts or guesses, so that each finding is reported once. */

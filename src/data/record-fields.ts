@@ -16,7 +16,7 @@ export function foldField(name: string): string {
   return folded;
 }
 
-/** Every record is asked for the same few dozen names. */
+/** Cached because every record is queried for the same few dozen names. */
 const FOLDED = new Map<string, string>();
 
 /** Merged data sets fill the fields of the other layouts with null, "" or []. */
@@ -64,7 +64,7 @@ export class RecordFields {
         throw new HelioError(
           'HELIO-1003',
           `${this.#source} has both ${shownName(filled[0]!.name)} and ${shownName(filled[1]!.name)}.`,
-          'Remove one, or name the text exactly: data.field.',
+          'Remove one, or set data.field to the exact name of the text field.',
         );
       if (filled.length > 0) return exact ?? filled[0];
     }

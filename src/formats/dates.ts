@@ -174,7 +174,7 @@ function orderEvidence(cells: Iterable<unknown>): Partial<Record<DateOrder | 'am
   return found;
 }
 
-/** The order that all telling cells agree on, if there are any and they agree. */
+/** The order that all unambiguous cells agree on, if there are any and they agree. */
 export function evidentDateOrder(cells: Iterable<unknown>): DateOrder | undefined {
   const { 'day-first': day, 'month-first': month } = orderEvidence(cells);
   return (day === undefined) === (month === undefined) ? undefined : day === undefined ? 'month-first' : 'day-first';

@@ -62,7 +62,7 @@ export function numberReadings(cell: unknown): Readings | undefined {
   return Number.isFinite(point) || Number.isFinite(comma) ? { '.': point, ',': comma } : undefined;
 }
 
-/** The decimal mark that all telling cells agree on, if there are any and they agree. */
+/** The decimal mark that all unambiguous cells agree on, if there are any and they agree. */
 export function decimalMarkOf(cells: Iterable<unknown>): DecimalMark | undefined {
   let [point, comma] = [false, false];
   for (const cell of cells) {
@@ -74,7 +74,7 @@ export function decimalMarkOf(cells: Iterable<unknown>): DecimalMark | undefined
   return point === comma ? undefined : point ? '.' : ',';
 }
 
-/** What a file tells about its ambiguous numbers. A `RawTable` is one. */
+/** Properties of a file that help to read its ambiguous numbers. A `RawTable` is one. */
 export interface NumberContext {
   readonly separator?: string | undefined;
   /** The mark of the unambiguous numbers in the file. */
@@ -129,7 +129,7 @@ export function parseNumbers(cells: readonly unknown[], options: NumberOptions):
   return { values, missing, invalid, notices };
 }
 
-/** The decimal mark of a column in which no single cell tells it. */
+/** The decimal mark of a column in which every cell is ambiguous. */
 function inferMark(
   cells: readonly unknown[],
   ambiguous: readonly number[],

@@ -11,7 +11,7 @@ export interface Source {
 export const TABLE_LIMITS = {
   columns: 200_000,
   lineBytes: 2 ** 24,
-  /** Of a text table or a workbook, after decompression. */
+  /** Size of a text table or workbook, after decompression. */
   bytes: 2 ** 29 - 24,
   /** Rows times columns. Every cell is held in memory. */
   cells: 2 ** 26,

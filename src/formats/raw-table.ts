@@ -9,7 +9,7 @@ import { isLabeledTotal, totalRows } from './totals.ts';
 
 /** One line of a text table, or one row of a sheet. */
 export interface TableRecord {
-  /** Where it begins in the file, from 1. */
+  /** The record's first line in the file, from 1. */
   readonly line: number;
   readonly cells: readonly Cell[];
 }

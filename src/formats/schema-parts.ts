@@ -14,9 +14,9 @@ export interface SchemaPart {
     readonly valueType?: SchemaPart;
     readonly options?: readonly SchemaPart[];
     readonly discriminator?: string;
-    /** Of an enum. */
+    /** For an enum. */
     readonly entries?: Readonly<Record<string, unknown>>;
-    /** Of a literal. */
+    /** For a literal. */
     readonly values?: readonly unknown[];
   };
   readonly isInt?: boolean;

@@ -5,9 +5,9 @@ import { knownKeys, type SchemaPart } from './schema-parts.ts';
 import { tidyYaml } from './yaml-text.ts';
 import { withTypedValues } from './yaml-values.ts';
 
-/** A file that a person writes: what is wrong in it is said with its line and column. */
+/** Describes a kind of hand-written YAML file. Errors in such a file are reported with line and column. */
 export interface YamlKind<S extends z.ZodType> {
-  /** Its name, for messages. */
+  /** The file name, for messages. */
   readonly file: string;
   readonly schema: S;
   readonly code: ErrorCode;
@@ -74,9 +74,14 @@ function parseExactly<S extends z.ZodType>(
     value = document.toJS({ maxAliasCount: 50 }) ?? {};
   } catch (cause) {
     const what = `${file}: ${(cause as Error).message.replace(/\.$/, '')}.`;
-    throw new HelioError(code, what, 'In YAML * and << refer to other values: put text with them in quotes.', {
-      cause,
-    });
+    throw new HelioError(
+      code,
+      what,
+      'In YAML, * and << refer to other values. Put text that contains them in quotes.',
+      {
+        cause,
+      },
+    );
   }
   if (isDeeperThan(MAX_DEPTH, value)) tooDeep(0);
   const parts = schema as unknown as SchemaPart;
@@ -96,42 +101,45 @@ function parseExactly<S extends z.ZodType>(
 
 type Issue = z.core.$ZodIssue;
 
-/** Of all that a schema refuses, what says most. */
+/** The most informative issue of a failed validation. */
 export interface Fault {
-  /** From the outermost key to the one that is wrong. */
+  /** The path to the invalid key. */
   readonly key: readonly PropertyKey[];
   readonly issue: Issue;
 }
 
-/** What to tell of a value that a schema refused; of unions within unions, of the alternative that was meant. */
+/** Picks the issue to report. For nested unions, it comes from the alternative that the user most likely meant. */
 export function firstFault({ issues }: z.ZodError): Fault {
-  const issue = telling(issues)!;
+  const issue = bestIssue(issues)!;
   return { issue, key: keyOf(issue) };
 }
 
-/** A key that is misspelt is missing as well: that it is unknown says more. Of alternatives, the one that got furthest says most. */
-function telling(issues: readonly Issue[]): Issue | undefined {
+/**
+ * Prefers an unknown key, because a misspelled key is also reported as missing. In a union, prefers the alternative
+ * that matched deepest.
+ */
+function bestIssue(issues: readonly Issue[]): Issue | undefined {
   const issue = issues.find(({ code }) => code === 'unrecognized_keys') ?? issues[0];
   if (issue?.code !== 'invalid_union') return issue;
-  const leaves = issue.errors.flatMap((alternative) => telling(alternative) ?? []);
+  const leaves = issue.errors.flatMap((alternative) => bestIssue(alternative) ?? []);
   const wanted = leaves.flatMap((leaf) => expectedBy(leaf) ?? []);
-  // A word that is none of those there are: they are named, with what else there may be.
+  // The value matches no keyword: list the keywords and the other accepted types.
   if (wanted.length === leaves.length && leaves.some(({ code }) => code === 'invalid_value'))
     return { ...leaves[0]!, path: issue.path, message: `expected ${[...new Set(wanted)].join(', or ')}` };
   const [best] = leaves.toSorted((a, b) => rank(b) - rank(a));
   return best === undefined ? issue : { ...best, path: [...issue.path, ...best.path] };
 }
 
-/** What an alternative wants that is another kind of value altogether. */
+/** What a union alternative expected, if the value is of a different type altogether. */
 const expectedBy = (issue: Issue): string | undefined =>
   issue.path.length === 0 && !isMissing(issue) && (issue.code === 'invalid_type' || issue.code === 'invalid_value')
     ? /expected (.+?)(?:, received .*)?$/.exec(issue.message)?.[1]
     : undefined;
 
-/** As deep as it goes; at one depth a wrong value, before a key that is missing, before keys that belong to another alternative. */
+/** Deeper issues rank higher. At equal depth, a wrong value outranks a missing key, which outranks unknown keys. */
 function rank(issue: Issue): number {
-  const says = issue.code === 'unrecognized_keys' ? 1 / (1 + issue.keys.length) : isMissing(issue) ? 1 : 2;
-  return keyOf(issue).length * 3 + says;
+  const weight = issue.code === 'unrecognized_keys' ? 1 / (1 + issue.keys.length) : isMissing(issue) ? 1 : 2;
+  return keyOf(issue).length * 3 + weight;
 }
 
 const keyOf = (issue: Issue): readonly PropertyKey[] =>
@@ -141,7 +149,7 @@ const isMissing = ({ message }: Issue): boolean => message.endsWith('received un
 
 const BOUNDS = { '>=': 'at least', '>': 'more than', '<=': 'at most', '<': 'less than' } as const;
 
-/** One sentence without its full stop. @param value what stands there, where that is no list and no mapping */
+/** One sentence without a final period. @param value the offending value, if it is a scalar */
 export function describeFault({ key, issue }: Fault, value?: unknown): string {
   const name = key.join('.') || 'the file';
   if (issue.code === 'unrecognized_keys') return `unknown key ${name}`;
@@ -154,7 +162,7 @@ export function describeFault({ key, issue }: Fault, value?: unknown): string {
   return `${name}${shown}: ${message}`;
 }
 
-/** The place and value of a key, or the place of the nearest parent that is there. */
+/** The source offset and value of a key, or the offset of its nearest existing parent. */
 function locate(
   root: unknown,
   key: readonly PropertyKey[],
@@ -182,22 +190,22 @@ type KeysAt = (path: readonly PropertyKey[]) => readonly string[];
 
 function remedy({ key, issue }: Fault, keysAt: KeysAt, published: string): string {
   const known = keysAt(issue.path);
-  const see = `See ${key[0] === undefined ? 'what there may be' : `"${String(key[0])}"`} in ${published}.`;
+  const see = `See ${key[0] === undefined ? 'the list of keys' : `"${String(key[0])}"`} in ${published}.`;
   if (issue.code !== 'unrecognized_keys' || known.length === 0) return see;
   const given = issue.keys[0]!;
-  // `hours` for `hoursPerDay`: the beginning of a name is more than a few letters in common.
+  // A prefix, such as `hours` for `hoursPerDay`, is a better match than a small edit distance.
   const longer =
     given.length >= 3 ? known.find((name) => name.toLowerCase().startsWith(given.toLowerCase())) : undefined;
   const nearest = known.toSorted((a, b) => editDistance(a, given) - editDistance(b, given))[0]!;
   const places = placesOf(given, issue.path, keysAt);
-  // A name that is right somewhere is seldom mistyped.
-  const mostEdits = Math.min(places.length === 0 ? 3 : 1, given.length - 1);
-  const meant = longer ?? (editDistance(nearest, given) <= mostEdits ? nearest : undefined);
+  // A key that is valid elsewhere is more likely misplaced than mistyped.
+  const maxEdits = Math.min(places.length === 0 ? 3 : 1, given.length - 1);
+  const meant = longer ?? (editDistance(nearest, given) <= maxEdits ? nearest : undefined);
   const elsewhere = places.length === 0 ? [] : [`There is a key ${given} ${places.join(' and ')}.`];
   return [...elsewhere, meant === undefined ? `Known here: ${known.join(', ')}.` : `Did you mean ${meant}?`].join(' ');
 }
 
-/** Where else a key is known: at the top, or one step down from there or from where it stands. */
+/** Other places where a key is valid: at the top level, or one level below the top or below its current position. */
 function placesOf(given: string, path: readonly PropertyKey[], keysAt: KeysAt): readonly string[] {
   const below = (parent: readonly PropertyKey[]) => keysAt(parent).map((key) => [...parent, key]);
   const paths = [[], ...below([]), ...(path.length === 0 ? [] : below(path))];
@@ -206,7 +214,7 @@ function placesOf(given: string, path: readonly PropertyKey[], keysAt: KeysAt): 
     .map((other) => (other.length === 0 ? 'at the top of the file' : `under ${other.join('.')}`));
 }
 
-/** Levenshtein's distance. */
+/** Levenshtein distance. */
 export function editDistance(a: string, b: string): number {
   let row = Array.from({ length: b.length + 1 }, (_, j) => j);
   for (let i = 1; i <= a.length; i++) {

@@ -240,7 +240,7 @@ it('what is dropped or guessed is reported once, with counts', () => {
     'The role "gpt" is read as "assistant": 1 message, first in a:1.',
     'Answers that a weight or a flag excludes are not trained on: 1 message, first in a:1.',
     'The unknown role "narrator" is not trained on: 1 message, first in a:1.',
-    'Left out because the assistant says nothing that is trained on: 1 record, first in a:2.',
+    'Left out because no assistant message is trained on: 1 record, first in a:2.',
     'Fields that are not trained on: "id" (1 record).',
   ]);
 });

@@ -119,9 +119,9 @@ describe('conversations in JSON Lines', () => {
   });
 
   it.each([
-    ['no role', [{ content: 'a' }], /x:1 is no conversation.*message 1 has no "role"/],
-    ['a number as content', [{ role: 'user', content: 3 }], /message 1 has a "content" that is no text/],
-    ['no assistant', [{ role: 'user', content: 'a' }], /the assistant says nothing/],
+    ['no role', [{ content: 'a' }], /x:1 is not a valid conversation.*message 1 has no "role"/],
+    ['a number as content', [{ role: 'user', content: 3 }], /message 1 has a "content" that is not text/],
+    ['no assistant', [{ role: 'user', content: 'a' }], /it has no assistant message/],
     ['too many', Array(1_001).fill({ role: 'assistant', content: 'a' }), /more than 1000 messages/],
   ])('are refused with their line: %s', (_, messages, message) => {
     expect(() => documentOf(JSON.stringify({ messages }), 'x:1', undefined)).toThrow(message);
@@ -141,7 +141,9 @@ describe('a chat template', () => {
 
   it('that takes no question alone says so', () => {
     const strict = templated("{{ raise_exception('a system prompt is needed') }}");
-    expect(() => questionOf(strict, 'Hello?')).toThrow(/to a question alone: a system prompt is needed\. Ask without/);
+    expect(() => questionOf(strict, 'Hello?')).toThrow(
+      /to a single user message: a system prompt is needed\. Run the command without/,
+    );
   });
 
   it('that cannot be read is refused', () => {

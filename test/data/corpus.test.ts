@@ -61,11 +61,7 @@ describe('reading a corpus', () => {
       () => file('cp1251.txt', Buffer.from([0xcf, 0xf0, 0xe8, 0xe2, 0xe5, 0xf2, 0x2c, 0x20, 0xec, 0xe8, 0xf0])),
       /another alphabet, such as Windows-1251.*Save it as UTF-8/,
     ],
-    [
-      'what is packed and does not say so',
-      () => file('packed.txt', gzipSync('text')),
-      /looks like gzip\. Give it the ending \.gz/,
-    ],
+    ['what is packed and does not say so', () => file('packed.txt', gzipSync('text')), /looks like gzip\. Append \.gz/],
     ['a line that is not JSON', () => file('bad.jsonl', '{"text": "a"}\nnope\n'), /bad\.jsonl:2 is not JSON/],
     [
       'a line without text',

@@ -4,6 +4,7 @@ import path from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { parquetWriteBuffer } from 'hyparquet-writer';
 import { describe, expect, it } from 'vitest';
+import { layOut } from '../../deprecated/table-layout-v1.ts';
 import {
   applyScaling,
   applyTargetScaling,
@@ -16,7 +17,7 @@ import {
   splitExamples,
 } from '../../src/data/examples.ts';
 import { readIdx } from '../../src/data/images/idx.ts';
-import { layOut, readRows, toExamples } from '../../src/data/tables/reader-v1.ts';
+import { readRows, toExamples } from '../../src/data/tables/reader-v1.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-examples-'));
 const file = (name: string, content: string | Uint8Array): string => {
@@ -103,7 +104,7 @@ describe('tables', () => {
     const noName = await readRows([file('noname.csv', 'x,colour,label\n1,red,a\n2,,b\n3,blue,\n')]);
     const named = layOut(noName, ['label'], 'classification', 'noname.csv');
     expect(named.targets).toEqual([{ name: 'label', kind: 'category', values: ['a', 'b'] }]);
-    expect(() => toExamples(noName, named, 'noname.csv')).toThrow(/row 2: colour is missing, and a name is needed/);
+    expect(() => toExamples(noName, named, 'noname.csv')).toThrow(/row 2: colour is missing, and a category is needed/);
     expect(() => toExamples([noName[0]!, noName[2]!], named, 'noname.csv')).toThrow(/row 2: label is missing/);
     const nulls = [
       { label: 'a', x: 1 },
@@ -112,7 +113,7 @@ describe('tables', () => {
     expect(() => toExamples(nulls, layOut(nulls, ['label'], 'classification', 'n'), 'n')).toThrow(/label is missing/);
     const unknown = await readRows([file('u.csv', 'x,label\n1,c\n')]);
     expect(() => toExamples(unknown, clean, 'u.csv')).toThrow(
-      /label is "c", which the run does not know.*It knows a, b/s,
+      /label is "c", which the run does not know.*known values are a, b/s,
     );
   });
 
@@ -131,7 +132,7 @@ describe('tables', () => {
       /price.*300 different numbers.*set model\.task: regression/,
     ],
     ['decimal commas', 'x,label\n"1,5",a\n"2,5",b\n', ['label'], /column x has commas in its numbers \(1,5\)/],
-    ['one class only', 'x,label\n1,a\n2,a\n', ['label'], /column label, which is to be predicted, is "a" in every row/],
+    ['one class only', 'x,label\n1,a\n2,a\n', ['label'], /target column label is "a" in every row/],
     ['a table of nothing but the target', 'label\na\nb\n', ['label'], /no column besides label/],
   ])('refuses %s', async (_, content, target, message) => {
     const rows = await readRows([file('bad.csv', content)]);
@@ -139,7 +140,7 @@ describe('tables', () => {
   });
 
   it('refuses files that are no tables', async () => {
-    await expect(readRows([file('x.bin', 'x')])).rejects.toThrow(/ends neither in \.csv, \.tsv nor \.parquet/);
+    await expect(readRows([file('x.bin', 'x')])).rejects.toThrow(/extension is not \.csv, \.tsv or \.parquet/);
     await expect(readRows([file('x.parquet', 'no parquet at all')])).rejects.toThrow(/x\.parquet cannot be used/);
     await expect(readRows([file('x.csv', 'a,b\n1,2,3\n')])).rejects.toThrow(
       /x\.csv cannot be used: Invalid Record Length/,
@@ -174,13 +175,13 @@ describe('IDX', () => {
 
   it.each([
     ['what is no IDX', Uint8Array.of(1, 2, 3, 4), /does not begin with two zero bytes/],
-    ['numbers of another type', Uint8Array.of(0, 0, 13, 1, 0, 0, 0, 0), /type 0xd/],
+    ['numbers of another type', Uint8Array.of(0, 0, 13, 1, 0, 0, 0, 0), /type is 0xd/],
     [
       'a header that promises more than there is',
       idx([2, 200, 200], [1]),
       /header says 2 × 200 × 200, 80016 bytes, and it has 17/,
     ],
-    ['a header that is cut short', Uint8Array.of(0, 0, 8, 3, 0), /header is cut short/],
+    ['a header that is cut short', Uint8Array.of(0, 0, 8, 3, 0), /header is truncated/],
     ['as many images as there are no labels for', idx([3, 1, 1], [1, 2, 3]), /2 labels for 3 images/],
   ])('refuses %s', (_, images, message) => {
     const place = file('broken', images);

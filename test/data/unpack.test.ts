@@ -145,25 +145,25 @@ describe('packed corpora', () => {
 describe('what is hostile or damaged', () => {
   const noise = randomBytes(5_000);
   it.each([
-    ['a gzip that is none', () => file('x.txt.gz', noise), /x\.txt\.gz cannot be unpacked as gzip: incorrect header/],
+    ['a gzip that is none', () => file('x.txt.gz', noise), /x\.txt\.gz cannot be decoded as gzip: incorrect header/],
     [
       'a gzip that is cut short',
       () => file('cut.txt.gz', gzipSync(noise).subarray(0, 3_000)),
       /unexpected end of file/,
     ],
-    ['a Zstandard file that is none', () => file('x.txt.zst', noise), /x\.txt\.zst cannot be unpacked as Zstandard/],
+    ['a Zstandard file that is none', () => file('x.txt.zst', noise), /x\.txt\.zst cannot be decoded as Zstandard/],
     [
       'a Zstandard file that is cut short',
       () => file('cut.txt.zst', zstdCompressSync(noise).subarray(0, 3_000)),
-      /cut\.txt\.zst cannot be unpacked/,
+      /cut\.txt\.zst cannot be decoded/,
     ],
-    ['a Parquet file that is none', () => file('x.parquet', noise), /x\.parquet cannot be unpacked as Parquet/],
+    ['a Parquet file that is none', () => file('x.parquet', noise), /x\.parquet cannot be decoded as Parquet/],
     [
       'a Parquet file that is cut short',
       () => file('cut.parquet', parquet({ text: documents }).subarray(0, 2_000)),
-      /cannot be unpacked/,
+      /cannot be decoded/,
     ],
-    ['what is not there', () => path.join(home, 'gone.txt.gz'), /gone\.txt\.gz is no file/],
+    ['what is not there', () => path.join(home, 'gone.txt.gz'), /gone\.txt\.gz is missing or not a regular file/],
   ])('is refused, and leaves nothing behind: %s', async (_, make, message) => {
     await expect(unpack([make()])).rejects.toThrow(message);
     expect(readdirSync(cache).filter((name) => name.endsWith('.tmp'))).toEqual([]);
@@ -172,7 +172,7 @@ describe('what is hostile or damaged', () => {
   it('does not fill the disk: a file that unpacks to more than text does is stopped on its way', async () => {
     const zeroes = new Uint8Array(100 * 2 ** 20);
     for (const bomb of [file('bomb.txt.gz', gzipSync(zeroes)), file('bomb.txt.zst', zstdCompressSync(zeroes))]) {
-      await expect(unpack([bomb])).rejects.toThrow(/unpacks to more than 64 MiB, far more/);
+      await expect(unpack([bomb])).rejects.toThrow(/decompresses to more than 64 MiB, which is implausible/);
       expect(readdirSync(cache).filter((name) => name.endsWith('.tmp'))).toEqual([]);
     }
   });

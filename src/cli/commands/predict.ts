@@ -82,7 +82,7 @@ export async function predictFiles(folder: string, data: readonly string[], out?
 async function openPredictor(folder: string, job: Job | undefined): Promise<Predictor> {
   const name = path.basename(folder);
   if (job !== undefined && isQuestion(job))
-    throw new HelioError('HELIO-1006', `${name} asked a question, and trained no model.`, 'Name a training run.');
+    throw new HelioError('HELIO-1006', `${name} is a federated query, and has no model.`, 'Name a training run.');
   requireRunnableModel(folder);
   const { model, parameters, close } = openWeights(folder);
   try {
@@ -102,7 +102,7 @@ function readPreparation(folder: string): ExamplePreparation {
   try {
     return JSON.parse(readFileSync(file, 'utf8')) as ExamplePreparation;
   } catch (cause) {
-    const remedy = "It says how inputs are scaled. Copy it from the run's folder.";
+    const remedy = "It defines how inputs are preprocessed. Copy it from the run's folder.";
     throw new HelioError('HELIO-3001', `${file} is missing or damaged.`, remedy, { cause });
   }
 }

@@ -9,12 +9,12 @@ import { type FileContent, inspectFile } from './inspect-file.ts';
 
 export interface DataSet {
   readonly kind: DataKind;
-  /** Absolute paths. Of images: a folder, or the IDX files of the images and of their labels. */
+  /** Absolute paths. For images: a folder, or the IDX files of the images and of their labels. */
   readonly files: readonly string[];
   readonly bytes: number;
   /** The field of JSON Lines or Parquet that is read, where it is not the default. */
   readonly field?: string | undefined;
-  /** Of images: their count; of IDX files also the channels (optional), height and width. */
+  /** For images: their count, followed for IDX files by channels (optional), height and width. */
   readonly shape?: readonly number[];
 }
 

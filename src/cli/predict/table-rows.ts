@@ -26,7 +26,7 @@ export function tableFiles(named: readonly string[]): readonly string[] {
     if (names.length > 0) return names.sort(compareNames).map((name) => path.join(place, name));
     throw new HelioError(
       'HELIO-1003',
-      `The run was trained on a table, and ${place} is no table and holds none.`,
+      `The run was trained on a table, and ${place} is neither a table nor a folder with tables.`,
       'Name a CSV, TSV, xlsx or Parquet file.',
     );
   });

@@ -24,15 +24,15 @@ export interface Conversation {
 
 export const MAX_MESSAGES = 1_000;
 
-/** Whether the loss counts a message. */
+/** Whether a message contributes to the loss. */
 export const isTrained = ({ role, weight }: Message): boolean => role === ASSISTANT && weight !== 0;
 
-/** @throws HelioError HELIO-1003 when it is no list of messages, or the assistant says nothing in it */
+/** @throws HelioError HELIO-1003 if a message is invalid, or none is from the assistant */
 export function conversationOf(messages: readonly unknown[], tools: unknown, source: string): Conversation {
   const refused = (what: string): HelioError =>
     new HelioError(
       'HELIO-1003',
-      `${source} is no conversation to learn from: ${what}.`,
+      `${source} is not a valid conversation: ${what}.`,
       'Give each line "messages": [{"role": "user", "content": "…"}, {"role": "assistant", "content": "…"}].',
     );
   if (messages.length > MAX_MESSAGES) throw refused(`it has more than ${MAX_MESSAGES} messages`);
@@ -41,17 +41,17 @@ export function conversationOf(messages: readonly unknown[], tools: unknown, sou
     if (typeof role !== 'string') throw refused(`message ${i + 1} has no "role"`);
     // Jinja would print a number without complaint.
     if (content !== null && content !== undefined && typeof content !== 'string' && !Array.isArray(content))
-      throw refused(`message ${i + 1} has a "content" that is no text`);
+      throw refused(`message ${i + 1} has a "content" that is not text`);
   });
   const list = messages as readonly Message[];
-  if (!list.some(({ role }) => role === ASSISTANT)) throw refused('the assistant says nothing');
+  if (!list.some(({ role }) => role === ASSISTANT)) throw refused('it has no assistant message');
   return tools === undefined || tools === null ? { messages: list } : { messages: list, tools };
 }
 
 /** The role whose messages are targets of the loss. */
 export const ASSISTANT = 'assistant';
 
-/** The content of all messages, to estimate sizes; or of those that are targets of the loss. */
+/** The joined content of all messages, or only of those that contribute to the loss. Used to estimate sizes. */
 export const textOf = ({ messages, isVerbatim }: Conversation, whose: 'all' | 'targets' = 'all'): string =>
   messages
     .filter((message) => whose === 'all' || (isVerbatim === true ? message.role === ASSISTANT : isTrained(message)))

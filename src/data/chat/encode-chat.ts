@@ -5,25 +5,25 @@ import { ASSISTANT, type Conversation, isTrained, type Message } from './convers
 import { OmissionError, templateFitter } from './fit-template.ts';
 import { type ChatTemplate, chatTemplate, type Rendered, type Span } from './template.ts';
 
-/** A conversation as token ids; all but the assistant's are `MASKED`. */
+/** Tokenizes a conversation into one or more documents. All tokens but the assistant's are `MASKED`. */
 export type EncodeChat = (conversation: Conversation, source: string) => readonly (readonly number[])[];
 
 /**
- * Renders conversations by the tokenizer's template, as `apply_chat_template` of `transformers` does: the template writes all special tokens, and
- * nothing is put before or after. Targets of the loss are what the template marks by `{% generation %}`; without marks, what follows its
- * generation prompt, up to the token that ends the turn.
+ * Renders conversations with the tokenizer's chat template, like `apply_chat_template` in `transformers`. The template
+ * writes all special tokens; none are added. The loss covers the text inside `{% generation %}` tags or, without such
+ * tags, the text from the generation prompt to the end-of-turn token.
  *
- * Some templates render earlier turns differently as the conversation continues: they drop the reasoning, for example. They give one document for
- * each turn of the assistant, as the model will see it then.
+ * Some templates render earlier turns differently as the conversation continues, for example by dropping the reasoning.
+ * These give one document per assistant turn, as the model sees it at inference.
  *
- * @throws HelioError HELIO-1004 when the tokenizer has no template, or one that cannot be read; HELIO-1003 when the template rejects
- * a conversation or leaves out a part of it
+ * @throws HelioError HELIO-1004 if the template is missing or invalid; HELIO-1003 if it rejects a conversation or omits
+ * a part of it
  */
 export function chatEncoder(tokenizer: Tokenizer): EncodeChat {
   let template: ChatTemplate | undefined;
   let adapt: ReturnType<typeof templateFitter> | undefined;
   return (given, source) => {
-    template ??= chatTemplate(required(tokenizer, source), tokenizer.special);
+    template ??= chatTemplate(requireTemplate(tokenizer, source), tokenizer.special);
     adapt ??= templateFitter(template);
     let documents: readonly Rendered[];
     try {
@@ -36,75 +36,76 @@ export function chatEncoder(tokenizer: Tokenizer): EncodeChat {
     const { marks } = template;
     const encoded = documents.map((rendered) => encodeRendered(tokenizer, rendered, marks));
     if (encoded.every((ids) => ids.every((id) => id >= MASKED)))
-      throw refused(source, 'nothing of it is the assistant’s');
+      throw refused(source, 'the rendered text has no assistant tokens');
     return encoded;
   };
 }
 
 /**
- * What a model is asked with that is to answer a user: the template's own beginning of the assistant's turn, as token ids.
+ * The token ids of a chat prompt: one user message, followed by the template's generation prompt.
  *
- * @throws HelioError HELIO-1004 when the tokenizer has no template
+ * @throws HelioError HELIO-1004 if the tokenizer has no template
  */
 export function questionOf(tokenizer: Tokenizer, content: string): readonly number[] {
-  const template = chatTemplate(required(tokenizer, ASKED), tokenizer.special);
+  const template = chatTemplate(requireTemplate(tokenizer, CHAT_PROMPT), tokenizer.special);
   const messages = [{ role: 'user', content }];
   try {
     return tokenizer.encode(template.render({ messages }, messages, true).text);
   } catch (error) {
     throw refused(
-      'a question alone',
+      'a single user message',
       error instanceof Error ? error.message : String(error),
       error,
-      'Ask without --chat.',
+      'Run the command without --chat.',
     );
   }
 }
 
 /**
- * The token that ends the assistant's turn. That of a base is often another than its end of text.
+ * The token that ends the assistant's turn. In a pretrained model it often differs from the end-of-text token.
  *
- * @returns undefined where the template ends a turn with text
+ * @returns undefined if the template ends a turn with ordinary text
  */
 export function turnEndOf(tokenizer: Tokenizer): number | undefined {
   const messages = [
     { role: 'user', content: '?' },
     { role: ASSISTANT, content: '!' },
   ];
-  const said = chatEncoder(tokenizer)({ messages, isVerbatim: true }, ASKED)[0]!.filter((id) => !isMasked(id));
-  const last = said.findLast((id) => tokenizer.isSpecial(id) || tokenizer.decode([id]).trim() !== '');
+  const answerIds = chatEncoder(tokenizer)({ messages, isVerbatim: true }, CHAT_PROMPT)[0]!.filter(
+    (id) => !isMasked(id),
+  );
+  const last = answerIds.findLast((id) => tokenizer.isSpecial(id) || tokenizer.decode([id]).trim() !== '');
   return last !== undefined && tokenizer.isSpecial(last) ? last : undefined;
 }
 
-const ASKED = 'What --chat asks';
+const CHAT_PROMPT = 'The --chat prompt';
 
 const refused = (source: string, what: string, cause?: unknown, remedy = LINE_REMEDY): HelioError =>
   new HelioError('HELIO-1003', `The chat template cannot be applied to ${source}: ${what}.`, remedy, { cause });
 
-const LINE_REMEDY =
-  'Give the conversation in the form that the template asks for (which roles, in which order), or leave the line out.';
+const LINE_REMEDY = 'Use the roles and the order that the template expects, or remove the record.';
 
 const OMISSION_REMEDY =
-  'Use a base whose template supports this, put such a chat_template.jinja beside its tokenizer.json, or remove that part from the data.';
+  'Use a base model whose template supports this, put a suitable chat_template.jinja next to its tokenizer.json, or remove that part from the data.';
 
-function required({ chatTemplate: source }: Tokenizer, where: string): string {
+function requireTemplate({ chatTemplate: source }: Tokenizer, where: string): string {
   if (source !== undefined) return source;
   throw new HelioError(
     'HELIO-1004',
     `${where} is a conversation, and the tokenizer has no chat_template.`,
-    'Take a base that was made for conversations, or put a chat_template.jinja beside tokenizer.json (model.base, tokenizer.path).',
+    'Use an instruction-tuned base model, or put a chat_template.jinja next to tokenizer.json (model.base, tokenizer.path).',
   );
 }
 
 const isTarget = (message: Message, { isVerbatim }: Conversation): boolean =>
   isVerbatim === true ? message.role === ASSISTANT : isTrained(message);
 
-/** What the template marks, without the answers that are excluded from the loss. */
+/** The template's `{% generation %}` spans, except those of answers that are excluded from the loss. */
 function markedTurnsOf(template: ChatTemplate, conversation: Conversation): Rendered {
   const { messages } = conversation;
-  const render = (count: number): Rendered => template.render(conversation, messages.slice(0, count), false);
+  const render = (markSpan: number): Rendered => template.render(conversation, messages.slice(0, markSpan), false);
   const { text, spans } = render(messages.length);
-  // A message may have several marks. Its marks are those that it adds to the messages before it.
+  // A message may have several spans: those that appear when it is appended to the earlier messages.
   const excluded = messages.flatMap((message, i) =>
     message.role === ASSISTANT && !isTarget(message, conversation)
       ? [[i === 0 ? 0 : render(i).spans.length, render(i + 1).spans.length] as const]
@@ -113,11 +114,11 @@ function markedTurnsOf(template: ChatTemplate, conversation: Conversation): Rend
   return { text, spans: spans.filter((_, i) => !excluded.some(([from, to]) => from <= i && i < to)) };
 }
 
-/** Where a template marks nothing: each turn of the assistant is what follows the prompt that it would be asked with. */
+/** For templates without generation tags: an assistant turn is the text that follows its generation prompt. */
 function turnsOf(template: ChatTemplate, conversation: Conversation): readonly Rendered[] {
   const { messages } = conversation;
-  const render = (count: number, prompt: boolean): string =>
-    template.render(conversation, messages.slice(0, count), prompt).text;
+  const render = (markSpan: number, prompt: boolean): string =>
+    template.render(conversation, messages.slice(0, markSpan), prompt).text;
   const whole = render(messages.length, false);
   const turns = messages.flatMap((message, i): readonly Rendered[] => {
     if (!isTarget(message, conversation)) return [];
@@ -125,7 +126,7 @@ function turnsOf(template: ChatTemplate, conversation: Conversation): readonly R
     const before = [true, false].map((prompt) => (i === 0 && !prompt ? '' : render(i, prompt)));
     const prompt = before.find((each) => text.startsWith(each));
     if (prompt === undefined)
-      throw new Error(`what it makes of message ${i + 1} does not begin with what it makes of those before`);
+      throw new Error(`the text rendered up to message ${i + 1} does not begin with the text of the earlier messages`);
     return [{ text, spans: [{ begin: prompt.length, end: text.length }] }];
   });
   return turns.every(({ text }) => whole.startsWith(text))
@@ -133,36 +134,39 @@ function turnsOf(template: ChatTemplate, conversation: Conversation): readonly R
     : turns;
 }
 
-/** Ids of a rendered conversation. A token counts when a part of it lies in a span, as `char_to_token` of `transformers` finds it. */
+/**
+ * Tokenizes a rendered conversation. A token contributes to the loss if it overlaps a span, as with `char_to_token` in
+ * `transformers`.
+ */
 function encodeRendered(tokenizer: Tokenizer, { text, spans }: Rendered, marked: boolean): readonly number[] {
   const ids = tokenizer.encode(text);
   const lengthOf = (list: readonly number[]): number =>
     list.reduce((sum, id) => sum + tokenizer.tokenOf(id)!.length, 0);
-  // Places are measured in characters of tokens, as these differ from those of the text by normalization.
+  // Offsets are measured in token characters, because normalization makes them differ from offsets in the text.
   const places = spans.map(({ begin, end }) => ({
     begin: lengthOf(tokenizer.encode(text.slice(0, begin))),
     end: lengthOf(tokenizer.encode(text.slice(0, end))),
   }));
-  const counts = ids.map(() => false);
-  for (const span of places) count(tokenizer, ids, span, counts, marked);
-  return ids.map((id, i) => (counts[i] ? id : MASKED + id));
+  const inLoss = ids.map(() => false);
+  for (const span of places) markSpan(tokenizer, ids, span, inLoss, marked);
+  return ids.map((id, i) => (inLoss[i] ? id : MASKED + id));
 }
 
-function count(tokenizer: Tokenizer, ids: readonly number[], span: Span, counts: boolean[], marked: boolean): void {
+function markSpan(tokenizer: Tokenizer, ids: readonly number[], span: Span, inLoss: boolean[], marked: boolean): void {
   let at = 0;
   let last = -1;
   ids.forEach((id, i) => {
     const end = at + tokenizer.tokenOf(id)!.length;
     if (end > span.begin && at < span.end) {
-      counts[i] = true;
+      inLoss[i] = true;
       last = i;
     }
     at = end;
   });
   if (marked) return;
-  // A line end after the token that ends the turn is the template's.
+  // Whitespace after the end-of-turn token belongs to the template, so it is masked.
   let end = last;
-  while (end >= 0 && counts[end] && !tokenizer.isSpecial(ids[end]!) && tokenizer.decode([ids[end]!]).trim() === '')
+  while (end >= 0 && inLoss[end] && !tokenizer.isSpecial(ids[end]!) && tokenizer.decode([ids[end]!]).trim() === '')
     end--;
-  if (end >= 0 && counts[end] && tokenizer.isSpecial(ids[end]!)) counts.fill(false, end + 1, last + 1);
+  if (end >= 0 && inLoss[end] && tokenizer.isSpecial(ids[end]!)) inLoss.fill(false, end + 1, last + 1);
 }

@@ -4,12 +4,12 @@ import { type Conversation, isTrained, type Message, type ToolCall } from './con
 import type { ChatTemplate } from './template.ts';
 
 /**
- * A chat template silently skips what it does not know: tool calls, a system prompt, reasoning. To find out, every
- * piece of a conversation is replaced with a marker, and the markers are looked for in the rendered text. The result
- * depends only on the conversation's shape, so it is cached.
+ * Chat templates silently skip what they do not support: tool calls, a system prompt, reasoning. To detect that, each
+ * piece of a conversation is replaced with a marker, and the rendered text is searched for the markers. The result
+ * depends only on the conversation's structure, so it is cached.
  */
 
-/** Templates disagree on how they want a tool call. The first form is the one that `transformers` documents. */
+/** Templates expect tool calls in different forms. The first is the one that `transformers` documents. */
 const FORMS = [
   { argumentsAsString: false, noContent: '' },
   { argumentsAsString: false, noContent: null },

@@ -7,7 +7,7 @@ import { asList, decoded, invalidConversation, REASONING_FIELDS, readMessage } f
 
 const SYSTEM = ['system', 'system_prompt', 'system_instruction'];
 const TOOLS = ['tools', 'functions'];
-/** Template arguments that data sets also keep as fields of their own. */
+/** Template arguments that data sets also store as top-level fields. */
 const ARGUMENTS = ['documents', 'enable_thinking', 'reasoning_effort'];
 
 /** The fields of a record that {@link readConversation} reads. */

@@ -33,7 +33,7 @@ export interface MessagePlace {
 }
 
 export const invalidConversation = (source: string, what: string, remedy = MESSAGES_REMEDY): HelioError =>
-  new HelioError('HELIO-1003', `${source} is no conversation to learn from: ${what}.`, remedy);
+  new HelioError('HELIO-1003', `${source} is not a valid conversation: ${what}.`, remedy);
 
 const MESSAGES_REMEDY =
   'Give each line "messages": [{"role": "user", "content": "…"}, {"role": "assistant", "content": "…"}].';
@@ -41,7 +41,7 @@ const MESSAGES_REMEDY =
 const invalid = ({ source, label }: MessagePlace, what: string, remedy?: string): HelioError =>
   invalidConversation(source, `${label} ${what}`, remedy);
 
-/** Parquet files and OpenAI's format keep nested values as strings of JSON. */
+/** Parquet files and OpenAI's format store nested values as JSON strings. */
 export const decoded = (value: unknown, source: string): unknown =>
   typeof value === 'string' ? parseJsonRecord(value, { name: source, code: 'HELIO-1003' }) : value;
 
@@ -60,8 +60,8 @@ interface Content {
 }
 
 /**
- * @returns several messages where one holds tool results as parts
- * @throws HelioError HELIO-1003 for anything that cannot be trained on as it is meant
+ * @returns several messages if the content includes tool results
+ * @throws HelioError HELIO-1003 for anything that training cannot honor
  */
 export function readMessage(given: unknown, place: MessagePlace): readonly Message[] {
   const { source, report } = place;
@@ -81,25 +81,29 @@ export function readMessage(given: unknown, place: MessagePlace): readonly Messa
     );
 
   const { text, reasoning, calls, results } = readContent(fields, role, /^(function|tool)call$/.test(folded), place);
-  const isSaid = text !== '' || reasoning !== '' || calls.length > 0;
-  if (!isSaid && results.length === 0 && !fields.has(CONTENT_FIELDS)) throw invalid(place, 'has no "content"');
+  const hasContent = text !== '' || reasoning !== '' || calls.length > 0;
+  if (!hasContent && results.length === 0 && !fields.has(CONTENT_FIELDS)) throw invalid(place, 'has no "content"');
   const isWanted = readTrainFlags(fields, role, place);
-  if (role === ASSISTANT && isWanted && !isSaid) report?.add('Empty answers are not trained on', source, 'message');
-  if (role === 'user' && !isSaid && results.length === 0)
+  if (role === ASSISTANT && isWanted && !hasContent) report?.add('Empty answers are not trained on', source, 'message');
+  if (role === 'user' && !hasContent && results.length === 0)
     report?.add('Empty messages of the user are kept', source, 'message');
   const others = fields.unread();
   for (const { name } of others)
     if (name !== 'tool_call_id' && !(name === 'name' && role === 'tool'))
-      report?.add(`The message field ${shownName(name)} counts only if the chat template uses it`, source, 'message');
+      report?.add(
+        `The message field ${shownName(name)} is ignored unless the chat template uses it`,
+        source,
+        'message',
+      );
   const message: Message = {
     role,
     content: text,
     ...Object.fromEntries(others.map(({ name, value }) => [name, value])),
     ...(reasoning === '' ? {} : { reasoning_content: reasoning }),
     ...(calls.length === 0 ? {} : { tool_calls: calls }),
-    ...(role === ASSISTANT && !(isWanted && isSaid) ? { weight: 0 } : {}),
+    ...(role === ASSISTANT && !(isWanted && hasContent) ? { weight: 0 } : {}),
   };
-  return results.length > 0 && !isSaid ? results : [...results, message];
+  return results.length > 0 && !hasContent ? results : [...results, message];
 }
 
 /** @param isCall whether the role says that the content is a tool call, as ShareGPT's `function_call` does */
@@ -113,12 +117,12 @@ function readContent(fields: RecordFields, role: string, isCall: boolean, place:
   else if (Array.isArray(value) || isObject(value))
     for (const part of Array.isArray(value) ? value : [value]) addPart(content, part, place);
   else if (role === ASSISTANT) content.text = String(value);
-  else throw invalid(place, `has a ${shownName(field!.name)} that is no text`);
+  else throw invalid(place, `has a ${shownName(field!.name)} that is not text`);
   const calls = fields.take(['tool_calls', 'function_call']);
   if (calls !== undefined) content.calls.push(...readCalls(calls.value, place));
   const reasoning = fields.take(REASONING_FIELDS);
   if (reasoning !== undefined && typeof reasoning.value !== 'string')
-    throw invalid(place, `has a ${shownName(reasoning.name)} that is no text`);
+    throw invalid(place, `has a ${shownName(reasoning.name)} that is not text`);
   content.reasoning += reasoning?.value ?? '';
   return content;
 }
@@ -132,7 +136,7 @@ function addPart(content: Content, part: unknown, place: MessagePlace): void {
     content.text += part;
     return;
   }
-  if (!isObject(part)) throw invalid(place, 'has a "content" that is no text');
+  if (!isObject(part)) throw invalid(place, 'has a "content" that is not text');
   const fields = new RecordFields(part, place.source);
   const named = fields.take(['type'])?.value ?? fields.peek(['function_call', 'function_response', 'text'])?.name;
   const type = typeof named === 'string' ? named : (fields.unread()[0]?.name ?? 'text');
@@ -189,7 +193,7 @@ function readTrainFlags(fields: RecordFields, role: string, place: MessagePlace)
       throw invalid(
         place,
         `has a ${shownName(field.name)} other than 0 or 1`,
-        'A message is either trained on or not.',
+        'Use 0 or 1: messages cannot be weighted.',
       );
     const trains = flag === 'masked' ? !value : value;
     if (trains && role !== ASSISTANT)

@@ -21,10 +21,10 @@ function usableTurnEnd(tokenizer: Tokenizer): number | undefined {
 }
 
 /**
- * `generate()` of `transformers` stops only at the `eos_token_id` of generation_config.json. A base model names just its
- * end of text there, even if its chat template ends turns with another token.
+ * `generate()` in `transformers` stops only at the `eos_token_id` of generation_config.json. A base model lists only
+ * its end-of-text token there, even if its chat template ends turns with another.
  *
- * @returns the files, with all of {@link chatStopIds} in that one; it is unchanged where it has them or does not exist
+ * @returns the files, with all {@link chatStopIds} in generation_config.json if that file exists
  */
 export function withStopTokens(beside: FilesBeside, tokenizer: Tokenizer): FilesBeside {
   if (beside['generation_config.json'] === undefined) return beside;

@@ -20,30 +20,30 @@ export interface ChatTemplate {
   readonly marks: boolean;
   /** Whether the template reads a variable of this name, and a record may set it. */
   takes(name: string): boolean;
-  /** @throws Error of the template, or when it takes too long or says too much */
+  /** @throws Error if the template raises one, times out, or produces too much text */
   render(conversation: Conversation, messages: readonly Message[], addGenerationPrompt: boolean): Rendered;
 }
 
-/** A template is foreign code: its length, its output and its time are bounded. */
-const MOST_TEMPLATE = 2 ** 18;
-const MOST_TEXT = 2 ** 24;
-const MOST_MS = 20_000;
+/** A template is untrusted code, so its length, output and run time are limited. */
+const MAX_TEMPLATE_LENGTH = 2 ** 18;
+const MAX_OUTPUT_LENGTH = 2 ** 24;
+const RENDER_TIMEOUT_MS = 20_000;
 
-/** Noncharacters of Unicode: no text has them. */
+/** Unicode noncharacters, which do not occur in text. */
 const [BEGIN, END] = ['\ufdd0', '\ufdd1'] as const;
 const MARKS = new RegExp(`[${BEGIN}${END}]`, 'g');
-/** The tag stays one tag, so that the white space around it is what it was. */
+/** Each tag is replaced by exactly one tag, so that whitespace control is unchanged. */
 const GENERATION = /\{%(-?\+?)\s*(end)?generation\s*(-?\+?)%\}/g;
 const RESERVED = ['messages', 'tools', 'add_generation_prompt'];
-/** The library's own clock cannot be replaced but from within. */
+/** The library's `strftime_now` can be overridden only from inside the template. */
 const CLOCK = '{% set strftime_now = heliotrope_date %}\n';
 const MARKING = `{% macro heliotrope_marks() %}${BEGIN}{{ caller() }}${END}{% endmacro %}\n`;
 
 /**
- * A template in Jinja's language, by Hugging Face's library.
+ * Compiles a Jinja chat template with @huggingface/jinja.
  *
- * @param special tokens that templates name as `bos_token` and so on
- * @throws HelioError HELIO-1004 when it cannot be read
+ * @param special tokens that templates refer to as `bos_token` and so on
+ * @throws HelioError HELIO-1004 if the template is invalid
  */
 export function chatTemplate(source: string, special: SpecialTokens): ChatTemplate {
   const tags = source.match(GENERATION) ?? [];
@@ -57,7 +57,7 @@ export function chatTemplate(source: string, special: SpecialTokens): ChatTempla
     marks: tags.length > 0,
     takes: (name) => names.has(name) && !RESERVED.includes(name) && !Object.hasOwn(tokens, name),
     render: ({ tools, chat_template_kwargs: variables }, messages, addGenerationPrompt) => {
-      const text = bounded(() =>
+      const text = withTimeout(() =>
         template.render({
           ...tokens,
           heliotrope_date: fixedDate,
@@ -68,7 +68,7 @@ export function chatTemplate(source: string, special: SpecialTokens): ChatTempla
           add_generation_prompt: addGenerationPrompt,
         }),
       );
-      if (text.length > MOST_TEXT) throw new Error(`the chat template makes ${text.length} characters of it`);
+      if (text.length > MAX_OUTPUT_LENGTH) throw new Error(`the rendered text is too long (${text.length} characters)`);
       return unmarked(text);
     },
   };
@@ -76,7 +76,7 @@ export function chatTemplate(source: string, special: SpecialTokens): ChatTempla
 
 function parse(source: string): Template {
   try {
-    if (source.length > MOST_TEMPLATE) throw new Error(`it has more than ${MOST_TEMPLATE} characters`);
+    if (source.length > MAX_TEMPLATE_LENGTH) throw new Error(`it has more than ${MAX_TEMPLATE_LENGTH} characters`);
     return new Template(source);
   } catch (error) {
     throw new HelioError(
@@ -97,11 +97,11 @@ function fixedDate(format: string): string {
 const script = new Script('work()');
 let context: Context | undefined;
 
-/** A script's time limit also ends what it calls. */
-function bounded(work: () => string): string {
+/** A vm script's timeout also interrupts the functions that the script calls. */
+function withTimeout(work: () => string): string {
   context ??= createContext({});
   context.work = work;
-  return script.runInContext(context, { timeout: MOST_MS }) as string;
+  return script.runInContext(context, { timeout: RENDER_TIMEOUT_MS }) as string;
 }
 
 function unmarked(text: string): Rendered {

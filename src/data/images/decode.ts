@@ -20,7 +20,7 @@ type Rgba = Uint8Array | Uint8ClampedArray;
  * @throws DamagedImage
  */
 export async function decodeImage(bytes: Buffer, header: ImageHeader): Promise<Rgba> {
-  // A decoder that fails to load is no damaged image, so it is loaded outside the try block.
+  // Loaded outside the try block, so that a load failure is not reported as a damaged image.
   const decode = await (header.type === 'png' ? pngDecoder() : header.isCmyk ? cmykDecoder(header) : jpegDecoder());
   try {
     const { data, width, height } = decode(bytes);

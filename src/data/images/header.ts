@@ -70,9 +70,10 @@ const PIXEL_CHUNKS = new Set(['IHDR', 'PLTE', 'tRNS', 'IDAT']);
 const END_CHUNK = Buffer.from('0000000049454e44ae426082', 'hex');
 
 /**
- * The PNG file with only the chunks that define its pixels. Compressed text and color profiles may unpack to any size.
+ * The PNG file with only the chunks that define its pixels. Compressed text and color profiles can be decompression
+ * bombs.
  *
- * @throws DamagedImage when a checksum is wrong
+ * @throws DamagedImage if a checksum is wrong
  */
 export function withoutPngMetadata(bytes: Buffer): Buffer {
   const kept: Buffer[] = [PNG_SIGNATURE];

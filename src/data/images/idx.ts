@@ -5,31 +5,31 @@ import type { ExampleSet } from '../examples.ts';
 
 /** Images and labels in the IDX format of MNIST (yann.lecun.com/exdb/mnist), plain or gzipped. */
 
-/** Largest file that is unpacked. */
+/** Maximum decompressed size. */
 const MAX_BYTES = 2 ** 31;
 const UNSIGNED_BYTE = 0x08;
 
 /**
  * Reads images ([count, height, width] or [count, channels, height, width] of bytes, scaled to 0 … 1) and their labels.
  *
- * @throws HelioError HELIO-1003 when a file is unreadable, no IDX, cut short, or the two do not belong together
+ * @throws HelioError HELIO-1003 if a file is unreadable, not IDX or truncated, or the two counts differ
  */
 export function readIdx(imageFile: string, labelFile: string): ExampleSet {
   const images = readIdxImages(imageFile);
   const labels = decode(labelFile);
   const { count } = images;
   if (labels.shape.length !== 1 || labels.shape[0] !== count)
-    throw foreign(labelFile, `it has ${labels.shape.join(' × ')} labels for ${count} images`);
+    throw invalidIdx(labelFile, `it has ${labels.shape.join(' × ')} labels for ${count} images`);
   const outputs = labels.data.reduce((max, label) => Math.max(max, label), 0) + 1;
   return { ...images, targets: BigInt64Array.from(labels.data, BigInt), outputs };
 }
 
-/** The images alone. @throws HelioError as {@link readIdx} */
+/** Reads images without labels. @throws HelioError see {@link readIdx} */
 export function readIdxImages(file: string): Pick<ExampleSet, 'count' | 'shape'> & { readonly features: Float32Array } {
   const images = decode(file);
   const [count, ...sides] = images.shape;
   if (sides.length !== 2 && sides.length !== 3)
-    throw foreign(file, `it has ${images.shape.length} dimensions, and images have 3 or 4`);
+    throw invalidIdx(file, `it has ${images.shape.length} dimensions, and images have 3 or 4`);
   return {
     count: count!,
     shape: sides.length === 3 ? sides : [1, ...sides],
@@ -40,17 +40,20 @@ export function readIdxImages(file: string): Pick<ExampleSet, 'count' | 'shape'>
 function decode(file: string): { readonly shape: readonly number[]; readonly data: Uint8Array } {
   const bytes = read(file);
   if (bytes.length < 4 || bytes[0] !== 0 || bytes[1] !== 0)
-    throw foreign(file, 'it does not begin with two zero bytes');
+    throw invalidIdx(file, 'it does not begin with two zero bytes');
   if (bytes[2] !== UNSIGNED_BYTE)
-    throw foreign(file, `its numbers are of type 0x${bytes[2]!.toString(16)}, and bytes (0x08) are read`);
+    throw invalidIdx(
+      file,
+      `its data type is 0x${bytes[2]!.toString(16)}, but only unsigned bytes (0x08) are supported`,
+    );
   const rank = bytes[3]!;
   const header = 4 + 4 * rank;
-  if (rank < 1 || bytes.length < header) throw foreign(file, 'its header is cut short');
+  if (rank < 1 || bytes.length < header) throw invalidIdx(file, 'its header is truncated');
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const shape = Array.from({ length: rank }, (_, i) => view.getUint32(4 + 4 * i));
   const size = shape.reduce((product, d) => product * d, 1);
   if (size === 0 || bytes.length !== header + size)
-    throw foreign(file, `its header says ${shape.join(' × ')}, ${header + size} bytes, and it has ${bytes.length}`);
+    throw invalidIdx(file, `its header says ${shape.join(' × ')}, ${header + size} bytes, and it has ${bytes.length}`);
   return { shape, data: bytes.subarray(header) };
 }
 
@@ -59,13 +62,13 @@ function read(file: string): Uint8Array {
     const bytes = readFileSync(file);
     return bytes[0] === 0x1f && bytes[1] === 0x8b ? gunzipSync(bytes, { maxOutputLength: MAX_BYTES }) : bytes;
   } catch (error) {
-    throw foreign(file, `it cannot be read (${(error as NodeJS.ErrnoException).code ?? 'unknown error'})`);
+    throw invalidIdx(file, `it cannot be read (${(error as NodeJS.ErrnoException).code ?? 'unknown error'})`);
   }
 }
 
-const foreign = (file: string, detail: string): HelioError =>
+const invalidIdx = (file: string, detail: string): HelioError =>
   new HelioError(
     'HELIO-1003',
-    `${file} is not an IDX file that can be used: ${detail}.`,
-    'Give images and labels as MNIST has them, plain or gzipped; or a folder with one subfolder of PNG or JPEG images for each class.',
+    `${file} is not a usable IDX file: ${detail}.`,
+    'Use images and labels in the MNIST format, plain or gzipped, or a folder with one subfolder of PNG or JPEG images for each class.',
   );

@@ -19,12 +19,12 @@ export interface ImageFormat extends ImageSize {
 }
 
 export interface ImageFolderOptions {
-  /** The format of an existing run. Without it, the images decide. */
+  /** The format of an existing run. If omitted, it is inferred from the images. */
   readonly format?: ImageFormat | undefined;
   /** The files that an existing run began with. Only for the run's own folders. */
   readonly listing?: ImageListing | undefined;
   readonly size?: ImageSize | undefined;
-  /** A size that is chosen here has sides that are multiples of this. */
+  /** An inferred height and width are multiples of this. */
   readonly sideMultiple?: number;
 }
 
@@ -163,7 +163,7 @@ function classNotices(folders: readonly string[], classes: readonly string[], la
   ];
 }
 
-/** Images that all have one size keep it up to this side. */
+/** Images of uniform size are not resized if no side exceeds this. */
 const MAX_KEPT_SIDE = 128;
 /** The longer side that other images are reduced to. */
 const DEFAULT_SIDE = 64;

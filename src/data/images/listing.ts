@@ -9,7 +9,7 @@ import type { Tally } from './tally.ts';
 
 /** Hidden files, and what Windows, macOS archives and Synology servers leave in folders. */
 const SYSTEM_FILE = /^(\..*|thumbs\.db|ehthumbs\.db|desktop\.ini|__macosx|@eadir|icon\r|.*:zone\.identifier)$/is;
-/** Listed whatever their content, so that a file that is meant as an image is accounted for by name. */
+/** Files with these extensions are listed regardless of content, so that unsupported images are reported by name. */
 export const IMAGE_EXTENSION = /\.(png|jpe?g|jpe|jfif|gif|bmp|tiff?|webp|hei[cf]|avif|dcm)$/i;
 
 export function isFolder(place: string): boolean {

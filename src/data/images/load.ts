@@ -7,10 +7,10 @@ import { planesOf, resize, toGray, uprightSize } from './pixels.ts';
 import type { Tally } from './tally.ts';
 
 export const IMAGE_LIMITS = {
-  /** Of one image. A larger one is skipped before it is decoded. */
+  /** Per image. A larger one is skipped before it is decoded. */
   pixels: 2 ** 26,
   fileBytes: 2 ** 28,
-  /** In one folder, with its subfolders. */
+  /** Per folder, including subfolders. */
   files: 1_000_000,
 } as const;
 
@@ -19,7 +19,7 @@ export interface ImageSize {
   readonly width: number;
 }
 
-/** Why a file is no usable image. */
+/** Why a file is not a usable image. */
 export type ImageProblem = 'damaged' | 'too large' | 'unreadable' | 'not PNG or JPEG';
 
 export const SKIPPED: Readonly<Record<ImageProblem, string>> = {

@@ -6,32 +6,32 @@ import { readNumberColumn } from './number-column.ts';
 import { isBlank, numberOf, type Row, readRows } from './reader-v1.ts';
 import { openTable } from './table-parts.ts';
 
-/** What a column of somebody's own table holds, beside what a run expects of it. */
+/** Compares one column of a site's table with what the run expects. */
 export interface ColumnReport {
   readonly name: string;
   readonly isThere: boolean;
   /** Cells without a value. */
   readonly missing: number;
-  /** Values that cannot be read: no numbers, or names that the run does not know. Some of them. */
+  /** The number of invalid numbers or unknown categories. `examples` lists a few. */
   readonly unknown: number;
   readonly examples: readonly string[];
-  /** Of numbers. */
+  /** For numeric columns only. */
   readonly range?: readonly [least: number, most: number];
   readonly mean?: number;
   /** Whether range and mean are days since 1970. */
   readonly date?: boolean;
-  /** How many deviations that mean is away from the run's: a column in other units is many. */
+  /** Distance of the mean from the run's mean, in standard deviations. A large value suggests different units. */
   readonly apart?: number;
 }
 
-const MOST_EXAMPLES = 3;
-/** Rows that say nothing about how far a column spreads. */
-const FEW = 10;
+const MAX_EXAMPLES = 3;
+/** With fewer rows, a column's own standard deviation is unreliable. */
+const MIN_ROWS = 10;
 
 /**
- * Looks at all columns that a run reads, so that all that is wrong is told at once.
+ * Checks every column that a run reads, so that all problems are reported at once.
  *
- * @param scaling of the run's own table, a group for each feature
+ * @param scaling statistics of the run's table, one entry per model input
  */
 export function reportColumns(
   rows: readonly Row[],
@@ -53,14 +53,14 @@ export function reportColumns(
       isThere: names.has(column.name),
       missing: values.length - given.length,
       unknown: unknown.length,
-      examples: [...new Set(unknown.map(String))].slice(0, MOST_EXAMPLES),
+      examples: [...new Set(unknown.map(String))].slice(0, MAX_EXAMPLES),
     };
     const numbers = column.kind === 'number' ? given.filter(isKnown).map(numberOf) : [];
     return { ...common, ...spreadOf(numbers, scaling, place < features.length ? at : undefined) };
   });
 }
 
-/** {@link reportColumns} of files, read as the run reads them. @throws HelioError HELIO-1003 if they cannot be opened */
+/** {@link reportColumns} for files, with the run's reader. @throws HelioError HELIO-1003 if they cannot be opened */
 export async function reportTable(
   files: readonly string[],
   layout: TableLayout,
@@ -82,7 +82,7 @@ export async function reportTable(
       return [{ name, isThere: false, missing: rowCountOf(parts), unknown: 0, examples: [] }];
     const cells = parts.flatMap((part) => part.column(name)!);
     const report = (missing: number, unknown: readonly unknown[]): ColumnReport => {
-      const examples = [...new Set(unknown.map(String))].slice(0, MOST_EXAMPLES);
+      const examples = [...new Set(unknown.map(String))].slice(0, MAX_EXAMPLES);
       return { name, isThere: true, missing, unknown: unknown.length, examples };
     };
     if (column.kind === 'category') {
@@ -109,7 +109,7 @@ export async function reportTable(
   });
 }
 
-/** @param input the column's place among the model's inputs; undefined for a target */
+/** @param input the column's index among the model's inputs; undefined for a target */
 function spreadOf(
   numbers: readonly number[],
   scaling: Scaling,
@@ -121,7 +121,7 @@ function spreadOf(
   const [usual, deviation] = input === undefined ? [] : [scaling.mean[input], scaling.deviation[input]];
   if (usual === undefined || deviation === undefined || !(deviation > 0)) return { range, mean };
   const own = Math.sqrt(numbers.reduce((sum, value) => sum + (value - mean) ** 2, 0) / numbers.length);
-  // In a smaller unit a column's own deviation is smaller, too.
-  const spread = numbers.length < FEW || own === 0 ? deviation : Math.min(deviation, own);
+  // A column in a larger unit has smaller numbers, and so a smaller deviation of its own.
+  const spread = numbers.length < MIN_ROWS || own === 0 ? deviation : Math.min(deviation, own);
   return { range, mean, apart: Math.abs(mean - usual) / spread };
 }

@@ -90,7 +90,8 @@ export function encodeFeatures(
     }
     if (gaps > 0) (hasIndicator ? indicated : filled).push(`${column.name} (${gaps.toLocaleString('en-US')})`);
   }
-  const fill = "A number becomes the mean of the run's table, and a category none of the known ones";
+  const fill =
+    "A missing number becomes the mean of the run's table, and a missing category an all-zero one-hot vector";
   const summary = (columns: readonly string[], sentence: string): readonly string[] =>
     columns.length > 0 ? [sentence] : [];
   return {
@@ -105,13 +106,13 @@ export function encodeFeatures(
       ),
       ...summary(
         indicated,
-        `Filled in missing values in ${listed(indicated)}. ${fill}; an extra input marks each gap.`,
+        `Filled in missing values in ${listed(indicated)}. ${fill}; an indicator input marks each gap.`,
       ),
       ...summary(
         filled,
-        `Filled in missing values in ${listed(filled)}. ${fill}. The run's table has no gaps there, so no input marks them.`,
+        `Filled in missing values in ${listed(filled)}. ${fill}. The run's table has no gaps there, so there is no indicator input.`,
       ),
-      ...summary(unknown, `Rare or unknown categories in ${listed(unknown)} count as none of the known ones.`),
+      ...summary(unknown, `Rare or unknown categories in ${listed(unknown)} are encoded as all zeros.`),
     ],
   };
 }
@@ -141,7 +142,7 @@ function unknownValue(
   return new HelioError(
     'HELIO-1003',
     `${part.where(index)}: ${column.name} is ${quoted(labelText(cells[row]))}, which the run does not know.`,
-    `It knows ${listed(column.values, 20)}; add rows with the value to the coordinator's table, or remove these.`,
+    `The known values are ${listed(column.values, 20)}. Add this value to the host's table, or remove these rows.`,
   );
 }
 

@@ -9,9 +9,9 @@ import type { Label } from './labels.ts';
 /** What pandas, R and Spark call the index that they write. */
 const INDEX_NAME = /^(?:unnamed: \d+(?:\.\d+)?|__index_level_\d+__|\.\.\.1|row\.?names|_c0)$/;
 const ROW_NAME = /^(?:index|idx|row|row (?:number|no|num)|no|nr|#|s no|sl no|serial(?: no| number)?)$/;
-/** Also nitric oxide, and a price or body-mass index. */
+/** These can also name measurements: nitric oxide, or a price index. */
 const ROW_OR_VALUE_NAME = /^(?:no|index)$/;
-/** Names of IDs that other columns have too, so the values must all differ. */
+/** These names indicate IDs only if all values differ. */
 const KEY_NAME =
   /(?:^| )(?:key|pk|ref|reference|code|barcode|ticket|acct|number|num|no|nr|#)$|nummer$|^(?:[a-z]{1,2}|obj|object|cust|emp|subj|pat)id$/;
 const ID_NAME =

@@ -167,7 +167,7 @@ function decideTarget(
 ): Decision & { readonly hasValue: (row: number) => boolean; readonly notices: readonly string[] } {
   const { parts, files, format } = context;
   const refuse = (detail: string, remedy: string): HelioError =>
-    unusable(files, `column ${name}, which is to be predicted, ${detail}`, remedy);
+    unusable(files, `the target column ${name} ${detail}`, remedy);
   if (declared === 'ignore') throw refuse('is ignored by data.columns', 'Remove it from data.columns.');
   const cells = cellsOf(context, name);
   const exact = declared === 'exact';
@@ -208,7 +208,7 @@ function decideTarget(
     };
   }
   if (targetCount > 1)
-    throw refuse('is one of several, and a classification predicts one', 'Name one column in data.target.');
+    throw refuse('is one of several, but a classification needs exactly one', 'Name one column in data.target.');
   // Among numbered classes, a dash or "unknown" is a missing value.
   const isNumbered = typed.kind === 'number' && typed.parsed.invalid.length === 0;
   const hasValue = (row: number): boolean =>
@@ -218,7 +218,7 @@ function decideTarget(
   if (classes.length > MAX_CATEGORIES)
     throw new HelioError(
       'HELIO-1003',
-      `Column ${name} of the table ${files}, which is to be predicted, has ${classes.length} different ${isMany ? 'numbers' : 'values'}, and classes are ${MAX_CATEGORIES} at most.`,
+      `The target column ${name} of the table ${files} has ${classes.length} different ${isMany ? 'numbers' : 'values'}, but at most ${MAX_CATEGORIES} classes are supported.`,
       isMany ? 'To predict a number, set model.task: regression.' : 'Correct data.target, or merge rare classes.',
     );
   const values = classes.map((label) => label.name);
@@ -315,7 +315,7 @@ function mostFrequent(labels: readonly Label[]): readonly Label[] {
   return labels.filter((label) => kept.has(label));
 }
 
-/** The mean over the training rows, which the run's scaling tells every site anyway; 0 if they have no value. */
+/** The mean over the training rows, which every site already receives with the run's scaling; 0 if they have no value. */
 function meanOf(values: Float64Array, use: Uint8Array): number {
   const given = values.filter((value, row) => use[row] === 1 && !Number.isNaN(value));
   return given.reduce((sum, value) => sum + value, 0) / Math.max(1, given.length);

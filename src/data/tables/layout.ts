@@ -7,7 +7,7 @@ export type Column =
       readonly fill?: number;
       /** The cells are dates, and the number is days since 1970. */
       readonly date?: true;
-      /** Of a date column: the latest year that a two-digit year can mean. Default: 2068. */
+      /** For a date column: the latest year that a two-digit year can mean. Default: 2068. */
       readonly maxYear?: number;
       /** The cells are durations or times of day, read as seconds. The value says what 12:30 means. */
       readonly clock?: 'h:mm' | 'm:ss';
@@ -19,7 +19,10 @@ export type Column =
       readonly symbol?: string;
       /** A cell that is not a number counts as missing. */
       readonly lenient?: true;
-      /** Not in the file: 1 where the column of this name, which it directly follows, has no value. */
+      /**
+       * Marks a missing-value indicator, which is not in the file. It is 1 where the named column, which precedes it,
+       * has no value.
+       */
       readonly indicates?: string;
     }
   | {
@@ -37,14 +40,14 @@ export type Column =
 /** How to read numbers and dates that a file leaves ambiguous. */
 export interface TableFormat {
   readonly decimal?: '.' | ',' | undefined;
-  /** The mark that the host's table shows, for files that show none, such as a single new row. */
+  /** The decimal mark of the host's table, used for files that do not reveal their own, such as a single new row. */
   readonly hostDecimal?: '.' | ',' | undefined;
-  /** Of the host's table. Both marks apply to files with this separator. */
+  /** The separator of the host's table. Both decimal marks apply only to files with this separator. */
   readonly separator?: string | undefined;
   readonly dateOrder?: 'day-first' | 'month-first' | undefined;
 }
 
-/** How a table is read: decided once for a run, so that every island lays out its features alike. */
+/** How a table is encoded. It is fixed when a run starts, so that all islands produce the same features. */
 export interface TableLayout {
   /** Left out by the first release. */
   readonly version?: 2;

@@ -22,7 +22,7 @@ export interface TablePart
   where(row: number): string;
 }
 
-/** What a table in Parquet may decompress to. */
+/** Maximum decompressed size of a Parquet table. */
 const MAX_PARQUET_BYTES = 2 ** 34;
 
 /**
@@ -102,7 +102,7 @@ export function requireColumn(part: TablePart, name: string): readonly unknown[]
   throw new HelioError(
     'HELIO-1003',
     `The table ${part.file} has no column ${name}, which the run reads; it has ${listed(part.header, 20)}.`,
-    'Add or rename the column; or ask the host for a run without it.',
+    'Add or rename the column, or ask the host for a run without it.',
   );
 }
 

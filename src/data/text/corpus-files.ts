@@ -2,34 +2,34 @@ import { existsSync, globSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { HelioError } from '../../util/errors.ts';
 
-/** Finds the files of a corpus by path, folder or glob, and tells their format by their endings. */
+/** Finds the files of a corpus by path, folder or glob, and determines their format from their extensions. */
 
 /** Whether a path is a glob. */
 export const GLOB = /[*?[{]/;
 
-/** What a file holds: one text, or a document a line. */
+/** A file holds either one document, or one record per line. */
 export type CorpusKind = 'text' | 'lines';
 
-/** By the ending. `.json` holds records, in an array or one per line; anything unknown is one text. */
+/** By extension. `.json` holds records, in an array or one per line; an unknown extension means plain text. */
 export const kindOf = (file: string): CorpusKind =>
   /\.(jsonl|ndjson|json)(\.(gz|zst))?$|\.parquet$/i.test(file) ? 'lines' : 'text';
 
 export type Packing = 'gzip' | 'Zstandard' | 'Parquet';
 
-/** How a file has to be unpacked before it can be read at any offset. */
+/** The compressed format that must be decoded before a file can be read at arbitrary offsets. */
 export function packingOf(file: string): Packing | undefined {
   const ending = path.extname(file).toLowerCase();
   return ending === '.gz' ? 'gzip' : ending === '.zst' ? 'Zstandard' : ending === '.parquet' ? 'Parquet' : undefined;
 }
 
-/** Files that are taken from a folder. */
+/** The files that are read from a folder. */
 const IN_FOLDERS = ['**/*.{txt,md,jsonl,ndjson,parquet}', '**/*.{txt,md,jsonl,ndjson,json}.{gz,zst}'];
 
 /**
- * Files that a path, a folder or a glob names, in order of their names.
+ * The files that a path, folder or glob matches, sorted by name.
  *
- * @param base folder that a relative one starts from; what is in its own name is no pattern
- * @throws HelioError HELIO-1003 when there are none, unless there may be none
+ * @param base the folder that relative patterns start from; glob characters in its own name are literal
+ * @throws HelioError HELIO-1003 if nothing matches, unless `none` allows that
  */
 export function filesOf(
   pattern: string,
@@ -37,7 +37,7 @@ export function filesOf(
   none: 'is an error' | 'may be none' = 'is an error',
 ): readonly string[] {
   const absolute = path.resolve(base, pattern);
-  // A file such as `notes [draft].txt` is named by itself.
+  // An existing file such as `notes [draft].txt` is not treated as a glob.
   const found = GLOB.test(pattern) && !existsSync(absolute) ? globSync(pattern, { cwd: base }).sort() : [pattern];
   const files = found.flatMap((name) => {
     const file = path.resolve(base, name);
@@ -54,12 +54,12 @@ export function filesOf(
   if (found.some((name) => existsSync(path.resolve(base, name))))
     throw new HelioError(
       'HELIO-1003',
-      `The corpus ${named} is a folder without text.`,
-      'Of a folder, files are read that end in .txt, .md, .jsonl, .ndjson, .json or .parquet, and packed ones (.gz, .zst). Name others one by one, or with a pattern such as texts/*.rst.',
+      `The corpus ${named} is a folder without text files.`,
+      'In a folder, .txt, .md, .jsonl, .ndjson, .json and .parquet files are read, also compressed (.gz, .zst). List other files individually, or with a pattern such as texts/*.rst.',
     );
   throw new HelioError(
     'HELIO-1003',
     `The corpus ${named} matches no file.`,
-    'Correct the path. Relative ones start at the folder of the run file; after --data, at the folder that you are in.',
+    "Correct the path. Relative paths start at the run file's folder or, for --data, at the current directory.",
   );
 }

@@ -22,15 +22,15 @@ export interface ReadOptions extends Omit<RecordOptions, 'report'> {
   readonly folder?: string;
 }
 
-/** A file of a corpus: one document of text, or one document a line. */
+/** A file of a corpus: one text document, or one document per line. */
 export interface CorpusFile extends NormalizedFile {
   readonly bytes: number;
   readonly kind: CorpusKind;
-  /** Of JSON Lines: lines that are not blank. */
+  /** The number of non-blank lines in JSON Lines; 0 for plain text. */
   readonly documents: number;
 }
 
-/** Some documents of a corpus, streamed from the files each time. */
+/** A subset of a corpus. Each call of `documents` streams it from the files again. */
 export interface Passages {
   /** Bytes of text; estimated for JSON Lines. */
   readonly bytes: number;
@@ -43,15 +43,15 @@ export interface Corpus {
   readonly files: readonly CorpusFile[];
   readonly training: Passages;
   readonly validation: Passages;
-  /** Part `index` of `count` of the training text, of nearly equal bytes. */
+  /** Shard `index` of `count` of the training text. Shards have nearly equal sizes in bytes. */
   shard(index: number, count: number): Passages;
 }
 
 /**
- * Opens what matches `patterns`, as {@link openFiles} does.
+ * Opens the files that match `patterns`; see {@link openFiles}.
  *
- * @param base folder that relative patterns start from
- * @throws HelioError HELIO-1003 when a pattern matches nothing, or a file is empty, unreadable or no text
+ * @param base the folder that relative patterns start from
+ * @throws HelioError HELIO-1003 if a pattern matches nothing, or a file is empty, unreadable or not text
  */
 export const openCorpus = (patterns: readonly string[], base: string, share: number): Corpus =>
   openFiles(
@@ -60,14 +60,15 @@ export const openCorpus = (patterns: readonly string[], base: string, share: num
   );
 
 /**
- * Opens text files and JSON Lines.
+ * Opens text files and JSON Lines, and splits them into training and validation data.
  *
- * Held out is, by document: of text files and of the lines of all files together the share that is asked for, evenly spread; where that is no whole
- * document, or of text files fewer than two, the end of each. A prompt's completion is never cut: of few such lines the last one is held out.
+ * Whole documents are held out, evenly spaced: `share` of the text files, and `share` of all records. If that gives
+ * fewer than two text files or no record, the end of each document is held out instead. Completions and conversations
+ * are never split; the last one is held out.
  *
- * @param places the files, as they are: nothing in their names is a pattern
- * @param field of JSON Lines, the one that is the text
- * @throws HelioError HELIO-1003 when a file is empty, unreadable or no text
+ * @param places literal paths, not globs
+ * @param field the text field of JSON Lines
+ * @throws HelioError HELIO-1003 if a file is empty, unreadable or not text
  */
 export function openFiles(
   places: readonly (string | TextFile)[],
@@ -105,11 +106,11 @@ export function openFiles(
   };
 }
 
-/** All documents that match, none held out. */
+/** All documents of the matching files, without a validation split. */
 export const openDocuments = (patterns: readonly string[], base: string): Passages =>
   openWhole(patterns.flatMap((pattern) => filesOf(pattern, base)));
 
-/** All documents of files, as they are: nothing in their names is a pattern, and none is held out. */
+/** All documents of the given files (literal paths, not globs), without a validation split. */
 export function openWhole(places: readonly (string | TextFile)[], field?: string, options: ReadOptions = {}): Passages {
   const parts = places.map((place) => wholePart(inspect(place, field, options), field, options));
   requireText(parts);
@@ -123,7 +124,7 @@ const wholePart = (file: CorpusFile, field: string | undefined, options: ReadOpt
   heldOut: { kind: 'whole', held: false },
 });
 
-/** Bytes of records that {@link readingNotices} reads at most, so that a huge corpus starts without a long wait. */
+/** {@link readingNotices} scans at most this many bytes of records, so that a huge corpus starts quickly. */
 const SURVEYED_BYTES = 2 ** 28;
 
 /**
@@ -158,8 +159,8 @@ function inspect(place: string | TextFile, field: string | undefined, options: R
   if (TABLE.test(given.name))
     throw new HelioError(
       'HELIO-1003',
-      `The corpus file ${given.name} is a table, and no text.`,
-      'To predict a column: data: { table: FILE, target: COLUMN } and model: { architecture: mlp }. If it is text, give it the ending .txt, or make a line of JSON of each row.',
+      `The corpus file ${given.name} is a table, not text.`,
+      'To predict a column, use data: { table: FILE, target: COLUMN }. To train on it as text, rename it to .txt, or convert its rows to JSON Lines.',
     );
   const kind = kindOf(given.file) === 'lines' || (version >= 3 && beginsWithRecords(given, field)) ? 'lines' : 'text';
   const text = version === 1 ? given : normalizeFile(given, folder, kind === 'lines');
@@ -184,8 +185,9 @@ function requireText(parts: readonly FilePart[]): void {
 }
 
 /**
- * What of a file is held out: from a byte on, all or nothing, or some of its lines. `first` is the number of its first document among the `of` of
- * all files; without `whole` they are too few, and of each the end is held out.
+ * The held-out part of a file: the bytes from an offset, all or nothing, or some lines. `first` is the index of the
+ * file's first document among the `of` documents of all files. If `whole` is false, there are too few documents, and
+ * the end of each is held out.
  */
 type HeldOut =
   | { readonly kind: 'from'; readonly byte: number }
@@ -238,7 +240,10 @@ function passagesOf(parts: readonly FilePart[], held: boolean, from: number, to:
   };
 }
 
-/** Documents between the offsets `from` and `to` of all spans laid end to end. Both move forward to the next line or word. */
+/**
+ * The documents between the offsets `from` and `to` of the concatenated spans. Both offsets advance to the next line or
+ * word boundary.
+ */
 function* readParts(
   parts: readonly FilePart[],
   held: boolean,
@@ -324,7 +329,7 @@ function endOrRest(document: Document, heldOut: HeldOut, index: number, held: bo
   return text === '' ? [] : [{ ...document, text }];
 }
 
-/** The next beginning of a line, else of a word, else of a character. */
+/** The next line start, or else word start, or else character boundary. */
 function cutOf(text: string, at: number): number {
   for (const separator of ['\n', ' ']) {
     const found = text.indexOf(separator, at);

@@ -35,12 +35,12 @@ import { keepCached, prepareCache } from './unpack.ts';
 
 /**
  * The corpus reader seeks by byte offset, so it needs UTF-8 with LF line ends and one JSON record per line. Any other
- * file is converted once, as a stream, into a cached copy. The copy of a text has the bytes of its clean twin, and so
- * the same held-out part and the same shards.
+ * file is converted once, as a stream, into a cached copy. The copy has the bytes that a clean file would have, and so
+ * the same held-out part and shards.
  */
 
 export interface NormalizedFile extends TextFile {
-  /** Whether each line of the copy begins with its place in the user's file and a tab. */
+  /** Whether each line of the copy begins with its line number in the original file and a tab. */
   readonly hasPlaces?: boolean;
   /** Whether the user's file is not Unicode, so that Windows-1252 is a guess. */
   readonly isWindows1252?: boolean;
@@ -50,13 +50,13 @@ export interface NormalizedFile extends TextFile {
   readonly comments?: number;
 }
 
-/** What is known about a file, kept beside its copy. */
+/** Metadata that is cached next to the copy. */
 interface Conversion extends Omit<NormalizedFile, keyof TextFile> {
   readonly isCopied: boolean;
 }
 
 const CHUNK_BYTES = ENCODING_SAMPLE_BYTES;
-/** For a larger file it is worth remembering that it needs no copy. */
+/** For larger files, the finding that no copy is needed is cached too. */
 const RESCANNED_BYTES = 2 ** 26;
 
 /**
@@ -90,7 +90,7 @@ export function normalizeFile(
   const [copy, meta] = filesIn(cache);
   const counts = { changedLineEnds: 0, comments: 0 };
   try {
-    // One sweep serves a corpus of thousands of small files.
+    // Clean the cache once per process, not once for each of thousands of small files.
     if (!preparedCaches.has(cache) || !existsSync(cache)) prepareCache(cache);
     preparedCaches.add(cache);
     const chunks = withLineFeeds(decodedChunks(text, size, encoding, source), counts);

@@ -28,7 +28,7 @@ export interface RecordOptions {
   readonly hasChatTemplate?: boolean;
   /** Special tokens that the tokenizer puts around each document. A text that spells them out gets them only once. */
   readonly addedTokens?: { readonly begin?: string | undefined; readonly end?: string | undefined };
-  /** Counts what is dropped or guessed. Without it, a conversation that teaches nothing is refused. */
+  /** Counts what is dropped or guessed. Without it, a conversation with no trainable tokens is an error. */
   readonly report?: ReadingReport;
 }
 
@@ -47,7 +47,7 @@ const CHOICES = ['choices', 'options'];
 
 export const COMMENTS_SKIPPED = 'Comments and code fences are skipped';
 
-/** What the column names of a Parquet file say that it holds; undefined for a table. */
+/** The record layout that these field or column names indicate; undefined for a table. */
 export function layoutOfColumns(columns: readonly string[]): 'text' | 'conversations' | undefined {
   const fields = new RecordFields(Object.fromEntries(columns.map((name) => [name, null])), '');
   if (fields.has(TEXT)) return 'text';
@@ -56,7 +56,7 @@ export function layoutOfColumns(columns: readonly string[]): 'text' | 'conversat
   return fields.has(['prompt', ...INSTRUCTIONS]) && fields.has(COMPLETIONS) ? 'text' : undefined;
 }
 
-/** The fields that version 1 of the reader reads of a record. */
+/** The fields of a record that version 1 of the reader uses. */
 export const fieldsOf = (field: string | undefined): readonly string[] =>
   field === undefined ? ['text', 'prompt', 'completion', 'messages', 'tools'] : [field, 'tools'];
 
@@ -194,7 +194,7 @@ function readAnyLayout(reading: Reading, record: JsonObject): Document | undefin
     reading,
     record,
     '"text" that is a string, nor a "prompt" with its "completion", nor an "instruction" with its "output", nor "messages"',
-    'Give each record one of these, or say which field is the text: data.field.',
+    'Give each record one of these, or set data.field to the text field.',
   );
 }
 
@@ -242,8 +242,8 @@ function chatOf(
   if (answer !== undefined && conversation.messages.at(-1)?.role !== ASSISTANT)
     return chatOf(reading, [...prompt, ...turns], turnsIn(fields.take([answer.name])!, ASSISTANT, reading));
   if (conversation.messages.some(isTrained)) return { source, text: textOf(conversation), conversation };
-  if (report !== undefined) return leftOut(reading, 'the assistant says nothing that is trained on');
-  throw refusal(reading, 'is no conversation to learn from: the assistant says nothing', 'Remove the record.');
+  if (report !== undefined) return leftOut(reading, 'no assistant message is trained on');
+  throw refusal(reading, 'is not a valid conversation: it has no assistant message', 'Remove the record.');
 }
 
 function textIn({ name, value }: Field, reading: Reading): string {
@@ -252,7 +252,7 @@ function textIn({ name, value }: Field, reading: Reading): string {
   throw refusal(
     reading,
     `has a ${shownName(name)} that is ${Array.isArray(value) ? 'a list' : 'an object'}, not a string`,
-    'Make it a string, or say which field is the text: data.field.',
+    'Make it a string, or set data.field to the text field.',
   );
 }
 
@@ -293,7 +293,7 @@ function refuseUnsupported(reading: Reading): void {
 
 /** @returns false for a weight of 0 @throws HelioError for token masks, and for weights other than 0 and 1 */
 function hasWeight(reading: Reading): boolean {
-  const remedy = 'Remove the field. If it is metadata of a plain text, name the text: data.field.';
+  const remedy = 'Remove the field. If it is only metadata of a plain text, set data.field to the text field.';
   const mask = reading.fields.peek(MASKS);
   if (mask !== undefined) throw refusal(reading, `has ${shownName(mask.name)}, and masks are not read`, remedy);
   const weight = reading.fields.take(WEIGHTS);

@@ -2,44 +2,43 @@ import { closeSync, openSync, readSync, statSync } from 'node:fs';
 import { HelioError } from '../../util/errors.ts';
 import { encodingOf, OTHER_ALPHABET } from '../encoding.ts';
 
-/** A UTF-8 file that is read at any offset and in pieces, so that it may be larger than memory. */
+/** A UTF-8 file that is read in pieces at arbitrary offsets, so it may be larger than memory. */
 export interface TextFile {
   readonly file: string;
-  /** Its name in messages: the user's file, where this one was unpacked from it. */
+  /** The name for messages: the user's original file, if this one is a decompressed or converted copy. */
   readonly name: string;
 }
 
-/** Bytes that are read at once. */
 const PIECE_BYTES = 2 ** 20;
-/** Longest line that is one document. */
+/** Maximum length of one record. */
 const MAX_LINE_BYTES = 2 ** 26;
-/** How far a cut in a text may be moved, to where a line or a word ends. */
+/** How far a split point may move to reach a line or word boundary. */
 const CUT_BYTES = 2 ** 16;
 
 const NEWLINE = 10;
 const SPACE = 32;
-/** The first two bits of a byte inside a UTF-8 character. */
-const isInsideCharacter = (byte: number): boolean => (byte & 0xc0) === 0x80;
+/** Whether a byte is a UTF-8 continuation byte. */
+const isContinuationByte = (byte: number): boolean => (byte & 0xc0) === 0x80;
 
-/** @throws HelioError HELIO-1003 when the file is empty, unreadable, or begins like no UTF-8 */
+/** @throws HelioError HELIO-1003 if the file is empty or unreadable, or does not begin as UTF-8 */
 export function sizeOf(text: TextFile): number {
   const bytes = statSync(text.file).size;
   if (bytes === 0)
     throw new HelioError(
       'HELIO-1003',
       `The corpus file ${text.name} is empty.`,
-      'Fill it, or leave it out of data.paths.',
+      'Add text to it, or remove it from data.paths.',
     );
   const encoding = encodingOf(readBytes(text, 0, Math.min(bytes, CUT_BYTES)), bytes > CUT_BYTES);
-  if (encoding !== undefined) throw foreign(text, encoding, 0);
+  if (encoding !== undefined) throw notUtf8(text, encoding, 0);
   return bytes;
 }
 
-const foreign = ({ name }: TextFile, encoding: string, at: number): HelioError =>
+const notUtf8 = ({ name }: TextFile, encoding: string, at: number): HelioError =>
   new HelioError(
     'HELIO-1003',
     `The corpus file ${name} is not UTF-8: it looks like ${encoding}${at > 0 ? `, from byte ${at} on` : ''}.`,
-    CONVERSIONS[encoding] ?? 'Convert it to UTF-8, or leave it out of data.paths.',
+    CONVERSIONS[encoding] ?? 'Convert it to UTF-8, or remove it from data.paths.',
   );
 
 function convertFrom(encoding: string): string {
@@ -51,14 +50,17 @@ const CONVERSIONS: Readonly<Record<string, string>> = {
   'Latin-1': convertFrom('LATIN1'),
   'Windows-1252': convertFrom('WINDOWS-1252'),
   [OTHER_ALPHABET]: convertFrom('ENCODING'),
-  gzip: 'Give it the ending .gz behind that of its kind, as in texts.jsonl.gz.',
-  Zstandard: 'Give it the ending .zst behind that of its kind, as in texts.jsonl.zst.',
-  Parquet: 'Give it the ending .parquet.',
+  gzip: 'Append .gz to its name, as in texts.jsonl.gz.',
+  Zstandard: 'Append .zst to its name, as in texts.jsonl.zst.',
+  Parquet: 'Change its extension to .parquet.',
   PDF: 'Save its text as .txt, for example with pdftotext.',
-  ZIP: 'Unpack it; if it is a document of an office program, save it as text.',
+  ZIP: 'Extract it. If it is an office document, save it as plain text.',
 };
 
-/** Text of a file's bytes, in pieces that end where a line ends, or a long one anywhere between two characters. */
+/**
+ * Decodes a byte range in pieces that end at line ends. With `anywhere`, a long line may be split between any two
+ * characters.
+ */
 export function* readPieces(
   text: TextFile,
   begin: number,
@@ -74,7 +76,7 @@ export function* readPieces(
     try {
       piece = decoder.decode(bytes);
     } catch {
-      throw foreign(text, encodingOf(bytes, false) ?? 'no text', at);
+      throw notUtf8(text, encodingOf(bytes, false) ?? 'binary data', at);
     }
     at = next;
     yield { text: piece, last: at >= end };
@@ -90,25 +92,25 @@ export function lineStart(text: TextFile, at: number, end: number): number {
       throw new HelioError(
         'HELIO-1003',
         `The corpus file ${text.name} has a line of more than ${MAX_LINE_BYTES / 2 ** 20} MiB: line ${countLines(text, at + 1).lines}.`,
-        'Break its lines, or leave it out of data.paths.',
+        'Split the line, or remove the file from data.paths.',
       );
   }
   return end;
 }
 
-/** A place at or soon after `at` where a line begins, else a word, else a character. */
+/** The next line start at or shortly after `at`, or else word start, or else character boundary. */
 export function cutAt(text: TextFile, at: number, end: number): number {
   const bytes = readBytes(text, at, Math.min(end, at + CUT_BYTES));
   for (const separator of [NEWLINE, SPACE]) {
     const found = bytes.indexOf(separator);
-    // Behind the last separator of all there is nothing.
+    // A split after the final separator would leave an empty piece.
     if (found !== -1 && at + found + 1 < end) return at + found + 1;
   }
-  const character = bytes.findIndex((byte) => !isInsideCharacter(byte));
+  const character = bytes.findIndex((byte) => !isContinuationByte(byte));
   return character === -1 ? end : at + character;
 }
 
-/** Lines that begin before byte `end`, which begins one, and how many of them hold something. */
+/** Counts all lines and non-blank lines before byte `end`, which must be a line start or the end of the file. */
 export function countLines(text: TextFile, end: number): { readonly lines: number; readonly filled: number } {
   let [lines, filled] = [0, 0];
   let isBlank = true;
@@ -127,7 +129,7 @@ export function countLines(text: TextFile, end: number): { readonly lines: numbe
       isBlank = true;
     }
   }
-  // The last line may have no end.
+  // The last line may lack a newline.
   return { lines: lines + (isOpen ? 1 : 0), filled: filled + (isOpen && !isBlank ? 1 : 0) };
 }
 
@@ -149,7 +151,7 @@ export function readBytes({ file, name }: TextFile, begin: number, end: number):
     throw new HelioError(
       'HELIO-1003',
       `The corpus file ${name} cannot be read (${code}).`,
-      'Check its permissions, or leave it out of data.paths.',
+      'Check its permissions, or remove it from data.paths.',
       { cause: error },
     );
   } finally {

@@ -23,33 +23,35 @@ import type { TextFile } from './text-file.ts';
 import { unpackedBy, unpackZstandard } from './zstd-frames.ts';
 
 /**
- * Corpora that come packed (.gz, .zst, .parquet) are unpacked once, piece by piece, into plain files that can be read from any place: shards, and a
- * run that is resumed, begin in the middle. All islands of a machine and user share them; those that nobody has used for a month are deleted.
+ * Compressed corpora (.gz, .zst, .parquet) are decompressed once, as a stream, into plain files, because shards and
+ * resumed runs need random access. A user's islands on one machine share this cache. Files that are unused for a month
+ * are deleted.
  */
 
 export interface UnpackOptions {
-  /** Where unpacked files are kept. */
+  /** The cache folder. */
   readonly folder: string;
-  /** Column of a Parquet file that is the text, where the run names one. */
+  /** The text column of a Parquet file, if the run names one. */
   readonly field: string | undefined;
   /** The version of the text reader, which decides the columns that are read; by default the newest. */
   readonly version?: number;
-  /** How many times its size a file may unpack to, beyond {@link FREE_BYTES}. */
+  /** Maximum decompression ratio, for output above {@link MIN_LIMIT_BYTES}. */
   readonly mostTimes?: number;
 }
 
-/** Text packs into a tenth, and logs into a hundredth; only what is made to fill a disk packs better. */
-const MOST_TIMES = 200;
-/** So much it may unpack to whatever its size. */
-const FREE_BYTES = 2 ** 26;
-/** What is left of the disk. */
+/** Text compresses about 10× and logs about 100×. A higher ratio indicates a decompression bomb. */
+const MAX_RATIO = 200;
+/** Output up to this size is allowed at any ratio. */
+const MIN_LIMIT_BYTES = 2 ** 26;
+/** Share of the free disk space that one file may use. */
 const DISK_SHARE = 0.9;
-const KEPT_MS = 30 * 86_400_000;
+const RETENTION_MS = 30 * 86_400_000;
 
 /**
- * Files as they can be read by place: those that are packed are unpacked first.
+ * Returns seekable files, decompressing those that need it.
  *
- * @throws HelioError HELIO-1003 when one is damaged, or unpacks to more than text does; HELIO-3002 when the disk has no room for it
+ * @throws HelioError HELIO-1003 if a file is damaged or exceeds the ratio limit; HELIO-3002 if disk space is
+ * insufficient
  */
 export async function unpackFiles(files: readonly string[], options: UnpackOptions): Promise<readonly TextFile[]> {
   const texts: TextFile[] = [];
@@ -72,9 +74,12 @@ async function unpackFile(file: string, options: UnpackOptions): Promise<string>
   const temporary = `${target}.${randomUUID()}.tmp`;
   try {
     prepareCache(options.folder);
-    const most = Math.max(FREE_BYTES, size * (options.mostTimes ?? MOST_TIMES));
+    const maxBytes = Math.max(MIN_LIMIT_BYTES, size * (options.mostTimes ?? MAX_RATIO));
     const { bavail, bsize } = statfsSync(options.folder);
-    await write(temporary, atMost(piecesOf(file, packing, options), file, most, DISK_SHARE * bavail * bsize));
+    await write(
+      temporary,
+      withSizeLimit(piecesOf(file, packing, options), file, maxBytes, DISK_SHARE * bavail * bsize),
+    );
     renameSync(temporary, target);
     return target;
   } catch (error) {
@@ -109,29 +114,33 @@ function piecesOf(file: string, packing: Packing, { field, version }: UnpackOpti
 function requireFile(file: string): { readonly size: number; readonly mtimeMs: number } {
   const stat = statSync(file, { throwIfNoEntry: false });
   if (stat?.isFile() === true) return stat;
-  throw new HelioError('HELIO-1003', `The corpus file ${file} is no file.`, 'Leave it out of data.paths.');
+  throw new HelioError(
+    'HELIO-1003',
+    `The corpus file ${file} is missing or not a regular file.`,
+    'Remove it from data.paths.',
+  );
 }
 
-async function* atMost(
+async function* withSizeLimit(
   pieces: AsyncIterable<Uint8Array>,
   file: string,
-  most: number,
-  room: number,
+  maxBytes: number,
+  freeBytes: number,
 ): AsyncGenerator<Uint8Array> {
   let bytes = 0;
   for await (const piece of pieces) {
     bytes += piece.length;
-    if (bytes > most)
+    if (bytes > maxBytes)
       throw new HelioError(
         'HELIO-1003',
-        `The corpus file ${file} unpacks to more than ${Math.round(most / 2 ** 20)} MiB, far more than a text of its size does.`,
-        'Unpack it yourself if you trust it, or leave it out of data.paths.',
+        `The corpus file ${file} decompresses to more than ${Math.round(maxBytes / 2 ** 20)} MiB, which is implausible for text of its size.`,
+        'Decompress it yourself if you trust it, or remove it from data.paths.',
       );
-    if (bytes > room)
+    if (bytes > freeBytes)
       throw new HelioError(
         'HELIO-3002',
-        `The disk has no room for what ${file} unpacks to: more than ${Math.round(room / 2 ** 20)} MiB.`,
-        'Make room, or set HELIOTROPE_HOME to a folder on another disk.',
+        `There is not enough disk space to decompress ${file}: it needs more than ${Math.round(freeBytes / 2 ** 20)} MiB.`,
+        'Free some space, or set HELIOTROPE_HOME to a folder on another disk.',
       );
     yield piece;
   }
@@ -139,7 +148,7 @@ async function* atMost(
 
 const PIECE_BYTES = 2 ** 18;
 
-/** Short lines together, so that each costs no write of its own. */
+/** Batches short lines into larger writes. */
 async function* inPieces(lines: AsyncIterable<string>): AsyncGenerator<Uint8Array> {
   let [waiting, length]: [string[], number] = [[], 0];
   for await (const line of lines) {
@@ -154,10 +163,10 @@ async function* inPieces(lines: AsyncIterable<string>): AsyncGenerator<Uint8Arra
 
 /** Marks a cached file as used, at most weekly: a new modification time invalidates the caches that are made from it. */
 export function keepCached(file: string): void {
-  if (Date.now() - statSync(file).mtimeMs > KEPT_MS / 4) utimesSync(file, new Date(), new Date());
+  if (Date.now() - statSync(file).mtimeMs > RETENTION_MS / 4) utimesSync(file, new Date(), new Date());
 }
 
-/** Makes the cache folder, for its owner only, and deletes the files that nobody has used for a month. */
+/** Creates the cache folder with owner-only permissions, and deletes files that have been unused for a month. */
 export function prepareCache(folder: string): void {
   makeFolder(folder);
   chmodSync(folder, 0o700);
@@ -168,7 +177,7 @@ function deleteUnused(folder: string): void {
   for (const name of readdirSync(folder)) {
     const file = path.join(folder, name);
     const stat = statSync(file, { throwIfNoEntry: false });
-    if (stat !== undefined && Date.now() - stat.mtimeMs > KEPT_MS) rmSync(file, { force: true });
+    if (stat !== undefined && Date.now() - stat.mtimeMs > RETENTION_MS) rmSync(file, { force: true });
   }
 }
 
@@ -178,8 +187,8 @@ function explain(error: unknown, file: string, packing: string): HelioError {
   if (syscall !== undefined || code === 'ENOSPC') return explainSystemError(error, `unpack ${file}`);
   return new HelioError(
     'HELIO-1003',
-    `The corpus file ${file} cannot be unpacked as ${packing}: ${message.replace(/\.$/, '')}.`,
-    'Fetch it again, or leave it out of data.paths.',
+    `The corpus file ${file} cannot be decoded as ${packing}: ${message.replace(/\.$/, '')}.`,
+    'Download it again, or remove it from data.paths.',
     { cause: error },
   );
 }

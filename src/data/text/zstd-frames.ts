@@ -3,23 +3,23 @@ import { type Duplex, pipeline } from 'node:stream';
 import { createZstdDecompress } from 'node:zlib';
 
 /**
- * A Zstandard file may be several frames one behind the other (pzstd writes such, and so does `cat a.zst b.zst`). Node's decompressor stops without a
- * word where the first one ends, so the frames are found here, by their headers and those of their blocks (RFC 8878, section 3.1), and each is
- * unpacked by itself.
+ * A Zstandard file may consist of several frames (from pzstd, or `cat a.zst b.zst`). Node's decompressor silently stops
+ * after the first, so this file finds the frames from their frame and block headers (RFC 8878, section 3.1) and
+ * decompresses each separately.
  */
 
 const MAGIC = 0xfd2fb528;
-/** Frames with 0x184d2a50 to 0x184d2a5f hold no data. */
+/** Frames with the magic numbers 0x184d2a50 to 0x184d2a5f hold no data. */
 const SKIPPABLE = 0x184d2a5;
 
-/** @throws Error when the file is no Zstandard, or is cut short */
+/** @throws Error if the file is not Zstandard, or is truncated */
 export async function* unpackZstandard(file: string): AsyncGenerator<Uint8Array> {
   for (const { begin, end } of framesOf(file)) {
     yield* unpackedBy(createReadStream(file, { start: begin, end: end - 1 }), createZstdDecompress());
   }
 }
 
-/** What comes out of a decompressor, the errors of its input as well. Whoever stops reading ends both. */
+/** The output of a decompressor, including errors of its input. Ending the iteration closes both streams. */
 export function unpackedBy(input: ReadStream, decompressor: Duplex): AsyncIterable<Uint8Array> {
   pipeline(input, decompressor, () => {});
   return decompressor;
@@ -35,7 +35,7 @@ function* framesOf(file: string): Generator<Frame> {
   try {
     const { size } = fstatSync(descriptor);
     const bytes = (at: number, count: number): number => {
-      if (at + count > size) throw new Error('it is cut short');
+      if (at + count > size) throw new Error('it is truncated');
       const buffer = Buffer.alloc(count);
       readSync(descriptor, buffer, 0, count, at);
       return buffer.readUIntLE(0, count);
@@ -46,9 +46,9 @@ function* framesOf(file: string): Generator<Frame> {
         begin += 8 + bytes(begin + 4, 4);
         continue;
       }
-      if (magic !== MAGIC) throw new Error(`at byte ${begin} there is no frame`);
+      if (magic !== MAGIC) throw new Error(`no frame begins at byte ${begin}`);
       const end = frameEnd(begin, bytes);
-      if (end > size) throw new Error('it is cut short');
+      if (end > size) throw new Error('it is truncated');
       yield { begin, end };
       begin = end;
     }
@@ -67,8 +67,8 @@ function frameEnd(begin: number, bytes: (at: number, count: number) => number): 
   for (;;) {
     const header = bytes(at, 3);
     const [isLast, kind, size] = [(header & 1) === 1, (header >> 1) & 3, header >> 3];
-    if (kind === 3) throw new Error(`at byte ${at} there is a block of an unknown kind`);
-    // A run of one byte is that byte and how often.
+    if (kind === 3) throw new Error(`the block at byte ${at} has an unknown type`);
+    // An RLE block stores one byte; its size field is the repeat count.
     at += 3 + (kind === 1 ? 1 : size);
     if (isLast) return at + checksumBytes;
   }

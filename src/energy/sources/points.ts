@@ -2,11 +2,11 @@ import { MAX_PRICE_PER_KWH } from '../../protocol/forecast.ts';
 import type { Origin } from '../figure.ts';
 import type { Series } from '../series.ts';
 
-/** Values with their beginnings, as services and files give them: in any order, with gaps. */
+/** Values with their start times, as services and files provide them: in any order, with gaps. */
 export interface Points {
   readonly stepMs: number;
   readonly points: readonly (readonly [startMs: number, value: number])[];
-  /** What whoever reads them should know of them. */
+  /** A caveat to show with the values. */
   readonly remark?: string;
   /** The newest observation of a service that publishes each step late; see {@link withLatestHeld}. */
   readonly latest?: readonly [startMs: number, value: number];
@@ -17,19 +17,22 @@ export interface Bounds {
   readonly most: number;
 }
 
-/** Intensity has no negative values; more than this no grid has. */
+/** Plausible carbon intensity in g/kWh. No grid exceeds the upper bound. */
 export const INTENSITY: Bounds = { least: 0, most: 5_000 };
-/** Prices do fall below zero. */
+/** Prices can be negative. */
 export const PRICE: Bounds = { least: -MAX_PRICE_PER_KWH, most: MAX_PRICE_PER_KWH };
 
-const MOST_VALUES = 200_000;
+const MAX_VALUES = 200_000;
 
 /** How long after the end of its step an observation may stand in for the next one. */
 export const HOLD_MS = 2 * 3_600_000;
 /** A series is used for some minutes after it was read, so the step that is about to begin is filled too. */
 const LOOKAHEAD_MS = 15 * 60_000;
 
-/** Fills the steps between the latest observation and now with its value. Later steps stay unknown: it is no forecast. */
+/**
+ * Fills the steps between the latest observation and now with its value. Later steps stay unknown, because it is not a
+ * forecast.
+ */
 export function withLatestHeld(given: Points, nowMs: number): Points {
   const { latest, points, stepMs, remark } = given;
   if (latest === undefined) return given;
@@ -44,9 +47,9 @@ export function withLatestHeld(given: Points, nowMs: number): Points {
 }
 
 /**
- * On a grid of time from `fromMs` to `toMs`, whose steps begin where those of the points do: not every zone's hours begin at a whole hour
- * UTC. A gap stays one; a value out of bounds is one, and is counted; of two for the same time the
- * later one holds.
+ * Puts the points on a regular time grid from `fromMs` to `toMs`. The grid is aligned to the points, because hours in
+ * some time zones do not begin at a whole UTC hour. Gaps stay NaN, and out-of-bounds values become counted gaps. If two
+ * points share a step, the one listed last wins.
  */
 export function seriesFrom(
   { stepMs, points, remark }: Points,
@@ -57,7 +60,7 @@ export function seriesFrom(
 ): Series {
   const phaseMs = (points[0]?.[0] ?? 0) % stepMs;
   const startMs = Math.floor((fromMs - phaseMs) / stepMs) * stepMs + phaseMs;
-  const count = Math.min(MOST_VALUES, Math.max(0, Math.ceil((toMs - startMs) / stepMs)));
+  const count = Math.min(MAX_VALUES, Math.max(0, Math.ceil((toMs - startMs) / stepMs)));
   const values = new Float64Array(count).fill(Number.NaN);
   let refused = 0;
   for (const [atMs, value] of points) {

@@ -23,7 +23,7 @@ export interface RowTimeOptions {
 export interface RowTime {
   readonly row: number;
   readonly startMs: number;
-  /** Of an interval. */
+  /** Set if the row gives an interval. */
   readonly lengthMs: number | undefined;
 }
 

@@ -27,7 +27,7 @@ export interface TableFile {
 export interface SeriesContext {
   /** Assumed if neither the file nor its settings give a zone. */
   readonly siteTimeZone?: string | undefined;
-  /** Told once what was skipped, missing or assumed. */
+  /** Called once with what was skipped, missing or assumed. */
   readonly say?: ((sentence: string) => void) | undefined;
   /** By path; see {@link readWorkbook}. */
   readonly workbooks?: ReadonlyMap<string, RawTable> | undefined;

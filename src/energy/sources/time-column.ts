@@ -8,7 +8,7 @@ import { fixedZone, isTimeZone, zoneNamedIn } from '../../formats/time-zones.ts'
 
 export interface TimeText {
   readonly start: string;
-  /** Of an interval. */
+  /** Set if the row gives an interval. */
   readonly end?: string | undefined;
   /** A zone that this row names apart from its time. */
   readonly zone?: string | undefined;

@@ -15,6 +15,7 @@ import { create } from 'tar';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { exportedNames } from '../compat/public-interface.ts';
 import { fixturesOf } from '../compat/releases.ts';
+import { expectApiExamples, expectApiTypes } from './api-examples.ts';
 import {
   commitSources,
   diskBytes,
@@ -56,6 +57,8 @@ describe('installed globally from a git URL', { timeout: INSTALL_TIMEOUT_MS }, (
     await expectTraining([heliotrope, 'train', 'examples/table.yaml', '--islands', '1'], path.join(folder, 'a'), env);
   });
 
+  it("runs the examples of the API on the machine's own Node", () => expectApiExamples(path.join(prefix, 'lib'), env));
+
   it('has the Python package', async () => {
     const python = await output([heliotrope, 'path', 'python'], folder, env);
     expect(filesIn(python)).toEqual(expect.arrayContaining(['pyproject.toml', 'README.md', 'src/heliotrope/cli.py']));
@@ -87,6 +90,10 @@ describe('installed into a project from a tarball, on Node 24', { timeout: INSTA
     await output([heliotrope, 'init', path.join(project, 'node_modules/heliotrope/data/iris')], data, env);
     await expectTraining([heliotrope, 'train', 'run.yaml'], data, env);
   });
+
+  it('runs the examples of the API', () => expectApiExamples(project, env));
+
+  it('type-checks a program that uses the API', () => expectApiTypes(project, env));
 
   it('keeps every module path and exported name of release 0.1.0', async () => {
     const released = JSON.parse(readFileSync(path.join(fixturesOf('6f310474'), 'interface.json'), 'utf8'));

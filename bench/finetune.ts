@@ -3,7 +3,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
-import type { Summary } from '../src/report/records.ts';
+import type { Summary } from '../src/report/summary.ts';
 import { ENTRY } from '../src/util/cli-entry.ts';
 import { PACKAGE_FOLDER } from '../src/util/package.ts';
 import { type Figure, publish } from './figures.ts';

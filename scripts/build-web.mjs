@@ -10,7 +10,7 @@ const root = path.resolve(import.meta.dirname, '..');
 const folder = path.join(root, 'dist/web');
 /** What the bundle is made of, besides `web/`. */
 const SOURCES = [
-  ...['web', 'src/util/format.ts', 'src/run/views/listed.ts', 'package-lock.json'],
+  ...['web', 'src/util/format.ts', 'src/run/views/island-page.ts', 'package-lock.json'],
   // Of an island in a browser.
   ...[
     'src/island',

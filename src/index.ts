@@ -15,7 +15,8 @@ export type { HandedIn as AveragingInput, Rule as AveragingRule } from './outer/
 export type { Codec } from './outer/codecs/codec.ts';
 export type { Optimizer as OuterOptimizer } from './outer/optimizers/optimizer.ts';
 export type { CodecName } from './protocol/codec-names.ts';
-export type { LiveRecord as RunRecord, Summary as RunSummary } from './report/records.ts';
+export type { LiveRecord as RunRecord } from './report/records.ts';
+export type { Summary as RunSummary } from './report/summary.ts';
 export { type ErrorCode, HelioError } from './util/errors.ts';
 
 /**

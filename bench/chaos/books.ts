@@ -1,5 +1,5 @@
-import { streamMetrics } from '../../src/report/metrics.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
+import { streamMetrics } from '../../src/run/folder/metrics-file.ts';
 
 /** A run's books, checked from what it has written down. */
 export interface Books {

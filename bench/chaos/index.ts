@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import type { Summary } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { type Figure, publish } from '../figures.ts';
 import { type Books, checkBooks } from './books.ts';

@@ -4,8 +4,9 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { LiveRecord, ServeLine, Summary } from '../../src/report/records.ts';
-import { readJson } from '../../src/run/folder/run-folder.ts';
+import type { LiveRecord, ServeLine } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
+import { readJson } from '../../src/util/files.ts';
 import { CuttableProxy } from './cuttable-proxy.ts';
 
 /** A coordinator and its islands as processes of their own, as a user has them, for whoever wants to harm them. */

@@ -3,7 +3,8 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parse, stringify } from 'yaml';
-import type { LiveRecord, Summary } from '../../src/report/records.ts';
+import type { LiveRecord } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import type { Figure } from '../figures.ts';
 import type { Section } from './section.ts';
 

@@ -4,7 +4,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
-import type { ServeLine, Summary } from '../../src/report/records.ts';
+import type { ServeLine } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 
 /** The commands that a user types, in processes of their own on this machine. */
 

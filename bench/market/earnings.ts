@@ -9,7 +9,7 @@ import { trainingOf } from '../../src/island/core/layout.ts';
 import type { Rented } from '../../src/market/agents/tenant/tenant.ts';
 import { flopPerTokenOf, sustainedTokensPerS } from '../../src/market/core/model/throughput.ts';
 import type { Mine } from '../../src/market/server/schema.ts';
-import type { Summary } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import { BENCHMARK_PARAMETERS, measureSpeed } from '../../src/run/estimate/benchmark.ts';
 import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
 import type { Figure } from '../figures.ts';

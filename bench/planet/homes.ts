@@ -3,7 +3,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
-import { topTenthShare } from '../../src/report/world-report.ts';
+import { topTenthShare } from '../../src/report/simulation-text.ts';
 import type { WorldOutcome } from '../../src/simulate/world/description.ts';
 import type { Figure } from '../figures.ts';
 import type { Section } from './section.ts';

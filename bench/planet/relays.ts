@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { chooseSettings } from '../../src/outer/settings.ts';
-import type { Summary } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import { simulateWorld } from '../../src/simulate/world/world.ts';
 import type { Figure } from '../figures.ts';
 import { CountedPort } from './counted-port.ts';

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { createReadStream, existsSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Summary } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import type { Plan } from '../../src/run/estimate/dry-run.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import type { Figure } from '../figures.ts';

@@ -3,7 +3,8 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
-import type { LiveRecord, ServeLine, Summary } from '../../src/report/records.ts';
+import type { LiveRecord, ServeLine } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 
 /** Runs on this machine: a real coordinator, and islands in Node and PyTorch as processes of their own. */
 

@@ -5,8 +5,8 @@
 import path from 'node:path';
 import { z } from 'zod';
 import { islandsSchema } from '../plan/islands-file.ts';
-import type { Summary } from '../report/records.ts';
-import { SIMULATED_WORLD } from '../report/simulation.ts';
+import { SIMULATED_WORLD } from '../report/simulation-label.ts';
+import type { Summary } from '../report/summary.ts';
 import { HelioError } from '../util/errors.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { HOST_AND_PORT, WEB_ORIGIN } from './address-patterns.ts';

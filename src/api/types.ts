@@ -8,8 +8,9 @@ import type { Rule } from '../outer/averaging/rule.ts';
 import type { Optimizer } from '../outer/optimizers/optimizer.ts';
 import type { DescribedIslands, FoundPlan, LossRange, Question, Verdict } from '../plan/index.ts';
 import type { runFileSchemaOf } from '../protocol/run-file/run-file.ts';
-import type { ServeLine, Summary } from '../report/records.ts';
-import type { Simulation } from '../report/simulation.ts';
+import type { ServeLine } from '../report/records.ts';
+import type { Simulation } from '../report/simulation-label.ts';
+import type { Summary } from '../report/summary.ts';
 import type { CurvePoint, WorldOutcome } from '../simulate/world/description.ts';
 import type { worldSchema } from '../simulate/world-file.ts';
 

@@ -1,12 +1,13 @@
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { ServeLine, Summary } from '../report/records.ts';
-import { readJson } from '../run/folder/run-folder.ts';
+import type { ServeLine } from '../report/records.ts';
+import type { Summary } from '../report/summary.ts';
 import { refuseIfHosted } from '../run/folder/run-lock.ts';
-import { AlreadyFinished } from '../run/lifecycle/begin-run.ts';
+import { AlreadyFinished } from '../run/lifecycle/load-state.ts';
 import { openRun, type RunOrigin } from '../run/lifecycle/open-run.ts';
 import type { RunLife } from '../run/lifecycle/run-handle.ts';
 import { requireFreePort } from '../run/network/port.ts';
+import { readJson } from '../util/files.ts';
 import { count, duration, severalOf } from '../util/format.ts';
 import { RunHost, type RunHostOptions } from './host.ts';
 

@@ -4,7 +4,7 @@ import { LEFT_AFTER_REVIEW } from '../protocol/standing.ts';
 import { thinWords } from '../protocol/thin-link.ts';
 import { count, integer, severalOf } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
-import { limitedWords } from './quality.ts';
+import { limitedWords } from './model-quality.ts';
 import type { LiveRecord } from './records.ts';
 
 /**

@@ -11,8 +11,8 @@ import { markdownCode, markdownText } from '../util/markdown.ts';
 import { PACKAGE_FOLDER } from '../util/package.ts';
 import { json } from '../util/terminal-text.ts';
 import { bookLines } from './energy-text.ts';
-import { headlineOf, qualityOf, risenSince } from './quality.ts';
-import type { Summary } from './records.ts';
+import { headlineOf, qualityOf, risenSince } from './model-quality.ts';
+import type { Summary } from './summary.ts';
 
 /** `README.md` of a model folder, with Hugging Face front matter. */
 export function modelCard(job: Job, model: ModelConfig | null, s: Summary): string {

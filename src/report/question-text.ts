@@ -3,7 +3,7 @@ import { measuresOf, noiseOf, siteDeviation } from '../privacy/federated-analyti
 import type { Asking } from '../protocol/run-file/job.ts';
 import { csvRow } from '../util/csv.ts';
 import { count, integer } from '../util/format.ts';
-import type { RunLine } from './api-schema.ts';
+import type { RunLine } from './api/runs.ts';
 
 /** Notices at the start of a federated query about its privacy guarantee and its accuracy. */
 export function questionNotices({ question, islands }: Asking): readonly string[] {

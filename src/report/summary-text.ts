@@ -5,11 +5,11 @@ import type { HomeTotals } from '../simulate/home-records.ts';
 import { bytes, compact, count, duration, gramsCO2e, integer, percent, watthours } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { bookLines } from './energy-text.ts';
-import { headlineOf, qualityOf, risenSince } from './quality.ts';
+import { headlineOf, qualityOf, risenSince } from './model-quality.ts';
 import { answerLines } from './question-text.ts';
-import type { Summary } from './records.ts';
-import { simulationIn, simulationNotice } from './simulation.ts';
+import { simulationIn, simulationNotice } from './simulation-label.ts';
 import { siteLines } from './site-text.ts';
+import type { Summary } from './summary.ts';
 
 /** The end-of-run summary, as terminal lines. */
 export function reportLines(s: Summary, folder: string, colorful: boolean): readonly string[] {

@@ -5,6 +5,7 @@ import {
   lstatSync,
   mkdirSync,
   openSync,
+  readFileSync,
   readlinkSync,
   renameSync,
   rmSync,
@@ -87,5 +88,14 @@ export function writePieces(file: string, pieces: Iterable<Uint8Array>, mode = 0
   } catch (error) {
     rmSync(temporary, { force: true });
     throw explainSystemError(error, `write ${file}`);
+  }
+}
+
+/** @returns the parsed file, or undefined if it is missing or malformed */
+export function readJson<T>(file: string): T | undefined {
+  try {
+    return JSON.parse(readFileSync(file, 'utf8')) as T;
+  } catch {
+    return undefined;
   }
 }

@@ -1,7 +1,7 @@
 import { Writable } from 'node:stream';
 import { describe, expect, it } from 'vitest';
 import { ProgressDisplay } from '../../src/cli/live/progress-display.ts';
-import { emptyView, fold, stepsDone } from '../../src/host/live/view.ts';
+import { emptyView, fold, stepsDone } from '../../src/host/live/progress.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
 import { Watched } from '../coordinator/watched.ts';

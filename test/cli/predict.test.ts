@@ -8,10 +8,11 @@ import { exportModel } from '../../src/cli/commands/export.ts';
 import { predict } from '../../src/cli/commands/predict.ts';
 import { csvCell } from '../../src/cli/predict/predictions.ts';
 import { resolveRunFile, writeRunFile } from '../../src/config/run-file.ts';
+import { submittedJob } from '../../src/config/submitted-run.ts';
 import { onnxRuntime } from '../../src/ml/engine/native-library.ts';
-import { savePreparation, saveTrained } from '../../src/run/checkpoints/trained-model.ts';
-import { submittedJob } from '../../src/run/lifecycle/submitted-run.ts';
-import { initialParameters, prepareRun } from '../../src/run/prepare/prepare-run.ts';
+import { savePreparation, saveTrained } from '../../src/run/checkpoints/save-model.ts';
+import { initialParameters } from '../../src/run/prepare/parameters.ts';
+import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
 import { sharedJob } from '../../src/run/prepare/shared-job.ts';
 import { folderWith, grayPng, idx, pattern } from '../fixtures/images/files.ts';
 

@@ -5,7 +5,7 @@ import { extract } from 'tar';
 import { expect, onTestFinished, vi } from 'vitest';
 import { buildProgram } from '../../src/cli/program.ts';
 import { readLink, writeLink } from '../../src/protocol/invitation.ts';
-import type { Summary } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import { CliProcess } from './cli-process.ts';
 import { fixturesOf, ROOT } from './releases.ts';
 

@@ -7,7 +7,7 @@ import { RunHost } from '../../src/host/host.ts';
 import { marketFolder } from '../../src/market/server/market-host.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
 import { readSiteFile } from '../../src/provider/site-file.ts';
-import type { Summary } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import { writeHostAddress } from '../../src/run/network/host-address.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { returningLink, unpack } from './release-data.ts';

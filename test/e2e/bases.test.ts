@@ -5,7 +5,7 @@ import { trainBpe } from '../../src/data/bpe-training.ts';
 import { loadWeights, saveWeights } from '../../src/ml/models/hugging-face.ts';
 import { type LanguageConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
-import type { Summary } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import { folderOf } from '../ml/models/bases.ts';
 import { ROOT, run, scratch, trainInOneProcess } from './command.ts';
 

@@ -1,7 +1,7 @@
 import { existsSync, mkdirSync, readdirSync } from 'node:fs';
 import path from 'node:path';
 import { afterEach, describe, expect, it } from 'vitest';
-import type { Summary } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import { type Running, run, scratch, start, tinyRun } from './command.ts';
 
 /** Islands that have only an invitation link, and no data files. */

@@ -1,7 +1,7 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import type { Summary } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import { run, scratch, start, trainInOneProcess } from './command.ts';
 
 describe('sites that do not agree', { timeout: 120_000 }, () => {

@@ -1,7 +1,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterEach, expect, it } from 'vitest';
-import type { IslandDetail } from '../../src/report/api-schema.ts';
+import type { IslandDetail } from '../../src/report/api/islands.ts';
 import { run, scratch, start, tinyRun } from './command.ts';
 
 /** What an owner types in a home: `provide --mode`, `status` without a run; and what he does not feel. */

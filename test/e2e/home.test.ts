@@ -7,7 +7,8 @@ import { parse } from 'yaml';
 import type { IslandShare } from '../../src/coordinator/run-energy.ts';
 import { drawnWh, type EnergyInterval, readInterval, reportOf } from '../../src/energy/accounting/index.ts';
 import type { EnergyHandIn } from '../../src/protocol/energy.ts';
-import type { LiveRecord, Summary } from '../../src/report/records.ts';
+import type { LiveRecord } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import { run, scratch, start, tinyRun } from './command.ts';
 
 /** An island in a home: its owner's rules, and what the host sees of them. */

@@ -1,7 +1,7 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import type { RunLine } from '../../src/report/api-schema.ts';
+import type { RunLine } from '../../src/report/api/runs.ts';
 import { ROOT, run, scratch, start } from './command.ts';
 
 it('a host of many runs is killed: what was under way goes on; each run is steered alone', {

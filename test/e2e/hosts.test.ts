@@ -11,7 +11,7 @@ import { runIsland } from '../../src/island/node/run-island.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
 import { islandPath } from '../../src/protocol/messages.ts';
-import type { RunLine } from '../../src/report/api-schema.ts';
+import type { RunLine } from '../../src/report/api/runs.ts';
 import { type PostgresServer, startPostgres } from '../services/postgres.ts';
 import { type S3Server, startS3 } from '../services/s3.ts';
 import { ROOT, type Running, scratch, start } from './command.ts';

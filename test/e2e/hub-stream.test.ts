@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { globSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import type { Summary } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import { type DatasetHub, parquetOf, startDatasetHub } from '../config/hub/dataset-hub.ts';
 import { NOVEL, type Running, scratch, start, tinyRun } from './command.ts';
 

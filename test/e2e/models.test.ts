@@ -6,7 +6,7 @@ import { InferenceSession, Tensor } from 'onnxruntime-node';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { loadWeights } from '../../src/ml/models/hugging-face.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
-import type { Summary } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import { LEARNING, ROOT, reportIn, run, scratch, tinyRun, trainInOneProcess } from './command.ts';
 
 const folder = scratch();

@@ -5,7 +5,7 @@ import { keptIdentity } from '../../src/config/identity-file.ts';
 import { MarketClient } from '../../src/market/agents/market-client.ts';
 import type { Rented } from '../../src/market/agents/tenant/tenant.ts';
 import type { Mine } from '../../src/market/server/schema.ts';
-import type { Summary } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import { type Outcome, type Running, run, scratch, start } from './command.ts';
 
 /** A market in a process of its own. Whoever takes part has a home of his own, and they share nothing but the market. */

@@ -2,8 +2,8 @@ import { readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
 import { describe, expect, it } from 'vitest';
-import type { Summary } from '../../src/report/records.ts';
-import { readSecret } from '../host/secrets.ts';
+import type { Summary } from '../../src/report/summary.ts';
+import { readSecret } from '../run/folder/secrets.ts';
 import { run, scratch, start, tinyRun, trainInOneProcess } from './command.ts';
 
 /** What whoever runs a coordinator for weeks does with it. */

@@ -2,7 +2,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 import type { CategoriesAnswer, NumbersAnswer } from '../../src/privacy/federated-analytics/answer.ts';
-import type { Summary } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import { ROOT, type Running, run, scratch, start } from './command.ts';
 
 const running: Running[] = [];

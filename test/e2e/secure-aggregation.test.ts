@@ -1,7 +1,7 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import type { Summary } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import { ROOT, type Running, run, scratch, start, tinyRun, trainInOneProcess } from './command.ts';
 
 describe('secure aggregation between real islands', { timeout: 120_000 }, () => {

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import type { Summary } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import { run, scratch, tinyRun, trainInOneProcess } from './command.ts';
 
 describe('every strategy and rule trains a real model', { timeout: 120_000 }, () => {

@@ -6,7 +6,7 @@ import { loadWeights, saveWeights } from '../../src/ml/models/hugging-face.ts';
 import { type LanguageConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
-import type { Summary } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import { ROOT, run, scratch, trainInOneProcess } from './command.ts';
 
 /** Bases as users bring them: with a tokenizer of their own, and more rows in the embedding than it has tokens. */

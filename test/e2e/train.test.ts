@@ -2,8 +2,9 @@ import { cpSync, existsSync, readdirSync, readFileSync, readlinkSync, rmSync, wr
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { decodeSafetensors } from '../../src/ml/tensor/safetensors.ts';
-import type { Curve } from '../../src/report/api-schema.ts';
-import type { LiveRecord, Summary } from '../../src/report/records.ts';
+import type { Curve } from '../../src/report/api/history.ts';
+import type { LiveRecord } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import {
   LEARNING,
   NOVEL,

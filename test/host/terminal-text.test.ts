@@ -11,7 +11,7 @@ import { status } from '../../src/cli/commands/status.ts';
 import { print, printJson, tell } from '../../src/cli/common/context.ts';
 import { NOTHING_YET, ProgressDisplay } from '../../src/cli/live/progress-display.ts';
 import { describeRecord } from '../../src/report/describe-record.ts';
-import type { Summary } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import { reportLines } from '../../src/report/summary-text.ts';
 import { writeServed } from '../../src/run/network/addresses.ts';
 import { coloured, escaped, json, plain, sanitized } from '../../src/util/terminal-text.ts';

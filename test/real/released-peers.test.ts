@@ -4,7 +4,7 @@ import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { readLink, writeLink } from '../../src/protocol/invitation.ts';
 import { OLDEST_PROTOCOL } from '../../src/protocol/versions.ts';
-import type { Summary } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import { CliProcess, tinyRunFile } from '../compat/cli-process.ts';
 import { checkOut, RELEASES, ROOT } from '../compat/releases.ts';
 

@@ -8,7 +8,7 @@ import { findChromium } from '../../scripts/chromium.mjs';
 import { RunHost } from '../../src/host/host.ts';
 import { MarketClient } from '../../src/market/agents/market-client.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
-import { newRuns, writeRun } from '../host/api/shown.ts';
+import { newRuns, writeRun } from '../host/api/fixtures.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { rentFor } from '../host/market/rented-run.ts';
 import { OFFER } from '../market/world.ts';

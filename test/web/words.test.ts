@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import type { IslandView, RunLine } from '../../src/report/api-schema.ts';
+import type { IslandView } from '../../src/report/api/islands.ts';
+import type { RunLine } from '../../src/report/api/runs.ts';
 import { sentenceOfIsland, sentenceOfRuns } from '../../web/src/data/words.ts';
 
 const island = (state: string, reason: string) =>

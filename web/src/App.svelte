@@ -1,6 +1,6 @@
 <script lang="ts">
   import { type Component, untrack } from 'svelte';
-  import type { Session } from '../../src/report/api-schema.ts';
+  import type { Session } from '../../src/report/api/access.ts';
   import { address } from './data/address.svelte.ts';
   import { get } from './data/api.ts';
   import { live } from './data/live.svelte.ts';

@@ -23,9 +23,9 @@ import {
 } from '../../run/checkpoints/trained-model.ts';
 import { findModel } from '../../run/folder/find-model.ts';
 import { isOfModel } from '../../run/folder/model-files.ts';
-import { findRun, readJson } from '../../run/folder/run-folder.ts';
+import { findRun } from '../../run/folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
-import { makeFolder, writePieces } from '../../util/files.ts';
+import { makeFolder, readJson, writePieces } from '../../util/files.ts';
 import { EXPORT_FORMATS } from '../common/choices.ts';
 import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
 

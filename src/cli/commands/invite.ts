@@ -1,13 +1,14 @@
 import path from 'node:path';
 import { Option } from 'commander';
 import { claimedInvitation, readLink } from '../../protocol/invitation.ts';
-import type { Summary } from '../../report/records.ts';
+import type { Summary } from '../../report/summary.ts';
 import { type Issued, issuedIn, noteIssued } from '../../run/folder/invitations-file.ts';
 import { openingCommand } from '../../run/folder/resume-command.ts';
-import { findRun, readJson } from '../../run/folder/run-folder.ts';
+import { findRun } from '../../run/folder/run-folder.ts';
 import { runKeyOf } from '../../run/folder/run-key.ts';
 import { inviteTo, isOnlyHere, newInvitationId, readServed } from '../../run/network/addresses.ts';
 import { HelioError } from '../../util/errors.ts';
+import { readJson } from '../../util/files.ts';
 import { integer } from '../../util/format.ts';
 import { duration, whole } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';

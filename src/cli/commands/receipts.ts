@@ -3,7 +3,7 @@ import path from 'node:path';
 import { keptJobOf } from '../../config/run-file.ts';
 import { isGenuine } from '../../protocol/receipts.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
-import { RECEIPTS_FILE, type ReceiptOfFile, readReceipts } from '../../report/receipt-lines.ts';
+import { RECEIPTS_FILE, type ReceiptOfFile, readReceipts } from '../../report/receipts-file.ts';
 import { findRun } from '../../run/folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';

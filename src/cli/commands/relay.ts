@@ -9,7 +9,7 @@ import { CODE_PATTERN } from '../../net/lan/join-code.ts';
 import { ISLAND_NAME } from '../../protocol/identity.ts';
 import { readLink, runInvitedTo, writeLink } from '../../protocol/invitation.ts';
 import { Relay } from '../../relay/relay.ts';
-import { faultText } from '../../run/lifecycle/run-handle.ts';
+import { faultText } from '../../report/records.ts';
 import { lastServed, writeServed } from '../../run/network/addresses.ts';
 import type { TlsOptions } from '../../run/network/tls.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';

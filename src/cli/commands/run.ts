@@ -2,7 +2,7 @@ import path from 'node:path';
 import type { Command } from 'commander';
 import { readSource } from '../../config/source-file.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
-import type { RunLine } from '../../report/api-schema.ts';
+import type { RunLine } from '../../report/api/runs.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { withJson } from '../common/arguments.ts';

@@ -1,7 +1,8 @@
 import path from 'node:path';
-import type { Summary } from '../../report/records.ts';
+import type { Summary } from '../../report/summary.ts';
 import { simulationOf } from '../../run/folder/folder-simulation.ts';
-import { latestRun, listRuns, readJson } from '../../run/folder/run-folder.ts';
+import { latestRun, listRuns } from '../../run/folder/run-folder.ts';
+import { readJson } from '../../util/files.ts';
 import { bytes, duration } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';

@@ -7,12 +7,12 @@ import { fetchResult } from '../../island/node/federation/fetch-result.ts';
 import { stateFolder } from '../../island/node/storage/state-folder.ts';
 import { routesOf } from '../../island/node/transport/routes.ts';
 import { readLink, runInvitedTo } from '../../protocol/invitation.ts';
-import { findRun, readJson } from '../../run/folder/run-folder.ts';
+import { findRun } from '../../run/folder/run-folder.ts';
 import { nameIn } from '../../run/folder/run-identity.ts';
 import { refuseIfHosted } from '../../run/folder/run-lock.ts';
 import { resultFiles, usageOf } from '../../run/result/result-files.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { makeFolder, writeWhole } from '../../util/files.ts';
+import { makeFolder, readJson, writeWhole } from '../../util/files.ts';
 import { type CommandContext, print, printJson, stopSignal } from '../common/context.ts';
 
 /** The two ways in which a run's result reaches others: the host writes it into a folder, or a site downloads it. */

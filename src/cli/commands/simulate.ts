@@ -1,6 +1,6 @@
 import { readWorldSource, type SimulateOptions, simulateSource } from '../../api/simulate.ts';
-import { SIMULATED_WORLD } from '../../report/simulation.ts';
-import { worldLines } from '../../report/world-report.ts';
+import { SIMULATED_WORLD } from '../../report/simulation-label.ts';
+import { worldLines } from '../../report/simulation-text.ts';
 import type { CurvePoint } from '../../simulate/world/description.ts';
 import type { Way } from '../../simulate/world/world.ts';
 import { bytes, duration, integer, percent, roughly } from '../../util/format.ts';

@@ -1,7 +1,7 @@
 import { Option } from 'commander';
 import { type Grant, Grants, MAX_NAME_CHARS } from '../../host/auth/grants.ts';
-import type { Role } from '../../report/api-schema.ts';
-import { ROLES } from '../../report/api-schema.ts';
+import type { Role } from '../../report/api/access.ts';
+import { ROLES } from '../../report/api/access.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { duration } from '../common/arguments.ts';

@@ -1,5 +1,5 @@
 import path from 'node:path';
-import type { Summary } from '../../report/records.ts';
+import type { Summary } from '../../report/summary.ts';
 import { tell } from './context.ts';
 
 /** What a command that trains says to a script. */

@@ -1,6 +1,6 @@
 import { keptJobOf } from '../../config/run-file.ts';
 import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
-import type { ReceiptOfFile } from '../../report/receipt-lines.ts';
+import type { ReceiptOfFile } from '../../report/receipts-file.ts';
 import { runIdentity } from '../../run/folder/run-identity.ts';
 import { runPublicKeyOf } from '../../run/folder/run-key.ts';
 import { openStores } from '../../run/folder/stores.ts';

@@ -7,7 +7,7 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { MAX_COMPLETE_SITES, MAX_SUM_SITES } from '../../protocol/secure-sum.ts';
 import { HelioError } from '../../util/errors.ts';
 import { butterflyRules } from './butterfly-checks.ts';
-import { examplePrivacyRules } from './example-privacy.ts';
+import { examplePrivacyRules } from './example-privacy-checks.ts';
 import { personalRules, scaffoldRules } from './federated-checks.ts';
 import { sharedMomentumRules, slowMomentumRules } from './momentum-checks.ts';
 import type { Rule } from './rule.ts';

@@ -1,17 +1,17 @@
 import { OpenAPIHono, z } from '@hono/zod-openapi';
 import { HTTPException } from 'hono/http-exception';
 import { HelioError } from '../../util/errors.ts';
-import { addAnswers } from './add-answers.ts';
-import { addChanges } from './add-changes.ts';
-import { addMarket, OPEN_MARKET } from './add-market.ts';
-import { addOthers } from './add-others.ts';
-import { addElsewhere } from './elsewhere.ts';
-import type { Api, ApiEnvironment, ApiOptions } from './environment.ts';
+import type { Api, ApiEnvironment, ApiOptions } from './context.ts';
 import { Guard, socketOf } from './guard.ts';
+import { addMarket, OPEN_MARKET } from './market-handlers.ts';
+import { addOthers } from './other-handlers.ts';
 import { addPages } from './pages.ts';
 import { problem, problemOf } from './problem.ts';
+import { addElsewhere } from './proxy-middleware.ts';
+import { addAnswers } from './read-handlers.ts';
 import { visitorOf } from './sign-in.ts';
 import { Streams } from './streams.ts';
+import { addChanges } from './write-handlers.ts';
 
 export interface HostApi {
   readonly app: Api;

@@ -1,5 +1,5 @@
 import { AggregatorRegistry, Gauge, Registry } from 'prom-client';
-import { RUN_STATES } from '../../report/api-schema.ts';
+import { RUN_STATES } from '../../report/api/runs.ts';
 import type { Runs } from '../../run/views/run-source.ts';
 import { maySee, type Visitor } from '../auth/visitor.ts';
 

@@ -4,7 +4,7 @@ import path from 'node:path';
 import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
 import { COMMAND } from '../../util/command-prefix.ts';
-import type { Api } from './environment.ts';
+import type { Api } from './context.ts';
 
 const gzipAsync = promisify(gzip);
 

@@ -3,32 +3,32 @@ import { RECORD_KINDS } from '../../coordinator/store/series.ts';
 import { rentalSchema } from '../../market/server/schema.ts';
 import { MAX_INVITATION_CHARS } from '../../protocol/invitation.ts';
 import {
-  checkpointSchema,
-  commandSchema,
-  curveSchema,
-  energyCurveSchema,
-  eventsSchema,
-  ISLAND_SORTS,
   invitationTermsSchema,
-  islandDetailSchema,
-  islandSchema,
-  islandsSchema,
   linkSchema,
   linkTermsSchema,
   offerSchema,
   openSchema,
-  placesSchema,
   problemSchema,
-  replaySchema,
-  runLineSchema,
-  runSchema,
   sessionSchema,
-  sitesSchema,
-  streamSchema,
-  submissionSchema,
-  submittedSchema,
+} from '../../report/api/access.ts';
+import { commandSchema, submissionSchema, submittedSchema } from '../../report/api/commands.ts';
+import {
+  checkpointSchema,
+  curveSchema,
+  energyCurveSchema,
+  eventsSchema,
   timelineSchema,
-} from '../../report/api-schema.ts';
+} from '../../report/api/history.ts';
+import {
+  ISLAND_SORTS,
+  islandDetailSchema,
+  islandSchema,
+  islandsSchema,
+  placesSchema,
+  replaySchema,
+  sitesSchema,
+} from '../../report/api/islands.ts';
+import { runLineSchema, runSchema, streamSchema } from '../../report/api/runs.ts';
 
 /** OpenAPI definitions of the host's routes: parameters, responses and errors. */
 

@@ -1,6 +1,6 @@
 import type { Context } from 'hono';
-import type { Run, RunLine } from '../../report/api-schema.ts';
-import { runOf } from '../../run/views/run.ts';
+import type { Run, RunLine } from '../../report/api/runs.ts';
+import { runOf } from '../../run/views/overview.ts';
 import type { Runs } from '../../run/views/run-source.ts';
 import { forViewers, maySee, type Visitor } from '../auth/visitor.ts';
 import { addressOf } from './guard.ts';

@@ -1,4 +1,6 @@
-import type { Role, Run, RunCommand } from '../../report/api-schema.ts';
+import type { Role } from '../../report/api/access.ts';
+import type { RunCommand } from '../../report/api/commands.ts';
+import type { Run } from '../../report/api/runs.ts';
 
 /** An authenticated API client and the scope of its access. */
 export interface Visitor {

@@ -5,24 +5,23 @@ import path from 'node:path';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import { explainDatabase, type GivenRun } from '../../coordinator/store/postgres.ts';
 import { SessionPool } from '../../coordinator/store/session-pool.ts';
-import { type RunLine, runLineSchema } from '../../report/api-schema.ts';
+import { type RunLine, runLineSchema } from '../../report/api/runs.ts';
 import { nameIn } from '../../run/folder/run-identity.ts';
 import { openBlobs } from '../../run/folder/stores.ts';
 import type { HostPort } from '../../run/network/port.ts';
 import { type TlsOptions, tlsOf } from '../../run/network/tls.ts';
-import { lastKnown } from '../../run/views/memoize.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeWhole } from '../../util/files.ts';
+import { lastKnown } from '../../util/memoize.ts';
 import { VERSION } from '../../util/package.ts';
 import { ThreadClient } from '../../util/threads.ts';
-import { isRoomElsewhere } from './choice.ts';
 import { Misfits } from './config-mismatch.ts';
 import { DiskRoom } from './disk-space.ts';
 import { SILENT_MS } from './failure-detector.ts';
 import { mostBytesOf, type Restored, renewFolder, requireKnown, restoreFolder } from './folder-copy.ts';
 import { Held } from './owned-run.ts';
 import type { Look } from './presence.ts';
-import { Statements } from './statements.ts';
+import { Statements } from './sql-connection.ts';
 import {
   type Ask,
   addRun,
@@ -39,6 +38,7 @@ import {
   type Told,
   takeRun,
 } from './tables.ts';
+import { isRoomElsewhere } from './takeover-policy.ts';
 
 export interface ClusterOptions {
   /**

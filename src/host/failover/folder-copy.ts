@@ -12,6 +12,7 @@ import {
 } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
+import { movePaths } from '../../config/job-paths.ts';
 import { readRunFile, writeRunFile } from '../../config/run-file.ts';
 import { type BlobStore, hashOf } from '../../coordinator/store/blobs.ts';
 import { isOfRun } from '../../run/archive/archive-file.ts';
@@ -20,7 +21,6 @@ import { isOfModel } from '../../run/folder/model-files.ts';
 import { moveAside } from '../../run/folder/run-folder.ts';
 import { lockFolder, refuseIfHosted } from '../../run/folder/run-lock.ts';
 import { findSecrets, isRunSecret, secretFile, separateSecrets } from '../../run/folder/run-secrets.ts';
-import { movePaths } from '../../run/lifecycle/open-run.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 import type { SharedRun } from './tables.ts';

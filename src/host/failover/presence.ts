@@ -1,6 +1,6 @@
 import { SCHEMA_VERSION } from '../../coordinator/store/migrations.ts';
 import { BEAT_MS, type Heard, SilenceWatch } from './failure-detector.ts';
-import { Statements } from './statements.ts';
+import { Statements } from './sql-connection.ts';
 import { type Ask, type Peer, runsUnderWay, type SharedRun, type Told, toldSchema } from './tables.ts';
 
 /** Heartbeats stop when the main thread has been blocked for this long, so that another host takes over. */

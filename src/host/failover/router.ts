@@ -2,7 +2,7 @@ import type { IncomingMessage } from 'node:http';
 import type { ListenerOptions } from '../../net/listener.ts';
 import { addressOfRequest } from '../../net/request-address.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { ApiOptions } from '../api/environment.ts';
+import type { ApiOptions } from '../api/context.ts';
 import type { Visitor } from '../auth/visitor.ts';
 import type { Cluster } from './cluster.ts';
 import { readWord, signWord, type Word } from './proxied-request.ts';

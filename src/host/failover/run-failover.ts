@@ -1,14 +1,14 @@
 import path from 'node:path';
-import type { Summary } from '../../report/records.ts';
-import { readJson } from '../../run/folder/run-folder.ts';
+import type { Summary } from '../../report/summary.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
-import { freeRuns, isRoomElsewhere, lostRuns, runsToLeave, runsToTake } from './choice.ts';
+import { readJson } from '../../util/files.ts';
 import type { Cluster } from './cluster.ts';
 import { AloneWatch } from './failure-detector.ts';
 import type { Held } from './owned-run.ts';
 import type { Look } from './presence.ts';
 import { isReady } from './proxy.ts';
 import type { SharedRun } from './tables.ts';
+import { freeRuns, isRoomElsewhere, lostRuns, runsToLeave, runsToTake } from './takeover-policy.ts';
 
 /** Intervals at which run changes and list entries are written to the database. */
 const SYNC_MS = 2_000;

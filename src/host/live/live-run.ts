@@ -8,19 +8,21 @@ import type { Island, RunState } from '../../coordinator/state.ts';
 import { isOver, nextMergeStepOf, runStepOf } from '../../coordinator/state-machine.ts';
 import { NO_PROGRESS } from '../../protocol/messages.ts';
 import type { Standing } from '../../protocol/standing.ts';
-import type { Checkpoint, IslandView, RunCommand, Site } from '../../report/api-schema.ts';
+import type { RunCommand } from '../../report/api/commands.ts';
+import type { Checkpoint } from '../../report/api/history.ts';
+import type { IslandView, Site } from '../../report/api/islands.ts';
 import type { LiveRecord } from '../../report/records.ts';
 import { noteIssued } from '../../run/folder/invitations-file.ts';
 import { openingCommand } from '../../run/folder/resume-command.ts';
 import type { RunLife } from '../../run/lifecycle/run-handle.ts';
 import { inviteTo, isOnlyHere, newInvitationId } from '../../run/network/addresses.ts';
-import { homeOf } from '../../run/views/home.ts';
-import { machineOf } from '../../run/views/machine-of.ts';
+import { homeOf } from '../../run/views/home-days.ts';
+import { machineOf } from '../../run/views/islands.ts';
 import type { IslandHome, RunAction, RunNow, RunSource } from '../../run/views/run-source.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
 import { OwnHome } from './own-home.ts';
-import { emptyView, fold, leftS, speedOf, type View } from './view.ts';
+import { emptyView, fold, leftS, speedOf, type View } from './progress.ts';
 
 /** Operator commands that apply to a whole run. */
 export type RunChange = Extract<RunCommand['kind'], 'stop' | 'pause' | 'resume' | 'remove'>;

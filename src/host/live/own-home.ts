@@ -6,7 +6,8 @@ import { decodeYaml } from '../../formats/yaml-text.ts';
 import { readOverride, writeOverride } from '../../provider/inputs/manual-override.ts';
 import { changeMode } from '../../provider/site-file.ts';
 import { type HomeStanding, isRunning, readStanding } from '../../provider/status-file.ts';
-import type { IslandDetail, RunCommand } from '../../report/api-schema.ts';
+import type { RunCommand } from '../../report/api/commands.ts';
+import type { IslandDetail } from '../../report/api/islands.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /**

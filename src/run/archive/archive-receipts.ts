@@ -4,7 +4,7 @@ import { Readable } from 'node:stream';
 import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { isGenuine } from '../../protocol/receipts.ts';
-import { RECEIPTS_FILE, readReceipts, receiptLine } from '../../report/receipt-lines.ts';
+import { RECEIPTS_FILE, readReceipts, receiptLine } from '../../report/receipts-file.ts';
 import { writeWhole } from '../../util/files.ts';
 import { runPublicKeyOf } from '../folder/run-key.ts';
 

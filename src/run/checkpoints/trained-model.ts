@@ -1,69 +1,15 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { nameOfModel } from '../../config/hub/model.ts';
 import { keptJobOf } from '../../config/run-file.ts';
-import { mergeAdapters, saveAdapter } from '../../ml/models/adapter.ts';
-import {
-  type OpenedModel,
-  openWeights,
-  type SavedModel,
-  saveWeights,
-  withoutLora,
-} from '../../ml/models/hugging-face.ts';
+import { type OpenedModel, openWeights, type SavedModel } from '../../ml/models/hugging-face.ts';
 import { isLanguage, type LanguageConfig, type ModelConfig, withContext } from '../../ml/models/model.ts';
-import { inOwnUnits } from '../../ml/models/own-units.ts';
-import {
-  type FolderTokenizer,
-  loadFolderTokenizer,
-  saveTokenizer,
-  tokenIdsOf,
-} from '../../ml/models/tokenizer-files.ts';
-import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
+import { type FolderTokenizer, loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { HelioError } from '../../util/errors.ts';
-import { writeWhole } from '../../util/files.ts';
 import { readHosting } from '../folder/hosting-file.ts';
 import { resumeCommand } from '../folder/resume-command.ts';
 import { findRun } from '../folder/run-folder.ts';
 import { isHosted } from '../folder/run-lock.ts';
-import { saveExternal } from '../prepare/external/save-external.ts';
-import type { PreparedRun } from '../prepare/prepare-run.ts';
-
-/**
- * Saves the data preprocessing: the tokenizer in the Hugging Face layout, or `preparation.json` for other data.
- * External models have none.
- */
-export function savePreparation(folder: string, { model, preparation, tokenizer }: PreparedRun): void {
-  if (model === null || preparation.kind === 'external') return;
-  if (preparation.kind !== 'text')
-    writeWhole(path.join(folder, 'preparation.json'), `${JSON.stringify(preparation, null, 2)}\n`);
-  else if (isLanguage(model) && tokenizer !== undefined) {
-    // Written first, so that a folder with a tokenizer always has the reader version too.
-    const { kind, reader } = preparation;
-    if (reader !== undefined)
-      writeWhole(path.join(folder, 'preparation.json'), `${JSON.stringify({ kind, reader })}\n`);
-    saveTokenizer(folder, model, { beside: {}, ...preparation, tokenizer });
-  }
-}
-
-/**
- * Saves the trained model in the Hugging Face layout, with adapters merged and regression outputs in the target's
- * units. Adapters are also saved separately in the PEFT layout.
- */
-export function saveTrained(folder: string, prepared: PreparedRun, parameters: ParameterArrays): void {
-  const { model, tokenizer, job, preparation } = prepared;
-  if (model === null) return saveExternal(folder, prepared, parameters);
-  const whole = {
-    model: withoutLora(model),
-    parameters:
-      preparation.kind === 'table' && preparation.targetScaling !== undefined && model.architecture === 'mlp'
-        ? inOwnUnits(model, parameters, preparation.targetScaling)
-        : mergeAdapters(model, parameters),
-  };
-  saveWeights(folder, whole, tokenizer === undefined ? undefined : tokenIdsOf(tokenizer));
-  if (isLanguage(model) && model.lora !== undefined)
-    saveAdapter(path.join(folder, 'adapter'), model, parameters, nameOfModel(job.model.base ?? ''));
-}
 
 /** A language model and its tokenizer, from a run or a folder in the Hugging Face layout. */
 export interface TrainedLanguageModel extends SavedModel, FolderTokenizer {

@@ -1,6 +1,6 @@
 import { availableParallelism, totalmem } from 'node:os';
 import { energyPlanNotices } from '../../config/checks/energy-plan-checks.ts';
-import { examplePrivacyNotices } from '../../config/checks/example-privacy.ts';
+import { examplePrivacyNotices } from '../../config/checks/example-privacy-checks.ts';
 import { outerNotices } from '../../config/checks/outer-checks.ts';
 import type { ColumnReading } from '../../data/tables/infer-layout.ts';
 import { estimateEnergy } from '../../energy/accounting/index.ts';
@@ -12,7 +12,7 @@ import { bytesPerRound, momentumMergesIn } from '../../outer/shared-momentum.ts'
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { readingLines } from '../../report/column-text.ts';
-import { privacyNotices } from '../../report/privacy-notices.ts';
+import { privacyNotices } from '../../report/run-notices.ts';
 import { bytes, count, gramsCO2e, integer, watthours } from '../../util/format.ts';
 import { readRunFileAndBase } from '../folder/find-model.ts';
 import { type OwnRun, prepareRun } from '../prepare/prepare-run.ts';

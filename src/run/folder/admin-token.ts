@@ -1,10 +1,9 @@
-import { createHmac, timingSafeEqual } from 'node:crypto';
-import { readFileSync, rmSync } from 'node:fs';
+import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
+import { existsSync, readFileSync, rmSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import path from 'node:path';
 import { addressOfRequest } from '../../net/request-address.ts';
 import { writeWhole } from '../../util/files.ts';
-import { adminTokenOf } from './run-identity.ts';
 import { LOCAL_TOKEN_PREFIX, secretFile } from './run-secrets.ts';
 
 /**
@@ -62,4 +61,11 @@ function isFromThisMachine(request: IncomingMessage): boolean {
 function isEqual(a: string, b: string): boolean {
   const [left, right] = [Buffer.from(a), Buffer.from(b)];
   return left.length === right.length && timingSafeEqual(left, right);
+}
+
+/** The operator token for the run's HTTP API. It is created on first use and stored with the run's secrets. */
+export function adminTokenOf(folder: string): string {
+  const file = secretFile(folder, 'run.admin');
+  if (!existsSync(file)) writeWhole(file, randomBytes(24).toString('base64url'), 0o600);
+  return readFileSync(file, 'utf8').trim();
 }

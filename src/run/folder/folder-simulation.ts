@@ -1,6 +1,6 @@
 import path from 'node:path';
-import { type Simulation, simulatedHomes, simulationIn } from '../../report/simulation.ts';
-import { readJson } from './run-folder.ts';
+import { type Simulation, simulatedHomes, simulationIn } from '../../report/simulation-label.ts';
+import { readJson } from '../../util/files.ts';
 import { readKeptHomes } from './stored-homes.ts';
 
 /** Recognizes a simulated run by the files in its folder, whichever version wrote them. */

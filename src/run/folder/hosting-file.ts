@@ -1,8 +1,7 @@
 import path from 'node:path';
 import { z } from 'zod';
 import { ERROR_CODES, type ErrorCode } from '../../util/errors.ts';
-import { writeWhole } from '../../util/files.ts';
-import { readJson } from './run-folder.ts';
+import { readJson, writeWhole } from '../../util/files.ts';
 
 /** `hosting.json`: the stage in which a restarted host restores a run. Only multi-run hosts write this file. */
 export const hostingSchema = z.discriminatedUnion('stage', [

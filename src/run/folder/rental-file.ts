@@ -1,7 +1,6 @@
 import path from 'node:path';
 import { type Mine, type Rental, rentalSchema } from '../../market/server/schema.ts';
-import { writeWhole } from '../../util/files.ts';
-import { readJson } from './run-folder.ts';
+import { readJson, writeWhole } from '../../util/files.ts';
 
 /** `rental.json`: the islands that a run rents. The dashboard shows them without querying the market. */
 const fileOf = (folder: string): string => path.join(folder, 'rental.json');

@@ -2,7 +2,6 @@ import { randomBytes } from 'node:crypto';
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { writeWhole } from '../../util/files.ts';
-import { secretFile } from './run-secrets.ts';
 
 /**
  * The run's name plus a random suffix. Islands store checkpoints under it, so that they never load those of an earlier
@@ -16,10 +15,3 @@ export function runIdentity(name: string, folder: string): string {
 
 /** Strips the random suffix from a run identity. */
 export const nameIn = (identity: string): string => identity.replace(/-[0-9a-f]{8}$/, '');
-
-/** The operator token for the run's HTTP API. It is created on first use and stored with the run's secrets. */
-export function adminTokenOf(folder: string): string {
-  const file = secretFile(folder, 'run.admin');
-  if (!existsSync(file)) writeWhole(file, randomBytes(24).toString('base64url'), 0o600);
-  return readFileSync(file, 'utf8').trim();
-}

@@ -8,8 +8,7 @@ import { S3Blobs, s3Options } from '../../coordinator/store/s3-blobs.ts';
 import { SqlRunStore } from '../../coordinator/store/sql-store.ts';
 import { openSqlite } from '../../coordinator/store/sqlite.ts';
 import { HelioError } from '../../util/errors.ts';
-import { writeWhole } from '../../util/files.ts';
-import { readJson } from './run-folder.ts';
+import { readJson, writeWhole } from '../../util/files.ts';
 import { findSecrets, secretFile } from './run-secrets.ts';
 
 /** URLs of a run's database and blob store. Each defaults to the run's folder. */

@@ -2,7 +2,7 @@ import path from 'node:path';
 import { z } from 'zod';
 import { islandShareSchema, runEnergySchema } from '../../coordinator/run-energy.ts';
 import { siteQualitySchema } from '../../coordinator/site-quality.ts';
-import { readJson } from './run-folder.ts';
+import { readJson } from '../../util/files.ts';
 
 /**
  * The fields of `summary.json` that are displayed. Validated, because the file may be from an earlier version or an

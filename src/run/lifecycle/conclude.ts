@@ -1,17 +1,23 @@
 import path from 'node:path';
 import type { Ending, RunServer } from '../../coordinator/server/server.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
+import { type Answer, answerOf } from '../../privacy/federated-analytics/answer.ts';
+import { SITES } from '../../privacy/federated-analytics/measures.ts';
+import { fromPairs } from '../../privacy/secure-sum/whole-numbers.ts';
+import type { Asking } from '../../protocol/run-file/job.ts';
 import { isQuestion } from '../../protocol/run-file/job.ts';
-import { readValidation } from '../../report/metrics.ts';
+import { answerPage } from '../../report/answer-page.ts';
 import { modelCard } from '../../report/model-card.ts';
-import type { Summary } from '../../report/records.ts';
+import { answerCsv } from '../../report/question-text.ts';
+import type { Summary } from '../../report/summary.ts';
 import { writeWhole } from '../../util/files.ts';
-import { byProduct } from '../../util/optional-output.ts';
-import { saveTrained } from '../checkpoints/trained-model.ts';
+import { byProduct, byProductWarning } from '../../util/optional-output.ts';
+import { saveTrained } from '../checkpoints/save-model.ts';
 import { simulationOf } from '../folder/folder-simulation.ts';
-import { withTrained } from '../prepare/prepare-run.ts';
+import { readValidation } from '../folder/metrics-file.ts';
+import { withTrained } from '../prepare/parameters.ts';
+import { NUMBERS } from '../prepare/prepare-question.ts';
 import { writeReport } from '../views/write-report.ts';
-import { concludeQuestion } from './conclude-question.ts';
 import type { CostCounter } from './costs.ts';
 import type { OpenedRun } from './open-run.ts';
 import { sampleBoth, summarize } from './summarize.ts';
@@ -51,4 +57,31 @@ export async function conclude(
   );
   await byProduct('the report', say, () => writeReport(folder));
   return summary;
+}
+
+/**
+ * Writes the answer to the run's folder as JSON, CSV and HTML.
+ * @returns undefined if no secure sum was completed
+ */
+export function concludeQuestion(
+  folder: string,
+  { name, question }: Asking,
+  totals: ParameterArrays,
+  warn: (sentence: string) => void = () => {},
+): Answer | undefined {
+  const numbers = fromPairs(totals.get(NUMBERS)!);
+  if (numbers[SITES] === 0) return undefined;
+  const answer = answerOf(question, numbers);
+  writeWhole(path.join(folder, 'answer.json'), `${JSON.stringify(answer, null, 2)}\n`);
+  for (const [file, content] of [
+    ['answer.csv', answerCsv(answer)],
+    ['report.html', answerPage(name, answer)],
+  ] as const) {
+    try {
+      writeWhole(path.join(folder, file), content);
+    } catch (error) {
+      warn(byProductWarning(file, error));
+    }
+  }
+  return answer;
 }

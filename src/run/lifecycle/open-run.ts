@@ -1,18 +1,16 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
-import { fetchHubModel, hubNameOf, placeOfModel } from '../../config/hub/model.ts';
+import { fetchHubModel, placeOfModel } from '../../config/hub/model.ts';
+import { movePaths } from '../../config/job-paths.ts';
 import { readRunFile, writeRunFile } from '../../config/run-file.ts';
-import { namedData, withData } from '../../island/core/data-access.ts';
-import { isHubDataset } from '../../island/node/data/hub-dataset-files.ts';
 import type { Preparation } from '../../island/node/data/preparation.ts';
-import { isWebFile } from '../../island/node/data/web-files.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { isQuestion } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeWhole } from '../../util/files.ts';
-import { savePreparation } from '../checkpoints/trained-model.ts';
+import { savePreparation } from '../checkpoints/save-model.ts';
 import { readRunFileAndBase } from '../folder/find-model.ts';
 import { createRunFolder, type NewRunFolder } from '../folder/run-folder.ts';
 import { lockRun } from '../folder/run-lock.ts';
@@ -139,16 +137,6 @@ function reopenExternal(job: Job, folder: string): OpenedRun | AwaitedRun {
     unlock();
     throw error;
   }
-}
-
-/** Applies `move` to every local path of the job. URLs and Hub names are unchanged. */
-export function movePaths(job: Job, move: (file: string) => string): Job {
-  const moved = (named: string): string => (isWebFile(named) || hubNameOf(named) !== undefined ? named : move(named));
-  const { model } = job;
-  const base = model.base === undefined ? {} : { base: moved(model.base) };
-  const weights = model.weights === undefined ? {} : { weights: moved(model.weights) };
-  const data = namedData(job).map((named) => ('paths' in job.data && isHubDataset(named) ? named : moved(named)));
-  return { ...withData(job, data), model: { ...model, ...base, ...weights } };
 }
 
 /** Reads the stored tokenizer or data preparation of a run. */

@@ -1,5 +1,5 @@
 import type { Traffic } from '../../net/traffic-counter.ts';
-import { streamMetrics } from '../../report/metrics.ts';
+import { streamMetrics } from '../folder/metrics-file.ts';
 import { readSummary } from '../folder/summary-file.ts';
 import type { Costs } from './costs.ts';
 

@@ -5,13 +5,12 @@
 
 import path from 'node:path';
 import { energyPlanNotices } from '../../config/checks/energy-plan-checks.ts';
-import { examplePrivacyNotices } from '../../config/checks/example-privacy.ts';
+import { examplePrivacyNotices } from '../../config/checks/example-privacy-checks.ts';
 import { outerNotices } from '../../config/checks/outer-checks.ts';
 import type { RunRecord } from '../../coordinator/events.ts';
 import { allIslands } from '../../coordinator/roster.ts';
 import { type Ending, RunServer } from '../../coordinator/server/server.ts';
 import type { WorkerAggregation } from '../../coordinator/server/worker-aggregation.ts';
-import type { RunSettings } from '../../coordinator/state.ts';
 import { runStepOf } from '../../coordinator/state-machine.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { GivenRun } from '../../coordinator/store/postgres.ts';
@@ -19,36 +18,37 @@ import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { namedData } from '../../island/core/data-access.ts';
 import { isWebFile, webFileOf } from '../../island/node/data/web-files.ts';
 import type { LinkTurns } from '../../net/bandwidth-limiter.ts';
-import { upCodecsOf } from '../../outer/up-codecs.ts';
 import type { WebFile } from '../../protocol/delivery.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
-import { holdsOutOwn, isQuestion, unitOf } from '../../protocol/run-file/job.ts';
+import { isQuestion, unitOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { linkNotices } from '../../report/link-notice.ts';
-import { privacyNotices } from '../../report/privacy-notices.ts';
 import { questionNotices } from '../../report/question-text.ts';
-import type { LiveRecord, ServeLine, Summary } from '../../report/records.ts';
+import type { LiveRecord, ServeLine } from '../../report/records.ts';
+import { faultText } from '../../report/records.ts';
+import { linkNotices, privacyNotices } from '../../report/run-notices.ts';
+import type { Summary } from '../../report/summary.ts';
 import { byProduct } from '../../util/optional-output.ts';
 import { VERSION } from '../../util/package.ts';
+import { Checkpoints } from '../checkpoints/live-checkpoints.ts';
 import { saveCheckpoint } from '../checkpoints/run-checkpoint.ts';
 import { DeliveredShards } from '../data/delivered-shards.ts';
-import { isAdminToken, removeLocalToken, writeLocalToken } from '../folder/admin-token.ts';
-import { adminTokenOf, runIdentity } from '../folder/run-identity.ts';
+import { adminTokenOf, isAdminToken, removeLocalToken, writeLocalToken } from '../folder/admin-token.ts';
+import { runIdentity } from '../folder/run-identity.ts';
 import { runKeyOf } from '../folder/run-key.ts';
 import { openStores } from '../folder/stores.ts';
 import { brokenLinks, lastServed, type Served, standingLink } from '../network/addresses.ts';
 import { lanHost } from '../network/lan-host.ts';
 import type { HostPort } from '../network/port.ts';
-import { frozenFile, type PreparedRun } from '../prepare/prepare-run.ts';
+import { settingsOf } from '../prepare/coordinator-settings.ts';
+import { frozenFile } from '../prepare/parameters.ts';
 import { sharedJob } from '../prepare/shared-job.ts';
 import { writeRecipients } from '../result/recipients.ts';
-import { type BegunChecks, beginChecks } from '../verification/begin-checks.ts';
-import { Checkpoints } from '../views/checkpoints.ts';
-import { beginRun } from './begin-run.ts';
+import { type BegunChecks, beginChecks } from '../verification/start-verification.ts';
 import { conclude } from './conclude.ts';
 import { CostCounter, earlierCosts, hasCosts, type Since } from './costs.ts';
 import { Journal } from './journal.ts';
+import { beginRun } from './load-state.ts';
 import type { OpenedRun } from './open-run.ts';
 import { recoverCosts } from './recovered-costs.ts';
 
@@ -375,52 +375,3 @@ async function runUntilEnded(parts: Parts, left: Promise<SessionEnd>): Promise<S
     await aggregation.close();
   }
 }
-
-export const faultText = (error: unknown): string =>
-  error instanceof Error ? (error.stack ?? error.message).split('\n').slice(0, 3).join(' ') : String(error);
-
-export function settingsOf(
-  { job, heldOutTokens, fragments }: PreparedRun,
-  { gatherS, leaseS }: Pick<LifeOptions, 'gatherS' | 'leaseS'>,
-): RunSettings {
-  return {
-    outer: job.outer,
-    steps: job.stop.steps,
-    tokensPerStep: tokensPerBatch(job),
-    expectedIslands: job.islands,
-    stop: job.stop,
-    evaluation: {
-      everyMerges: job.evaluation.everyMerges,
-      parts: evaluationParts(job, heldOutTokens),
-      own: holdsOutOwn(job),
-    },
-    checkpointEveryMerges: job.checkpoints.everyMerges,
-    leaseMs: leaseS * 1000,
-    gatherMs: gatherS * 1000,
-    seed: job.seed,
-    upCodecs: upCodecsOf(job.outer, fragments),
-  };
-}
-
-/**
- * Maximum tokens (or examples) per batch. The batch size of a user's own training loop is unknown, so a generous bound
- * is used.
- */
-function tokensPerBatch(job: Job): number {
-  if (isExternal(job)) return job.model.tokensPerStep ?? 2 ** 24;
-  // In a federated query, a site reveals only that it has answered.
-  if (isQuestion(job)) return 1;
-  return job.batch * ('paths' in job.data ? job.context : 1);
-}
-
-/**
- * One validation part per island, with at least one batch each and at most MAX_PARTS in total. An island with its own
- * evaluation function evaluates all of its held-out data at once.
- */
-function evaluationParts(job: Job, heldOutTokens: number): number {
-  if (isExternal(job)) return 1;
-  if (isQuestion(job)) return 0;
-  const batches = Math.floor(Math.min(job.evaluation.tokens, heldOutTokens) / tokensPerBatch(job));
-  return Math.max(1, Math.min(MAX_PARTS, job.islands, batches));
-}
-const MAX_PARTS = 256;

@@ -14,10 +14,11 @@ import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { generate } from '../../ml/training/generate.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import { energySummary } from '../../report/energy-text.ts';
-import type { ValidationCurve } from '../../report/metrics.ts';
-import type { IslandDetail, Summary } from '../../report/records.ts';
+import type { IslandDetail, Summary } from '../../report/summary.ts';
 import { byName, count } from '../../util/format.ts';
-import { initialParameters, type PreparedRun } from '../prepare/prepare-run.ts';
+import type { ValidationCurve } from '../folder/metrics-file.ts';
+import { initialParameters } from '../prepare/parameters.ts';
+import type { PreparedRun } from '../prepare/prepare-run.ts';
 import type { Costs } from './costs.ts';
 
 /** Continuations of the same prompt by the untrained and the trained model. Null if the model generates no text. */

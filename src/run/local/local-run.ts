@@ -3,11 +3,12 @@ import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { joinTraces } from '../../island/node/storage/trace-file.ts';
-import { LogFile } from '../../report/log-file.ts';
-import type { LiveRecord, ServeLine, Summary } from '../../report/records.ts';
+import type { LiveRecord, ServeLine } from '../../report/records.ts';
+import type { Summary } from '../../report/summary.ts';
 import { ENTRY } from '../../util/cli-entry.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
+import { LogFile } from '../../util/log-file.ts';
 import { byProduct } from '../../util/optional-output.ts';
 import { secretFile } from '../folder/run-secrets.ts';
 

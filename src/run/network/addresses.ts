@@ -5,9 +5,8 @@ import { isLoopback } from '../../net/address.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import { type Invitation, signInvitation, writeLink } from '../../protocol/invitation.ts';
 import { HelioError } from '../../util/errors.ts';
-import { writeWhole } from '../../util/files.ts';
+import { readJson, writeWhole } from '../../util/files.ts';
 import { standingInvitation } from '../folder/invitations-file.ts';
-import { readJson } from '../folder/run-folder.ts';
 
 /** The address of a served run, which `invite` reads from the run's folder. */
 export interface Served {

@@ -1,6 +1,5 @@
 import path from 'node:path';
-import { makeFolder, writeWhole } from '../../util/files.ts';
-import { readJson } from '../folder/run-folder.ts';
+import { makeFolder, readJson, writeWhole } from '../../util/files.ts';
 import type { Served } from './addresses.ts';
 
 /** The listening address of the host of a runs directory, for local CLI commands. */

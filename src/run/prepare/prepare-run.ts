@@ -10,9 +10,8 @@ import { type Preparation, tokenizerOf } from '../../island/node/data/preparatio
 import { type OpenedModel, openWeights } from '../../ml/models/hugging-face.ts';
 import { huggingFaceConfigOf, isLanguage, type ModelConfig, parametersOf } from '../../ml/models/model.ts';
 import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
-import { countParameters, initializeParameter, type ParameterArrays, trainable } from '../../ml/tensor/parameters.ts';
-import { layOutSafetensors, type SafetensorsLayout } from '../../ml/tensor/safetensors-layout.ts';
-import { joinArrays, LazyArrays, lazySources } from '../../ml/tensor/tensor-source.ts';
+import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
+import type { LazyArrays } from '../../ml/tensor/tensor-source.ts';
 import type { Fragment } from '../../outer/fragments.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -196,38 +195,4 @@ function checkInner({ inner, batch }: Job): void {
     `inner.microBatches ${inner.microBatches} does not divide batch ${batch}.`,
     `Choose one that does: ${near}.`,
   );
-}
-
-/**
- * The initial parameters: random initialization, overridden by the base model or by an external model's weights.
- * Tensors are created or read lazily.
- */
-export function initialParameters({ model, job, base, fragments }: PreparedRun): ParameterArrays {
-  const lazy = lazySources();
-  const fresh = (model === null ? [] : parametersOf(model)).map(
-    (spec, index) => [spec.name, lazy(spec.shape, () => initializeParameter(spec, index, job.seed))] as const,
-  );
-  const momentum = (fragments[job.outer.fragments]?.tensors ?? []).map(
-    ({ name, elements }) => [name, lazy([elements], () => new Float32Array(elements))] as const,
-  );
-  return new LazyArrays(new Map([...fresh, ...momentum, ...(base?.sources ?? [])]));
-}
-
-/**
- * Completes the trained tensors with the base model's frozen tensors or, with `model.personal`, with the initial last
- * layer.
- */
-export function withTrained(prepared: PreparedRun, trained: ParameterArrays): ParameterArrays {
-  if (prepared.job.model.personal !== undefined) return joinArrays(initialParameters(prepared), trained);
-  return prepared.base === undefined ? trained : joinArrays(prepared.base, trained);
-}
-
-/**
- * The frozen weights that adapters need, as a safetensors file for islands, or null if all weights are trained. The
- * bytes are read lazily from the base model's files.
- */
-export function frozenFile({ model, base }: PreparedRun): SafetensorsLayout | null {
-  const frozen = model === null ? [] : parametersOf(model).filter((spec) => spec.frozen === true);
-  if (frozen.length === 0 || base === undefined) return null;
-  return layOutSafetensors(new Map(frozen.map(({ name }) => [name, base.sources.get(name)!])));
 }

@@ -2,8 +2,7 @@ import path from 'node:path';
 import { objectionTo, totalProgress } from '../../coordinator/membership.ts';
 import { allIslands } from '../../coordinator/roster.ts';
 import type { RunState } from '../../coordinator/state.ts';
-import { writeWhole } from '../../util/files.ts';
-import { readJson } from '../folder/run-folder.ts';
+import { readJson, writeWhole } from '../../util/files.ts';
 
 /** The public keys that may download a run's result. They are in a file because the coordinator has ended by then. */
 const fileIn = (folder: string): string => path.join(folder, 'recipients.json');

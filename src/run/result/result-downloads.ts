@@ -9,7 +9,7 @@ import { keptJobOf } from '../../config/run-file.ts';
 import { RESULT_FILE, resultSigner } from '../../protocol/result.ts';
 import { HelioError } from '../../util/errors.ts';
 import { runIdentity } from '../folder/run-identity.ts';
-import { Refused } from '../lifecycle/receive-model.ts';
+import { Refused } from '../network/refused.ts';
 import { readRecipients } from './recipients.ts';
 import { type ResultFile, resultFiles } from './result-files.ts';
 

@@ -18,8 +18,9 @@ import type { Dealing } from '../../simulate/learning/partition.ts';
 import { SharedTrainer } from '../../simulate/learning/shared-trainer.ts';
 import type { SimulatedRun } from '../../simulate/world/description.ts';
 import { HelioError } from '../../util/errors.ts';
-import { settingsOf } from '../lifecycle/run-handle.ts';
-import { frozenFile, initialParameters, type OwnRun, prepareRun } from '../prepare/prepare-run.ts';
+import { settingsOf } from '../prepare/coordinator-settings.ts';
+import { frozenFile, initialParameters } from '../prepare/parameters.ts';
+import { type OwnRun, prepareRun } from '../prepare/prepare-run.ts';
 import { clientData } from './client-data.ts';
 
 /** Contributions that wait for their merge in memory; the others do on the disk. */

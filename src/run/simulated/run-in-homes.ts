@@ -1,14 +1,14 @@
 import path from 'node:path';
-import { readHomes, totalsOfHomes } from '../../config/homes.ts';
+import { readHomes } from '../../config/homes-file.ts';
 import { totalOf } from '../../energy/accounting/index.ts';
-import type { Summary } from '../../report/records.ts';
-import { simulatedHomes, simulationNotice } from '../../report/simulation.ts';
+import { simulatedHomes, simulationNotice } from '../../report/simulation-label.ts';
+import type { Summary } from '../../report/summary.ts';
 import type { HomeTotals } from '../../simulate/home-records.ts';
 import { parseSpeed, type SiteClock, siteMs, writeClock } from '../../simulate/site-clock.ts';
 import { writeWhole } from '../../util/files.ts';
 import { watthours } from '../../util/format.ts';
 import { byProduct } from '../../util/optional-output.ts';
-import { keepHomes } from '../folder/stored-homes.ts';
+import { keepHomes, totalsOfHomes } from '../folder/stored-homes.ts';
 import { writeReport } from '../views/write-report.ts';
 
 /** One thread each, because only the few homes in daylight train at the same time. */

@@ -1,6 +1,6 @@
 import { appendFileSync } from 'node:fs';
 import path from 'node:path';
-import { readHomes } from '../../config/homes.ts';
+import { readHomes } from '../../config/homes-file.ts';
 import { intervalLine } from '../../energy/accounting/index.ts';
 import type { EnergyBooks } from '../../island/core/platform.ts';
 import { Governor } from '../../island/features/energy/governor.ts';

@@ -9,8 +9,8 @@ import type { CurvePoint, WorldOutcome } from '../../simulate/world/description.
 import { trainWorld } from '../../simulate/world/world.ts';
 import { type LearningWorld, membersOf } from '../../simulate/world-file.ts';
 import { makeFolder } from '../../util/files.ts';
-import { savePreparation, saveTrained } from '../checkpoints/trained-model.ts';
-import { withTrained } from '../prepare/prepare-run.ts';
+import { savePreparation, saveTrained } from '../checkpoints/save-model.ts';
+import { withTrained } from '../prepare/parameters.ts';
 import { openLearning } from './open-learning.ts';
 import { surroundingsOf } from './world-surroundings.ts';
 

@@ -1,8 +1,7 @@
 import path from 'node:path';
 import { z } from 'zod';
 import { KEY_PATTERN } from '../../protocol/identity.ts';
-import { writeWhole } from '../../util/files.ts';
-import { readJson } from '../folder/run-folder.ts';
+import { readJson, writeWhole } from '../../util/files.ts';
 
 /** Verification results for one island. They decide its payment and are kept after the run ends. */
 

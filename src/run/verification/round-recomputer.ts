@@ -6,7 +6,8 @@ import type { Assignment } from '../../island/core/trainer-interface.ts';
 import { decodeFloats } from '../../protocol/frame.ts';
 import { makeFolder } from '../../util/files.ts';
 import { ThreadClient } from '../../util/threads.ts';
-import { frozenFile, type PreparedRun } from '../prepare/prepare-run.ts';
+import { frozenFile } from '../prepare/parameters.ts';
+import type { PreparedRun } from '../prepare/prepare-run.ts';
 import type { Claimed, Judgement } from './judge.ts';
 
 export interface RepeatedRun {

@@ -1,6 +1,6 @@
 import { costName } from '../../coordinator/run-totals.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
-import type { Curve, EnergyCurve } from '../../report/api-schema.ts';
+import type { Curve, EnergyCurve } from '../../report/api/history.ts';
 import { siteClockOf } from '../folder/stored-homes.ts';
 import { growth, runSeries, sums } from './run-series.ts';
 import type { RunSource } from './run-source.ts';

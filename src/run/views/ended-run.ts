@@ -12,17 +12,18 @@ import { NO_PROGRESS } from '../../protocol/messages.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { type Standing, standing } from '../../protocol/standing.ts';
-import type { Checkpoint, IslandView, Site } from '../../report/api-schema.ts';
+import type { Checkpoint } from '../../report/api/history.ts';
+import type { IslandView, Site } from '../../report/api/islands.ts';
 import { HelioError } from '../../util/errors.ts';
+import { readJson } from '../../util/files.ts';
+import { checkpointsIn } from '../checkpoints/live-checkpoints.ts';
 import { hasModel } from '../checkpoints/trained-model.ts';
 import { resumeCommand } from '../folder/resume-command.ts';
-import { readJson } from '../folder/run-folder.ts';
 import { isHosted } from '../folder/run-lock.ts';
 import { type EndedSummary, readSummary } from '../folder/summary-file.ts';
-import { checkpointsIn } from './checkpoints.ts';
-import { homeOf } from './home.ts';
-import { machineOf } from './machine-of.ts';
-import { type Replayed, type ReplayedIsland, replay } from './replay-log.ts';
+import { homeOf } from './home-days.ts';
+import { machineOf } from './islands.ts';
+import { type Replayed, type ReplayedIsland, replay } from './replay-metrics.ts';
 import type { IslandHome, RunNow, RunSource } from './run-source.ts';
 
 /** The fields of `costs.json` that are needed here. */

@@ -1,11 +1,11 @@
 import { statSync } from 'node:fs';
 import path from 'node:path';
-import type { RunLine } from '../../report/api-schema.ts';
+import type { RunLine } from '../../report/api/runs.ts';
 import { HelioError } from '../../util/errors.ts';
 import { latestRun, listRuns, newestRuns } from '../folder/run-folder.ts';
 import { isHosted } from '../folder/run-lock.ts';
 import { openEndedRun } from './ended-run.ts';
-import { lineOf } from './run.ts';
+import { lineOf } from './overview.ts';
 import type { RunSource, Runs } from './run-source.ts';
 import { withHomes } from './with-homes.ts';
 

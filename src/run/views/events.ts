@@ -1,7 +1,8 @@
 import type { RunRecord } from '../../coordinator/events.ts';
 import { type KeptRecord, RECORD_KINDS, type RecordKind } from '../../coordinator/store/series.ts';
 import type { Standing } from '../../protocol/standing.ts';
-import type { Events, EventView, Run } from '../../report/api-schema.ts';
+import type { Events, EventView } from '../../report/api/history.ts';
+import type { Run } from '../../report/api/runs.ts';
 import { describeRecord } from '../../report/describe-record.ts';
 import type { RunSource } from './run-source.ts';
 

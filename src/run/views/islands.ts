@@ -1,6 +1,8 @@
-import type { Places } from '../../report/api-schema.ts';
+import type { Machine } from '../../coordinator/server/peer.ts';
+import type { IslandView, Places, Replay, Site } from '../../report/api/islands.ts';
+import { worstFirst } from '../../report/site-text.ts';
 import { siteClockOf } from '../folder/stored-homes.ts';
-import { type IslandsQuery, type Listed, listed } from './listed.ts';
+import { type IslandsQuery, type Listed, listed } from './island-page.ts';
 import type { RunSource } from './run-source.ts';
 
 /** One page of a run's islands. */
@@ -21,4 +23,47 @@ export function placesOf(source: RunSource): Places {
     places.longitudeDeg.push(place.longitudeDeg);
   }
   return places;
+}
+
+/** An island's self-reported hardware and location. */
+export function machineOf(machine: Machine | undefined): Pick<IslandView, 'machine' | 'place'> {
+  if (machine === undefined) return { machine: null, place: null };
+  const { place = null, ...rest } = machine;
+  return { machine: rest, place };
+}
+
+/** Model quality at each federation site, worst first. @param may whether the visitor may see a site */
+export const sitesOf = (source: RunSource, may: (island: string) => boolean): readonly Site[] =>
+  worstFirst(source.sites().filter(({ island }) => may(island)));
+
+/** For a long run, only the newest changes are returned. */
+const MAX_CHANGES = 10_000;
+
+/** The status changes of a run's islands, in order. */
+export async function replayOf(source: RunSource): Promise<Replay> {
+  const clock = siteClockOf(source);
+  const { startedAtS, endedAtS } = source.now();
+  const records = await source.history.records({ kinds: ['island'], most: MAX_CHANGES });
+  const indexes = new Map<string, number>();
+  const isComplete = records.length < MAX_CHANGES;
+  const replay: Replay = {
+    fromS: clock((isComplete ? startedAtS : null) ?? records[0]?.atS ?? 0),
+    toS: clock(endedAtS ?? Date.now() / 1_000),
+    islands: [],
+    atS: [],
+    island: [],
+    status: [],
+  };
+  for (const { atS, record } of records) {
+    if (record.kind !== 'island') continue;
+    const index = indexes.get(record.island) ?? indexes.size;
+    if (index === indexes.size) {
+      indexes.set(record.island, index);
+      replay.islands.push(record.island);
+    }
+    replay.atS.push(clock(atS));
+    replay.island.push(index);
+    replay.status.push(record.status);
+  }
+  return replay;
 }

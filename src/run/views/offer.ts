@@ -3,7 +3,7 @@ import { mergedCodec } from '../../outer/settings.ts';
 import { readInvitation } from '../../protocol/invitation.ts';
 import { isExternal, onlyPyTorch } from '../../protocol/run-file/external.ts';
 import { isQuestion, unitOf } from '../../protocol/run-file/job.ts';
-import type { Offer } from '../../report/api-schema.ts';
+import type { Offer } from '../../report/api/access.ts';
 import { HelioError } from '../../util/errors.ts';
 import { VERSION } from '../../util/package.ts';
 import { runIdentity } from '../folder/run-identity.ts';

@@ -1,8 +1,11 @@
 import type { Registry } from 'prom-client';
+import type { Submission } from '../../config/submitted-run.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import type { Checkpoint, IslandDetail, IslandView, Run, RunCommand, RunLine, Site } from '../../report/api-schema.ts';
-import type { Submission } from '../lifecycle/submitted-run.ts';
+import type { RunCommand } from '../../report/api/commands.ts';
+import type { Checkpoint } from '../../report/api/history.ts';
+import type { IslandDetail, IslandView, Site } from '../../report/api/islands.ts';
+import type { Run, RunLine } from '../../report/api/runs.ts';
 
 /**
  * The API's interface to one run, live or ended. It provides the current state directly, and the history through the

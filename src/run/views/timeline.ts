@@ -1,6 +1,6 @@
 import { RESOLUTIONS } from '../../coordinator/store/downsample.ts';
 import type { SeriesPoint } from '../../coordinator/store/series.ts';
-import type { Activity, Timeline } from '../../report/api-schema.ts';
+import type { Activity, Timeline } from '../../report/api/history.ts';
 import type { RunSource } from './run-source.ts';
 
 type Span = Timeline['islands'][number]['spans'][number];

@@ -1,12 +1,11 @@
-import { readHomeIntervals } from '../../config/homes.ts';
 import { type RunEnergy, withHost } from '../../coordinator/run-energy.ts';
 import type { SeriesPoint } from '../../coordinator/store/series.ts';
 import { type EnergyInterval, NO_TOTALS, sumOfTotals, totalsOfRecord } from '../../energy/accounting/index.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
-import type { IslandView } from '../../report/api-schema.ts';
+import type { IslandView } from '../../report/api/islands.ts';
 import { siteMs } from '../../simulate/site-clock.ts';
-import { type KeptHomes, readKeptHomes } from '../folder/stored-homes.ts';
-import { cumulative, ENERGY_SERIES } from './cumulative.ts';
+import { type KeptHomes, readHomeIntervals, readKeptHomes } from '../folder/stored-homes.ts';
+import { cumulative, ENERGY_SERIES } from './cumulative-energy.ts';
 import type { RunSource } from './run-source.ts';
 
 /** How often the energy logs of a live run's homes are reread. */

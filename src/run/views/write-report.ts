@@ -5,12 +5,10 @@ import { PACKAGE_FOLDER } from '../../util/package.ts';
 import { readRental } from '../folder/rental-file.ts';
 import { curveOf, energyCurveOf } from './curve.ts';
 import { openEndedRun } from './ended-run.ts';
-import { placesOf } from './islands.ts';
+import { placesOf, replayOf, sitesOf } from './islands.ts';
+import { lineOf, runOf } from './overview.ts';
 import { builtPages } from './pages-folder.ts';
-import { replayOf } from './replay.ts';
-import { lineOf, runOf } from './run.ts';
 import type { RunSource } from './run-source.ts';
-import { sitesOf } from './sites.ts';
 import { timelineOf } from './timeline.ts';
 import { withHomes } from './with-homes.ts';
 

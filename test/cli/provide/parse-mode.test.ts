@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { parseMode } from '../../../src/cli/provide/parse-mode.ts';
 import { policySchema } from '../../../src/energy/policy/policy-schema.ts';
-import { commandSchema } from '../../../src/report/api-schema.ts';
+import { commandSchema } from '../../../src/report/api/commands.ts';
 
 it.each([
   ['off', 'off'],

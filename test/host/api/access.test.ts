@@ -2,9 +2,10 @@ import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { beforeEach, describe, expect, it } from 'vitest';
 import { Grants } from '../../../src/host/auth/grants.ts';
-import type { Run, RunCommand } from '../../../src/report/api-schema.ts';
+import type { RunCommand } from '../../../src/report/api/commands.ts';
+import type { Run } from '../../../src/report/api/runs.ts';
 
-import { apiOver, newRuns, writeRun } from './shown.ts';
+import { apiOver, newRuns, writeRun } from './fixtures.ts';
 
 let runs: string;
 beforeEach(async () => {

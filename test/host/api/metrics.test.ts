@@ -7,7 +7,7 @@ import { Grants } from '../../../src/host/auth/grants.ts';
 import { RunHost } from '../../../src/host/host.ts';
 import { prometheus } from '../../services/prometheus.ts';
 import { hostOptions } from '../host-options.ts';
-import { newRuns } from './shown.ts';
+import { newRuns } from './fixtures.ts';
 
 const DEPLOY = path.resolve(import.meta.dirname, '../../../deploy');
 const RULES = path.join(DEPLOY, 'prometheus-rules.yaml');

@@ -1,7 +1,7 @@
 import { beforeEach, expect, it, onTestFinished, vi } from 'vitest';
 import { EndedRuns } from '../../../src/run/views/ended-runs.ts';
 import type { RunSource, Runs } from '../../../src/run/views/run-source.ts';
-import { apiOver, newRuns, writeRun } from './shown.ts';
+import { apiOver, newRuns, writeRun } from './fixtures.ts';
 
 /** A run that advances when `step` is called, under fake timers. */
 let step: () => void;

@@ -16,7 +16,7 @@ import { type Identity, newIdentity, updateText } from '../../../src/protocol/id
 import { receiptText } from '../../../src/protocol/receipts.ts';
 import { HelioError } from '../../../src/util/errors.ts';
 import { OFFER, receiptOf, WANTS } from '../../market/world.ts';
-import { newRuns } from '../api/shown.ts';
+import { newRuns } from '../api/fixtures.ts';
 import { hostOptions } from '../host-options.ts';
 
 const OPERATOR = { kind: 'token', name: 'a test', role: 'operator', run: null, island: null } as const;

@@ -7,7 +7,7 @@ import type { Mine } from '../../../src/market/server/schema.ts';
 import { type Identity, newIdentity, updateText } from '../../../src/protocol/identity.ts';
 import { type Receipt, receiptText } from '../../../src/protocol/receipts.ts';
 import { BEGIN_S, bidTerms, OFFER, receiptOf, WANTS } from '../../market/world.ts';
-import { apiOver, newRuns } from '../api/shown.ts';
+import { apiOver, newRuns } from '../api/fixtures.ts';
 
 /** A market behind the API of its host, with a clock that the test turns. */
 async function opened(runs = newRuns()) {

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { Rental } from '../../../src/market/server/schema.ts';
-import { apiOver, newRuns, writeRun } from '../api/shown.ts';
+import { apiOver, newRuns, writeRun } from '../api/fixtures.ts';
 import { rentFor } from './rented-run.ts';
 
 it('the page of a run shows its operator whom it rents from, and nobody how to get in', async () => {

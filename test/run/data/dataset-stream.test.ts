@@ -13,7 +13,7 @@ import { heldOutOf } from '../../../src/island/node/data/job-data.ts';
 import { DeliveredShards } from '../../../src/run/data/delivered-shards.ts';
 import { type Cursor, type Window, WindowReader } from '../../../src/run/data/stream-windows.ts';
 import { type OwnRun, prepareRun } from '../../../src/run/prepare/prepare-run.ts';
-import { whyUnchecked } from '../../../src/run/verification/checkable.ts';
+import { whyUnchecked } from '../../../src/run/verification/verifiable.ts';
 import { type DatasetHub, parquetOf, startDatasetHub, textsOf } from '../../config/hub/dataset-hub.ts';
 
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-stream-'));

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { IslandDetail } from '../../../src/report/api-schema.ts';
+  import type { IslandDetail } from '../../../src/report/api/islands.ts';
   import { wordsOf } from '../design/states.ts';
   import Chart from './Chart.svelte';
   import { watts } from './curves.ts';

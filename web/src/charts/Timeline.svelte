@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Timeline } from '../../../src/report/api-schema.ts';
+  import type { Timeline } from '../../../src/report/api/history.ts';
   import { color, theme } from '../data/theme.svelte.ts';
   import { secondsOf } from '../data/words.ts';
   import Chart from './Chart.svelte';

@@ -1,4 +1,4 @@
-import type { Curve } from '../../../src/report/api-schema.ts';
+import type { Curve } from '../../../src/report/api/history.ts';
 import {
   bytes,
   compact,

@@ -1,4 +1,5 @@
-import type { Problem, RunCommand } from '../../../src/report/api-schema.ts';
+import type { Problem } from '../../../src/report/api/access.ts';
+import type { RunCommand } from '../../../src/report/api/commands.ts';
 import { saved, savedAnswer } from './saved.ts';
 
 export type { Problem };

@@ -1,4 +1,4 @@
-import type { Events } from '../../../src/report/api-schema.ts';
+import type { Events } from '../../../src/report/api/history.ts';
 
 /** Events that stay on the page: of a busy run thousands come in an hour. */
 const MOST = 10_000;

@@ -1,4 +1,4 @@
-import type { Run, RunLine, Streamed } from '../../../src/report/api-schema.ts';
+import type { Run, RunLine, Streamed } from '../../../src/report/api/runs.ts';
 import { queryOf } from './api.ts';
 import { saved } from './saved.ts';
 

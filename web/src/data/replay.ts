@@ -1,4 +1,4 @@
-import type { Places, Replay } from '../../../src/report/api-schema.ts';
+import type { Places, Replay } from '../../../src/report/api/islands.ts';
 
 /** The map as it was at a moment; who had not come by then is left out. */
 export function placesAt(places: Places, replay: Replay, atS: number): Places {

@@ -1,5 +1,5 @@
-import type { IslandView } from '../../../src/report/api-schema.ts';
-import { type IslandsQuery, listed } from '../../../src/run/views/listed.ts';
+import type { IslandView } from '../../../src/report/api/islands.ts';
+import { type IslandsQuery, listed } from '../../../src/run/views/island-page.ts';
 import type { Saved } from '../../../src/run/views/write-report.ts';
 
 /** In a report the answers stand in the page itself: there is no host, and nothing changes any more. */

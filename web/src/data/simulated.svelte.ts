@@ -1,4 +1,4 @@
-import type { RunLine } from '../../../src/report/api-schema.ts';
+import type { RunLine } from '../../../src/report/api/runs.ts';
 
 type Shown = Pick<RunLine, 'run' | 'simulation'>;
 

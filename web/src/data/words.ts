@@ -1,5 +1,6 @@
 import { stepText } from '../../../src/protocol/run-file/endless.ts';
-import type { IslandView, RunLine } from '../../../src/report/api-schema.ts';
+import type { IslandView } from '../../../src/report/api/islands.ts';
+import type { RunLine } from '../../../src/report/api/runs.ts';
 import { isOver, wordsOf } from '../design/states.ts';
 
 /** Times as the reader's clock has them. */

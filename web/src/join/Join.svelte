@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Offer } from '../../../src/report/api-schema.ts';
+  import type { Offer } from '../../../src/report/api/access.ts';
   import type { VisitorWishes } from '../../../src/island/browser/visitor-rules.ts';
   import { bytes, compact, integer, percent } from '../../../src/util/format.ts';
   import { ApiError, type Problem } from '../data/api.ts';

@@ -1,4 +1,4 @@
-import type { Offer } from '../../../src/report/api-schema.ts';
+import type { Offer } from '../../../src/report/api/access.ts';
 import { get, runPath } from '../data/api.ts';
 import type { JoinLink } from './link.ts';
 

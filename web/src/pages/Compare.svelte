@@ -1,5 +1,6 @@
 <script lang="ts">
-  import type { Curve, Run } from '../../../src/report/api-schema.ts';
+  import type { Curve } from '../../../src/report/api/history.ts';
+  import type { Run } from '../../../src/report/api/runs.ts';
   import Chart from '../charts/Chart.svelte';
   import { bytes, compact, duration, EFFORTS, type Effort, effortsOf, gramsCO2e, integer, isKnown, watthours } from '../charts/curves.ts';
   import Lines, { type Line } from '../charts/Lines.svelte';

@@ -1,6 +1,6 @@
 <script lang="ts">
   import { untrack } from 'svelte';
-  import type { Events, EventView } from '../../../src/report/api-schema.ts';
+  import type { Events, EventView } from '../../../src/report/api/history.ts';
   import { address } from '../data/address.svelte.ts';
   import { ApiError, get, type Problem, queryOf, runPath } from '../data/api.ts';
   import { continued, joined } from '../data/event-log.ts';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { RunLine } from '../../../src/report/api-schema.ts';
+  import type { RunLine } from '../../../src/report/api/runs.ts';
   import { isEndless } from '../../../src/protocol/run-file/endless.ts';
   import { compact, gramsCO2e, integer, UNITS, watthours } from '../charts/curves.ts';
   import Sparkline from '../charts/Sparkline.svelte';

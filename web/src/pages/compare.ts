@@ -1,4 +1,4 @@
-import type { Curve } from '../../../src/report/api-schema.ts';
+import type { Curve } from '../../../src/report/api/history.ts';
 
 /** What a run had spent when its loss first was this low; between two measurements along the line. Null when it never was, or the effort is not known. */
 export function effortAt(

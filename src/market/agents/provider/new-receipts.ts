@@ -4,7 +4,7 @@ import { z } from 'zod';
 import type { SignedReceipt } from '../../../coordinator/store/receipts.ts';
 import { SIGNATURE_PATTERN } from '../../../protocol/identity.ts';
 import { receiptSchema } from '../../../protocol/receipts.ts';
-import { RECEIPTS_FILE } from '../../../report/receipt-lines.ts';
+import { RECEIPTS_FILE } from '../../../report/receipts-file.ts';
 
 const lineSchema = receiptSchema.extend({ signature: z.string().regex(SIGNATURE_PATTERN) });
 const MAX_READ_BYTES = 4 * 2 ** 20;

@@ -11,7 +11,7 @@ import { withStatistics } from '../../../outer/statistics.ts';
 import { MAX_WELCOME_BYTES } from '../../../protocol/messages.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
-import { readJson } from '../../folder/run-folder.ts';
+import { readJson } from '../../../util/files.ts';
 import type { PreparedRun } from '../prepare-run.ts';
 import { openDescribed } from './described-model.ts';
 import type { Origin } from './exchanged-tensors.ts';

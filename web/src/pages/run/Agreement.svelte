@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Curve } from '../../../../src/report/api-schema.ts';
+  import type { Curve } from '../../../../src/report/api/history.ts';
   import Chart from '../../charts/Chart.svelte';
   import { effortFor, effortsOf, pick, rowsWith } from '../../charts/curves.ts';
   import Lines from '../../charts/Lines.svelte';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Checkpoint } from '../../../../src/report/api-schema.ts';
+  import type { Checkpoint } from '../../../../src/report/api/history.ts';
   import { integer } from '../../charts/curves.ts';
   import { runPath } from '../../data/api.ts';
   import { saved } from '../../data/saved.ts';

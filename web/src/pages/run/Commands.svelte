@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Run } from '../../../../src/report/api-schema.ts';
+  import type { Run } from '../../../../src/report/api/runs.ts';
   import { address } from '../../data/address.svelte.ts';
   import { command } from '../../data/api.ts';
   import Ask from '../../design/Ask.svelte';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Run } from '../../../../src/report/api-schema.ts';
+  import type { Run } from '../../../../src/report/api/runs.ts';
   import { isEndless, stepText } from '../../../../src/protocol/run-file/endless.ts';
   import { asSentence, clockOf, dateOf, utcOf } from '../../data/words.ts';
   import Fix from '../../design/Fix.svelte';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Curve } from '../../../../src/report/api-schema.ts';
+  import type { Curve } from '../../../../src/report/api/history.ts';
   import Chart from '../../charts/Chart.svelte';
   import { EFFORTS, effortFor, effortsOf, isKnown, pick, rowsWith, smooth } from '../../charts/curves.ts';
   import Lines, { type Line } from '../../charts/Lines.svelte';

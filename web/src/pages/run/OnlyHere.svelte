@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Run } from '../../../../src/report/api-schema.ts';
+  import type { Run } from '../../../../src/report/api/runs.ts';
   import Command from '../../design/Command.svelte';
 
   /** Why an invitation is of no use to others, and how it becomes one for them. */

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Run } from '../../../../src/report/api-schema.ts';
+  import type { Run } from '../../../../src/report/api/runs.ts';
   import { bytes } from '../../charts/curves.ts';
 
   /** What an island sent, as long as it is beside what data-parallel training would have sent. */

@@ -1,0 +1,15 @@
+import { namedData, withData } from '../island/core/data-access.ts';
+import { isHubDataset } from '../island/node/data/hub-dataset-files.ts';
+import { isWebFile } from '../island/node/data/web-files.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
+import { hubNameOf } from './hub/model.ts';
+
+/** Applies `move` to every local path of the job. URLs and Hub names are unchanged. */
+export function movePaths(job: Job, move: (file: string) => string): Job {
+  const moved = (named: string): string => (isWebFile(named) || hubNameOf(named) !== undefined ? named : move(named));
+  const { model } = job;
+  const base = model.base === undefined ? {} : { base: moved(model.base) };
+  const weights = model.weights === undefined ? {} : { weights: moved(model.weights) };
+  const data = namedData(job).map((named) => ('paths' in job.data && isHubDataset(named) ? named : moved(named)));
+  return { ...withData(job, data), model: { ...model, ...base, ...weights } };
+}

@@ -1,0 +1,53 @@
+import path from 'node:path';
+import { isFolder, listImages } from '../data/images/listing.ts';
+import { Tally } from '../data/images/tally.ts';
+import { namedData } from '../island/core/data-access.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
+import { fetchHubModel, hubModelOf, hubNameOf } from './hub/model.ts';
+import { movePaths } from './job-paths.ts';
+import { permittedFiles } from './permitted-files.ts';
+import { parseRunFile, resolveRunFile } from './run-file.ts';
+
+/** A run file submitted to a host. */
+export interface Submission {
+  /** The file's YAML text. */
+  readonly file: string;
+  /** The run's name, if the file has none. */
+  readonly name: string;
+  /** Base directory on the host for relative paths. If omitted, each of the host's data roots is tried. */
+  readonly from?: string | undefined;
+}
+
+/**
+ * Parses a submitted run file. The file is untrusted, so its data, base model, weights and tokenizer must all be inside
+ * `roots`.
+ * @throws HelioError HELIO-1001 if the file is invalid, HELIO-1007 if it names a path outside `roots`
+ */
+export async function submittedJob({ file, name, from }: Submission, roots: readonly string[]): Promise<Job> {
+  const find = (named: string, expands: boolean): string => {
+    const wanted = from === undefined ? named : path.resolve(from, named);
+    const [found] = permittedFiles([wanted], roots, expands);
+    return path.resolve(found!.folder, wanted);
+  };
+  // Resolving the file reads the base model, so check its path first. A name outside the roots may be a Hub model.
+  const place = (model: string): string => {
+    if (hubNameOf(model) !== undefined) return model;
+    try {
+      return find(model, false);
+    } catch (error) {
+      const hubModel = hubModelOf(model);
+      if (hubModel === undefined) throw error;
+      return hubModel;
+    }
+  };
+  const fileName = `${name}.yaml`;
+  const { base } = parseRunFile(file, fileName).model;
+  if (base !== undefined) await fetchHubModel(place(base));
+  const job = resolveRunFile(file, fileName, from ?? roots[0] ?? '/', { place });
+  const texts = new Set('paths' in job.data ? job.data.paths : []);
+  const moved = movePaths(job, (named) => find(named, texts.has(named)));
+  // A symbolic link inside a folder of images may lead anywhere.
+  for (const folder of 'images' in moved.data ? namedData(moved).filter(isFolder) : [])
+    listImages(folder, new Tally(), (link) => permittedFiles([link], roots, false));
+  return 'path' in job.tokenizer ? { ...moved, tokenizer: { path: find(job.tokenizer.path, false) } } : moved;
+}

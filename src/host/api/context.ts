@@ -1,0 +1,67 @@
+import type { IncomingMessage, ServerResponse } from 'node:http';
+import type { OpenAPIHono } from '@hono/zod-openapi';
+import type { Context } from 'hono';
+import type { MarketHost } from '../../market/server/market-host.ts';
+import type { KnownNames } from '../../net/origin-check.ts';
+import type { RunSource, Runs } from '../../run/views/run-source.ts';
+import { HelioError } from '../../util/errors.ts';
+import type { Grants } from '../auth/grants.ts';
+import type { Visitor } from '../auth/visitor.ts';
+import { maySee } from '../auth/visitor.ts';
+
+export interface ApiOptions {
+  readonly version: string;
+  readonly runs: Runs;
+  readonly market?: MarketHost | undefined;
+  /** Directory that contains the run folders. */
+  readonly folder: string;
+  readonly grants: Grants;
+  /** Allowed host names (in addition to the host's addresses) and allowed cross-origin sites. */
+  readonly known: KnownNames;
+  /** Whether connections use TLS, terminated here or at a proxy. */
+  readonly secure: boolean;
+  /** Whether unauthenticated clients get the viewer role. */
+  readonly isPublic: boolean;
+  /** Readiness check: why the host cannot accept runs or islands right now, or null if it can. */
+  readonly whyNotReady?: (() => string | null) | undefined;
+  /** The visitor of a proxied request, as authenticated by the host that forwarded it. */
+  readonly introduced?: ((request: IncomingMessage) => Visitor | undefined) | undefined;
+  /**
+   * Returns a proxy to the host that owns the run, or that has capacity for a new one. Undefined: handle the request
+   * here.
+   */
+  readonly elsewhere?: ((run: string | undefined) => Promise<HandOnRequest | undefined>) | undefined;
+  /** Directory of the built dashboard. */
+  readonly pages: string;
+  /** Called on unexpected errors. */
+  readonly onFault: (error: unknown, place: string) => void;
+  /** Called when a connection is authenticated, to lift the limits on unauthenticated connections. */
+  readonly onKnown?: (socket: IncomingMessage['socket']) => void;
+}
+
+/** @param visitor the visitor authenticated on this host; if null, the run's owner authenticates the request */
+export type HandOnRequest = (
+  request: IncomingMessage,
+  response: ServerResponse,
+  visitor: Visitor | null,
+) => Promise<void>;
+
+/** Variables of the request context. */
+export interface ApiEnvironment {
+  readonly Variables: { readonly visitor: Visitor };
+}
+export type Api = OpenAPIHono<ApiEnvironment>;
+
+/**
+ * Finds the run named in the request path.
+ * @throws HelioError HELIO-1005 if the run does not exist or the visitor may not see it
+ */
+export async function askedRun(
+  c: Context<ApiEnvironment>,
+  runs: Runs,
+  name = c.req.param('run') ?? '',
+): Promise<RunSource> {
+  const source = await runs.find(name);
+  if (source !== undefined && maySee(c.get('visitor'), source.run)) return source;
+  throw new HelioError('HELIO-1005', `There is no run ${name}.`, 'List the runs with `heliotrope run list`.');
+}

@@ -1,0 +1,100 @@
+import type { Standing } from '../protocol/standing.ts';
+import type { RunCommand } from '../report/api/commands.ts';
+import type { RunAction, RunNow, RunSource } from '../run/views/run-source.ts';
+import { HelioError } from '../util/errors.ts';
+import { invitationOf, type Stage } from './run-supervisor.ts';
+
+/** The API's view of a run that is not training: its folder's content, overlaid with its stage on this host. */
+
+/** Keeps the wrapper's identity stable, because responses are memoized by source. */
+const wrappers = new WeakMap<RunSource, { readonly stage: Stage | undefined; readonly source: RunSource }>();
+
+export type ChangeAtRest = 'resume' | 'stop' | 'remove';
+
+/** @param stage undefined if this process has not hosted the run */
+export function atRest(
+  ended: RunSource,
+  stage: Stage | undefined,
+  change: (what: ChangeAtRest) => Promise<void>,
+): RunSource {
+  const before = wrappers.get(ended);
+  if (before !== undefined && before.stage === stage) return before.source;
+  const possible = (): readonly RunAction[] => {
+    const { state, endedAtS } = ended.now();
+    const isElsewhere = stage === undefined && endedAtS === null;
+    if (stage?.kind === 'preparing' || isElsewhere) return [];
+    if (stage?.kind === 'awaiting') return ['remove'];
+    if (stage?.kind === 'paused') return ['resume', 'stop', 'remove'];
+    return state === 'finished' ? ['remove'] : ['resume', 'remove'];
+  };
+  const source: RunSource = {
+    ...ended,
+    now: () =>
+      stage === undefined
+        ? ended.now()
+        : { ...ended.now(), ...standingAtRest(ended.run, stage), invitation: invitationOf(stage) ?? null },
+    possible,
+    act: async ({ kind }: RunCommand) => {
+      if ((kind === 'resume' || kind === 'stop' || kind === 'remove') && possible().includes(kind)) return change(kind);
+      throw new HelioError(
+        'HELIO-1006',
+        `Cannot ${kind} ${ended.run}: it is not running.`,
+        remedyFor(ended.run, possible(), ended.now().state),
+      );
+    },
+  };
+  wrappers.set(ended, { stage, source });
+  return source;
+}
+
+function remedyFor(run: string, possible: readonly RunAction[], state: string): string {
+  if (possible.includes('resume')) return `To resume the run: \`heliotrope run resume ${run}\`.`;
+  if (state === 'finished')
+    return 'The run has finished. To train its model further, set model.base to its folder in a new run file.';
+  return `Check its status: \`heliotrope status ${run}\`.`;
+}
+
+/** The state and status implied by the run's stage, if they override those in its folder. */
+export function standingAtRest(run: string, stage: Stage): Partial<Pick<RunNow, 'state' | 'standing'>> {
+  const status = (state: string, reason: string, what: string, fix: string | null): Standing => ({
+    state,
+    reason,
+    next: { what, atS: null },
+    fix,
+  });
+  switch (stage.kind) {
+    case 'preparing':
+      return {
+        state: 'preparing',
+        standing: status('preparing', 'is-prepared', 'The run is reading its data and starts automatically.', null),
+      };
+    case 'awaiting':
+      return {
+        state: 'preparing',
+        standing: status(
+          'preparing',
+          'awaits-model',
+          'The run starts automatically once the first island uploads the model.',
+          `heliotrope invite ${run}`,
+        ),
+      };
+    case 'paused':
+      return {
+        state: 'suspended',
+        standing: status(
+          'suspended',
+          'paused-by-operator',
+          'The islands are waiting and continue when the run is resumed.',
+          `heliotrope run resume ${run}`,
+        ),
+      };
+    case 'failed':
+      return {
+        state: 'failed',
+        standing: status('failed', 'host-error', stage.error.what, stage.error.remedy),
+      };
+    case 'live':
+    case 'over':
+      return {};
+  }
+}

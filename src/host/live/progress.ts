@@ -1,0 +1,162 @@
+import { emptyMap, entryOf, type PersistentMap, withEntry } from '../../coordinator/persistent-map.ts';
+import type { Phase } from '../../coordinator/state.ts';
+import { toldLoss } from '../../protocol/messages.ts';
+import { isEndless } from '../../protocol/run-file/endless.ts';
+import type { LiveRecord } from '../../report/records.ts';
+import { type Growth, grown, perS } from './rate-window.ts';
+
+/** A run's current progress, folded from its records, so that the dashboard and every terminal show the same values. */
+export interface View {
+  readonly phase: Phase;
+  readonly totalSteps: number;
+  readonly runStep: number;
+  /** Time of the latest record, on the coordinator's clock. */
+  readonly atS: number;
+  readonly islands: PersistentMap<IslandRow>;
+  /** The number of training islands and the sum of their steps. */
+  readonly training: { readonly islands: number; readonly steps: number };
+  /** The most recent validation losses. */
+  readonly validation: readonly { readonly runStep: number; readonly loss: number }[];
+  /** Step rate while the run is training. */
+  readonly pace: Growth | null;
+}
+
+export interface IslandRow {
+  readonly status: string;
+  readonly step: number;
+  /** Tokens, or examples for non-text data. */
+  readonly tokens: number;
+  readonly loss: number | null;
+  readonly sentBytes: number;
+  /** Time of the island's last progress report. */
+  readonly heardS: number;
+  /** Token rate while the island is training. */
+  readonly pace: Growth | null;
+}
+
+/**
+ * Rate windows for an island and for the run. The run's is longer, because it advances merge by merge and is
+ * extrapolated over hours.
+ */
+const ISLAND_WINDOW_S = 20;
+const RUN_WINDOW_S = 600;
+/** An island has no throughput once it has reported nothing for this long. */
+const STALE_AFTER_S = 60;
+const MAX_VALIDATIONS = 60;
+
+/** @param at the step and phase of a resumed run */
+export const emptyView = (totalSteps: number, at: Partial<Pick<View, 'runStep' | 'phase'>> = {}): View => ({
+  phase: 'gathering',
+  totalSteps,
+  runStep: 0,
+  atS: 0,
+  islands: emptyMap,
+  training: { islands: 0, steps: 0 },
+  validation: [],
+  pace: null,
+  ...at,
+});
+
+const NEW_ROW: IslandRow = {
+  status: 'joining',
+  step: 0,
+  tokens: 0,
+  loss: null,
+  sentBytes: 0,
+  heardS: 0,
+  pace: null,
+};
+
+export function fold(before: View, record: LiveRecord): View {
+  const { atS } = record;
+  const view = { ...before, atS };
+  switch (record.kind) {
+    case 'phase':
+      return {
+        ...view,
+        phase: record.phase,
+        pace: record.phase === 'training' ? grown(null, atS, stepsDone(view), RUN_WINDOW_S) : null,
+      };
+    case 'island':
+      return withIsland(view, record, { status: record.status, pace: null });
+    case 'progress': {
+      const { step, tokens } = record.progress;
+      const { pace } = entryOf(view.islands, record.island) ?? NEW_ROW;
+      return withStepRate(
+        withIsland(view, record, {
+          step,
+          tokens,
+          loss: toldLoss(record.progress),
+          heardS: atS,
+          pace: grown(pace, atS, tokens, ISLAND_WINDOW_S),
+        }),
+      );
+    }
+    case 'merge':
+      return withStepRate({ ...view, runStep: Math.max(view.runStep, record.runStep) });
+    case 'evaluation': {
+      const { runStep, loss } = record;
+      return { ...view, validation: [...view.validation, { runStep, loss }].slice(-MAX_VALIDATIONS) };
+    }
+    case 'evaluation-given-up':
+    case 'agreement':
+    case 'took-records':
+    case 'plan':
+    case 'doubted':
+    case 'left-out':
+    case 'reach':
+    case 'link':
+    case 'relay-link':
+    case 'downlink':
+    case 'checkpoint':
+    case 'sample':
+    case 'energy':
+    case 'energy-refused':
+    case 'offence':
+      return view;
+  }
+}
+
+function withIsland(
+  view: View,
+  { island, sentBytes }: LiveRecord & { readonly island: string },
+  change: Partial<IslandRow>,
+): View {
+  const before = entryOf(view.islands, island) ?? NEW_ROW;
+  const after = { ...before, sentBytes: sentBytes ?? before.sentBytes, ...change };
+  const [gone, come] = [countOf(before), countOf(after)];
+  const training = {
+    islands: view.training.islands - gone.islands + come.islands,
+    steps: view.training.steps - gone.steps + come.steps,
+  };
+  return { ...view, training, islands: withEntry(view.islands, island, after) };
+}
+
+const withStepRate = (view: View): View =>
+  view.phase === 'training' ? { ...view, pace: grown(view.pace, view.atS, stepsDone(view), RUN_WINDOW_S) } : view;
+
+const countOf = ({ status, step }: IslandRow): View['training'] =>
+  status === 'training' ? { islands: 1, steps: step } : { islands: 0, steps: 0 };
+
+/** Mean step of the training islands, and at least the merged step. */
+export function stepsDone({ training, totalSteps, runStep }: View): number {
+  const mean = training.islands === 0 ? runStep : training.steps / training.islands;
+  return Math.min(totalSteps, Math.max(mean, runStep));
+}
+
+/**
+ * An island's throughput in tokens per second, including time spent waiting and communicating.
+ * @param nowS time on the coordinator's clock
+ */
+export function speedOf({ islands, atS }: View, island: string, nowS = atS): number | null {
+  const { status, heardS, pace, tokens } = entryOf(islands, island) ?? NEW_ROW;
+  return status !== 'training' || pace === null || nowS - heardS > STALE_AFTER_S ? null : perS(pace, heardS, tokens);
+}
+
+/** Estimated seconds until the last step, at the recent rate. Null until a rate is known. */
+export function leftS(view: View): number | null {
+  if (isEndless(view.totalSteps)) return null;
+  const done = stepsDone(view);
+  const rate = view.pace === null ? null : perS(view.pace, view.atS, done);
+  return rate === null || rate <= 0 ? null : (view.totalSteps - done) / rate;
+}

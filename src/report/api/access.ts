@@ -1,0 +1,70 @@
+import { z } from 'zod';
+import { count, unit } from './fields.ts';
+
+/** Roles in ascending order of privilege. An owner can view the run and control their own island. */
+export const ROLES = ['viewer', 'owner', 'operator'] as const;
+export const roleSchema = z.enum(ROLES);
+export type Role = z.output<typeof roleSchema>;
+
+/** GET /v1/session: the current visitor. */
+export const sessionSchema = z.object({
+  role: roleSchema,
+  /** The only run that the visitor can access, or null for all runs. */
+  run: z.string().nullable(),
+  /** The owner's island. Null for other roles. */
+  island: z.string().nullable(),
+  /** The name of the token or session. */
+  name: z.string(),
+  version: z.string(),
+  /** Whether this host has a market, under /v1/market. */
+  hasMarket: z.boolean(),
+});
+export type Session = z.output<typeof sessionSchema>;
+/** POST /v1/session: exchanges the CODE of a single-use link `…/#open=CODE` for a cookie. DELETE signs out. */
+export const openSchema = z.strictObject({ code: z.string().max(200) });
+
+/** POST /v1/links: creates a single-use sign-in link that is valid for one hour. */
+export const linkTermsSchema = z.strictObject({
+  role: roleSchema,
+  run: z.string().max(100).nullable().default(null),
+  island: z.string().max(100).nullable().default(null),
+});
+export const linkSchema = z.object({ link: z.string() });
+
+/** POST /v1/runs/{run}/invitations */
+export const invitationTermsSchema = z.strictObject({
+  uses: z.int().min(1).max(1_000_000).default(1),
+  expiresS: z.int().min(60).max(31_536_000).default(86_400),
+});
+
+/** API errors in the RFC 9457 format, with the code and remedy of a HelioError. */
+export const problemSchema = z.object({
+  type: z.string(),
+  title: z.string(),
+  status: z.int(),
+  detail: z.string(),
+  code: z.string().optional(),
+  remedy: z.string().optional(),
+});
+export type Problem = z.output<typeof problemSchema>;
+
+/** GET /v1/runs/{run}/offer: what a run requires of an island. Needs an invitation in the `x-invitation` header. */
+export const offerSchema = z.object({
+  run: z.string(),
+  version: z.string(),
+  /** Whether an island can join now. If not, `why` gives the reason. */
+  isOpen: z.boolean(),
+  why: z.string().nullable(),
+  /** Whether each island trains on its own private data. */
+  isPrivate: z.boolean(),
+  unit,
+  parameters: count,
+  islands: count,
+  /** Tokens merged so far. */
+  tokens: count,
+  /** Initial downloads, and the traffic in each direction per merge of the whole model. */
+  modelBytes: count,
+  dataBytes: count,
+  mergeBytes: count,
+});
+export type Offer = z.output<typeof offerSchema>;

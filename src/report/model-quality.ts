@@ -1,0 +1,91 @@
+import type { LimitedLoss } from '../coordinator/evaluation-state.ts';
+import { count, percent } from '../util/format.ts';
+import type { Summary } from './summary.ts';
+
+/**
+ * The quality metric for a kind of model: perplexity for text, accuracy for classification, and only the loss for
+ * regression and external models.
+ */
+export interface Quality {
+  readonly lossUnit: string;
+  /** The unit of training data. */
+  readonly unit: 'tokens' | 'examples';
+  readonly second: { readonly name: string; readonly before: string; readonly after: string } | null;
+}
+
+export function qualityOf(s: Pick<Summary, 'perplexity' | 'accuracy' | 'external'>): Quality {
+  const shown = (value: number | null, format: (x: number) => string): string => (value === null ? '–' : format(value));
+  if (s.perplexity !== null) {
+    const { before, after } = s.perplexity;
+    const second = {
+      name: 'perplexity',
+      before: shown(before, (x) => x.toFixed(1)),
+      after: shown(after, (x) => x.toFixed(2)),
+    };
+    return { lossUnit: 'nats per token', unit: 'tokens', second };
+  }
+  if (s.accuracy !== null) {
+    const second = {
+      name: 'accuracy',
+      before: shown(s.accuracy.before, percent),
+      after: shown(s.accuracy.after, percent),
+    };
+    return s.external === undefined
+      ? { lossUnit: 'nats per example', unit: 'examples', second }
+      : { lossUnit: AS_MEASURED, unit: s.external.unit, second };
+  }
+  if (s.external !== undefined) return { lossUnit: AS_MEASURED, unit: s.external.unit, second: null };
+  return { lossUnit: 'mean squared error / variance of the target', unit: 'examples', second: null };
+}
+
+/** Only an external model's training loop knows what its loss means. */
+const AS_MEASURED = 'as measured by the islands';
+
+export const limitedWords = ({ parts, unlimitedLoss }: LimitedLoss): string =>
+  `${count(parts, 'unconfirmed outlier')} limited to half or twice the median (without the limit: ${unlimitedLoss.toFixed(4)})`;
+
+/** The loss that a report shows first. */
+export interface Headline {
+  readonly name: 'validation loss' | 'training loss';
+  readonly before: number | null;
+  readonly after: number | null;
+  /** The unit of the loss, and the data that it was measured on. */
+  readonly of: string;
+}
+
+/** The validation loss or, if there was no validation, the training loss that islands reported. */
+export function headlineOf(
+  s: Pick<
+    Summary,
+    'validationLoss' | 'trainingLoss' | 'perplexity' | 'accuracy' | 'external' | 'personal' | 'privateData'
+  >,
+): Headline {
+  const { before, after, limited } = s.validationLoss;
+  const { trainingLoss = null } = s;
+  if (before !== null || after !== null || trainingLoss === null)
+    return {
+      name: 'validation loss',
+      before,
+      after,
+      of: `${qualityOf(s).lossUnit}, on held-out data of ${s.personal === undefined ? (s.privateData === true ? 'its sites' : 'the run') : 'each island, by its own model'}${limited === undefined ? '' : `; ${limitedWords(limited)}`}`,
+    };
+  return {
+    name: 'training loss',
+    before: null,
+    after: trainingLoss,
+    of: 'mean over islands; the run had no validation',
+  };
+}
+
+/** A ratio above the usual noise between two validations. */
+const OVERFIT_RATIO = 1.01;
+
+/** A warning if the validation loss has risen from its minimum, which suggests overfitting. Otherwise null. */
+export function risenSince({
+  lowestLoss,
+  validationLoss,
+}: Pick<Summary, 'lowestLoss' | 'validationLoss'>): string | null {
+  const { after } = validationLoss;
+  if (lowestLoss == null || after === null || after <= OVERFIT_RATIO * lowestLoss.loss) return null;
+  return `the loss was lowest at step ${lowestLoss.step}, ${lowestLoss.loss.toFixed(4)}, and has risen since: early stopping (stop.patience), a lower learning rate or more data may help`;
+}

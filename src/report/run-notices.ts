@@ -1,0 +1,60 @@
+import { codecFor } from '../outer/codecs/index.ts';
+import type { Fragment } from '../outer/fragments.ts';
+import { roundsOfOne, wantedOf } from '../outer/sampling.ts';
+import { mergedCodec, roundsIn } from '../outer/settings.ts';
+import { bytesPerRound } from '../outer/shared-momentum.ts';
+import { epsilonOf } from '../privacy/differential/accountant.ts';
+import { withinError } from '../privacy/differential/clip.ts';
+import { bitRate } from '../protocol/link-quality.ts';
+import { ON_WIRE } from '../protocol/link-share.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
+import { count, duration } from '../util/format.ts';
+
+/** Largest useful error in the estimated share of unclipped updates. */
+const MAX_QUANTILE_ERROR = 0.2;
+
+/**
+ * Notices at the start of a run about the guarantee and the cost of differential privacy.
+ * @param trained the number of trained parameters
+ */
+export function privacyNotices({ outer, islands, stop }: Job, trained: number): readonly string[] {
+  const { differentialPrivacy, secureAggregation } = outer;
+  if (differentialPrivacy === undefined || secureAggregation === undefined) return [];
+  const { epsilon, delta, clip, noise } = differentialPrivacy;
+  const merges = roundsIn(stop.steps, outer);
+  const { sampling } = outer;
+  const sums = sampling === undefined ? merges : roundsOfOne(sampling, islands, merges);
+  const spent = Math.min(epsilon, epsilonOf(differentialPrivacy, sums));
+  // Each island adds enough noise for a sum of `minSites`. The mean has the noise of all islands, divided by their
+  // number.
+  const sites = sampling === undefined ? islands : wantedOf(sampling, islands);
+  const times = noise * Math.sqrt(trained / (sites * secureAggregation.minSites));
+  return [
+    `differential privacy: after ${merges} merges${sums < merges ? `, at most ${sums} per island,` : ''} ε is ${spent.toFixed(2)} at δ ${delta}, for each island's whole data set; the run ends before ε ${epsilon}`,
+    ...(differentialPrivacy.adaptiveClip && withinError(noise, sites, secureAggregation.minSites) > MAX_QUANTILE_ERROR
+      ? [
+          `outer.differentialPrivacy.adaptiveClip estimates how many updates are within the clipping norm, but with ${sites} sites the noise drowns that estimate. It needs about 30 sites per round.`,
+        ]
+      : []),
+    ...(times > 1
+      ? [
+          `the noise of a merge has about ${times.toPrecision(2)} times the maximum norm of an update (outer.differentialPrivacy.clip ${clip}): the model may learn little. Use more islands, fewer trained parameters (model.lora) or fewer merges.`,
+        ]
+      : []),
+  ];
+}
+
+/** Reports how long a broadcast takes under the host's upload limit. @param bitsPerS null if there is no limit */
+export function linkNotices(
+  { outer, islands }: Job,
+  fragments: readonly Fragment[],
+  bitsPerS: number | null,
+): readonly string[] {
+  if (bitsPerS === null) return [];
+  const codec = mergedCodec(outer);
+  const bytes = bytesPerRound(outer, fragments, (fragment) => codecFor(codec, fragment).mostBytes);
+  const seconds = (8 * ON_WIRE * bytes * islands) / bitsPerS;
+  return [
+    `Uploads are limited to ${bitRate(bitsPerS)}: a merged model takes ${duration(seconds)} to reach ${count(islands, 'island')}.`,
+  ];
+}

@@ -1,0 +1,102 @@
+import type { LimitedLoss } from '../coordinator/evaluation-state.ts';
+import type { IslandShare, RunEnergy } from '../coordinator/run-energy.ts';
+import type { SiteQuality } from '../coordinator/site-quality.ts';
+import type { Quality } from '../energy/figure.ts';
+import type { Answer } from '../privacy/federated-analytics/answer.ts';
+import type { Unit } from '../protocol/run-file/job.ts';
+import type { HomeTotals } from '../simulate/home-records.ts';
+import type { Simulation } from './simulation-label.ts';
+
+/** `summary.json` of a run. Byte counts are sent plus received, averaged over islands. */
+export interface Summary {
+  readonly name: string;
+  readonly status: 'finished' | 'interrupted' | 'failed';
+  readonly reason: string;
+  readonly startedAt: string;
+  /** For a simulated run, which has no model: the end time on the simulated clock. */
+  readonly simulated?: { readonly endedAt: string };
+  /** Present if the run used simulated homes or was simulated entirely. Summaries of earlier versions have none. */
+  readonly simulation?: Simulation;
+  readonly islands: number;
+  readonly parameters: number;
+  /** Parameters that the islands trained jointly. With adapters, a small fraction. */
+  readonly trainedParameters: number;
+  /** The layer that each island trained privately, and that is untrained in this model. */
+  readonly personal?: 'head';
+  readonly vocabularySize: number | null;
+  readonly steps: number;
+  readonly merges: number;
+  readonly tokens: number;
+  readonly wallS: number;
+  readonly validationLoss: {
+    readonly before: number | null;
+    readonly after: number | null;
+    readonly limited?: LimitedLoss;
+  };
+  /** Set when the run's data stayed at its sites. */
+  readonly privateData?: true;
+  /** Mean loss of the islands' latest batches, or null if none was reported. Absent in earlier versions. */
+  readonly trainingLoss?: number | null;
+  /** For an external (PyTorch) model, the unit that its islands count. */
+  readonly external?: { readonly unit: Unit };
+  /**
+   * The minimum validation loss and its step, or null without validation during the run. Absent in earlier versions.
+   */
+  readonly lowestLoss?: { readonly loss: number; readonly step: number } | null;
+  readonly perplexity: { readonly before: number | null; readonly after: number | null } | null;
+  /** A classifier's accuracy on held-out examples. */
+  readonly accuracy: { readonly before: number | null; readonly after: number | null } | null;
+  /** Steps that islands skipped because a gradient was not finite. */
+  readonly skippedSteps: number;
+  /** Island-level differential privacy spent, and the number of noisy sums. */
+  readonly privacy?: { readonly epsilon: number; readonly delta: number; readonly sums: number };
+  /** Example-level differential privacy spent, as the maximum over islands. */
+  readonly examplePrivacy?: { readonly epsilon: number; readonly delta: number };
+  readonly bytesPerIsland: number;
+  readonly bytesPerIslandDataParallel: number;
+  readonly bytesMethod: string;
+  readonly computeS: number;
+  readonly waitS: number;
+  readonly exchangeS: number;
+  readonly evaluateS: number;
+  readonly computeShare: number;
+  readonly energyWh: number;
+  readonly energyMethod: string;
+  readonly gCO2e: number;
+  readonly carbonMethod: string;
+  /** The lower of the energy and carbon data qualities. Absent in earlier versions. */
+  readonly energyQuality?: Quality;
+  /** Energy broken down by source, measurement method, component and accounting method. Absent in earlier versions. */
+  readonly energy?: RunEnergy;
+  /** Self-reported hardware of the islands that trained. */
+  readonly hardware?: string;
+  /** The location given in the run file. */
+  readonly location?: string;
+  /** Peak memory of the last process that hosted the run. Absent in earlier versions. */
+  readonly coordinatorMemoryBytes?: number;
+  /** For a run in simulated homes, each home's energy by source and its cost. */
+  readonly homes?: readonly HomeTotals[];
+  readonly samples: { readonly before: string; readonly after: string } | null;
+  /** The answer of a federated query. */
+  readonly answer?: Answer;
+  readonly islandDetails: readonly IslandDetail[];
+}
+
+export interface IslandDetail {
+  readonly island: string;
+  readonly steps: number;
+  readonly tokens: number;
+  readonly skippedSteps: number;
+  readonly joins: number;
+  readonly computeS: number;
+  readonly waitS: number;
+  readonly exchangeS: number;
+  readonly evaluateS: number;
+  readonly cpuS: number;
+  readonly peakMemoryBytes: number;
+  readonly sentBytes: number;
+  readonly receivedBytes: number;
+  readonly energy?: IslandShare;
+  /** Model quality on the island's own examples, if it evaluates on them. */
+  readonly measured?: SiteQuality;
+}

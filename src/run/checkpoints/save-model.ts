@@ -1,0 +1,80 @@
+import path from 'node:path';
+import { nameOfModel } from '../../config/hub/model.ts';
+import { writeRunFile } from '../../config/run-file.ts';
+import type { BlobStore } from '../../coordinator/store/blobs.ts';
+import { mergeAdapters, saveAdapter } from '../../ml/models/adapter.ts';
+import { saveWeights, withoutLora } from '../../ml/models/hugging-face.ts';
+import { isLanguage } from '../../ml/models/model.ts';
+import { inOwnUnits } from '../../ml/models/own-units.ts';
+import { saveTokenizer, tokenIdsOf } from '../../ml/models/tokenizer-files.ts';
+import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
+import { unpack } from '../../outer/fragments.ts';
+import { writeWhole } from '../../util/files.ts';
+import { saveExternal } from '../prepare/external/save-external.ts';
+import { withTrained } from '../prepare/parameters.ts';
+import type { PreparedRun } from '../prepare/prepare-run.ts';
+import { openCheckpoint } from './run-checkpoint.ts';
+
+/**
+ * Saves the data preprocessing: the tokenizer in the Hugging Face layout, or `preparation.json` for other data.
+ * External models have none.
+ */
+export function savePreparation(folder: string, { model, preparation, tokenizer }: PreparedRun): void {
+  if (model === null || preparation.kind === 'external') return;
+  if (preparation.kind !== 'text')
+    writeWhole(path.join(folder, 'preparation.json'), `${JSON.stringify(preparation, null, 2)}\n`);
+  else if (isLanguage(model) && tokenizer !== undefined) {
+    // Written first, so that a folder with a tokenizer always has the reader version too.
+    const { kind, reader } = preparation;
+    if (reader !== undefined)
+      writeWhole(path.join(folder, 'preparation.json'), `${JSON.stringify({ kind, reader })}\n`);
+    saveTokenizer(folder, model, { beside: {}, ...preparation, tokenizer });
+  }
+}
+
+/**
+ * Saves the trained model in the Hugging Face layout, with adapters merged and regression outputs in the target's
+ * units. Adapters are also saved separately in the PEFT layout.
+ */
+export function saveTrained(folder: string, prepared: PreparedRun, parameters: ParameterArrays): void {
+  const { model, tokenizer, job, preparation } = prepared;
+  if (model === null) return saveExternal(folder, prepared, parameters);
+  const whole = {
+    model: withoutLora(model),
+    parameters:
+      preparation.kind === 'table' && preparation.targetScaling !== undefined && model.architecture === 'mlp'
+        ? inOwnUnits(model, parameters, preparation.targetScaling)
+        : mergeAdapters(model, parameters),
+  };
+  saveWeights(folder, whole, tokenizer === undefined ? undefined : tokenIdsOf(tokenizer));
+  if (isLanguage(model) && model.lora !== undefined)
+    saveAdapter(path.join(folder, 'adapter'), model, parameters, nameOfModel(job.model.base ?? ''));
+}
+
+/**
+ * Writes a checkpoint's model to an empty folder, in the same layout as a finished run.
+ * @param named the checkpoint's blob hashes by part
+ * @throws HelioError HELIO-3001 if a blob is missing or damaged
+ */
+export async function writeCheckpointModel(
+  folder: string,
+  prepared: PreparedRun,
+  blobs: BlobStore,
+  named: Readonly<Record<string, string>>,
+): Promise<void> {
+  const { fragments, job } = prepared;
+  const ended = Object.fromEntries(Object.entries(named).filter(([part]) => /^(parameters|tail)(\.\d+)?$/.test(part)));
+  const packed = fragments.map(
+    ({ tensors }) => new Float32Array(tensors.reduce((sum, { elements }) => sum + elements, 0)),
+  );
+  const { pieces } = await openCheckpoint(blobs, ended, fragments);
+  // The final model is θ plus `tail`, the offset to the weight average, if the run keeps one.
+  for await (const { fragment, offset, data } of pieces) {
+    const into = packed[fragment]!.subarray(offset);
+    for (let i = 0; i < data.length; i++) into[i] = into[i]! + data[i]!;
+  }
+  const trained = new Map(fragments.flatMap((fragment, i) => [...unpack(fragment, packed[i]!)]));
+  writeWhole(path.join(folder, 'run.yaml'), writeRunFile(job));
+  savePreparation(folder, prepared);
+  saveTrained(folder, prepared, withTrained(prepared, trained));
+}

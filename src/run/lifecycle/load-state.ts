@@ -1,0 +1,126 @@
+import path from 'node:path';
+import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
+import { checkContinued } from '../../config/checks/outer-checks.ts';
+import type { RunRecord } from '../../coordinator/events.ts';
+import { type Recovery, recover } from '../../coordinator/recovery.ts';
+import { WorkerAggregation } from '../../coordinator/server/worker-aggregation.ts';
+import type { RunSettings, RunState } from '../../coordinator/state.ts';
+import { initialState, react, runStepOf } from '../../coordinator/state-machine.ts';
+import type { BlobStore } from '../../coordinator/store/blobs.ts';
+import type { RunStore } from '../../coordinator/store/run-store.ts';
+import { isEndless, stepText } from '../../protocol/run-file/endless.ts';
+import type { Summary } from '../../report/summary.ts';
+import { HelioError } from '../../util/errors.ts';
+import { readJson } from '../../util/files.ts';
+import { openCheckpoint } from '../checkpoints/run-checkpoint.ts';
+import { initialParameters } from '../prepare/parameters.ts';
+import type { PreparedRun } from '../prepare/prepare-run.ts';
+
+export interface Beginning {
+  readonly prepared: PreparedRun;
+  readonly folder: string;
+  readonly store: RunStore;
+  readonly blobs: BlobStore;
+  readonly settings: RunSettings;
+  /** Whether the store must already contain the run. */
+  readonly resume: boolean;
+}
+
+export interface Begun {
+  readonly state: RunState;
+  /** Training time so far, for a resumed run. */
+  readonly recoveredMs: number | undefined;
+  /** Records replayed since the latest checkpoint. The previous process may not have logged them. */
+  readonly records: readonly RunRecord[];
+  readonly aggregation: WorkerAggregation;
+}
+
+/** A resumed run has nothing left to train. */
+export class AlreadyFinished extends HelioError {}
+
+/**
+ * Builds a run's state and tensors. A resumed run is restored from its latest checkpoint and the merges committed after
+ * it.
+ * @throws HelioError HELIO-1001 if the run file changed incompatibly, HELIO-1005 if the run is finished, HELIO-3001 if
+ * stored data is damaged
+ */
+export async function beginRun({ prepared, folder, store, blobs, settings, resume }: Beginning): Promise<Begun> {
+  const history = await store.history();
+  const recovery = recover(history);
+  if (recovery !== undefined && isFinished(settings, recovery) && isReported(folder)) {
+    throw new AlreadyFinished(
+      'HELIO-1005',
+      `${folder} is finished: it is at ${stepText(runStepOf(recovery.state), settings.steps)}.`,
+      `To train longer, raise ${stopKeysOf(settings)} in its run.yaml and resume again.`,
+    );
+  }
+  if (recovery === undefined && resume) {
+    throw new HelioError(
+      'HELIO-3001',
+      `The store of ${folder} has no history of this run.`,
+      'Restore the store from a backup, or start the run again: `heliotrope train` with its run.yaml.',
+    );
+  }
+  const last = history.sessions.at(-1);
+  if (last !== undefined) checkContinued(last.settings.outer, settings.outer);
+  // Checked this late for a resumed run, because a finished run is served without loading its weights.
+  checkCoordinatorMemory(prepared.job, prepared.dataFolder, prepared.trainedCount);
+  // A checkpoint from before the first merge may predate the model description, and so have different tensors.
+  const isInitial =
+    prepared.model === null && history.checkpoint?.state.fragments.every(({ version }) => version === 0);
+  const from =
+    history.checkpoint === undefined || isInitial
+      ? { parameters: initialParameters(prepared) }
+      : await openCheckpoint(blobs, history.checkpoint.blobs, prepared.fragments);
+  const aggregation = await WorkerAggregation.begin(prepared.fragments, prepared.job.outer, from);
+  try {
+    if (recovery === undefined) {
+      await store.beginSession(settings);
+      return { state: initialState(settings), recoveredMs: undefined, records: [], aggregation };
+    }
+    const { merges, settledAfter, records, seq, trainedMs, complete, state } = recovery;
+    for (const [i, { fragment, blob }] of merges.entries()) {
+      if (settledAfter.includes(i)) await aggregation.settle();
+      await aggregation.follow(fragment, await blobs.get(blob));
+    }
+    if (settledAfter.includes(merges.length)) await aggregation.settle();
+    await store.truncate(seq);
+    await store.beginSession(settings);
+    if (complete !== null) await store.commitCheckpoint(complete, prepared.job.checkpoints.keep);
+    await forgetUnreferred(store, blobs);
+    return { state, recoveredMs: trainedMs, records, aggregation };
+  } catch (error) {
+    await aggregation.close();
+    throw error;
+  }
+}
+
+/** Whether a run would finish immediately if it were resumed. */
+const isFinished = (settings: RunSettings, { state, trainedMs }: Recovery): boolean =>
+  state.phase === 'finished' && react(settings, state, { kind: 'recovered', trainedMs }, 0).state.phase === 'finished';
+
+/** The run-file keys that stop the run. */
+function stopKeysOf({ steps, stop }: RunSettings): string {
+  const { tokens, loss, patience, minutes } = stop;
+  const rules = { steps: isEndless(steps) ? undefined : steps, minutes, tokens, patience, loss };
+  return Object.entries(rules)
+    .flatMap(([name, value]) => (value === undefined ? [] : [`stop.${name}`]))
+    .join(' or ');
+}
+
+/** Whether a finished run has written its summary. A run that was killed before that writes it on resume. */
+const isReported = (folder: string): boolean =>
+  readJson<Summary>(path.join(folder, 'summary.json'))?.status === 'finished';
+
+/**
+ * Deletes unreferenced blobs that a killed process left. Blobs are listed before references are read. That read is
+ * fenced, so the list cannot contain blobs of a process that has since taken over the run.
+ */
+export async function forgetUnreferred(
+  store: Pick<RunStore, 'blobs'>,
+  blobs: Pick<BlobStore, 'list' | 'delete'>,
+): Promise<void> {
+  const stored = await blobs.list();
+  const referenced = new Set(await store.blobs());
+  for (const blob of stored) if (!referenced.has(blob)) await blobs.delete(blob);
+}

@@ -1,0 +1,105 @@
+import { renameSync, rmSync } from 'node:fs';
+import type { IncomingMessage } from 'node:http';
+import path from 'node:path';
+import { placeOfModel } from '../../config/hub/model.ts';
+import { openSafetensors } from '../../ml/tensor/safetensors-file.ts';
+import { readInvitation } from '../../protocol/invitation.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
+import { writeWhole } from '../../util/files.ts';
+import { Refused } from '../network/refused.ts';
+import { descriptionIn } from '../prepare/external/described-model.ts';
+import { matchWeights } from '../prepare/external/match-weights.ts';
+import { openWeightFiles } from '../prepare/external/open-model.ts';
+import { givenModelIn, matchedModelIn, prepareDescribed } from '../prepare/external/prepare-external.ts';
+import type { PreparedRun } from '../prepare/prepare-run.ts';
+import { announcedOf, receiveModel } from './receive-model.ts';
+
+/** `POST /v1/runs/RUN/model`: the first island describes its model, and uploads the tensors that the host lacks (docs/protocol.md). */
+
+export type DescriptionAnswer =
+  /**
+   * The run accepts a description. `weights` says whether the run file sets model.weights, and `config` is their
+   * config.json.
+   */
+  | { readonly state: 'open'; readonly weights: boolean; readonly config: string | undefined }
+  /** The island must send the description again with these tensors. */
+  | { readonly state: 'incomplete'; readonly missing: readonly string[] }
+  | { readonly state: 'taken' }
+  /** The run already has its model. */
+  | { readonly state: 'settled' };
+
+/** A run that may accept a description. */
+export interface Describable {
+  readonly job: Job;
+  readonly folder: string;
+  /** Where the job's relative paths start. */
+  readonly dataFolder: string;
+  /** The config.json of `model.weights`. */
+  readonly config: Uint8Array | undefined;
+  isOpen(): boolean;
+  /** Called before a body is read, to extend the request timeout. */
+  expectBody(): void;
+  /** Called once the description is stored, to start the run with it. */
+  begin(prepared: PreparedRun): void;
+}
+
+/** Temporary file for an upload until it is accepted. */
+export const partIn = (folder: string): string => path.join(folder, 'initial.part.safetensors');
+
+/**
+ * Handles a model description. An empty body only asks whether the run accepts one.
+ * @throws Refused if the description is rejected; the run is unchanged
+ */
+export async function takeDescription(request: IncomingMessage, run: Describable): Promise<DescriptionAnswer> {
+  const { job, folder, dataFolder } = run;
+  if (!run.isOpen()) return { state: 'settled' };
+  if (request.headers['content-length'] === '0')
+    return {
+      state: 'open',
+      weights: job.model.weights !== undefined,
+      config: run.config && Buffer.from(run.config).toString(),
+    };
+  const part = partIn(folder);
+  const opened: { close(): void }[] = [];
+  try {
+    const announced = await announcedOf(request, folder);
+    run.expectBody();
+    await receiveModel(request, announced, part);
+    const uploaded = openSafetensors(part);
+    opened.push(uploaded);
+    const place = job.model.weights === undefined ? undefined : placeOfModel(job.model.weights, dataFolder);
+    const weights = place === undefined ? undefined : openWeightFiles(place);
+    if (weights !== undefined) opened.push(weights);
+    const model = await matchWeights(descriptionIn(uploaded), weights);
+    const missing = model.saved.filter(({ name, source }) => source === undefined && !uploaded.tensors.has(name));
+    if (missing.length > 0) return { state: 'incomplete', missing: missing.map(({ name }) => name) };
+    // An island of an earlier version may have joined meanwhile.
+    if (!run.isOpen()) return { state: 'settled' };
+    const prepared = prepareDescribed(job, dataFolder, model, uploaded, weights);
+    // The rename commits both files.
+    writeWhole(matchedModelIn(folder), JSON.stringify(model));
+    renameSync(part, givenModelIn(folder));
+    // The prepared run now owns the open files.
+    opened.length = 0;
+    run.begin(prepared);
+    return { state: 'taken' };
+  } catch (error) {
+    if (!(error instanceof HelioError) || error instanceof Refused) throw error;
+    throw new Refused(422, error.code, error.what.replaceAll(part, 'The model'), error.remedy);
+  } finally {
+    for (const file of opened) file.close();
+    rmSync(part, { force: true });
+  }
+}
+
+/** Verifies the request's invitation without counting a use. @throws Refused with 401 */
+export async function requireInvited({ headers }: IncomingMessage, hostKey: string, run: string): Promise<void> {
+  const invitation = /^Bearer ([\w.-]+)$/.exec(headers.authorization ?? '')?.[1] ?? '';
+  try {
+    await readInvitation(invitation, hostKey, run, Date.now() / 1000);
+  } catch (error) {
+    if (!(error instanceof HelioError)) throw error;
+    throw new Refused(401, error.code, error.what, error.remedy);
+  }
+}

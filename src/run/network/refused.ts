@@ -1,0 +1,13 @@
+import { HelioError } from '../../util/errors.ts';
+
+/** An error with an HTTP status. */
+export class Refused extends HelioError {
+  readonly status: number;
+  readonly retryAfterS: number | undefined;
+
+  constructor(status: number, code: HelioError['code'], what: string, remedy: string, retryAfterS?: number) {
+    super(code, what, remedy);
+    this.status = status;
+    this.retryAfterS = retryAfterS;
+  }
+}

@@ -1,0 +1,53 @@
+import type { RunSettings } from '../../coordinator/state.ts';
+import { upCodecsOf } from '../../outer/up-codecs.ts';
+import { isExternal } from '../../protocol/run-file/external.ts';
+import { holdsOutOwn, isQuestion } from '../../protocol/run-file/job.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import type { PreparedRun } from './prepare-run.ts';
+
+/** The settings with which the coordinator's state machine runs a prepared run. */
+export function settingsOf(
+  { job, heldOutTokens, fragments }: PreparedRun,
+  { gatherS, leaseS }: { readonly gatherS: number; readonly leaseS: number },
+): RunSettings {
+  return {
+    outer: job.outer,
+    steps: job.stop.steps,
+    tokensPerStep: tokensPerBatch(job),
+    expectedIslands: job.islands,
+    stop: job.stop,
+    evaluation: {
+      everyMerges: job.evaluation.everyMerges,
+      parts: evaluationParts(job, heldOutTokens),
+      own: holdsOutOwn(job),
+    },
+    checkpointEveryMerges: job.checkpoints.everyMerges,
+    leaseMs: leaseS * 1000,
+    gatherMs: gatherS * 1000,
+    seed: job.seed,
+    upCodecs: upCodecsOf(job.outer, fragments),
+  };
+}
+
+/**
+ * Maximum tokens (or examples) per batch. The batch size of a user's own training loop is unknown, so a generous bound
+ * is used.
+ */
+function tokensPerBatch(job: Job): number {
+  if (isExternal(job)) return job.model.tokensPerStep ?? 2 ** 24;
+  // In a federated query, a site reveals only that it has answered.
+  if (isQuestion(job)) return 1;
+  return job.batch * ('paths' in job.data ? job.context : 1);
+}
+
+/**
+ * One validation part per island, with at least one batch each and at most MAX_PARTS in total. An island with its own
+ * evaluation function evaluates all of its held-out data at once.
+ */
+function evaluationParts(job: Job, heldOutTokens: number): number {
+  if (isExternal(job)) return 1;
+  if (isQuestion(job)) return 0;
+  const batches = Math.floor(Math.min(job.evaluation.tokens, heldOutTokens) / tokensPerBatch(job));
+  return Math.max(1, Math.min(MAX_PARTS, job.islands, batches));
+}
+const MAX_PARTS = 256;

@@ -1,0 +1,95 @@
+import { createHash, randomInt } from 'node:crypto';
+import { statSync } from 'node:fs';
+import { availableParallelism } from 'node:os';
+import path from 'node:path';
+import { trustedFiles } from '../../island/node/data/data-files.ts';
+import { HelioError } from '../../util/errors.ts';
+import { issuedIn } from '../folder/invitations-file.ts';
+import type { PreparedRun } from '../prepare/prepare-run.ts';
+import { findingsIn, writeFindings } from './findings-file.ts';
+import { RoundRepeater } from './round-recomputer.ts';
+import { whyUnchecked } from './verifiable.ts';
+import { RunChecks } from './verifier.ts';
+
+export interface BegunChecks {
+  readonly checks: RunChecks;
+  /** @param isOver whether the run has ended, so that temporary files can be deleted */
+  readonly close: (isOver: boolean) => Promise<void>;
+}
+
+/**
+ * Starts verifying the work of paid islands, identified by their invitations. Undefined if the run's rounds cannot be
+ * recomputed.
+ */
+export function beginChecks({
+  run,
+  prepared,
+  folder,
+  say,
+}: {
+  readonly run: string;
+  readonly prepared: PreparedRun;
+  /** The run's folder. */
+  readonly folder: string;
+  readonly say: (sentence: string) => void;
+}): BegunChecks | undefined {
+  if (whyUnchecked(prepared.job, prepared.trainedCount) !== undefined) return undefined;
+  const findings = findingsIn(folder);
+  const basis = basisOf(prepared);
+  if (findings.basis !== '' && findings.basis !== basis) {
+    say('the work of rented islands is no longer verified: the run file or its data has changed');
+    return undefined;
+  }
+  const chances = new Map<string, number | undefined>();
+  const threads = availableParallelism();
+  const recomputer = new RoundRepeater({ run, prepared, folder: path.join(folder, 'checks'), threads });
+  const checks = new RunChecks({
+    job: prepared.job,
+    chanceOf(invitation) {
+      if (chances.has(invitation)) return chances.get(invitation);
+      // Another host's invitation is unknown here. Local ones are recorded before they are handed out.
+      chances.set(invitation, undefined);
+      for (const { id, checked } of issuedIn(folder).values()) chances.set(id, checked);
+      return chances.get(invitation);
+    },
+    async repeat(work, moments) {
+      if (basisOf(prepared) !== basis) throw changed();
+      return recomputer.repeat(work, moments);
+    },
+    rest: () => void recomputer.rest(),
+    mostWaiting: Math.max(1, Math.min(4, Math.floor(MAX_QUEUED_PARAMETERS / prepared.trainedCount))),
+    findings: { ...findings, basis },
+    keep: (findings) => writeFindings(folder, findings),
+    random: () => randomInt(2 ** 40) / 2 ** 40,
+    say,
+  });
+  return { checks, close: (isOver) => recomputer.rest(isOver) };
+}
+
+/** Total parameters of the rounds queued for recomputation. Each takes 12 to 16 bytes. */
+const MAX_QUEUED_PARAMETERS = 200e6;
+
+const changed = (): HelioError =>
+  new HelioError('HELIO-1003', "The run's data changed during training.", 'Restore the original data.');
+
+/**
+ * Hashes the inputs of a recomputation: the training settings and the sizes of the data files. An island keeps the
+ * inputs it got on joining, so after a change its honest work would look wrong.
+ */
+export function basisOf({ job, dataFolder }: Pick<PreparedRun, 'job' | 'dataFolder'>): string {
+  const { model, inner, batch, context, islands, seed, stop } = job;
+  const files = filesOf(job, dataFolder).map((file) => [path.basename(file), sizeOf(file)]);
+  const all = [model, inner, batch, context, islands, seed, stop.steps, files];
+  return createHash('sha256').update(JSON.stringify(all)).digest('hex');
+}
+
+const sizeOf = (file: string): number | null => statSync(file, { throwIfNoEntry: false })?.size ?? null;
+
+/** Empty if the files are gone, because a resumed run may no longer need them. */
+function filesOf(job: PreparedRun['job'], folder: string): readonly string[] {
+  try {
+    return trustedFiles(job, folder);
+  } catch {
+    return [];
+  }
+}

@@ -1,0 +1,137 @@
+import { nameOfModel } from '../../config/hub/model.ts';
+import { stepText } from '../../protocol/run-file/endless.ts';
+import { isExternal } from '../../protocol/run-file/external.ts';
+import { isQuestion, unitOf } from '../../protocol/run-file/job.ts';
+import type { Run, RunLine } from '../../report/api/runs.ts';
+import { questionSentence } from '../../report/question-text.ts';
+import { count, duration, roughly, watthours } from '../../util/format.ts';
+import { lastKnown } from '../../util/memoize.ts';
+import { simulationOf } from '../folder/folder-simulation.ts';
+import type { RunSource } from './run-source.ts';
+
+/** Number of validation losses in a sparkline. */
+
+const SPARKLINE_POINTS = 40;
+
+/** The run's entry in the list of runs. */
+export async function lineOf(source: RunSource): Promise<RunLine> {
+  const now = source.now();
+  const { state, standing, startedAtS, endedAtS, runStep, islands, tokens, tokensPerS, energy } = now;
+  const losses = await lastKnown(source, 'losses', 5_000, [], () => newestLosses(source));
+  return {
+    run: source.run,
+    state,
+    standing,
+    startedAtS,
+    endedAtS,
+    runStep,
+    steps: source.job.stop.steps,
+    unit: unitOf(source.job),
+    islands,
+    validationLoss: now.validationLoss,
+    trainingLoss: now.trainingLoss,
+    tokens,
+    tokensPerS,
+    energyWh: energy?.totalWh ?? null,
+    gCO2e: energy?.attributionalG ?? null,
+    losses: [...losses],
+    simulation: simulationOf(source) ?? null,
+  };
+}
+
+async function newestLosses({ history }: RunSource): Promise<readonly number[]> {
+  const evaluations = await history.records({ kinds: ['evaluation'], most: SPARKLINE_POINTS });
+  return evaluations.flatMap(({ record }) => (record.kind === 'evaluation' ? [record.loss] : []));
+}
+
+/**
+ * The overview of a run: its state, its trend and what happens next.
+ * @param may whether the visitor is allowed an action
+ */
+export async function runOf(source: RunSource, may: (action: Run['may'][number]) => boolean): Promise<Run> {
+  const line = await lineOf(source);
+  const { job } = source;
+  const now = source.now();
+  const { energy, joinRequests, invitation } = now;
+  const hasPerplexity = line.unit === 'tokens' && !isExternal(job);
+  return {
+    ...now,
+    ...line,
+    sentence: sentenceOf(source, line, now.endsAtS),
+    hasPerplexity,
+    parameters: source.parameters,
+    model: modelOf(job),
+    strategy: job.outer.strategy,
+    perplexity: hasPerplexity && line.validationLoss !== null ? Math.exp(line.validationLoss) : null,
+    alwaysOnG: energy === null || energy.withBooks === 0 ? null : (energy.totalWh / 1000) * job.energy.intensityGPerKWh,
+    joinRequests: may('admit') ? joinRequests : [],
+    invitation: may('invite') ? invitation : null,
+    may: source.possible().filter(may),
+  };
+}
+
+function modelOf({ model }: RunSource['job']): string {
+  const name = model.architecture === 'external' ? 'PyTorch' : model.architecture;
+  if (model.personal !== undefined) return `${name}, with a personal last layer per island`;
+  const from = model.base ?? model.weights;
+  return from === undefined ? name : `${name}, from ${nameOfModel(from)}`;
+}
+
+/** Compares the last two losses with the two before, because a single increase may be noise. */
+export function isFalling(losses: readonly number[]): boolean {
+  const many = Math.min(2, Math.floor(losses.length / 2));
+  const sum = (some: readonly number[]): number => some.reduce((all, loss) => all + loss, 0);
+  return sum(losses.slice(-many)) < sum(losses.slice(-2 * many, -many));
+}
+
+function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null): string {
+  const { job } = source;
+  const { state, runStep, steps, islands, losses, validationLoss, trainingLoss, standing } = line;
+  const at = stepText(runStep, steps);
+  const measured = validationLoss ?? trainingLoss;
+  const kind = validationLoss === null ? 'training' : 'validation';
+  const loss = measured === null ? '' : `, ${kind} loss ${measured.toFixed(3)}`;
+  const reason = standing.next?.what ?? '';
+  if (isQuestion(job)) return questionSentence(state, islands.training + islands.joining, job.islands, reason);
+  switch (state) {
+    case 'preparing':
+      return reason;
+    case 'gathering':
+      return `Waiting for islands: ${islands.training + islands.joining} of ${job.islands} have joined.`;
+    case 'measuring':
+      return `Evaluating the model on held-out data at ${at}.`;
+    case 'training': {
+      const { training } = islands;
+      const subject =
+        training === 0
+          ? 'The run is training'
+          : `${count(training, 'island')} ${training === 1 ? 'is' : 'are'} training`;
+      const left = endsAtS === null ? '' : ` About ${roughly(endsAtS - Date.now() / 1000)} left.`;
+      const newest = losses.at(-1);
+      if (newest === undefined) return `${subject}${loss}.${left}`;
+      const trend = losses.length === 1 ? '' : isFalling(losses) ? ' and falling' : ', and no longer falling';
+      return `${subject}: the loss is ${newest.toFixed(3)}${trend}.${left}`;
+    }
+    case 'paused':
+      return `No island is training right now, at ${at}${loss}. ${reason}`.trim();
+    case 'concluding':
+      return `Training ended at ${at}. The model is being evaluated and saved.`;
+    case 'suspended':
+      return `The run is ${standing.reason === 'paused-by-operator' ? 'paused' : 'suspended'} at ${at}${loss}. ${reason}`.trim();
+    case 'finished':
+      return finishedSentence(line, loss.replace(/^, (validation )?/, ': '), duration(source.now().wallS));
+    case 'interrupted':
+      return `The run was stopped at ${at}${loss}.`;
+    case 'failed':
+      return `The run failed at ${at}${loss}: ${reason}.`;
+  }
+}
+
+function finishedSentence({ standing, energyWh, simulation }: RunLine, loss: string, time: string): string {
+  const energy = energyWh === null ? null : watthours(energyWh);
+  if (simulation?.kind === 'world')
+    return `The simulated run finished after ${time}${energy === null ? '' : ` and ${energy}`}.`;
+  const result = `${standing.fix === null ? 'The run has finished' : 'The model is trained'}${loss}, after ${time}`;
+  if (energy === null) return `${result}.`;
+  return simulation == null ? `${result} and ${energy}.` : `${result}. Its simulated homes used ${energy}.`;
+}

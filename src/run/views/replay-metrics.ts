@@ -1,0 +1,145 @@
+import type { RunRecord } from '../../coordinator/events.ts';
+import { totalProgress } from '../../coordinator/membership.ts';
+import { runEnergy } from '../../coordinator/run-energy.ts';
+import { runTotals } from '../../coordinator/run-totals.ts';
+import { withMeasured } from '../../coordinator/site-quality.ts';
+import type { Island } from '../../coordinator/state.ts';
+import { Downsampler } from '../../coordinator/store/downsample.ts';
+import type { RunStore } from '../../coordinator/store/run-store.ts';
+import type { KeptRecord } from '../../coordinator/store/series.ts';
+import { SqlRunStore } from '../../coordinator/store/sql-store.ts';
+import { openSqlite } from '../../coordinator/store/sqlite.ts';
+import { agreementPoints } from '../../coordinator/store/telemetry.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { streamMetrics } from '../folder/metrics-file.ts';
+
+/** The part of an island's state that can be rebuilt from its records. */
+export interface ReplayedIsland extends Pick<Island, 'status' | 'progress' | 'past' | 'energy' | 'measured'> {
+  readonly reason: string;
+  readonly sentBytes: number;
+  readonly receivedBytes: number;
+}
+
+export interface Replayed {
+  /** An in-memory store. */
+  readonly history: Pick<RunStore, 'records' | 'series' | 'close'>;
+  readonly islands: ReadonlyMap<string, ReplayedIsland>;
+  readonly runStep: number;
+  readonly merges: number;
+  readonly phase: (RunRecord & { readonly kind: 'phase' }) | undefined;
+  readonly validation: (RunRecord & { readonly kind: 'evaluation' }) | undefined;
+  /** Wall time summed over all processes that hosted the run. */
+  readonly wallS: number;
+}
+
+export interface ReplayOptions {
+  readonly folder: string;
+  readonly job: Job;
+  readonly startedAtS: number;
+  readonly coordinatorCpuS: number;
+  readonly isLocal: boolean;
+}
+
+const BATCH_SIZE = 2_000;
+/** Approximate number of samples of the run's totals. Each sample iterates over all islands. */
+const TOTALS_SAMPLES = 4_000;
+/** Tolerance for records that are slightly out of order. */
+const DISORDER_S = 5;
+
+const NEW: ReplayedIsland = {
+  status: 'joining',
+  reason: '',
+  progress: null,
+  past: null,
+  sentBytes: 0,
+  receivedBytes: 0,
+};
+
+/**
+ * Rebuilds a run's history in memory from `metrics.jsonl`. Used for runs of earlier versions, and for runs whose
+ * database is remote or locked.
+ */
+export async function replay(options: ReplayOptions): Promise<Replayed> {
+  const { folder, job, startedAtS, coordinatorCpuS, isLocal } = options;
+  const store = await SqlRunStore.open(openSqlite(':memory:'), job.name);
+  const downsampler = new Downsampler();
+  const islands = new Map<string, ReplayedIsland>();
+  const records: KeptRecord[] = [];
+  let [runStep, merges, offsetS, wallS, sampledS] = [0, 0, 0, 0, Number.NEGATIVE_INFINITY];
+  let phase: Replayed['phase'];
+  let validation: Replayed['validation'];
+
+  const sampleTotals = (): void => {
+    sampledS = wallS;
+    let [sentBytes, receivedBytes] = [0, 0];
+    for (const island of islands.values()) {
+      sentBytes += island.sentBytes;
+      receivedBytes += island.receivedBytes;
+    }
+    const networkBytes = isLocal ? 0 : sentBytes + receivedBytes;
+    const energy = runEnergy({ islands: islands.values(), coordinatorCpuS, networkBytes }, job.energy);
+    const totals = runTotals({ islands: islands.values(), runStep, energy, sentBytes, wallS });
+    downsampler.addPoints('', totals, startedAtS + wallS);
+  };
+  const flush = async (): Promise<void> => {
+    await store.keep({ records: records.splice(0), buckets: downsampler.take(Number.MAX_SAFE_INTEGER) });
+  };
+
+  for await (const { atS: sinceS, sentBytes, receivedBytes, ...record } of streamMetrics(folder)) {
+    // Each host process's clock starts at zero.
+    if (sinceS + offsetS + DISORDER_S < wallS) offsetS = wallS;
+    wallS = Math.max(wallS, sinceS + offsetS);
+    const atS = startedAtS + wallS;
+    if ('island' in record) {
+      const island = withRecord(islands.get(record.island) ?? NEW, record);
+      islands.set(record.island, {
+        ...island,
+        sentBytes: sentBytes ?? island.sentBytes,
+        receivedBytes: receivedBytes ?? island.receivedBytes,
+      });
+    }
+    if (record.kind === 'progress') {
+      const bytes = sentBytes === undefined ? {} : { sentBytes, receivedBytes: receivedBytes ?? 0 };
+      downsampler.add(record.island, { ...record.progress, ...bytes }, atS);
+    } else {
+      records.push({ atS, record });
+      if (record.kind === 'phase') phase = record;
+      if (record.kind === 'merge') {
+        merges++;
+        runStep = Math.max(runStep, record.runStep);
+      }
+      if (record.kind === 'agreement') downsampler.add('', agreementPoints(record), atS);
+      if (record.kind === 'evaluation') {
+        validation = record;
+        for (const site of record.sites ?? []) {
+          const island = islands.get(site.island) ?? NEW;
+          islands.set(site.island, { ...island, measured: withMeasured(island.measured, site, record.label) });
+        }
+        downsampler.add('', { validationLoss: record.loss }, atS);
+      }
+    }
+    if (wallS - sampledS >= Math.max(1, wallS / TOTALS_SAMPLES)) sampleTotals();
+    if (records.length >= BATCH_SIZE || downsampler.waiting >= BATCH_SIZE) await flush();
+    downsampler.tick(atS);
+  }
+  sampleTotals();
+  downsampler.closeFinest();
+  await flush();
+  return { history: store, islands, runStep, merges, phase, validation, wallS };
+}
+
+function withRecord(island: ReplayedIsland, record: RunRecord): ReplayedIsland {
+  switch (record.kind) {
+    case 'island':
+      return { ...island, status: record.status, reason: record.reason };
+    case 'energy':
+      return { ...island, energy: { accounts: [{ account: 'all', totals: record.totals }] } };
+    case 'progress': {
+      // An island's counters restart at zero with each process.
+      const hasRestarted = record.progress.tokens < (island.progress?.tokens ?? 0);
+      return { ...island, progress: record.progress, past: hasRestarted ? totalProgress(island) : island.past };
+    }
+    default:
+      return island;
+  }
+}

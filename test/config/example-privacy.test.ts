@@ -1,0 +1,21 @@
+import { expect, it } from 'vitest';
+import { examplePrivacyNotices } from '../../src/config/checks/example-privacy-checks.ts';
+import { checkOuter } from '../../src/config/checks/outer-checks.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+
+const jobOf = (rest: string, inner = '') =>
+  resolveJob(parseRunFile(`{ ${rest}, inner: { differentialPrivacy: { epsilon: 4 }${inner} } }`, 'test.yaml'), 'test');
+
+it.each([
+  ['model: { architecture: external }', '', /islands run their own training loops/],
+  ['model: { architecture: llama }, data: texts', '', /concatenates documents, so a row is not one example/],
+  ['model: { architecture: mlp }, data: { table: t.csv, target: y }', ', precision: float16', /float16 is too coarse/],
+])('%s%s conflicts with example-level privacy', (run, inner, message) => {
+  expect(() => checkOuter(jobOf(run, inner))).toThrow(message);
+});
+
+it('states the guarantee before the run starts', () => {
+  const job = jobOf('model: { architecture: llama }, data: { paths: texts, packing: false }');
+  expect(() => checkOuter(job)).not.toThrow();
+  expect(examplePrivacyNotices(job)).toEqual([expect.stringMatching(/at most ε 4 at δ 0.00001/)]);
+});

@@ -1,0 +1,106 @@
+import { appendFileSync, existsSync, mkdirSync, mkdtempSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { describe, expect, it } from 'vitest';
+import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
+import { FolderCopy, requireKnown, restoreFolder } from '../../../src/host/failover/folder-copy.ts';
+import { writeHosting } from '../../../src/run/folder/hosting-file.ts';
+import { secretFile, secretsInFolder, separateSecrets } from '../../../src/run/folder/run-secrets.ts';
+import { readSecret } from '../../run/folder/secrets.ts';
+
+const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-copy-'));
+const LARGE = 5 * 2 ** 20;
+
+/** A run folder and its replica in a fake database and blob store. */
+function begun() {
+  const folder = path.join(scratch(), 'flower');
+  mkdirSync(folder);
+  writeFileSync(path.join(folder, 'run.yaml'), 'data: ../../texts/novel.txt\nislands: 1\n');
+  writeFileSync(path.join(folder, 'run.key'), 'secret', { mode: 0o600 });
+  writeFileSync(path.join(folder, 'metrics.jsonl'), 'a'.repeat(LARGE));
+  writeFileSync(path.join(folder, 'run.lock'), 'of this machine');
+  separateSecrets(folder);
+  const files = new Map<string, string>();
+  const blobs = new FileBlobs(path.join(scratch(), 'blobs'));
+  let isOurs = true;
+  const write = async (file: string, content: string): Promise<boolean> => {
+    if (isOurs) files.set(file, content);
+    return isOurs;
+  };
+  const lose = (): void => {
+    isOurs = false;
+  };
+  return { folder, files, blobs, lose, copy: new FolderCopy(folder, { blobs, write }) };
+}
+const OF = { copy: 'c', host: 'gone' };
+
+describe('the replica of a run folder', () => {
+  it('restores on another host with valid paths and private secrets', async () => {
+    const { folder, files, blobs, copy } = begun();
+    await copy.look(folder, true);
+    const there = path.join(scratch(), 'deep/er/flower');
+    await restoreFolder(there, OF, files, blobs);
+    expect(readFileSync(path.join(there, 'metrics.jsonl'), 'utf8')).toBe('a'.repeat(LARGE));
+    expect(readFileSync(path.join(there, 'run.yaml'), 'utf8')).toContain(path.resolve(folder, '../../texts/novel.txt'));
+    expect(statSync(secretFile(there, 'run.key')).mode & 0o777).toBe(0o600);
+    expect([readSecret(there, 'run.key'), secretsInFolder(there)]).toEqual(['secret', []]);
+    expect(existsSync(path.join(there, 'run.lock'))).toBe(false);
+  });
+
+  it('copies only the tail of a grown log, and deletes the previous tail', async () => {
+    const { folder, files, blobs, copy } = begun();
+    await copy.look(folder, true);
+    const before = await blobs.list();
+    appendFileSync(path.join(folder, 'metrics.jsonl'), 'b');
+    await copy.look(folder, false);
+    expect(await blobs.list()).toEqual(before);
+    await copy.look(folder, true);
+    const after = await blobs.list();
+    expect([before.length, after.length, after.filter((blob) => before.includes(blob)).length]).toEqual([2, 2, 1]);
+    const there = path.join(scratch(), 'flower');
+    await restoreFolder(there, OF, files, blobs);
+    expect(readFileSync(path.join(there, 'metrics.jsonl'), 'utf8').slice(-2)).toBe('ab');
+  });
+
+  it('is not changed after another host has taken over the run', async () => {
+    const { folder, files, blobs, lose, copy } = begun();
+    await copy.look(folder, true);
+    const [before, kept] = [new Map(files), await blobs.list()];
+    lose();
+    appendFileSync(path.join(folder, 'metrics.jsonl'), 'b');
+    await copy.look(folder, true);
+    expect(files).toEqual(before);
+    expect(await blobs.list()).toEqual(expect.arrayContaining([...kept]));
+  });
+
+  it('overwrites neither another run with that name nor a newer folder', async () => {
+    const { folder, files, blobs, copy } = begun();
+    await copy.look(folder, true);
+    const other = path.join(scratch(), 'flower');
+    mkdirSync(other);
+    writeFileSync(path.join(other, 'run.yaml'), 'data: mine.txt\n');
+    await restoreFolder(other, OF, files, blobs);
+    expect(readFileSync(path.join(`${other}-1`, 'run.yaml'), 'utf8')).toContain('mine.txt');
+
+    writeHosting(folder, { stage: 'live', ...OF });
+    appendFileSync(path.join(folder, 'metrics.jsonl'), 'newer');
+    await restoreFolder(folder, OF, files, blobs);
+    expect(readFileSync(path.join(folder, 'metrics.jsonl'), 'utf8').slice(-5)).toBe('newer');
+  });
+
+  it('is recognized as from a newer version by its run file', () => {
+    const { folder } = begun();
+    const file = path.join(folder, 'run.yaml');
+    requireKnown(file);
+    appendFileSync(file, 'inner: { ofNextYear: 1 }\n');
+    expect(() => requireKnown(file)).toThrow(
+      /Another version of Heliotrope started this run: .*unknown key inner.ofNextYear/,
+    );
+  });
+
+  it('is rejected if its host exited before it was complete', async () => {
+    await expect(
+      restoreFolder(path.join(scratch(), 'flower'), OF, new Map(), new FileBlobs(scratch())),
+    ).rejects.toThrow(/an incomplete copy of flower/);
+  });
+});

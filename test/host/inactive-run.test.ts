@@ -1,0 +1,20 @@
+import { expect, it } from 'vitest';
+import { atRest } from '../../src/host/inactive-run.ts';
+import type { RunNow, RunSource } from '../../src/run/views/run-source.ts';
+
+const resting = (state: string): RunSource =>
+  ({ run: 'sun', now: () => ({ state, endedAtS: 1 }) as RunNow }) as RunSource;
+
+it('a paused run can be stopped directly', async () => {
+  const done: string[] = [];
+  const run = atRest(resting('suspended'), { kind: 'paused' }, async (what) => void done.push(what));
+  expect(run.possible()).toEqual(['resume', 'stop', 'remove']);
+  await run.act({ kind: 'stop' });
+  expect(done).toEqual(['stop']);
+});
+
+it('an ended run cannot be stopped, and the error suggests resuming it', async () => {
+  const run = atRest(resting('interrupted'), undefined, async () => {});
+  expect(run.possible()).toEqual(['resume', 'remove']);
+  await expect(run.act({ kind: 'stop' })).rejects.toMatchObject({ remedy: expect.stringContaining('run resume sun') });
+});

@@ -1,0 +1,65 @@
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { OwnHome } from '../../../src/host/live/own-home.ts';
+import { standing } from '../../../src/protocol/standing.ts';
+import { readOverride } from '../../../src/provider/inputs/manual-override.ts';
+import { type HomeStanding, readStanding } from '../../../src/provider/status-file.ts';
+
+/** Controlling the host machine's own island from the dashboard. */
+
+const SITE = 'location: { latitudeDeg: 48, longitudeDeg: 7.85 } # the attic\npolicy: { mode: always }\n';
+let folder = '';
+beforeEach(() => {
+  folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-own-home-'));
+  writeFileSync(path.join(folder, 'site.yaml'), SITE);
+});
+afterEach(() => rmSync(folder, { recursive: true, force: true }));
+
+function living(change: Partial<HomeStanding> = {}): OwnHome {
+  const shown: HomeStanding = {
+    ...{ site: 'home', siteFile: path.join(folder, 'site.yaml'), part: { run: 'novel-1a2b', island: 'attic' } },
+    ...{ atMs: Date.now(), standing: standing('training', 'at-work', null), powerW: 200, meters: 0 },
+    ...change,
+  };
+  writeFileSync(path.join(folder, 'standing.json'), JSON.stringify(shown));
+  expect(readStanding(folder)).toEqual(shown);
+  return new OwnHome(folder, 'novel-1a2b');
+}
+
+describe('the island of this machine’s home', () => {
+  it('can be paused, drained and resumed, as with the CLI', () => {
+    const home = living();
+    expect(home.of('attic')).toEqual({ may: ['pause', 'drain', 'mode'], mode: 'always' });
+    for (const what of ['pause', 'drain'] as const) {
+      home.steer({ kind: 'island', island: 'attic', what });
+      expect(readOverride(folder)).toEqual({ kind: what, untilMs: null });
+      expect(home.of('attic').may).toEqual(['resume', 'mode']);
+    }
+    home.steer({ kind: 'island', island: 'attic', what: 'resume' });
+    expect(readOverride(folder)).toBeNull();
+  });
+
+  it('changes only the mode in its site file', () => {
+    const home = living();
+    home.steer({ kind: 'mode', island: 'attic', mode: 'off' });
+    expect(readFileSync(path.join(folder, 'site.yaml'), 'utf8')).toBe(SITE.replace('always', 'off'));
+    expect(home.of('attic').mode).toBe('off');
+    // This site has no solar panels.
+    expect(() => home.steer({ kind: 'mode', island: 'attic', mode: 'sun-only' })).toThrow(/no solar panels/);
+    expect(home.of('attic').mode).toBe('off');
+  });
+});
+
+it.each<[string, Partial<HomeStanding>]>([
+  ['of another name', { part: { run: 'novel-1a2b', island: 'cellar' } }],
+  ['of another run', { part: { run: 'novel-ffff', island: 'attic' } }],
+  ['that takes part in none', { part: null }],
+  ['that ended an hour ago', { atMs: Date.now() - 3_600_000 }],
+])('an island %s cannot be controlled here', (_, change) => {
+  const home = living(change);
+  expect(home.of('attic')).toEqual({ may: [], mode: null });
+  expect(() => home.steer({ kind: 'island', island: 'attic', what: 'pause' })).toThrow(/controlled by its owner/);
+  expect(readOverride(folder)).toBeNull();
+});

@@ -1,0 +1,139 @@
+import path from 'node:path';
+import { expect, it } from 'vitest';
+import { parse } from 'yaml';
+import type { ModelConfig } from '../../src/ml/models/model.ts';
+import type { Job } from '../../src/protocol/run-file/run-file.ts';
+import { energySummary } from '../../src/report/energy-text.ts';
+import { modelCard } from '../../src/report/model-card.ts';
+import { simulatedHomes } from '../../src/report/simulation-label.ts';
+import type { Summary } from '../../src/report/summary.ts';
+import { hardwareOf } from '../../src/run/lifecycle/summarize.ts';
+
+const MODEL = { architecture: 'mlp', inputs: 4, hidden: [8], outputs: 2 } as unknown as ModelConfig;
+const SUMMARY = {
+  name: 'iris',
+  status: 'finished',
+  validationLoss: { before: 1.1, after: 0.4 },
+  accuracy: null,
+  perplexity: null,
+  lowestLoss: null,
+  islands: 2,
+  parameters: 58,
+  trainedParameters: 58,
+  steps: 10,
+  tokens: 100,
+  wallS: 5,
+  bytesPerIsland: 1,
+  bytesPerIslandDataParallel: 2,
+  energyWh: 0.5,
+  energyMethod: 'estimated: 180 CPU seconds × 10 W for each busy core',
+  gCO2e: 0.00000023756,
+  carbonMethod: 'location-based: 475 g/kWh (assumed)',
+  energyQuality: 'assumed',
+  hardware: '2 × cpu with 1 thread',
+  location: 'Freiburg: "im Breisgau", Germany',
+} as unknown as Summary;
+
+const jobOf = (model: object): Job =>
+  ({
+    model,
+    context: 1,
+    outer: { innerSteps: 5, strategy: 'diloco', rate: 0.7, momentum: 0.9 },
+    inner: { optimizer: 'adamw' },
+    data: { table: ['iris.csv'], heldOut: 0.2 },
+  }) as unknown as Job;
+
+const frontMatterOf = (card: string): { co2_eq_emissions: unknown } => parse(card.split('---\n')[1]!);
+
+/** https://huggingface.co/docs/hub/model-cards-co2 names these five keys. */
+it('reports emissions in the Hugging Face format', () => {
+  const card = modelCard(jobOf({}), MODEL, SUMMARY);
+  expect(frontMatterOf(card).co2_eq_emissions).toEqual({
+    emissions: 2.376e-7,
+    source: 'Heliotrope, estimated: 180 CPU seconds × 10 W for each busy core; location-based: 475 g/kWh (assumed)',
+    training_type: 'pre-training',
+    geographical_location: 'Freiburg: "im Breisgau", Germany',
+    hardware_used: '2 × cpu with 1 thread',
+  });
+  expect(card).toContain('Overall, these figures are assumed.');
+  expect(card).toContain('Software Carbon Intensity (ISO/IEC 21031): 2.38 gCO2e for 10⁹ training'); // 0.00000023756 g over 100
+});
+
+it('lists each accounting method separately, and includes embodied emissions in the carbon intensity', () => {
+  const energy = {
+    totalWh: 200,
+    estimatedWh: 50,
+    computeWh: { pv: 100, battery: 0, grid: 50, unallocated: 50 },
+    qualityWh: { measured: 150, modelled: 0, assumed: 50 },
+    attributionalG: 40,
+    counterfactualG: 90,
+    marginal: { extraImportWh: 80, g: 50, lostExportG: 0 },
+    market: { wh: 0, g: 0 },
+    cost: [{ currency: 'EUR', wh: 50, amount: 0.015 }],
+    embodiedG: 60,
+    storedDebtWh: 12,
+    parts: { islandsWh: 160, coordinatorWh: 10, networkWh: 30 },
+    islands: 2,
+    withBooks: 1,
+    withEmbodied: 1,
+  };
+  const summary = { ...SUMMARY, ...energySummary(energy, 100, { wattsPerCore: 10, intensityGPerKWh: 475 }), energy };
+  const card = modelCard(jobOf({}), MODEL, summary);
+  expect(frontMatterOf(card).co2_eq_emissions).toMatchObject({
+    emissions: 40,
+    source: expect.stringContaining('self-reported energy logs of 1 of 2 islands'),
+  });
+  for (const words of [
+    'by source: sun 50 %, grid 25 %, unallocated 25 %',
+    'by method: measured 75 %, assumed 25 %',
+    'counterfactual (caused by training): 90 gCO2e; batteries hold 12 Wh less than without training',
+    'marginal emissions, where the intensity is known: 50 gCO2e for 80 Wh of extra grid import',
+    'where a tariff is known: 0.015 EUR',
+    'the network 30 Wh (assumed: 59 Wh/GB',
+    // 40 + 60 g over 100 tokens.
+    '1.00e+9 gCO2e for 10⁹ training examples of this run; including 60 gCO2e of embodied emissions for 1 of 2 machines',
+  ])
+    expect(card).toContain(words);
+  expect(card).not.toMatch(/zero|neutral|free/i);
+});
+
+it('reports fine-tuning for a base model, and omits unknown fields', () => {
+  const { location: _, hardware: __, ...rest } = SUMMARY;
+  const { co2_eq_emissions: said } = frontMatterOf(modelCard(jobOf({ base: 'smollm' }), MODEL, rest));
+  expect(said).toMatchObject({ training_type: 'fine-tuning' });
+  expect(Object.keys(said as object)).toEqual(['emissions', 'source', 'training_type']);
+  const ofHub = modelCard(jobOf({ base: 'hf://HuggingFaceTB/SmolLM2-135M@main' }), MODEL, rest);
+  expect(frontMatterOf(ofHub)).toMatchObject({ base_model: 'HuggingFaceTB/SmolLM2-135M' });
+  expect(ofHub).not.toContain('hf://');
+});
+
+it('groups identical machines', () => {
+  const cpu = { host: 'process', device: 'cpu', threads: 4 } as const;
+  expect(hardwareOf([cpu, { host: 'tab', device: 'webgpu', threads: 1 }, cpu])).toBe(
+    '2 × cpu with 4 threads, 1 × webgpu with 1 thread in a browser tab',
+  );
+});
+
+it('escapes user text in the body and the front matter', () => {
+  const location = 'a\n---\ntags: [x]\u0085\u007f';
+  const job = { ...jobOf({ base: 'b`ase' }), data: { table: ['a`<b>.csv', 'c\n# d.csv'], heldOut: 0.2 } } as Job;
+  const card = modelCard(job, MODEL, { ...SUMMARY, name: '_a_', location, trainedParameters: 8 });
+  expect(card).toContain('- Data: ``a`<b>.csv``, `c # d.csv`; 20 % held out.');
+  expect(card).toContain('on the base ``b`ase``;');
+  expect(card).toContain('\n# \\_a\\_\n');
+  expect(frontMatterOf(card).co2_eq_emissions).toMatchObject({ geographical_location: location });
+  // YAML 1.1, which the Hub's Python library reads, forbids DEL and takes NEL for a line break.
+  expect(card).not.toMatch(/[\u0085\u007f]/);
+});
+
+it('labels a model that was trained in simulated homes', () => {
+  const card = modelCard(jobOf({}), MODEL, { ...SUMMARY, simulation: simulatedHomes(1440) });
+  expect(card).toMatch(/Trained in simulated homes.*simulated machines in accelerated time/s);
+  expect(frontMatterOf(card)).toMatchObject({ tags: expect.arrayContaining(['simulated-homes']) });
+  expect(modelCard(jobOf({}), MODEL, SUMMARY)).not.toContain('simulated');
+});
+
+it('names bundled data without the install path', () => {
+  const job = { ...jobOf({}), data: { paths: [path.resolve('data/austen/*.txt')], heldOut: 0.1 } } as unknown as Job;
+  expect(modelCard(job, MODEL, SUMMARY)).toContain(`- Data: \`${path.normalize('data/austen/*.txt')}\`;`);
+});

@@ -1,0 +1,39 @@
+import { expect, it } from 'vitest';
+import { brokenLinks, isOnlyHere, type Served } from '../../../src/run/network/addresses.ts';
+
+const served = (secure: boolean, fingerprint: string | null = null): Served => ({
+  run: 'r-0',
+  addresses: ['192.168.1.2:7420'],
+  fingerprint,
+  secure,
+  listens: { host: '0.0.0.0', port: 7_420 },
+});
+
+it.each<[string, Served, Served, RegExp]>([
+  ['encrypted where it was not', served(false), served(true, 'aa'), /now uses TLS/],
+  ['not encrypted where it was', served(true, 'aa'), served(false), /no longer uses TLS/],
+  ['of another certificate', served(true, 'aa'), served(true, 'bb'), /certificate has changed/],
+  ["of an authority's certificate after one of its own", served(true, 'aa'), served(true), /certificate has changed/],
+  ["of a certificate of its own after an authority's", served(true), served(true, 'aa'), /certificate has changed/],
+])('warns that existing invitations no longer work when the coordinator is %s', (_, before, now, what) => {
+  expect(brokenLinks(before, now, 'novels')).toMatch(what);
+  expect(brokenLinks(before, now, 'novels')).toMatch(/existing invitations no longer work.*heliotrope invite novels/);
+});
+
+it.each<[string, Served | undefined, Served]>([
+  ['begins', undefined, served(true, 'aa')],
+  ['has the certificate of before', served(true, 'aa'), served(true, 'aa')],
+  ["has an authority's certificate, renewed or not", served(true), served(true)],
+  ['was never encrypted', served(false), { ...served(false), listens: { host: '127.0.0.1', port: 1 } }],
+])('does not warn about invitations when the coordinator %s', (_, before, now) => {
+  expect(brokenLinks(before, now, 'novels')).toBeUndefined();
+});
+
+it.each<[readonly string[], boolean]>([
+  [['127.0.0.1:7420'], true],
+  [['[::1]:7420'], true],
+  [['127.0.0.1:7420', 'runs.example:443'], false],
+  [['192.168.1.2:7420'], false],
+])('a link to %j is loopback-only: %s', (addresses, isSo) => {
+  expect(isOnlyHere({ addresses })).toBe(isSo);
+});

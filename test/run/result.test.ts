@@ -1,0 +1,194 @@
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { evaluate } from '../../src/cli/commands/eval.ts';
+import { join } from '../../src/cli/commands/join.ts';
+import { review } from '../../src/cli/commands/review.ts';
+import { fetchRun, shareRun } from '../../src/cli/commands/share.ts';
+import { type HostRunOptions, hostRun } from '../../src/host/serve-one.ts';
+import { fetchResult } from '../../src/island/node/federation/fetch-result.ts';
+import { routesOf } from '../../src/island/node/transport/routes.ts';
+import { newIdentity } from '../../src/protocol/identity.ts';
+import { readLink } from '../../src/protocol/invitation.ts';
+import { resultAuthorization, resultSigner } from '../../src/protocol/result.ts';
+import type { Summary } from '../../src/report/summary.ts';
+import { readServed } from '../../src/run/network/addresses.ts';
+import { hostOptions } from '../host/host-options.ts';
+import { filesBelow, leaksIn, secretTexts } from './folder/secrets.ts';
+
+const root = mkdtempSync(path.join(tmpdir(), 'heliotrope-result-'));
+const at = (...names: readonly string[]): string => path.join(root, ...names);
+const folder = at('runs/federation');
+const context = { runs: at('runs'), json: true, environment: { HELIOTROPE_HOME: at('home') } };
+const FILES = ['README.md', 'config.json', 'model.safetensors', 'preparation.json', 'run.yaml'];
+
+/** What a command prints on stdout. */
+async function printed(command: () => Promise<unknown>): Promise<string> {
+  const spy = vi.spyOn(process.stdout, 'write').mockReturnValue(true);
+  try {
+    await command();
+    return spy.mock.calls.map(([text]) => String(text)).join('');
+  } finally {
+    spy.mockRestore();
+  }
+}
+
+const serve = (change: Pick<HostRunOptions, 'source' | 'emit'> & Partial<HostRunOptions>) =>
+  hostRun({
+    ...hostOptions(at('runs'), { tls: { tls: 'self-signed' } }),
+    islands: undefined,
+    stop: new AbortController().signal,
+    ...change,
+  });
+
+let link: string;
+let summary: Summary;
+let joined: { readonly result: string };
+let contract: string;
+let secrets: Record<string, string>;
+let liveLeaks: readonly string[];
+const notices: string[] = [];
+
+// One federation: a table of two rows at the host, `visitor` only reviews it, and `north` trains it.
+beforeAll(async () => {
+  writeFileSync(at('example-records.csv'), 'age,value,outcome\n61,7.2,ill\n34,1.9,well\n');
+  const rows = Array.from({ length: 60 }, (_, i) => `${20 + i},${i % 9},${i % 9 > 4 ? 'ill' : 'well'}`);
+  writeFileSync(at('records.csv'), ['age,value,outcome', ...rows].join('\n'));
+  const job = {
+    model: { architecture: 'mlp', hidden: [4] },
+    data: { table: './example-records.csv', target: 'outcome', private: true },
+    ...{ islands: 1, outer: { strategy: 'fedavg', innerSteps: 5 }, stop: { steps: 10 } },
+  };
+  writeFileSync(at('federation.yaml'), JSON.stringify(job));
+  const serving = Promise.withResolvers<string>();
+  const over = serve({
+    source: { kind: 'file', file: at('federation.yaml'), runs: at('runs') },
+    emit: (line) => {
+      if (line.kind === 'serving') serving.resolve(line.invitation);
+      if (line.kind === 'notice') notices.push(line.sentence);
+      if (line.kind === 'record' && line.record.kind === 'merge') liveLeaks = leaksIn(folder, secrets);
+    },
+  });
+  over.catch(serving.reject);
+  link = await serving.promise;
+  secrets = { ...secretTexts(folder), invitation: readLink(link).invitation! };
+  const visitor = { link, name: 'visitor', state: at('visitor'), patience: 60, out: at('contract.json') };
+  contract = await printed(() => review(visitor, { ...context, json: false }));
+  const site = { name: 'north', state: at('north'), data: [at('records.csv')], quiet: true, listen: false } as const;
+  const options = { ...site, device: 'cpu', threads: 1, dataCache: 1, patience: 60, evaluate: true } as const;
+  joined = JSON.parse(await printed(() => join(link, options, context)));
+  summary = (await over)!;
+}, 300_000);
+
+afterAll(() => rmSync(root, { recursive: true, force: true }));
+
+describe('the result of a federation', { timeout: 120_000 }, () => {
+  it('reaches a site before the host exits, and scores as the host’s model does', async () => {
+    expect([summary.status, notices]).toEqual(['finished', ['1 site downloaded the result']]);
+    expect(filesBelow(joined.result)).toEqual(FILES);
+    const score = async (model: string) =>
+      JSON.parse(await printed(() => evaluate(model, { data: [at('records.csv')] }, context)));
+    const { loss, tokens } = await score('federation');
+    expect([tokens, await score(joined.result)]).toEqual([60, expect.objectContaining({ loss, tokens })]);
+  });
+
+  it('is the folder that `runs share` writes, without secrets, site names, scores or paths of the host', async () => {
+    const said = await printed(() => shareRun('federation', { out: at('shared') }, { ...context, json: false }));
+    expect(said).toMatch(/lists every value of these columns: .*"outcome" \(2\)/);
+    const contents = (of: string) => filesBelow(of).map((name) => [name, readFileSync(path.join(of, name))]);
+    expect(contents(at('shared'))).toEqual(contents(joined.result));
+    const score = summary.validationLoss.after!.toFixed(4);
+    const privateTexts = { site: 'north', score, table: 'example-records' };
+    expect(leaksIn(at('shared'), { ...secrets, ...privateTexts })).toEqual([]);
+    for (const [name, text] of Object.entries(privateTexts)) expect(leaksIn(folder, { [name]: text })).not.toEqual([]);
+    await expect(shareRun('federation', { out: folder }, context)).rejects.toMatchObject({ code: 'HELIO-1006' });
+  });
+
+  it('is written through a link to an empty folder', async () => {
+    mkdirSync(at('drive'));
+    symlinkSync(at('drive'), at('link'), 'junction');
+    await printed(() => shareRun('federation', { out: at('link') }, context));
+    expect(filesBelow(at('drive'))).toEqual(filesBelow(joined.result));
+  });
+
+  it('leaves no secret in the run folder, during training or afterwards', () => {
+    expect([liveLeaks, leaksIn(folder, secrets)]).toEqual([[], []]);
+  });
+
+  it('is not scored on the host’s invented rows', async () => {
+    for (const model of ['federation', joined.result])
+      await expect(evaluate(model, {}, context)).rejects.toMatchObject({ remedy: expect.stringContaining('--data') });
+  });
+
+  it('is served again with --linger, only to sites that joined', async () => {
+    const end = new AbortController();
+    const listening = Promise.withResolvers<void>();
+    const over = serve({
+      ...{ source: { kind: 'resume', folder }, port: readServed(folder).listens.port },
+      ...{ lingerS: 3_600, interrupt: end.signal, emit: () => {}, onSummary: () => listening.resolve() },
+    });
+    onTestFinished(async () => {
+      end.abort();
+      await over;
+    });
+    await Promise.race([listening.promise, over]);
+    const fetchAs = (site: string) =>
+      fetchRun(link, { state: at(site), out: at(`${site}-late`), patience: 0 }, context);
+    await printed(() => fetchAs('north'));
+    expect(filesBelow(at('north-late'))).toEqual(FILES);
+    await expect(fetchAs('visitor')).rejects.toMatchObject({ what: expect.stringContaining('did not take part') });
+    expect(existsSync(at('visitor-late'))).toBe(false);
+  });
+});
+
+describe('a review', () => {
+  it('names the strategy, and is not logged as a site that left', () => {
+    expect(contract).toMatch(/method +fedavg combines the updates/);
+    const log = readFileSync(path.join(folder, 'events.log'), 'utf8');
+    expect(log).toContain('visitor has reviewed the run, and has not joined yet');
+    expect(log).not.toContain('visitor is gone');
+  });
+});
+
+describe('a result download', () => {
+  it('is signed for one run and one day', async () => {
+    const identity = await newIdentity();
+    const header = await resultAuthorization(identity, 'a-0123abcd', 1_000_000);
+    expect(await resultSigner(header, 'a-0123abcd', 1_003_600)).toBe(identity.publicKey);
+    expect(await resultSigner(header, 'b-0123abcd', 1_000_000)).toBeUndefined();
+    expect(await resultSigner(header, 'a-0123abcd', 1_100_000)).toBeUndefined();
+  });
+
+  it.each([
+    ['a path outside its folder', { name: '../escaped.json', bytes: 2 }, 'HELIO-4004'],
+    ['code', { name: 'modeling_x.py', bytes: 2 }, 'HELIO-4004'],
+    ['a file that is cut short', { name: 'config.json', bytes: 3 }, 'HELIO-4002'],
+    ['more than the disk holds', { name: 'config.json', bytes: 2 ** 52 }, 'HELIO-3002'],
+  ])('saves nothing when the host lists %s', async (_, file, code) => {
+    const host = createServer(({ url }, response) =>
+      response.end(url!.endsWith('/result') ? JSON.stringify({ files: [file] }) : '{}'),
+    );
+    await new Promise<void>((resolve) => host.listen(0, '127.0.0.1', resolve));
+    onTestFinished(() => void host.close());
+    const addresses = [`127.0.0.1:${(host.address() as AddressInfo).port}`];
+    const routes = routesOf({ addresses, run: 'a', secure: false, fingerprint: undefined }, []);
+    const parent = mkdtempSync(at('site-'));
+    const options = { routes, run: 'a-0123abcd', name: 'a', out: path.join(parent, 'result'), patienceS: 0 };
+    await expect(
+      fetchResult({ ...options, identity: await newIdentity(), signal: new AbortController().signal }),
+    ).rejects.toMatchObject({ code });
+    expect(readdirSync(parent)).toEqual([]);
+  });
+});

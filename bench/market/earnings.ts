@@ -3,7 +3,6 @@ import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { flopPerStep, measureSpeeds } from '../../src/cli/market/workload.ts';
 import { readRunFile } from '../../src/config/run-file.ts';
 import { trainingOf } from '../../src/island/core/layout.ts';
 import type { Rented } from '../../src/market/agents/tenant/tenant.ts';
@@ -11,6 +10,7 @@ import { flopPerTokenOf, sustainedTokensPerS } from '../../src/market/core/model
 import type { Mine } from '../../src/market/server/schema.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { BENCHMARK_PARAMETERS, measureSpeed } from '../../src/run/estimate/benchmark.ts';
+import { flopPerStep, measureSpeeds } from '../../src/run/market/workload.ts';
 import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
 import type { Figure } from '../figures.ts';
 

@@ -2,8 +2,9 @@ import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import type { Command } from 'commander';
 import { expect, it } from 'vitest';
-import { earnings } from '../../src/cli/market/machine-offer.ts';
 import { offerWords } from '../../src/cli/market/provide.ts';
+import { buildProgram } from '../../src/cli/program.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import {
   BEGINNING,
   hoursOf,
@@ -12,10 +13,9 @@ import {
   wantsFor,
   wantsOf,
   withWishes,
-} from '../../src/cli/market/wants.ts';
-import { buildProgram } from '../../src/cli/program.ts';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+} from '../../src/market/agents/tenant/requirements.ts';
 import { serviceFor } from '../../src/provider/service.ts';
+import { earnings } from '../../src/run/market/machine-offer.ts';
 import { ROOT } from '../e2e/command.ts';
 import { OFFER } from '../market/world.ts';
 

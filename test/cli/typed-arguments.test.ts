@@ -4,7 +4,7 @@ import { homedir, tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, afterEach, describe, expect, it, vi } from 'vitest';
 import { amount } from '../../src/cli/common/arguments.ts';
-import { evccAt } from '../../src/cli/provide/evcc-address.ts';
+import { evccAt } from '../../src/cli/provide/meter-options.ts';
 import { longitudeWarning, parsePlace } from '../../src/cli/provide/place.ts';
 import { parseEnergy, parseFacing, parseHours, parsePower, parseWatts } from '../../src/cli/provide/quantities.ts';
 import { askAll } from '../../src/cli/provide/questions.ts';

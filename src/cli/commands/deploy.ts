@@ -137,8 +137,8 @@ Then: ${kind === 'slurm' ? 'sbatch' : 'sh'} ${outputName(options)}`;
 const defaultPrice = ({ gpus }: DeployedIsland): number => (gpus === 0 ? 0.2 : 3 * gpus);
 
 const akashInstructions = (options: DeployOptions): string =>
-  `The file does not contain the invitation. Put the link after HELIOTROPE_INVITATION= in ${outputName(options)}: whoever leases
-you the machine reads it, and the blockchain stores only a hash. Then deploy it: https://console.akash.network, or provider-services.`;
+  `The file does not contain the invitation. Put the link after HELIOTROPE_INVITATION= in ${outputName(options)}: the machine's
+provider can read it, and the blockchain stores only a hash. Then deploy it: https://console.akash.network, or provider-services.`;
 
 function clusterInstructions(options: DeployOptions): string {
   const { name, namespace, claim, nodes = 1 } = options;

@@ -1,30 +1,25 @@
-import { execFileSync } from 'node:child_process';
-import { chmodSync, copyFileSync, existsSync, readFileSync, rmSync } from 'node:fs';
+import { copyFileSync, existsSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { parseSite } from '../../energy/site/site-file.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
 import { siteFolder, stateFolder } from '../../island/node/storage/state-folder.ts';
+import { pricesOf } from '../../market/agents/provider/prices.ts';
 import { readLink } from '../../protocol/invitation.ts';
-import { type Service, serviceFor } from '../../provider/service.ts';
+import { forgetIsland, type Remaining } from '../../provider/setup/forget-island.ts';
+import { installService, removeService, serviceOf } from '../../provider/setup/install-service.ts';
 import { changeMode, readSiteFile } from '../../provider/site-file.ts';
-import { lockSite } from '../../provider/site-lock.ts';
 import { readStanding } from '../../provider/status-file.ts';
-import { ENTRY } from '../../util/cli-entry.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeWhole } from '../../util/files.ts';
 import { count } from '../../util/format.ts';
-import { sanitized } from '../../util/terminal-text.ts';
 import { collect, duration, pairs, rate, whole } from '../common/arguments.ts';
 import { type CommandContext, colorful, print, printJson, type Registrar, tell } from '../common/context.ts';
-import { pricesOf } from '../market/prices.ts';
 import { offerWords, type ProvideOnMarket, provideOnMarket } from '../market/provide.ts';
 import { checkMeters, homeAssistantLocation, probeMeters } from '../provide/check-meters.ts';
-import { evccAt } from '../provide/evcc-address.ts';
-import { forgetIsland, type Remaining } from '../provide/forget-island.ts';
-import { type MeterOptions, metersFrom } from '../provide/meter-options.ts';
-import { parseMode } from '../provide/parse-mode.ts';
+import { evccAt, type MeterOptions, metersFrom } from '../provide/meter-options.ts';
 import { longitudeWarning } from '../provide/place.ts';
 import { previewOf } from '../provide/preview.ts';
+import { parseMode } from '../provide/quantities.ts';
 import { askAll, type Flags } from '../provide/questions.ts';
 import { siteText } from '../provide/site-text.ts';
 import { openTerminal } from '../provide/terminal.ts';
@@ -188,25 +183,6 @@ async function setUp(file: string, options: ProvideOptions, { json }: CommandCon
   tell(`Written: ${file}`);
 }
 
-function serviceOf(name: string, file: string, folder: string, link: string, offers?: readonly string[]): Service {
-  const service = serviceFor({
-    platform: process.platform,
-    program: [process.execPath, '--disable-warning=ExperimentalWarning', ENTRY],
-    name,
-    siteFile: file,
-    folder,
-    link,
-    ...(offers === undefined ? {} : { offers }),
-  });
-  if (service === undefined)
-    throw new HelioError(
-      'HELIO-1006',
-      `Installing a service is not supported on ${process.platform}.`,
-      'Run `heliotrope join LINK --site FILE` with your own service manager.',
-    );
-  return service;
-}
-
 function install(
   link: string | undefined,
   site: Site,
@@ -222,18 +198,7 @@ function install(
       'Pass it as an argument: heliotrope provide LINK --install.',
     );
   const service = serviceOf(site.name, file, folder, link, offers);
-  // A service that is already running would keep its old link.
-  if (readInstalled(folder).length > 0) for (const [program, ...args] of service.uninstall) runOrWarn(program!, args);
-  for (const { file: target, content, mode, encoding } of service.files) {
-    makeFolder(path.dirname(target));
-    writeWhole(target, Buffer.from(content, encoding), mode);
-    chmodSync(target, mode);
-  }
-  writeWhole(
-    path.join(folder, 'service.json'),
-    JSON.stringify({ files: service.files.map(({ file: target }) => target) }),
-  );
-  const isRunning = service.install.map(([program, ...args]) => runOrWarn(program!, args)).every(Boolean);
+  const isRunning = installService(service, folder, tell);
   const installed = isRunning
     ? 'Installed as a service.'
     : 'The service files are written, but the service is not running.';
@@ -244,12 +209,7 @@ function install(
 
 /** Removes the service and every file that `provide` wrote. */
 function uninstall(folder: string, { keepKey }: ProvideOptions, { json, environment }: CommandContext): number {
-  const service = serviceOf('home', path.join(folder, 'site.yaml'), folder, 'none');
-  const known = readInstalled(folder);
-  if (known.length > 0) for (const [program, ...args] of service.uninstall) runOrWarn(program!, args);
-  // An island that was started manually would recreate the deleted files.
-  if (existsSync(folder)) lockSite(folder, 'Stop it, and uninstall again.')();
-  for (const file of known) rmSync(file, { force: true });
+  removeService(folder, tell);
   // Read the name before deleting the site file.
   const name = siteNameIn(folder);
   rmSync(folder, { recursive: true, force: true });
@@ -279,29 +239,5 @@ function siteNameIn(folder: string): string | undefined {
     return readSiteFile(path.join(folder, 'site.yaml')).name;
   } catch {
     return undefined;
-  }
-}
-
-function readInstalled(folder: string): readonly string[] {
-  try {
-    const { files } = JSON.parse(readFileSync(path.join(folder, 'service.json'), 'utf8')) as {
-      readonly files?: unknown;
-    };
-    return Array.isArray(files) ? files.filter((file): file is string => typeof file === 'string') : [];
-  } catch {
-    return [];
-  }
-}
-
-/** Runs a command and reports a failure. Returns whether it succeeded. */
-function runOrWarn(program: string, args: readonly string[]): boolean {
-  try {
-    execFileSync(program, args, { stdio: 'pipe', timeout: 30_000 });
-    return true;
-  } catch (error) {
-    tell(
-      `This command failed: ${program} ${args.join(' ')} (${sanitized(error instanceof Error ? error.message.split('\n')[0]! : String(error), 200)}). Run it manually.`,
-    );
-    return false;
   }
 }

@@ -1,5 +1,6 @@
 import path from 'node:path';
 import type { Summary } from '../../report/summary.ts';
+import type { ExportOptions as ArchiveOptions } from '../../run/archive/run-archive.ts';
 import { simulationOf } from '../../run/folder/folder-simulation.ts';
 import { latestRun, listRuns } from '../../run/folder/run-folder.ts';
 import { readJson } from '../../util/files.ts';
@@ -7,7 +8,7 @@ import { bytes, duration } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';
 import { late } from '../common/late.ts';
-import type { ExportOptions as ArchiveOptions, ImportOptions } from './archive.ts';
+import type { ImportOptions } from './archive.ts';
 import type { ShareOptions } from './share.ts';
 
 const { exportRun, importRun } = late(() => import('./archive.ts'));

@@ -1,6 +1,7 @@
 import path from 'node:path';
 import { readRunFile } from '../../config/run-file.ts';
 import { priceOf } from '../../market/agents/bid-text.ts';
+import { type Conditions, requireRentable, wantsFor } from '../../market/agents/tenant/requirements.ts';
 import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
 import type { Wants } from '../../market/core/model/terms.ts';
 import type { QuoteView } from '../../market/server/schema.ts';
@@ -9,19 +10,20 @@ import type { Run } from '../../report/api/runs.ts';
 import type { Summary } from '../../report/summary.ts';
 import { readRunFileAndBase } from '../../run/folder/find-model.ts';
 import { findRun } from '../../run/folder/run-folder.ts';
+import { invitationTo } from '../../run/market/invitations.ts';
+import { checkedLines } from '../../run/market/verification-summary.ts';
+import { workloadOf } from '../../run/market/workload.ts';
 import { prepareRun } from '../../run/prepare/prepare-run.ts';
 import { HelioError } from '../../util/errors.ts';
 import { readJson } from '../../util/files.ts';
 import { count, integer } from '../../util/format.ts';
 import { type CommandContext, print, printJson, stopSignal, tell } from '../common/context.ts';
 import { askAboutRun } from '../common/host-client.ts';
-import { checkedLines } from './checked.ts';
 import { done } from './ledger.ts';
 import { type MarketOptions, openMarket } from './open.ts';
-import { folderOfRun, invitationTo, rentedLines, rentFor } from './rent.ts';
-import { type Conditions, requireRentable, wantsFor, withSdl } from './wants.ts';
+import { folderOfRun, rentedLines, rentFor } from './rent.ts';
+import { withSdl } from './sdl-option.ts';
 import { timeOf } from './windows.ts';
-import { workloadOf } from './workload.ts';
 
 /** Tenant commands: preview offers and prices, and rent islands for a run that is already hosted. */
 

@@ -3,20 +3,20 @@ import path from 'node:path';
 import type { Site } from '../../energy/site/site-schema.ts';
 import { siteFolder, stateFolder } from '../../island/node/storage/state-folder.ts';
 import type { StartIsland } from '../../market/agents/provider/leased-island.ts';
+import { priceAsker, pricesOf } from '../../market/agents/provider/prices.ts';
 import { Provider } from '../../market/agents/provider/provider.ts';
 import { formatCredits, MICRO } from '../../market/core/ledger/money.ts';
 import type { Reason } from '../../protocol/standing.ts';
 import { readSiteFile } from '../../provider/site-file.ts';
 import { isRunning, readStanding } from '../../provider/status-file.ts';
 import { spawnSelf } from '../../run/local/local-run.ts';
+import { earnings, offerOf } from '../../run/market/machine-offer.ts';
+import { measureSpeeds } from '../../run/market/workload.ts';
 import { makeFolder } from '../../util/files.ts';
 import { integer } from '../../util/format.ts';
 import { LogFile } from '../../util/log-file.ts';
 import { type CommandContext, stopSignal, tell } from '../common/context.ts';
-import { earnings, offerOf } from './machine-offer.ts';
 import { openMarket } from './open.ts';
-import { priceAsker, pricesOf } from './prices.ts';
-import { measureSpeeds } from './workload.ts';
 
 export interface ProvideOnMarket {
   readonly market?: string;

@@ -6,28 +6,22 @@ import type { SeenIsland } from '../../market/agents/tenant/lease-monitor.ts';
 import { type Rented, Tenant } from '../../market/agents/tenant/tenant.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { LeaseEnergy, Wants } from '../../market/core/model/terms.ts';
-import { chanceOfCheck } from '../../market/core/verification-rate.ts';
 import type { LeaseView } from '../../market/server/schema.ts';
-import { claimedInvitation, readLink } from '../../protocol/invitation.ts';
 import type { Preference } from '../../protocol/run-file/market.ts';
 import type { Summary } from '../../report/summary.ts';
-import { noteIssued } from '../../run/folder/invitations-file.ts';
 import { writeRental } from '../../run/folder/rental-file.ts';
 import { listRuns } from '../../run/folder/run-folder.ts';
 import { runKeyOf } from '../../run/folder/run-key.ts';
-import { inviteTo, lastServed, newInvitationId, readServed } from '../../run/network/addresses.ts';
+import { invitationTo, islandsOfLease } from '../../run/market/invitations.ts';
+import { checkNotice, refutedIn } from '../../run/market/verification-summary.ts';
+import { hostedWorkloadOf } from '../../run/market/workload.ts';
+import { lastServed, readServed } from '../../run/network/addresses.ts';
 import { HelioError } from '../../util/errors.ts';
 import { readJson } from '../../util/files.ts';
 import { count, integer } from '../../util/format.ts';
 import type { CommandContext } from '../common/context.ts';
-import type { Status } from '../common/host-client.ts';
-import { askCoordinator } from '../common/host-client.ts';
+import { askCoordinator, type Status } from '../common/host-client.ts';
 import { receiptsOf } from '../common/run-receipts.ts';
-import { checkNotice, refutedIn } from './checked.ts';
-import { hostedWorkloadOf } from './workload.ts';
-
-/** Validity of a lease's invitation for the first join. Reconnects need no invitation. */
-const INVITATION_VALID_S = 30 * 86_400;
 
 /** Runs a tenant's agent for a run hosted on this machine, using the keys in the run's folder. */
 export async function rentFor(
@@ -71,29 +65,6 @@ async function islandsByLease(folder: string): Promise<((lease: LeaseView) => re
   return status && ((lease) => islandsOfLease(status.islands, lease));
 }
 
-/**
- * The islands that joined with a lease's invitation. With an older coordinator, islands are matched by name instead.
- */
-export function islandsOfLease<Island extends Pick<ListedIsland, 'island' | 'invitation'>>(
-  islands: readonly Island[],
-  lease: Pick<LeaseView, 'id' | 'invitation'>,
-): readonly Island[] {
-  const id = invitationIdOf(lease.invitation);
-  return islands.filter(({ island, invitation }) =>
-    invitation === undefined || id === undefined ? island.includes(`-${lease.id.slice(0, 6)}-`) : invitation === id,
-  );
-}
-
-/** A bid that was accepted through the API may have any text as its invitation. */
-function invitationIdOf(link: string): string | undefined {
-  try {
-    return claimedInvitation(readLink(link).invitation ?? '')?.id;
-  } catch (error) {
-    if (error instanceof HelioError) return undefined;
-    throw error;
-  }
-}
-
 /** The ban reasons by island name; empty if the coordinator is unreachable. */
 const bannedOf = (folder: string): Promise<ReadonlyMap<string, string>> =>
   askCoordinator<Pick<Status, 'islands'>>(folder, 'GET', '/v1/status').then(
@@ -127,18 +98,6 @@ export function folderOfRun(id: string, { runs }: CommandContext): string {
     `The run ${id} is not in ${runs}.`,
     'Pass the folder that contains it with --runs FOLDER.',
   );
-}
-
-/**
- * Creates an invitation link for rented islands.
- *
- * @param reliability the provider's reliability, which sets how often their work is verified
- */
-export async function invitationTo(folder: string, islands: number, reliability: number): Promise<string> {
-  const terms = { id: newInvitationId(), uses: islands, expiresAt: Math.floor(Date.now() / 1000 + INVITATION_VALID_S) };
-  const link = await inviteTo(readServed(folder), await runKeyOf(folder), terms);
-  noteIssued(folder, { ...terms, by: 'invite', checked: chanceOfCheck(reliability) });
-  return link;
 }
 
 export const rentedLines = ({ leases, tokens, billedMicro }: Rented): readonly string[] => [

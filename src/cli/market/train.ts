@@ -2,12 +2,14 @@ import path from 'node:path';
 import { hostOptions, placeOf, type ServeOptions } from '../../api/host-options.ts';
 import { readRunFile } from '../../config/run-file.ts';
 import { hostRun } from '../../host/serve-one.ts';
+import { type Conditions, requireRentable, wantsFor } from '../../market/agents/tenant/requirements.ts';
 import type { Rented } from '../../market/agents/tenant/tenant.ts';
 import { fundsOf } from '../../market/core/ledger/accounts.ts';
 import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
 import type { ServeLine } from '../../report/records.ts';
 import { reportLines } from '../../report/summary-text.ts';
 import { findRun } from '../../run/folder/run-folder.ts';
+import { checkedLines } from '../../run/market/verification-summary.ts';
 import { lastServed } from '../../run/network/addresses.ts';
 import { findingsIn } from '../../run/verification/findings-file.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -15,10 +17,9 @@ import { integer } from '../../util/format.ts';
 import { type CommandContext, colorful, print, printJson, stopSignal, tell } from '../common/context.ts';
 import { exitStatusOf } from '../common/exit-status.ts';
 import { NOTHING_YET, ProgressDisplay } from '../live/progress-display.ts';
-import { checkedLines } from './checked.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 import { rentedLines, rentFor } from './rent.ts';
-import { type Conditions, requireRentable, wantsFor, withSdl } from './wants.ts';
+import { withSdl } from './sdl-option.ts';
 
 export interface OnMarket
   extends MarketOptions,

@@ -1,12 +1,13 @@
 import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
 import { NEWCOMER } from '../../market/core/verification-rate.ts';
+import { invitationTo } from '../../run/market/invitations.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
 import { nextTime } from '../../util/time-of-day.ts';
 import { type CommandContext, print, printJson } from '../common/context.ts';
 import { done } from './ledger.ts';
 import { type MarketOptions, openMarket } from './open.ts';
-import { folderOfRun, invitationTo } from './rent.ts';
+import { folderOfRun } from './rent.ts';
 
 /** Commands for future capacity and for reselling leases. */
 

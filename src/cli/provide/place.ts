@@ -1,6 +1,6 @@
+import { findTown } from '../../provider/setup/towns.ts';
 import { HelioError } from '../../util/errors.ts';
 import { parseDegrees } from './quantities.ts';
-import { findTown } from './towns.ts';
 
 /** A parsed home location. Only a town has a label and a time zone; a single number is a latitude. */
 export interface Place {

@@ -3,10 +3,10 @@ import { clockTime } from '../../energy/policy/local-time.ts';
 import { watts } from '../../energy/policy/rules.ts';
 import { leastTrainW } from '../../energy/site/site-file.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
+import { assumedCloudFactor, type Rehearsal, rehearse, SLOT_MS } from '../../provider/setup/simulate-site.ts';
 import { count, watthours } from '../../util/format.ts';
 import { dayChart } from './chart.ts';
 import type { Readings } from './check-meters.ts';
-import { assumedCloudFactor, type Rehearsal, rehearse, SLOT_MS } from './rehearsal.ts';
 
 const DAY_MS = 24 * 3_600_000;
 

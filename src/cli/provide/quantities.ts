@@ -1,3 +1,5 @@
+import { MODES, type Mode } from '../../energy/policy/index.ts';
+import { modeOf } from '../../energy/site/mode.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /**
@@ -113,4 +115,11 @@ export function parsePercent(flag: string, text: string): number {
     `${flag} ${text} looks like a fraction, and a percentage is needed.`,
     `Write ${Number((100 * percent).toFixed(6))}, or ${percent}% if you mean that.`,
   );
+}
+
+/** @throws HelioError HELIO-1006 listing the valid modes */
+export function parseMode(flag: string, text: string): Mode {
+  const mode = modeOf(text);
+  if (mode !== undefined) return mode;
+  throw new HelioError('HELIO-1006', `${flag} ${text} is not a valid mode.`, `Use one of: ${MODES.join(', ')}.`);
 }

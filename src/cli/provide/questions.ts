@@ -1,18 +1,18 @@
 import { MODES, type Mode } from '../../energy/policy/index.ts';
+import { placeOf, systemTimeZone } from '../../provider/setup/time-zones.ts';
 import { HelioError } from '../../util/errors.ts';
-import { parseMode } from './parse-mode.ts';
 import { type Place, parsePlace } from './place.ts';
 import {
   parseDegrees,
   parseEnergy,
   parseFacing,
   parseHours,
+  parseMode,
   parsePercent,
   parsePower,
   parseShareOf,
   parseWatts,
 } from './quantities.ts';
-import { placeOf, systemTimeZone } from './time-zones.ts';
 
 /** The setup questions of `provide`. Each has a flag, so that scripts need no prompts. */
 export interface Flags {

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
-import { flopPerStep, workloadOf } from '../../../src/cli/market/workload.ts';
 import { readRunFile } from '../../../src/config/run-file.ts';
 import { BENCHMARK_TRAINING } from '../../../src/run/estimate/benchmark.ts';
+import { flopPerStep, workloadOf } from '../../../src/run/market/workload.ts';
 import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import { scratch, tinyRun } from '../../e2e/command.ts';
 

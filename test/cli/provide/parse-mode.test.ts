@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { parseMode } from '../../../src/cli/provide/parse-mode.ts';
+import { parseMode } from '../../../src/cli/provide/quantities.ts';
 import { policySchema } from '../../../src/energy/policy/policy-schema.ts';
 import { commandSchema } from '../../../src/report/api/commands.ts';
 

@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest';
-import { islandsOfLease } from '../../../src/cli/market/rent.ts';
 import type { SeenIsland } from '../../../src/market/agents/tenant/lease-monitor.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
 import { signInvitation, writeLink } from '../../../src/protocol/invitation.ts';
 import { standing } from '../../../src/protocol/standing.ts';
+import { islandsOfLease } from '../../../src/run/market/invitations.ts';
 import { HelioError } from '../../../src/util/errors.ts';
 import { BEGIN_S, keyOf, World } from '../../market/world.ts';
 import { type Script, VirtualMarket } from './virtual-market.ts';

@@ -2,9 +2,9 @@ import path from 'node:path';
 import { readRunFile } from '../../config/run-file.ts';
 import type { Wants } from '../../market/core/model/terms.ts';
 import { flopPerTokenOf } from '../../market/core/model/throughput.ts';
-import { findingsIn } from '../../run/verification/findings-file.ts';
-import { whyUnchecked } from '../../run/verification/verifiable.ts';
 import { count } from '../../util/format.ts';
+import { findingsIn } from '../verification/findings-file.ts';
+import { whyUnchecked } from '../verification/verifiable.ts';
 
 /** Reports the verification of rented islands' work to their tenant. */
 

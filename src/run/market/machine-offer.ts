@@ -5,8 +5,8 @@ import { formatCredits } from '../../market/core/ledger/money.ts';
 import { type Prices, usualPriceMicro } from '../../market/core/matching/pricing.ts';
 import type { OfferTerms, Window } from '../../market/core/model/terms.ts';
 import { flopPerTokenOf } from '../../market/core/model/throughput.ts';
-import { BENCHMARK_PARAMETERS } from '../../run/estimate/benchmark.ts';
-import { assumedIntensity, type Rehearsal, rehearse, SLOT_MS, type Slot } from '../provide/rehearsal.ts';
+import { assumedIntensity, type Rehearsal, rehearse, SLOT_MS, type Slot } from '../../provider/setup/simulate-site.ts';
+import { BENCHMARK_PARAMETERS } from '../estimate/benchmark.ts';
 
 /**
  * Builds a home's market offer from its measured speed and the hours in which its energy policy is expected to allow

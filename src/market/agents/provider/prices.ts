@@ -1,11 +1,11 @@
 import path from 'node:path';
-import { readSource } from '../../config/source-file.ts';
-import { parseYaml } from '../../formats/yaml-document.ts';
-import type { MarketClient } from '../../market/agents/market-client.ts';
-import { scriptPriceMicro } from '../../market/agents/provider/price-script.ts';
-import type { ProviderOptions } from '../../market/agents/provider/provider.ts';
-import { MICRO, parseCredits } from '../../market/core/ledger/money.ts';
-import { type Prices, priceForMicro, pricesSchema } from '../../market/core/matching/pricing.ts';
+import { readSource } from '../../../config/source-file.ts';
+import { parseYaml } from '../../../formats/yaml-document.ts';
+import { MICRO, parseCredits } from '../../core/ledger/money.ts';
+import { type Prices, priceForMicro, pricesSchema } from '../../core/matching/pricing.ts';
+import type { MarketClient } from '../market-client.ts';
+import { scriptPriceMicro } from './price-script.ts';
+import type { ProviderOptions } from './provider.ts';
 
 /** The pricing rules from `--prices FILE`, with `--price` overriding the hourly margin. */
 export function pricesOf({ price, prices }: { readonly price?: string; readonly prices?: string }): Prices {

@@ -10,9 +10,9 @@ import { bytesPerRound } from '../../outer/shared-momentum.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { isQuestion } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { BENCHMARK_PARAMETERS, BENCHMARK_TRAINING, measureSpeed } from '../../run/estimate/benchmark.ts';
-import { folderPreparation, type OwnRun, prepareRun } from '../../run/prepare/prepare-run.ts';
 import { readJson } from '../../util/files.ts';
+import { BENCHMARK_PARAMETERS, BENCHMARK_TRAINING, measureSpeed } from '../estimate/benchmark.ts';
+import { folderPreparation, type OwnRun, prepareRun } from '../prepare/prepare-run.ts';
 
 /**
  * One FLOP count for both sides of a bid: tenants describe their runs with it, and providers measure their machines

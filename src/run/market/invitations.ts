@@ -1,0 +1,45 @@
+import { chanceOfCheck } from '../../market/core/verification-rate.ts';
+import type { LeaseView } from '../../market/server/schema.ts';
+import { claimedInvitation, readLink } from '../../protocol/invitation.ts';
+import { HelioError } from '../../util/errors.ts';
+import { noteIssued } from '../folder/invitations-file.ts';
+import { runKeyOf } from '../folder/run-key.ts';
+import { inviteTo, newInvitationId, readServed } from '../network/addresses.ts';
+
+/** Validity of a lease's invitation for the first join. Reconnects need no invitation. */
+const INVITATION_VALID_S = 30 * 86_400;
+
+/** A bid that was accepted through the API may have any text as its invitation. */
+function invitationIdOf(link: string): string | undefined {
+  try {
+    return claimedInvitation(readLink(link).invitation ?? '')?.id;
+  } catch (error) {
+    if (error instanceof HelioError) return undefined;
+    throw error;
+  }
+}
+
+/**
+ * Creates an invitation link for rented islands.
+ *
+ * @param reliability the provider's reliability, which sets how often their work is verified
+ */
+export async function invitationTo(folder: string, islands: number, reliability: number): Promise<string> {
+  const terms = { id: newInvitationId(), uses: islands, expiresAt: Math.floor(Date.now() / 1000 + INVITATION_VALID_S) };
+  const link = await inviteTo(readServed(folder), await runKeyOf(folder), terms);
+  noteIssued(folder, { ...terms, by: 'invite', checked: chanceOfCheck(reliability) });
+  return link;
+}
+
+/**
+ * The islands that joined with a lease's invitation. With an older coordinator, islands are matched by name instead.
+ */
+export function islandsOfLease<Island extends { readonly island: string; readonly invitation?: string | null }>(
+  islands: readonly Island[],
+  lease: Pick<LeaseView, 'id' | 'invitation'>,
+): readonly Island[] {
+  const id = invitationIdOf(lease.invitation);
+  return islands.filter(({ island, invitation }) =>
+    invitation === undefined || id === undefined ? island.includes(`-${lease.id.slice(0, 6)}-`) : invitation === id,
+  );
+}

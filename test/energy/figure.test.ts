@@ -7,6 +7,6 @@ it.each([
   [{ measured: 90, modelled: 7, assumed: 3 }, 'modelled'],
   [{ measured: 60, modelled: 20, assumed: 20 }, 'assumed'],
   [{ measured: 0, modelled: 0, assumed: 0 }, 'assumed'],
-] as const)('a total of %o is called %s', (parts, quality) => {
+] as const)('a total of %o is labelled %s', (parts, quality) => {
   expect(qualityOfTotal(parts)).toBe(quality);
 });

@@ -23,7 +23,7 @@ test('a mean is weighted by time and leaves gaps out', () => {
   expect(meanOver(hours(1), 100, 200)).toBeNaN();
 });
 
-test('a series on another grid has the same integral', () => {
+test('resampling preserves the integral', () => {
   fc.assert(
     fc.property(fc.array(fc.double({ min: 0, max: 1e4, noNaN: true }), { minLength: 6, maxLength: 60 }), (values) => {
       const length = values.length - (values.length % 6);
@@ -38,7 +38,7 @@ test('a series on another grid has the same integral', () => {
   );
 });
 
-test('a gap is a gap', () => {
+test('gaps are preserved', () => {
   expect(gapShare(hours(1, Number.NaN, 3, Number.NaN))).toBe(0.5);
   expect(gapShare(hours())).toBe(1);
 });

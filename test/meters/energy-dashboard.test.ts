@@ -11,7 +11,7 @@ const found = (energySources: readonly unknown[]): Record<string, unknown> =>
   );
 
 describe('Energy settings of Home Assistant', () => {
-  it('before 2026 the grid was lists of flows and of powers', () => {
+  it('reads the format before 2026, with lists of flows and powers', () => {
     expect(
       found([
         {
@@ -29,7 +29,7 @@ describe('Energy settings of Home Assistant', () => {
     });
   });
 
-  it('the sensor that Home Assistant made of a turned one comes before it', () => {
+  it('prefers the derived sensor over its inverted source', () => {
     expect(
       found([
         {
@@ -46,7 +46,7 @@ describe('Energy settings of Home Assistant', () => {
     });
   });
 
-  it('several plants are added, several charges are averaged', () => {
+  it('sums several PV systems, and averages several states of charge', () => {
     expect(
       found([
         { type: 'solar', stat_energy_from: 'sensor.e', stat_rate: 'sensor.east' },
@@ -128,11 +128,11 @@ describe('Energy settings of Home Assistant', () => {
     { energy_sources: 'x' },
     { energy_sources: [{ type: 5 }] },
     { energy_sources: [{ type: 'grid', stat_rate: 5 }] },
-  ])('%j are none', (answer) => {
+  ])('%j are not Energy settings', (answer) => {
     expect(readDashboard(answer)).toBeUndefined();
   });
 
-  it('what a later version adds is passed over', () => {
+  it('ignores fields of later versions', () => {
     expect(
       found([
         { type: 'hydrogen', stat_rate: 'sensor.h' },

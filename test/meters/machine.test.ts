@@ -56,7 +56,7 @@ const readingOf = (outcomes: readonly Outcome[], quantity = 'compute-power'): Re
 };
 
 describe('RAPL', () => {
-  it('counts packages and their memory, and nothing twice', () => {
+  it('counts packages and DRAM without double counting', () => {
     zone('intel-rapl:0', 'package-0', 0);
     zone('intel-rapl:0:0', 'core', 0);
     zone('intel-rapl:0:1', 'dram', 0);
@@ -69,7 +69,7 @@ describe('RAPL', () => {
     expect(findZones(path.join(root, 'nowhere'))).toEqual([]);
   });
 
-  it('is the mean since the poll before, with each counter over its own end', async () => {
+  it('is the mean since the previous poll, with wraparound per counter', async () => {
     const machine = system();
     zone('intel-rapl:0', 'package-0', 262_143_000_000);
     zone('intel-rapl:1', 'package-1', 5_000_000);
@@ -88,7 +88,7 @@ describe('RAPL', () => {
     expect(reading.origin).toEqual({ quality: 'measured', method: 'RAPL package-0, dram, package-1' });
   });
 
-  it('knows nothing when a counter may have begun again more than once, and models instead', async () => {
+  it('falls back to the model if a counter may have wrapped more than once', async () => {
     const machine = system();
     zone('intel-rapl:0', 'package-0', 0);
     const meter = machineMeter(machine);
@@ -101,7 +101,7 @@ describe('RAPL', () => {
     expect(origin).toMatchObject({ quality: 'modelled', insteadOf: expect.stringMatching(/polled too rarely/) });
   });
 
-  it('no wrap loses or adds energy, whatever the counters do', () => {
+  it('wraparound never loses or adds energy', () => {
     fc.assert(
       fc.property(
         fc.array(fc.tuple(fc.integer({ min: 1e6, max: 2 ** 38 }), fc.double({ min: 0, max: 0.999, noNaN: true })), {
@@ -124,7 +124,7 @@ describe('RAPL', () => {
     );
   });
 
-  it('that only root may read is explained with the command that changes it', async () => {
+  it('that requires root is reported with the command that grants access', async () => {
     zone('intel-rapl:0', 'package-0', 0);
     chmodSync(root, 0o755);
     chmodSync(path.join(root, 'sys/class/powercap/intel-rapl:0/energy_uj'), 0o400);
@@ -148,7 +148,7 @@ describe('RAPL', () => {
 });
 
 describe('a GPU', () => {
-  it('says its power and limit, or that it does not', () => {
+  it('reports its power and limit, if available', () => {
     const output =
       '0, NVIDIA H100 80GB HBM3, 118.43, 700.00\n1, NVIDIA GeForce GT 710, [N/A], [N/A]\n2, Tesla K80, [Not Supported], 149.00\n';
     expect(parseNvidia(output)).toEqual([
@@ -159,7 +159,7 @@ describe('a GPU', () => {
     expect(parseNvidia('NVIDIA-SMI has failed because it could not communicate with the NVIDIA driver.')).toEqual([]);
   });
 
-  it('is added to the processor, with its limit where it says no power; and is missed when it falls silent', async () => {
+  it('is added to the CPU, using its limit if it reports no power, and fails if it stops responding', async () => {
     let output: string | undefined = '0, A, 100.5, 300\n1, B, [N/A], 75\n2, C, [N/A], [N/A]\n';
     const machine = system({ run: async (command) => (command === 'nvidia-smi' ? output : undefined) });
     zone('intel-rapl:0', 'package-0', 0);
@@ -269,7 +269,7 @@ describe('powermetrics', () => {
     expect(parsePowermetrics(output)).toBe(watts);
   });
 
-  it('is what a Mac goes by, and how to let it run is said where it may not', async () => {
+  it('is used on a Mac, with instructions if permission is missing', async () => {
     const run = (output: string | undefined): Scripted =>
       system({ platform: 'darwin', run: async (command) => (command === 'sudo' ? output : undefined) });
     expect(readingOf(await machineMeter(run('Combined Power (CPU + GPU + ANE): 5500 mW\n')).read())).toMatchObject({
@@ -286,7 +286,7 @@ describe('a laptop', () => {
   const battery = (changes: Readonly<Record<string, string | number>>): void =>
     files('sys/class/power_supply/BAT0', { type: 'Battery', status: 'Discharging', capacity: 63, ...changes });
 
-  it('on its battery: what the whole machine takes', async () => {
+  it('on battery measures the power of the whole machine', async () => {
     files('sys/class/power_supply/AC', { type: 'Mains', online: 0 });
     files('sys/class/power_supply/mouse', { type: 'Battery', scope: 'Device', status: 'Discharging', capacity: 5 });
     battery({ power_now: 14_250_000 });
@@ -299,7 +299,7 @@ describe('a laptop', () => {
     expect(readingOf(outcomes, 'mains').value).toBe(0);
   });
 
-  it('knows current and voltage instead of power, and several batteries', () => {
+  it('supports current and voltage instead of power, and several batteries', () => {
     battery({ current_now: -1_200_000, voltage_now: 11_800_000 });
     files('sys/class/power_supply/BAT1', { type: 'Battery', status: 'Full', capacity: 100, power_now: 0 });
     expect(readPowerSupply(root)).toEqual({
@@ -309,7 +309,7 @@ describe('a laptop', () => {
     });
   });
 
-  it('on its mains says no power; a battery that discharges and does not say how much makes none up', () => {
+  it('reports no battery power on AC, or if the discharge rate is missing', () => {
     files('sys/class/power_supply/ucsi-source-psy', { type: 'USB', online: 1 });
     battery({ status: 'Charging', power_now: 30_000_000 });
     expect(readPowerSupply(root)).toEqual({ mains: true, chargePercent: 63, dischargeW: undefined });
@@ -325,7 +325,7 @@ describe('a laptop', () => {
     expect(readPowerSupply(path.join(root, 'nowhere'))).toEqual({});
   });
 
-  it('whose battery was taken out has no charge, not 0', async () => {
+  it('with its battery removed has an unknown state of charge, not 0', async () => {
     battery({});
     const meter = machineMeter(system());
     rmSync(path.join(root, 'sys'), { recursive: true });
@@ -353,7 +353,7 @@ describe('without any meter', () => {
     expect(ratedPower(table, model, 8)).toEqual({ tdpW, from: `TDP ${tdpW} W` });
   });
 
-  it('a processor that nobody knows: 4 W a thread', () => {
+  it('an unknown CPU counts as 4 W per thread', () => {
     expect(ratedPower(table, 'AMD EPYC', 2)).toEqual({ tdpW: 8, from: 'unknown CPU, 4 W × 2 threads' });
   });
 
@@ -368,7 +368,7 @@ describe('without any meter', () => {
     });
   });
 
-  it('and this very machine says something, too', async () => {
+  it('returns a reading on the test machine', async () => {
     const reading = readingOf(await machineMeter().read());
     expect(reading.value).toBeGreaterThan(0);
     expect(reading.value).toBeLessThan(2_000);

@@ -50,7 +50,7 @@ afterEach(async () => {
 });
 
 describe('a set of meters', () => {
-  it('holds the last value while it is fresh, and has none when it is not', async () => {
+  it('returns the last value only while it is fresh', async () => {
     const values = { 'pv-power': 800 };
     const set = new MeterSet([scripted('roof', values)], options);
     expect(set.value('pv-power')).toBeUndefined();
@@ -72,7 +72,7 @@ describe('a set of meters', () => {
     expect(set.value('pv-power')).toBeUndefined();
   });
 
-  it('adds panels of several inverters, and knows nothing of the sum while one is silent', async () => {
+  it('sums several inverters, and has no sum while one is unresponsive', async () => {
     const east = { 'pv-power': 800 };
     const west = { 'pv-power': 500 };
     const set = new MeterSet([scripted('east', east), scripted('west', west)], options);
@@ -84,7 +84,7 @@ describe('a set of meters', () => {
     expect(set.value('pv-power')).toBeUndefined();
   });
 
-  it('believes the first of several meters at the grid, and the next while that is silent', async () => {
+  it('uses the first of several grid meters, and the next if it is unresponsive', async () => {
     const first = { 'grid-power': 100 };
     const set = new MeterSet([scripted('meter', first), scripted('inverter', { 'grid-power': 120 })], options);
     await set.poll();
@@ -95,7 +95,7 @@ describe('a set of meters', () => {
     expect(set.value('grid-power')?.value).toBe(120);
   });
 
-  it('asks a meter that fails ever more rarely, and at least every five minutes', async () => {
+  it('backs off from a failing meter, up to five minutes', async () => {
     const values = { 'pv-power': Number.NaN };
     const meter = scripted('roof', values);
     const set = new MeterSet([meter], options);
@@ -113,7 +113,7 @@ describe('a set of meters', () => {
     expect(set.value('pv-power')?.value).toBe(5);
   });
 
-  it('a wall clock that is set back by an hour makes no dead meter look alive', async () => {
+  it('setting the wall clock back does not make a stale reading fresh', async () => {
     const values = { 'pv-power': 800 };
     const set = new MeterSet([scripted('roof', values)], options);
     await set.poll();
@@ -124,7 +124,7 @@ describe('a set of meters', () => {
     time.wall += 3_600_000;
   });
 
-  it('holds back a jump until it is said twice', async () => {
+  it('withholds a jump until a second reading confirms it', async () => {
     const values = { 'grid-power': 400 };
     const set = new MeterSet([scripted('meter', values)], options);
     const said = async (value: number): Promise<number | undefined> => {
@@ -144,7 +144,7 @@ describe('a set of meters', () => {
     expect(await said(40_100)).toBe(40_100);
   });
 
-  it('a counter that goes backwards is doubted, and believed when it goes on from there', async () => {
+  it('rejects a counter that goes backwards, and accepts it once it continues from there', async () => {
     const values = { 'import-energy': 9_000_000 };
     const set = new MeterSet([scripted('meter', values)], options);
     const said = async (value: number): Promise<string> => {
@@ -183,7 +183,7 @@ describe('a set of meters', () => {
     expect(set.value('pv-power')?.value).toBe(7_000);
   });
 
-  it('panels at night say 0 for hours, and are believed; one alone may stand still for an hour', async () => {
+  it('accepts hours of 0 W at night, and a single constant value for an hour', async () => {
     const values = { 'pv-power': 0 };
     const set = new MeterSet([scripted('roof', values)], options);
     for (let t = 0; t < 2 * STUCK_ALONE_MS; t += 10_000, wait(10_000)) await set.poll();
@@ -195,7 +195,7 @@ describe('a set of meters', () => {
     expect(set.value('pv-power')).toBeUndefined();
   });
 
-  it('a real device that dies is stale after its time, and back when it is', async () => {
+  it('a real device becomes stale when it stops, and fresh when it returns', async () => {
     const words = registers({ 30775: wordsOf(4_321, 2), 30513: wordsOf(5_000n, 4) });
     let device = await modbusDevice(words, 3);
     cleanUps.push(() => device.stop());

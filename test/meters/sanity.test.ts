@@ -6,7 +6,7 @@ const NOON = 55;
 const shown = (findings: readonly Finding[]): string =>
   findings.map((f) => `${f.severity} ${f.quantity}: ${f.what}`).join('\n');
 
-describe('meters that fit together', () => {
+describe('consistent meters', () => {
   it.each<[string, SanityInput]>([
     ['noon, exporting', { readings: { 'pv-power': 4_000, 'grid-power': -3_200 }, sunElevationDeg: NOON, peakW: 8_000 }],
     ['night', { readings: { 'pv-power': 0, 'grid-power': 350 }, sunElevationDeg: -20 }],
@@ -49,7 +49,7 @@ describe('meters that fit together', () => {
   });
 });
 
-describe('meters that do not', () => {
+describe('inconsistent meters', () => {
   it.each<[string, SanityInput, RegExp]>([
     [
       'the grid is turned: it imports most when the sun is highest',
@@ -130,7 +130,7 @@ describe('meters that do not', () => {
   });
 });
 
-it('a home by day is right, and with its grid turned it is found out, for all homes that export more than they use', () => {
+it('passes any exporting home by day, and detects its inverted grid sign', () => {
   fc.assert(
     fc.property(
       fc.integer({ min: 200, max: 1_500 }),

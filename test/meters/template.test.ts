@@ -25,7 +25,7 @@ const changed = (from: string, to: string): string => {
   return HTTP.replace(from, to);
 };
 
-describe('a template file that is wrong is told with line and column', () => {
+describe('errors in a template file have a line and column', () => {
   it.each([
     ['YAML', changed('values:', 'values: ['), /^box\.yaml:\d+:\d+: /],
     ['an unknown key', changed('about: a box', 'abot: a box'), /^box\.yaml:.*(unknown key abot|about)/],
@@ -77,13 +77,13 @@ describe('a template file that is wrong is told with line and column', () => {
 describe('settings', () => {
   const fill = (settings: Settings) => filledIn(parseTemplate(HTTP, 'box.yaml'), settings);
 
-  it('what names one that is not given is left out, and the rest stands', () => {
+  it('removes the parts that use an omitted setting, and keeps the rest', () => {
     const { template } = fill({ host: '10.0.0.7' });
     expect(template).toMatchObject({ url: 'http://10.0.0.7', values: [{ quantity: 'grid-power' }] });
     expect(Object.hasOwn(template, 'authorization')).toBe(false);
   });
 
-  it('within an address they are encoded, and elsewhere they are as they are; numbers are text', () => {
+  it('are URL-encoded only in paths, and numbers become strings', () => {
     const { template } = fill({ host: '10.0.0.7', password: 'a&b=c/d' });
     expect(template).toMatchObject({
       authorization: { password: 'a&b=c/d' },
@@ -108,13 +108,13 @@ describe('settings', () => {
     );
   });
 
-  it('turn what has a direction, one or all', () => {
+  it('invert the sign of one or all powers', () => {
     expect(fill({ host: 'h', sign: -1 }).signOf('grid-power')).toBe(-1);
     expect(fill({ host: 'h', sign: -1 }).signOf('pv-power')).toBe(1);
     expect(fill({ host: 'h', 'sign.battery-power': '-1' }).signOf('grid-power')).toBe(1);
   });
 
-  it('a name that no template declares is a mistake in the template', () => {
+  it('an undeclared setting name is a template error', () => {
     expect(() =>
       filledIn(parseTemplate(changed('"http://{host}"', '"http://{hots}"'), 'box.yaml'), { host: 'h' }),
     ).toThrow(/box refers to \{hots\}, which is not one of its settings/);
@@ -144,12 +144,12 @@ describe('a path in JSON', () => {
     expect(at(document, parsePath(text)!)).toEqual(value);
   });
   it.each(['', '.', 'a.', '.a', 'a..b', 'a[', 'a[]', 'a[-1]', 'a[b=]', 'a b', 'a[0]b', Array(21).fill('a').join('.')])(
-    '%j is none',
+    '%j is invalid',
     (text) => {
       expect(parsePath(text)).toBeUndefined();
     },
   );
-  it('whatever it is, it ends, and throws nothing', () => {
+  it('parsing any string terminates without throwing', () => {
     fc.assert(
       fc.property(fc.string({ maxLength: 300 }), fc.jsonValue(), (text, json) => {
         const steps = parsePath(text);
@@ -160,7 +160,7 @@ describe('a path in JSON', () => {
 });
 
 describe('numbers in registers', () => {
-  it('come back as they were written, in either order of words', () => {
+  it('round-trip in either word order', () => {
     fc.assert(
       fc.property(
         fc.constantFrom(...REGISTER_TYPE_NAMES),
@@ -178,7 +178,7 @@ describe('numbers in registers', () => {
       ),
     );
   });
-  it('floats, and the one that is no number', () => {
+  it('floats, including NaN', () => {
     // IEEE 754: 0x42f6e979 is 123.456001…
     expect(decodeRegisters([0x42f6, 0xe979], 'float32')).toBeCloseTo(123.456, 5);
     expect(decodeRegisters([0xe979, 0x42f6], 'float32', { lowWordFirst: true })).toBeCloseTo(123.456, 5);

@@ -144,7 +144,7 @@ describe('HTTP templates', () => {
     }
   });
 
-  it('enphase-envoy finds the meters in its lists, over TLS that nobody vouches for, with its token', async () => {
+  it('enphase-envoy finds the meters in its lists, with a token over self-signed TLS', async () => {
     const device = await httpDevice(
       ({ path, headers }) =>
         headers.authorization === 'Bearer eyJ.token' && path === '/production.json?details=1'
@@ -266,7 +266,7 @@ describe('Modbus templates, against modbus-serial’s server', () => {
     expect(await serve(words, 1, 'sunspec-inverter')).toEqual({ 'pv-power': 345.6, 'pv-energy': 81234567 });
   });
 
-  it('sunspec-inverter: an inverter that sleeps says "not implemented": 0, and only assumed', async () => {
+  it('sunspec-inverter: "not implemented" from a sleeping inverter is 0 W, labelled as assumed', async () => {
     const words = sunspec(
       [{ id: 101, size: 52, points: { 14: [0x8000], 15: wordsOf(0, 1), 24: wordsOf(5, 2), 26: wordsOf(3, 1) } }],
       50_000,
@@ -280,7 +280,7 @@ describe('Modbus templates, against modbus-serial’s server', () => {
     await device.stop();
   });
 
-  it('sunspec-battery reads model 802, and of 124 the charge alone', async () => {
+  it('sunspec-battery reads model 802, and only the state of charge from 124', async () => {
     const bank = sunspec(
       [
         {
@@ -299,7 +299,7 @@ describe('Modbus templates, against modbus-serial’s server', () => {
     });
   });
 
-  it('sunspec-meter reads a model that is longer than one request, and its sign can be turned', async () => {
+  it('sunspec-meter reads a model that spans several requests, and can invert its sign', async () => {
     const points = {
       18: wordsOf(-1_234, 1),
       22: wordsOf(0, 1),
@@ -319,7 +319,7 @@ describe('Modbus templates, against modbus-serial’s server', () => {
     expect((await serve(words, 1, 'sunspec-meter', { sign: -1 }))['grid-power']).toBe(1234);
   });
 
-  it('victron-gx adds the phases and its panels, and turns the battery', async () => {
+  it('victron-gx sums phases and PV inputs, and inverts the battery sign', async () => {
     const words = registers({
       808: [0, 0, 0, 500, 510, 520],
       820: [...wordsOf(-100, 1), ...wordsOf(-250, 1), ...wordsOf(30, 1)],
@@ -342,12 +342,12 @@ describe('Modbus templates, against modbus-serial’s server', () => {
     expect(await serve(night, 3, 'sma-inverter')).toEqual({ 'pv-power': 0, 'pv-energy': 12345678901 });
   });
 
-  it('sma-hybrid: half of a sum is no sum', async () => {
+  it('sma-hybrid: a sum with a missing term has no value', async () => {
     const words = registers({ 30865: wordsOf(-(2 ** 31), 2), 30867: wordsOf(640, 2) });
     expect((await serve(words, 3, 'sma-hybrid'))['grid-power']).toBe('absent');
   });
 
-  it('sma-hybrid takes export from import, and charge from discharge; one string may be missing', async () => {
+  it('sma-hybrid subtracts export from import and charge from discharge; one string may be missing', async () => {
     const words = registers({
       30773: wordsOf(2_500, 2),
       30961: wordsOf(-(2 ** 31), 2),
@@ -366,7 +366,7 @@ describe('Modbus templates, against modbus-serial’s server', () => {
   });
 });
 
-it('ships at least fourteen templates, each tested here or beside', () => {
+it('ships at least fourteen templates, each with a test', () => {
   const here = new Set([...HTTP.map(({ template }) => template), ...TESTED_ALONE]);
   expect(templateNames().filter((name) => !here.has(name))).toEqual([]);
   expect(templateNames().length).toBeGreaterThanOrEqual(14);

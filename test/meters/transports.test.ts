@@ -49,7 +49,7 @@ describe.skipIf(findMosquitto() === undefined)('MQTT, against mosquitto', () => 
     'load-power': 1779.5,
   };
 
-  it('evcc-mqtt reads what the broker has kept, and what comes later', async () => {
+  it('evcc-mqtt reads retained and later messages', async () => {
     const { port, publish } = await broker();
     await publish(SITE);
     const meter = await meterOf('evcc-mqtt', { host: '127.0.0.1', port });
@@ -58,7 +58,7 @@ describe.skipIf(findMosquitto() === undefined)('MQTT, against mosquitto', () => 
     await expect.poll(async () => said(await meter.read())['pv-power']).toBe(3900);
   });
 
-  it('is there again after the broker was restarted', async () => {
+  it('reconnects after a broker restart', async () => {
     const server = await broker();
     await server.publish(SITE);
     const meter = await meterOf('evcc-mqtt', { host: '127.0.0.1', port: server.port });
@@ -70,7 +70,7 @@ describe.skipIf(findMosquitto() === undefined)('MQTT, against mosquitto', () => 
     expect(said(await meter.read())).toEqual(VALUES);
   });
 
-  it('a message that is old counts as nothing, though the broker answers', async () => {
+  it('rejects a stale message although the broker is up', async () => {
     const { port, publish } = await broker();
     await publish(SITE);
     let nowMs = 1_000_000;
@@ -82,7 +82,7 @@ describe.skipIf(findMosquitto() === undefined)('MQTT, against mosquitto', () => 
     );
   });
 
-  it('victron-mqtt asks for its values, and takes null for a phase that there is not', async () => {
+  it('victron-mqtt sends keep-alives, and accepts null for a missing phase', async () => {
     const server = await broker();
     const { connectAsync } = (await import('mqtt')).default;
     const device = await connectAsync(`mqtt://127.0.0.1:${server.port}`);
@@ -148,12 +148,12 @@ describe.skipIf(findMosquitto() === undefined)('MQTT, against mosquitto', () => 
     });
   });
 
-  it('a broker that wants a name refuses, in words', async () => {
+  it('explains a broker’s refusal of an anonymous client', async () => {
     const { port } = await broker(['allow_anonymous false']);
     expect((await read('evcc-mqtt', { host: '127.0.0.1', port }))['grid-power']).toMatch(/^HELIO-6104 .*refused/);
   });
 
-  it('a topic that nobody publishes, and one that is no number', async () => {
+  it('a topic without messages, and one that is not a number', async () => {
     const { port, publish } = await broker();
     await publish({ t: '{"a": "twelve"}' });
     const meter = await meterOf(
@@ -198,14 +198,14 @@ describe.skipIf(findNut() === undefined)('NUT, against upsd with its dummy drive
     expect(await read('nut', { port, ups: 'attic' })).toEqual({ 'compute-power': 311, 'backup-charge': 87, mains: 0 });
   });
 
-  it('a UPS of which nothing is known yet has no outage', async () => {
+  it('a UPS with an unknown status does not report an outage', async () => {
     const { port } = kept(await nut({ ...UPS, 'ups.status': 'WAIT' }));
     expect(await read('nut', { port, ups: 'attic' })).toMatchObject({
       mains: 'HELIO-6102 UPS (Network UPS Tools): variable ups.status is "WAIT", which is not one of OL, OB.',
     });
   });
 
-  it('a name that no UPS has; a cable that is pulled; a server that is gone', async () => {
+  it('an unknown UPS name, a disconnected UPS and a stopped server', async () => {
     const server = await nut(UPS);
     cleanUps.push(() => server.stop().catch(() => undefined));
     expect(await read('nut', { port: server.port, ups: 'cellar' })).toMatchObject({
@@ -268,14 +268,14 @@ describe('Home Assistant', () => {
   const serve = async (preferences: unknown = PREFERENCES) => kept(await homeAssistant(TOKEN, STATES, preferences));
   const settings = (port: number) => ({ host: '127.0.0.1', port, token: TOKEN });
 
-  it('one question finds grid, panels, battery and charge, each in its own unit', async () => {
+  it('one request discovers grid, PV, battery power and state of charge, each in its own unit', async () => {
     const { port } = await serve();
     const { outcomes, notes } = await discoverHomeAssistant(settings(port));
     expect(said(outcomes)).toEqual(VALUES);
     expect(notes).toEqual([]);
   });
 
-  it('follows states, and “unavailable” is nothing', async () => {
+  it('follows state changes, and treats “unavailable” as no value', async () => {
     const home = await serve();
     const meter = await meterOf('home-assistant', settings(home.port));
     await meter.read();
@@ -285,7 +285,7 @@ describe('Home Assistant', () => {
     expect(said(await meter.read())['pv-power']).toBe('HELIO-6102 Home Assistant: the device reports no pv-power.');
   });
 
-  it('is there again after its connection was cut, and says when it hangs', async () => {
+  it('reconnects after a dropped connection, and times out when the server hangs', async () => {
     const home = await serve();
     const template = { ...readTemplate('home-assistant'), timeoutS: 2 };
     const meter = await openMeter(template, settings(home.port));
@@ -297,14 +297,14 @@ describe('Home Assistant', () => {
     expect(said(await meter.read())['grid-power']).toMatch(/^HELIO-6105 .*did not answer ping within 2 s/);
   });
 
-  it('refuses a token in words', async () => {
+  it('explains a rejected token', async () => {
     const { port } = await serve();
     expect((await read('home-assistant', { host: '127.0.0.1', port, token: 'old' }))['grid-power']).toMatch(
       /^HELIO-6104 .*Invalid access token/,
     );
   });
 
-  it('says what is missing in its Energy settings', async () => {
+  it('reports what is missing in the Energy settings', async () => {
     const { port } = await serve({
       energy_sources: [
         { type: 'solar', stat_energy_from: 'tibber:solar' },
@@ -322,7 +322,7 @@ describe('Home Assistant', () => {
     );
   });
 
-  it('home-assistant-entities reads those that were named, and refuses a unit that does not fit', async () => {
+  it('home-assistant-entities reads the configured entities, and rejects a wrong unit', async () => {
     const { port } = await serve();
     expect(
       await read('home-assistant-entities', {
@@ -371,7 +371,7 @@ values:
   - { quantity: grid-power, unit: W, from: { register: 11, type: int16 } }
 `;
 
-  it('a Modbus device that dies in the middle of a poll, and is back', async () => {
+  it('a Modbus device that stops and returns', async () => {
     const words = registers({ 10: wordsOf(100, 1), 11: wordsOf(-5, 1) });
     const device = await modbusDevice(words, 3);
     const meter = await meterOf(MODBUS, { port: device.port });
@@ -391,7 +391,7 @@ values:
     );
   });
 
-  it('a register that is not there concerns that value alone', async () => {
+  it('a missing register affects only its own value', async () => {
     const device = kept(await modbusDevice(registers({ 11: wordsOf(-5, 1) }), 3));
     expect(said(await (await meterOf(MODBUS, { port: device.port })).read())).toEqual({
       'pv-power': expect.stringMatching(/^HELIO-6102 .*no such register \(exception 2\)/),
@@ -458,12 +458,12 @@ values:
     expect(said(await (await meterOf(HTTP, { host: device.host })).read())['pv-power']).toMatch(message);
   });
 
-  it('HTTP: standby of an inverter is no production', async () => {
+  it('HTTP: an inverter’s standby consumption counts as 0 W', async () => {
     const device = kept(await httpDevice(() => ({ body: { p: -0.004 } })));
     expect(said(await (await meterOf(HTTP, { host: device.host })).read())).toEqual({ 'pv-power': 0 });
   });
 
-  it('HTTP: digest, as Shelly asks for it (RFC 7616), and a wrong password', async () => {
+  it('HTTP: digest authentication as Shelly uses it (RFC 7616), and a wrong password', async () => {
     const { createHash } = await import('node:crypto');
     const sha = (text: string): string => createHash('sha256').update(text).digest('hex');
     const device = kept(
@@ -484,7 +484,7 @@ values:
     );
   });
 
-  it('HTTP: a certificate that nobody vouches for is refused until its owner allows it', async () => {
+  it('HTTP: an untrusted certificate is rejected until selfSigned is set', async () => {
     const device = kept(await httpDevice(answersOf({ '/v': { p: 2 } }), true));
     const template = HTTP.replace('http://', 'https://');
     const meter = await meterOf(template, { host: device.host });
@@ -498,7 +498,7 @@ values:
     });
   });
 
-  it('whatever a server sends, a poll ends with a reason', async () => {
+  it('a poll ends with an explanation for any server response', async () => {
     // A generator of its own (LCG of Numerical Recipes), so that a failure comes again.
     let state = 17;
     const random = (below: number): number => {
@@ -531,7 +531,7 @@ values:
           expect(outcome).toMatchObject({ ok: false, problem: { code: expect.stringMatching(/^HELIO-610[125]$/) } });
   });
 
-  it('nobody there', async () => {
+  it('an unreachable device', async () => {
     const port = await freePort();
     expect((await read('nut', { port })).mains).toMatch(/^HELIO-6101 .*ECONNREFUSED/);
     expect((await read('home-assistant', { host: '127.0.0.1', port, token: 't' }))['pv-power']).toMatch(/^HELIO-6101/);

@@ -13,7 +13,7 @@ interface Fleet {
 /** Rounding. */
 const EPSILON = 1e-9;
 
-describe.each(['time', 'cost', 'carbon'] as const)('for the least %s', (goal) => {
+describe.each(['time', 'cost', 'carbon'] as const)('minimizing %s', (goal) => {
   const ask = ({ parameters, count, uplinkMbitPerS, deadlineS }: Fleet) => {
     const question: Question = {
       model: { parameters },

@@ -17,7 +17,7 @@ const asked = (parameters: number, islands: object, more: Partial<Question> = {}
 });
 
 describe('a plan', () => {
-  it('says how many of 20 islands behind 1 Gbit/s train 107 B soonest, what holds up the others, and with what all would help', () => {
+  it('finds the fastest subset of 20 islands at 1 Gbit/s for 107 B parameters, the bottleneck, and the remedy', () => {
     const question = asked(107e9, { count: 20, uplinkMbitPerS: 1_000 });
     const plan = findPlan(question)!;
     const verdict = judge(question, plan);
@@ -32,7 +32,7 @@ describe('a plan', () => {
     expect(faster.islands[0]!.usefulShare).toBeGreaterThan(0.9);
   });
 
-  it('has islands add up among each other where the coordinator’s link is the narrow place', () => {
+  it('chooses butterfly all-reduce if the coordinator’s bandwidth is the bottleneck', () => {
     const host = { ...HOST, bitsPerS: 1e9 };
     const plan = (islands: object) => findPlan(asked(1e9, { count: 16, ...islands }, { host }))!;
     const butterfly = plan({});
@@ -53,7 +53,7 @@ describe('a plan', () => {
     expect(days).toEqual(days.toSorted((a, b) => b - a));
   });
 
-  it('names the soonest where no plan meets the deadline, and that time is a deadline that can be met', () => {
+  it('returns the fastest plan if none meets the deadline, and its duration is a feasible deadline', () => {
     const within = (deadlineS: number | undefined) => {
       const question = asked(107e9, { count: 20, uplinkMbitPerS: 1_000 }, { deadlineS });
       const plan = findPlan(question)!;
@@ -73,7 +73,7 @@ describe('a plan', () => {
   it.each([
     ['they take years', { device: 'rtx-4090', hoursPerDay: 7 }],
     ['one island alone ends lower', {}],
-  ])('does not work where %s, and says which links and coordinator, or which model, would', (_, islands) => {
+  ])('is impractical where %s, and suggests faster links and host, or a smaller model', (_, islands) => {
     const question = asked(107e9, { count: 20, uplinkMbitPerS: 20, ...islands });
     const { works, remedies } = judge(question, findPlan(question)!);
     expect(works).toBe(false);
@@ -86,13 +86,13 @@ describe('a plan', () => {
     expect(remedies!.smallerModel!.parameters).toBe(10e9);
   });
 
-  it('never names a plan after which one island alone would have ended lower', () => {
+  it('never returns a plan that a single island would beat on loss', () => {
     const question = asked(107e9, { count: 20, uplinkMbitPerS: 1_000 });
     for (const { loss, calendarS, islands } of [findPlan(question)!, findSoonest(question)!])
       expect(loss).toBeLessThan(clusterLoss(107e9, islands[0]!.tokensPerS * calendarS));
   });
 
-  it('counts on no island that others reach behind links like those of homes, unless its file says so', () => {
+  it('assumes that islands on home links are unreachable unless the file says otherwise', () => {
     const home = { count: 20, device: 'rtx-4090', uplinkMbitPerS: 40, downlinkMbitPerS: 250, hoursPerDay: 7 };
     const planned = (more: object) => {
       const question = asked(1e9, { ...home, ...more });
@@ -104,37 +104,37 @@ describe('a plan', () => {
     expect(planned({ isReached: true })).toEqual(['butterfly', undefined]);
   });
 
-  it('says first that no coordinator can hold a model, where one island has to train it alone', () => {
+  it('reports the host’s memory first if it forces single-island training', () => {
     const question = asked(405e9, { count: 4 });
     const plan = findPlan(question)!;
     expect(plan.exchange.kind).toBe('alone');
     expect(judge(question, plan).allIslands!.obstacles[0]!.kind).toBe('host-memory');
   });
 
-  it('has a lone island exchange nothing', () => {
+  it('has no communication for a single island', () => {
     const plan = findPlan(asked(1e9, { count: 1 }))!;
     expect(plan).toMatchObject({ exchange: { kind: 'alone' }, bytesPerMerge: 0, hostMeanBitsPerS: 0 });
   });
 
-  it('takes the least time where nothing costs, or emits, anything', () => {
+  it('minimizes time if cost or emissions are zero', () => {
     const fastest = findPlan(asked(1e9, { count: 8 }))!.calendarS;
     const free = { count: 8, rentPerHour: 0, gCO2ePerKWh: 0 };
     for (const goal of ['cost', 'carbon'] as const)
       expect(findPlan(asked(1e9, free, { goal }))!.calendarS).toBe(fastest);
   });
 
-  it('lets nobody wait where homes have thin links', () => {
+  it('avoids waiting on slow home links', () => {
     const plan = findPlan(asked(1e8, { device: 'rtx-4090', uplinkMbitPerS: 20, downlinkMbitPerS: 100 }))!;
     expect(plan.exchange.kind).toBe('decoupled');
     expect(plan.islands[0]!.usefulShare).toBeGreaterThan(0.9);
   });
 
-  it('says that a model does not fit on the devices that were named', () => {
+  it('reports a model that does not fit on the given GPUs', () => {
     const question = asked(107e9, { devices: 8 });
     expect(judge(question, findPlan(question)!).obstacles).toContainEqual({ kind: 'memory', island: 'h100 1' });
   });
 
-  it('leaves out who emits most, where the others meet the deadline', () => {
+  it('omits the highest emitters if the others meet the deadline', () => {
     const [clean, dirty] = [
       { name: 'clean', gCO2ePerKWh: 30 },
       { name: 'dirty', gCO2ePerKWh: 700 },
@@ -146,7 +146,7 @@ describe('a plan', () => {
     expect(within(0.7 * alone.calendarS).islands.map(({ name }) => name)).toEqual(['clean', 'dirty']);
   });
 
-  it('trains until a loss, and says when none leads there', () => {
+  it('trains to a target loss, and reports an unreachable one', () => {
     const until = (loss: number) => findPlan(asked(1e9, {}, { until: { loss } }));
     expect(until(2.6)!.tokens).toBeLessThan(until(2.5)!.tokens);
     expect(until(2.5)!.loss).toBeCloseTo(2.5, 6);
@@ -161,12 +161,12 @@ describe('a plan', () => {
 });
 
 describe('an islands file', () => {
-  it('is read as the example has it', () => {
+  it('parses the example', () => {
     const islands = parseIslands(readFileSync('examples/islands.yaml', 'utf8'), 'islands.yaml');
     expect(islands.map((island, i) => groupOf(island, {}, i).count)).toEqual([2, 1, 40]);
   });
 
-  it('names what is wrong in it', () => {
+  it('reports invalid entries', () => {
     expect(() => parseIslands('islands: [{ uplinkMbitPerSec: 3 }]', 'a.yaml')).toThrow(/a\.yaml:1:.*uplinkMbitPerSec/);
     expect(() => parseIslands('islands: [{ hours: 3 }]', 'a.yaml')).toThrow(
       expect.objectContaining({ remedy: 'Did you mean hoursPerDay?' }),

@@ -31,7 +31,7 @@ describe('INTELLECT-1: 10 B on up to 14 nodes of 8 H100 (arXiv 2412.01152)', () 
   it.each([
     ['in the United States', 0.956, 2.2e9],
     ['on three continents', 0.836, 0.5e9],
-  ])('computes as much of the time as it did %s, if its links had a plausible rate', (_, published, bitsPerS) => {
+  ])('matches the reported compute utilization %s, at a plausible bandwidth', (_, published, bitsPerS) => {
     // What the report's nodes measured between them is not known to us: rates are fitted, and have to be what such links have.
     const stepS = (128 * 8_192 * flopPerToken(model)) / (8 * 989e12 * 0.433);
     const exchange = { kind: 'rounds', fragments: 1, codec: 'int8' } as const;
@@ -67,7 +67,7 @@ describe('DiLoCoX: 107 B over 1 Gbit/s (arXiv 2506.21263, table 1)', () => {
 });
 
 describe('Decoupled DiLoCo: 198 → 0.84 Gbit/s between 8 data centers (arXiv 2604.21428)', () => {
-  it('needs so much less where 90 % of the time is to be spent computing', () => {
+  it('reproduces the bandwidth reduction at 90 % compute utilization', () => {
     const [fragments, innerSteps, stepS] = [24, 24, 1];
     // That 90 % are meant is our reading: it is what makes the two figures fit.
     const waitedS = stepS / 9;
@@ -88,7 +88,7 @@ describe('our own islands behind 20 Mbit/s and 80 ms (`npm run bench link`, docs
   it.each([
     ['rounds', 40, { kind: 'rounds', fragments: 1, codec: 'int4' }, 0.815, 0.03],
     ['data-parallel', 1, { kind: 'rounds', fragments: 1, codec: 'f32' }, 0.019, 0.003],
-  ] as const)('%s compute as long as was measured, within 3 points', (_, innerSteps, exchange, measured, off) => {
+  ] as const)('%s match the measured goodput within 3 points', (_, innerSteps, exchange, measured, off) => {
     const { allS } = exchangeTime(parameters, 2, exchange, link, BOUNDLESS);
     expect(Math.abs(usefulShare(exchange, innerSteps, stepS, allS) - measured)).toBeLessThan(off);
   });

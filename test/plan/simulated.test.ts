@@ -52,19 +52,19 @@ function simulated(plan: FoundPlan, { model: { parameters }, groups }: Question,
   return mergedTokens / ((endedMs - islands[0]!.beganMs) / 1_000);
 }
 
-describe('a plan beside its simulation', () => {
+describe('a plan compared with its simulation', () => {
   it.each([
     [1e9, 100],
     [1e10, 1_000],
     [1.07e11, 1_000],
-  ])('merges as many tokens a second, in rounds: %d parameters behind %d Mbit/s', (parameters, upMbit) => {
+  ])('predicts the merged tokens per second in rounds: %d parameters behind %d Mbit/s', (parameters, upMbit) => {
     const asked = question(parameters, upMbit);
     const plan = planWith(asked, asked.groups, { kind: 'rounds', fragments: 1, codec: 'int4' }, 1)!;
     const found = simulated(plan, asked, STRATEGIES.fedavg({ islands: ISLANDS, steps: 1_000, inner: 'muon' }));
     expect(found / (plan.tokens / plan.calendarS)).toBeCloseTo(1, 1);
   });
 
-  it.each(['star', 'butterfly'] as const)('has an exchange take as long, within a tenth: %s', (topology) => {
+  it.each(['star', 'butterfly'] as const)('predicts the exchange time within 10 %: %s', (topology) => {
     const [parameters, mbitPerS] = [1e9, 100];
     const asked = question(parameters, mbitPerS);
     const host = { bitsPerS: mbitPerS * MBIT, numbersPerS: NUMBERS_PER_S };

@@ -23,13 +23,13 @@ const machinesW = fleet.homes.reduce((sum, { machineW }) => sum + machineW, 0);
 const jobOf = (hours: number) => ({ tokens: machinesW * hours * TOKENS_PER_WH, tokensPerWh: TOKENS_PER_WH });
 
 describe('a simulated fleet', () => {
-  it('is the same for the same seed, and another for another', () => {
+  it('is deterministic for a seed, and differs between seeds', () => {
     const [again, other] = [7, 8].map((seed) => drawFleet({ homesPerZone: 1, seed, startMs: START_MS }));
     expect(again!.homes).toEqual(fleet.homes);
     expect(other!.homes[0]!.pvW).not.toEqual(fleet.homes[0]!.pvW);
   });
 
-  it('has the sums of the accounting that islands keep', () => {
+  it('matches the totals of the energy accounting', () => {
     const home = fleet.homes.find(({ home: { battery } }) => battery.capacityWh > 0)!;
     const alone: Fleet = { ...fleet, homes: [home] };
     const hours = 24 * 40;
@@ -82,7 +82,7 @@ describe('a simulated fleet', () => {
     expect((books.pvWh + books.batteryWh + books.gridWh) / computeWh).toBeCloseTo(1, 9);
   });
 
-  it('causes less by our plan and policy than by greed, in no more time, and meets its deadline', () => {
+  it('has lower counterfactual emissions with our strategy than with the greedy one, in no more time, and meets its deadline', () => {
     const job = jobOf(YEAR_HOURS / 8);
     const deadlineHours = YEAR_HOURS / 4;
     const greedy = runFleet(fleet, job, greedyGreen(0.5));
@@ -92,12 +92,12 @@ describe('a simulated fleet', () => {
     expect(ours.books.counterfactualG).toBeLessThan(0.9 * greedy.books.counterfactualG);
   });
 
-  it('takes from no neighbour by the default policy: hardly any import that would not have been', () => {
+  it('causes almost no extra grid import under the default policy', () => {
     const { books, computeWh } = runFleet(fleet, jobOf(100), sunOnly());
     expect(books.extraImportWh / computeWh).toBeLessThan(0.01);
   });
 
-  it('says so when nothing is ever trained', () => {
+  it('throws if the job never finishes', () => {
     const idle: Strategy = { ...alwaysOn(), ask: (_, askW) => askW.fill(0) };
     expect(() => runFleet({ ...fleet, homes: fleet.homes.slice(0, 1) }, jobOf(1), idle)).toThrow(
       /tokens are left after 20 years/,

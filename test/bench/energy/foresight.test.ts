@@ -21,8 +21,8 @@ const homeOf = (battery: Home['battery'], pvW: (hour: number) => number): FleetH
 });
 const fleetOf = (home: FleetHome): Fleet => ({ startMs: 0, homes: [home], zones: [zone] });
 
-describe('the least that training can cause', () => {
-  it('is that of the cleanest hours, in a home without sun and battery', () => {
+describe('the lower bound on counterfactual emissions', () => {
+  it('equals the cleanest hours in a home without PV or battery', () => {
     const fleet = fleetOf(homeOf(NO_BATTERY, () => 0));
     const [half, more] = [leastPossibleG(fleet, 0.5), leastPossibleG(fleet, 0.75)];
     // 4,380 hours of 200 W at 100 g/kWh; beyond them each costs 500.
@@ -30,7 +30,7 @@ describe('the least that training can cause', () => {
     expect(more / (87_600 + 219_000)).toBeCloseTo(1, 2);
   });
 
-  it('is beaten by no strategy, with a battery as well', () => {
+  it('is not beaten by any strategy, also with a battery', () => {
     const fleet = fleetOf(homeOf(batteryOf(4_000, 2_000, 2_000, 0.9), (hour) => (hour > 7 && hour < 16 ? 1_000 : 0)));
     const job = { tokens: 0.5 * 200 * YEAR_HOURS, tokensPerWh: 1 };
     const greedy = runFleet(fleet, job, greedyGreen(0.5));

@@ -19,7 +19,7 @@ import { exampleDay, GRID, HOME, inputOf } from './example.ts';
 
 const MARGINAL: MarginalIntensity = { kind: 'marginal', gPerKWh: 600, zone: 'XX', origin: GRID.origin };
 
-test('compute on the surplus robs the evening: the two books differ', () => {
+test('training on the surplus causes evening import, so attributional and counterfactual emissions differ', () => {
   const report = reportOf(exampleDay(HOME, 2000));
   expect(report.computeWh).toEqual({ pv: 1000, battery: 0, grid: 0, unallocated: 0 });
   expect(report.totalG).toBeCloseTo(41);
@@ -30,13 +30,13 @@ test('compute on the surplus robs the evening: the two books differ', () => {
   expect(report.counterfactual.storedDebtWh).toBeCloseTo(0);
 });
 
-test('what would have been thrown away causes nothing, and is said', () => {
+test('otherwise curtailed energy causes no emissions, and is reported', () => {
   const report = reportOf(exampleDay({ ...HOME, exportLimitW: 0 }, 10_000));
   expect(report.counterfactual).toMatchObject({ usedSpillWh: 1000, extraImportWh: 0, averageG: 0 });
   expect(report.totalG).toBeCloseTo(41);
 });
 
-test('what would have been exported causes no import, and what others make instead stands apart', () => {
+test('lost feed-in causes no import, and its marginal emissions are reported separately', () => {
   const done = accountInterval(
     HOME,
     openAccount(10_000, GRID),
@@ -64,7 +64,7 @@ test('the numbers of the worked example in the docs are these', () => {
   expect(text).toContain(said(spill.counterfactual.averageG, 'g'));
 });
 
-test('the battery gives what it was charged with, losses included', () => {
+test('battery discharge has the intensity of the charging mix, including losses', () => {
   const empty = { ...HOME, reserveWh: 0 };
   let account = openAccount(0, GRID);
   account = accountInterval(empty, account, inputOf(0, { pvW: 4000 })).account; // 1000 Wh at 41 g
@@ -74,14 +74,14 @@ test('the battery gives what it was charged with, losses included', () => {
   expect(record.batteryGPerKWh).toBeCloseTo((41 + 400) / 2 / 0.81);
 });
 
-test('market-based is by contract, and apart', () => {
+test('market-based emissions use the contract intensity, and are reported separately', () => {
   const contract = { kind: 'contract', gPerKWh: 10, zone: 'XX', origin: GRID.origin } as const;
   const { record } = accountInterval(HOME, openAccount(2000, GRID), inputOf(0, { computeW: 4000 }, { contract }));
   expect(totalOf(record.attributionalG)).toBe(400);
   expect(record.marketG).toBe(10);
 });
 
-test('a coordinator has the grid alone', () => {
+test('a coordinator uses only grid energy', () => {
   const { record } = accountInterval(
     GRID_ONLY,
     openAccount(0, GRID),
@@ -91,7 +91,7 @@ test('a coordinator has the grid alone', () => {
   expect(record.counterfactual.averageG).toBe(8);
 });
 
-test('what the machine drew and no source explains is unallocated, and counts as grid', () => {
+test('unexplained consumption is unallocated, and counts as grid energy', () => {
   const { record } = accountInterval(
     { ...HOME, importLimitW: 1000 },
     openAccount(2000, GRID),
@@ -102,7 +102,7 @@ test('what the machine drew and no source explains is unallocated, and counts as
   expect(record.counterfactual.averageG).toBe(400);
 });
 
-test('meters divide the energy where a home has them, and the charge that they say holds', () => {
+test('home meters determine the split by source and the state of charge', () => {
   const measured = { pvWh: 500, importWh: 100, exportWh: 50, chargeWh: 150, dischargeWh: 0 };
   const { record, account } = accountInterval(
     HOME,
@@ -115,7 +115,7 @@ test('meters divide the energy where a home has them, and the charge that they s
   expect(account.shadow.energyWh).toBeCloseTo(4000 + 0.9 * 400);
 });
 
-test('the shadow keeps its distance when the meter corrects the battery', () => {
+test('the counterfactual battery keeps its offset when a meter corrects the state of charge', () => {
   const first = accountInterval(HOME, openAccount(5000, GRID), inputOf(0, { pvW: 2000, computeW: 2000 }));
   expect(first.record.counterfactual.storedDebtWh).toBeCloseTo(450);
   const second = accountInterval(HOME, first.account, inputOf(1, {}, { measuredBatteryWh: 4500 }));
@@ -129,7 +129,7 @@ const steps = fc.array(
 );
 const share = fc.double({ min: 0, max: 1, noNaN: true });
 
-test('sums equal the meter, both books add up, and grams of the battery are neither made nor lost', () => {
+test('totals equal the meter, both accounts balance, and stored carbon is conserved', () => {
   fc.assert(
     fc.property(share, share, fc.constantFrom(0, 500, Infinity), steps, (start, reserve, exportLimitW, all) => {
       const home = { ...HOME, battery: batteryOf(6400, 5000, 4000, 0.9), reserveWh: 6400 * reserve, exportLimitW };

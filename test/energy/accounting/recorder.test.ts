@@ -37,7 +37,7 @@ function minutes() {
   return { records, direct };
 }
 
-test('minutes become quarters of an hour, and nothing is lost on the way', () => {
+test('aggregates minutes into 15-minute records without loss', () => {
   const { records, direct } = minutes();
   expect(records).toHaveLength(24);
   for (const [i, record] of records.entries()) {
@@ -79,7 +79,7 @@ test.each([
   expect(records.map(({ average }) => average)).toEqual([GRID, words.average]);
 });
 
-test('tokens that nobody counted make a record that says so', () => {
+test('uncounted tokens are recorded as null', () => {
   const records: EnergyInterval[] = [];
   const account = openAccount(5000, GRID);
   const recorder = new IntervalRecorder(HOME.battery, account.stored, (record) => records.push(record));

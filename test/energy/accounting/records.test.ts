@@ -33,7 +33,7 @@ test('a record whose origin names eight GPUs is readable', () => {
   expect(readInterval(line, 'line 1').energyOrigin.method).toBe(method.slice(0, 300));
 });
 
-test('an average does not go where a marginal belongs', () => {
+test('an average intensity is not accepted as a marginal one', () => {
   const marginal: MarginalIntensity = { kind: 'marginal', gPerKWh: 1, zone: 'XX', origin: GRID.origin };
   // @ts-expect-error the compiler keeps them apart
   averageG(1, marginal);
@@ -72,13 +72,13 @@ test.each([
   expect(error.what).toContain(what);
 });
 
-test('a record is one line, and the same again', () => {
+test('a record round-trips through one line', () => {
   const line = intervalLine(FIRST!);
   expect(line.trimEnd()).not.toContain('\n');
   expect(readInterval(line, 'x')).toEqual(FIRST);
 });
 
-test('a report knows zones, hours and the share of each quality, and is as good as its worst part', () => {
+test('a report has subtotals by zone, hour and quality, and the lowest quality of its records', () => {
   const assumed = { quality: 'assumed', method: 'nobody measured' } as const;
   const account = openAccount(2000, GRID);
   const good = accountInterval(HOME, account, inputOf(0, { computeW: 300 }));
@@ -108,7 +108,7 @@ test('an empty report has no quality', () => {
   expect(reportOf([])).toMatchObject({ quality: null, totalWh: 0 });
 });
 
-test('a counter gives what lies between two readings', () => {
+test('a counter yields the energy between two readings', () => {
   expect(energyBetween({ atMs: 0, wh: 100 }, { atMs: 900_000, wh: 180 }, 400)).toBe(80);
 });
 
@@ -123,7 +123,7 @@ test.each([
   expect(error.what).toContain(what);
 });
 
-test('meters of a home: what they do not explain is unallocated', () => {
+test('energy that the home meters do not explain is unallocated', () => {
   const none = { pvWh: 0, importWh: 0, exportWh: 0, chargeWh: 0, dischargeWh: 0 };
   expect(splitMeasured({ ...none, importWh: 60 }, 100)).toMatchObject({
     gridWh: 60,

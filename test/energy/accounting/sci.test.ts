@@ -18,7 +18,7 @@ test('SCI is (O + M) per R', () => {
   expect(softwareCarbonIntensity(90, 10, 1e9, 'training token').gPerUnit).toBe(1e-7);
 });
 
-test('the provider score counts failed runs, and says by which tokens it divides', () => {
+test('the provider score includes failed runs, and names its denominator', () => {
   const score = providerScore([
     { operationalG: 70, embodiedG: 10, tokens: 800, inModel: true },
     { operationalG: 15, embodiedG: 5, tokens: 200, inModel: false },
@@ -27,7 +27,7 @@ test('the provider score counts failed runs, and says by which tokens it divides
   expect(score.effective).toMatchObject({ gPerUnit: 0.125, unit: 'training token of the published model' });
 });
 
-test('what cannot be is refused', () => {
+test('invalid input is rejected', () => {
   const hour = { totalG: 1, lifeHours: 1, reservedHours: 1, share: 1 };
   expect(() => embodiedG({ ...hour, reservedHours: 2 })).toThrow('2 of 1 hours');
   expect(() => embodiedG({ ...hour, totalG: -1 })).toThrow('-1 g');
@@ -35,11 +35,11 @@ test('what cannot be is refused', () => {
   expect(() => networkEnergy(-1, SUSTAINABLE_WEB_DESIGN)).toThrow('-1 bytes');
 });
 
-test('the network is counted by an assumption that is named', () => {
+test('network energy names its assumption', () => {
   expect(networkEnergy(2e9, SUSTAINABLE_WEB_DESIGN)).toMatchObject({ wh: 118, origin: { quality: 'assumed' } });
   expect(networkEnergy(2e9, SUSTAINABLE_WEB_DESIGN).origin.method).toContain('59 Wh/GB: Sustainable Web Design');
 });
 
-test('pounds a MWh become grams a kWh', () => {
+test('converts lb/MWh to g/kWh', () => {
   expect(gPerKWhFromPoundsPerMWh(1000)).toBeCloseTo(453.592);
 });

@@ -8,25 +8,28 @@ const TO = Date.UTC(2025, 0, 1);
 const mean = (values: ArrayLike<number>): number => Array.from(values).reduce((a, b) => a + b, 0) / values.length;
 
 describe('a synthetic grid zone', () => {
-  it.each(ZONES.map((zone) => [zone.name, zone] as const))('%s has mean, swing and range of its 2024', (_, zone) => {
-    const means: number[] = [];
-    const swings: number[] = [];
-    for (const seed of [1, 2, 3, 4, 5, 6]) {
-      const { values } = syntheticGrid(zone, seed, FROM, TO).averageG;
-      means.push(mean(values));
-      for (let d = 0; d + 24 <= values.length; d += 24) {
-        const day = values.subarray(d, d + 24);
-        swings.push(Math.max(...day) - Math.min(...day));
+  it.each(ZONES.map((zone) => [zone.name, zone] as const))(
+    '%s matches the mean, daily swing and range of 2024',
+    (_, zone) => {
+      const means: number[] = [];
+      const swings: number[] = [];
+      for (const seed of [1, 2, 3, 4, 5, 6]) {
+        const { values } = syntheticGrid(zone, seed, FROM, TO).averageG;
+        means.push(mean(values));
+        for (let d = 0; d + 24 <= values.length; d += 24) {
+          const day = values.subarray(d, d + 24);
+          swings.push(Math.max(...day) - Math.min(...day));
+        }
+        expect(Math.min(...values)).toBeGreaterThanOrEqual(zone.leastG);
+        expect(Math.max(...values)).toBeLessThanOrEqual(zone.mostG);
       }
-      expect(Math.min(...values)).toBeGreaterThanOrEqual(zone.leastG);
-      expect(Math.max(...values)).toBeLessThanOrEqual(zone.mostG);
-    }
-    // Weeks of wind make years differ: the mean of six is compared.
-    expect(Math.abs(mean(means) / zone.meanG - 1)).toBeLessThan(0.05);
-    expect(Math.abs(mean(swings) / zone.dailySwingG - 1)).toBeLessThan(0.15);
-  });
+      // Weeks of wind make years differ: the mean of six is compared.
+      expect(Math.abs(mean(means) / zone.meanG - 1)).toBeLessThan(0.05);
+      expect(Math.abs(mean(swings) / zone.dailySwingG - 1)).toBeLessThan(0.15);
+    },
+  );
 
-  it('gives an hour the same value whichever hours are asked for', () => {
+  it('gives an hour the same value regardless of the requested range', () => {
     const zone = zoneOf('DE')!;
     const year = syntheticGrid(zone, 7, FROM, TO).averageG.values;
     const from = 5000;
@@ -45,19 +48,19 @@ describe('a synthetic grid zone', () => {
     expect(relative('US-NY-NYIS', 1)).not.toEqual(relative('US-MIDA-PJM', 1));
   });
 
-  it('keeps marginal intensity apart, and says that both are not measured', () => {
+  it('separates marginal from average intensity, and labels neither as measured', () => {
     const { averageG, marginalG } = syntheticGrid(zoneOf('GB')!, 1, FROM, TO);
     expect(averageG.origin.quality).toBe('modelled');
     expect(marginalG.origin.quality).toBe('assumed');
     expect(mean(marginalG.values)).toBeGreaterThan(mean(averageG.values));
   });
 
-  it('knows no zone by a neighbour’s name', () => {
+  it('does not fall back to a neighboring zone', () => {
     expect(zoneOf('FR')).toBeUndefined();
   });
 });
 
-describe('a forecast of it', () => {
+describe('a synthetic forecast', () => {
   const truth = syntheticGrid(zoneOf('GB')!, 3, FROM, TO).averageG;
   const forecasts = Array.from({ length: 360 }, (_, day) =>
     forecastFrom(truth, { issuedMs: FROM + day * 24 * HOUR_MS, hours: 24, error: FORECAST_ERRORS.intensity, seed: 5 }),
@@ -70,13 +73,13 @@ describe('a forecast of it', () => {
   const share = (i: number) =>
     at(i).reduce((sum, f) => sum + Math.abs(f.mid - f.truth), 0) / at(i).reduce((sum, f) => sum + f.truth, 0);
 
-  it('is as wrong as measured in its first hour, and as assumed a day ahead', () => {
+  it('has the measured error in the first hour and the assumed error a day ahead', () => {
     expect(share(0)).toBeCloseTo(0.106, 1);
     expect(Math.abs(share(0) / 0.106 - 1)).toBeLessThan(0.15);
     expect(Math.abs(share(23) / (0.225 * Math.sqrt(2 / Math.PI)) - 1)).toBeLessThan(0.15);
   });
 
-  it('holds four of five truths in its band', () => {
+  it('covers 80 % of the actual values with its interval', () => {
     const all = [0, 6, 12, 23].flatMap(at);
     const within = all.filter((f) => f.low <= f.truth && f.truth <= f.high).length / all.length;
     expect(within).toBeGreaterThan(0.75);

@@ -8,8 +8,8 @@ const FREIBURG = { latitudeDeg: 48, longitudeDeg: 7.85, altitudeM: 278 };
 const SYDNEY = { latitudeDeg: -33.9, longitudeDeg: 151.2, altitudeM: 20 };
 const mean = (values: ArrayLike<number>): number => Array.from(values).reduce((a, b) => a + b, 0) / values.length;
 
-describe('a synthetic sky', () => {
-  it.each(Object.keys(CLIMATES) as Climate[])('%s lets through what its climate says', (climate) => {
+describe('synthetic weather', () => {
+  it.each(Object.keys(CLIMATES) as Climate[])('%s has the mean clear-sky index of its climate', (climate) => {
     const skies = [1, 2, 3].map((seed) => syntheticSky(FREIBURG, { climate, seed }, FROM, TO));
     const factor = mean(skies.map((sky) => mean(sky.cloudFactor.values)));
     expect(Math.abs(factor - CLIMATES[climate].cloudFactor)).toBeLessThan(0.02);
@@ -28,7 +28,7 @@ describe('a synthetic sky', () => {
     expect(monthOf(SYDNEY, 0)).toBeGreaterThan(monthOf(SYDNEY, 6) + 5);
   });
 
-  it('is the same for whoever asks, and another over another place', () => {
+  it('is deterministic for a location, and differs between locations', () => {
     const year = syntheticSky(FREIBURG, { climate: 'continental', seed: 4 }, FROM, TO);
     const hour = syntheticSky(FREIBURG, { climate: 'continental', seed: 4 }, FROM + 99 * HOUR_MS, FROM + 100 * HOUR_MS);
     expect(hour.cloudFactor.values[0]).toBe(year.cloudFactor.values[99]);
@@ -36,7 +36,7 @@ describe('a synthetic sky', () => {
     expect(other.cloudFactor.values[99]).not.toBe(year.cloudFactor.values[99]);
   });
 
-  it('gives weather that panels take, dark at night, and none where it is not known', () => {
+  it('is valid input for the PV model, dark at night, and undefined outside its range', () => {
     const sky = syntheticSky(FREIBURG, { climate: 'oceanic', seed: 2 }, FROM, TO);
     expect(weatherUnder(sky, FREIBURG, Date.UTC(2025, 5, 21, 0))!.ghiWPerM2).toBe(0);
     expect(weatherUnder(sky, FREIBURG, Date.UTC(2025, 5, 21, 11))!.ghiWPerM2).toBeGreaterThan(50);

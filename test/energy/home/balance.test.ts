@@ -49,7 +49,7 @@ test('the battery comes before compute when the policy says so', () => {
   expect(after(10_000, { ...step, computeMayUse: sunOnly })).toMatchObject({ pvToBatteryWh: 0, pvToComputeWh: 500 });
 });
 
-test('what a battery would hand on in the same moment goes past it', () => {
+test('energy bypasses the battery instead of charging and discharging it at once', () => {
   const flows = after(5000, {
     pvW: 2000,
     computeW: 500,
@@ -75,7 +75,7 @@ test('compute takes only what the policy allows', () => {
   });
 });
 
-test('with the grid there, the reserve is kept by importing', () => {
+test('grid import protects the reserve', () => {
   const flows = after(2300, { loadW: 1000, computeW: 500 });
   expect(flows.energyWh).toBeCloseTo(2000);
   expect(flows.batteryToLoadWh).toBeCloseTo(270);
@@ -83,7 +83,7 @@ test('with the grid there, the reserve is kept by importing', () => {
   expect(flows.gridToLoadWh).toBeCloseTo(730);
 });
 
-test('a reserve that was raised above the charge is neither taken from nor filled by itself', () => {
+test('a reserve above the state of charge is neither discharged nor charged from the grid', () => {
   expect(after(3000, { loadW: 1000 }, { reserveWh: 6000 })).toMatchObject({ gridToLoadWh: 1000, storedWh: 0 });
   expect(after(3000, { loadW: 1000, gridChargeW: 2000 }, { reserveWh: 6000 })).toMatchObject({
     gridToLoadWh: 1000,
@@ -92,7 +92,7 @@ test('a reserve that was raised above the charge is neither taken from nor fille
   });
 });
 
-test('what may not be exported is curtailed, and named', () => {
+test('surplus above the feed-in limit is reported as curtailed', () => {
   expect(after(10_000, { pvW: 4000 }, { exportLimitW: 1500 })).toMatchObject({ pvToGridWh: 1500, curtailedWh: 2500 });
 });
 
@@ -127,7 +127,7 @@ test('grid lost: compute stops at the reserve, the household drains it, the home
   });
 });
 
-test('an islanded home without room curtails', () => {
+test('an off-grid home with a full battery curtails', () => {
   expect(after(10_000, { pvW: 3000, gridConnected: false })).toMatchObject({ pvToGridWh: 0, curtailedWh: 3000 });
 });
 
@@ -156,7 +156,7 @@ const step = fc.record({
   gridConnected: fc.boolean(),
 });
 
-test('every watt-hour has a place, in any home and step', () => {
+test('energy is conserved in any home and step', () => {
   const worst = { residual: 0 };
   fc.assert(
     fc.property(

@@ -6,7 +6,7 @@ const folder = process.env.HELIOTROPE_ENERGY_DATA;
 /** The same homes, battery and rules gave an independent simulation these; it was rounded to whole numbers. */
 describe.skipIf(folder === undefined)('fifteen real homes over a year (HELIOTROPE_ENERGY_DATA)', () => {
   const cases = SETTINGS.flatMap((setting) => RULES.map((rule) => [setting.words, rule, setting] as const));
-  test.each(cases)('%s, %s: what compute imports more, and what that emits', (_, rule, setting) => {
+  test.each(cases)('%s, %s: extra grid import caused by compute, and its emissions', (_, rule, setting) => {
     const { duty, extraImport, counterfactualGPerKWh, attributionalGPerKWh, report } = outcomeOf(
       readCity(folder!),
       setting,

@@ -33,7 +33,7 @@ const refusal = (act: () => unknown): HelioError => {
   throw new Error('nothing was refused');
 };
 
-test('a round trip loses the same each way', () => {
+test('round-trip losses are split equally between charge and discharge', () => {
   expect(BATTERY).toMatchObject({ chargeEfficiency: 0.9, dischargeEfficiency: 0.9 });
 });
 
@@ -46,7 +46,7 @@ test('the reserve is the larger of what the owner wants and what an outage needs
   expect(reserveWh(NO_BATTERY, { minimumShare: 0.2, outageHours: 8, baseLoadW: 450 })).toBe(0);
 });
 
-test('tells how long the battery carries a load', () => {
+test('computes how long the battery can supply a load', () => {
   expect(hoursLeft(BATTERY, 6000, 2000, 450)).toBe(8);
   expect(hoursLeft(BATTERY, 1000, 2000, 450)).toBe(0);
   expect(hoursLeft(BATTERY, 6000, 0, 0)).toBe(Infinity);
@@ -118,7 +118,7 @@ test.each([
   expect(error.remedy).not.toBe('');
 });
 
-test('the loop over a year gives what single steps give', () => {
+test('the simulation loop matches single steps', () => {
   const pvW = Float64Array.from({ length: 96 }, (_, i) => Math.max(0, 4000 * Math.sin(((i - 24) / 48) * Math.PI)));
   const loadW = Float64Array.from({ length: 96 }, (_, i) => 300 + 50 * (i % 7));
   const computeOf = (_: number, pv: number, load: number) => (pv - load >= 350 ? 350 : 100);

@@ -58,8 +58,8 @@ const surplus =
     return siteOf({ computeW, gridW: computeW - leftW }, change);
   };
 
-describe('with the sun alone', () => {
-  it('starts when there was enough for a minute, and says so before with a countdown', () => {
+describe('mode sun', () => {
+  it('starts after a minute of surplus, and shows a countdown until then', () => {
     const home = new Controller();
     expect(home.decide(surplus(300)(0)).standing).toMatchObject({ state: 'away', reason: 'starts-soon' });
     home.nowMs += 15_000;
@@ -71,7 +71,7 @@ describe('with the sun alone', () => {
     expect(home.decide(surplus(300)(0))).toMatchObject({ standing: { state: 'training' }, powerW: 250 });
   });
 
-  it('waits for a surplus that is too small, with what it needs and when the sun is expected', () => {
+  it('waits on a small surplus, and reports the required power and the expected start', () => {
     const home = new Controller();
     const at = (i: number) => (i >= 7 ? 900 : 100);
     const mid = seriesOf(
@@ -89,20 +89,20 @@ describe('with the sun alone', () => {
     });
   });
 
-  it('is not expected to start now, where the forecast has what the sky does not', () => {
+  it('does not predict an immediate start when the forecast exceeds the measured surplus', () => {
     const home = new Controller();
     const mid = seriesOf(NOON, 30 * MINUTE, Array<number>(20).fill(900), { quality: 'modelled', method: 'test' });
     home.forecast = { pvW: { low: mid, mid, high: mid } };
     expect(home.decide(surplus(0)(0)).standing.next?.atS).toBe((NOON + 30 * MINUTE) / 1000);
   });
 
-  it('draws no more than there is, and never less than the machine needs', () => {
+  it('draws at most the surplus, and at least the minimum training power', () => {
     const home = new Controller();
     const powers = [180, 900, 130].map((leftW) => home.for(2 * MINUTE, surplus(leftW)).powerW);
     expect(powers).toEqual([180, 250, 150]);
   });
 
-  it('starts with less where the owner lets a share come from the grid', () => {
+  it('starts on a smaller surplus when a grid share is allowed', () => {
     expect(new Controller().for(2 * MINUTE, surplus(110)).powerW).toBe(0);
     const shared = new Controller({ gridSharePercent: 40 });
     expect(shared.for(2 * MINUTE, surplus(110)).powerW).toBeCloseTo(110 / 0.6);
@@ -110,7 +110,7 @@ describe('with the sun alone', () => {
     expect(limited.for(2 * MINUTE, surplus(110, { intensityGPerKWh: 300 })).powerW).toBe(0);
   });
 
-  it('lets a cloud and a kettle pass, and stops when they have taken too much', () => {
+  it('tolerates a cloud or a load spike, and stops beyond the import tolerance', () => {
     const home = new Controller();
     home.for(12 * MINUTE, surplus(400));
     // A kettle: 2 kW for three minutes are far beyond 15 Wh; half a minute of it is not.
@@ -121,7 +121,7 @@ describe('with the sun alone', () => {
     expect(home.last!.standing.state).toBe('away');
   });
 
-  it('on a day of clouds starts twice an hour at most, and takes little from the grid', () => {
+  it('starts at most twice an hour on a cloudy day, with little grid import', () => {
     for (const seed of [1, 2, 3, 4, 5]) {
       const random = seededRandom(seed);
       const home = new Controller();
@@ -155,7 +155,7 @@ describe('with the sun alone', () => {
     }
   });
 
-  it('leaves to the battery what fills it, until it is full', () => {
+  it('gives the battery priority until it is full', () => {
     const charging = (percent: number) => siteOf({ gridW: 0, batteryW: -800 }, { batteryPercent: percent });
     const home = new Controller();
     expect(home.decide(charging(50)).standing.reason).toBe('no-sun');
@@ -165,11 +165,11 @@ describe('with the sun alone', () => {
     expect(second.decide(charging(50)).standing.reason).toBe('starts-soon');
   });
 
-  it('takes first what the inverter would throw away', () => {
+  it('uses curtailed power first', () => {
     expect(new Controller().decide(siteOf({ gridW: 40, curtailedW: 500 })).standing.reason).toBe('starts-soon');
   });
 
-  it('does not take a silent meter for a dark sky', () => {
+  it('does not treat a missing reading as zero surplus', () => {
     const home = new Controller();
     home.for(12 * MINUTE, surplus(400));
     home.decide(siteOf({}, { silentMeter: { name: 'grid', sinceMs: home.nowMs - 5_000 } }));
@@ -179,11 +179,11 @@ describe('with the sun alone', () => {
   });
 });
 
-describe('with sun and battery', () => {
+describe('mode sun-and-battery', () => {
   const at = (percent: number) => (trainsW: number) =>
     siteOf({ gridW: 0, batteryW: Math.max(40, trainsW) }, { batteryPercent: percent, reservePercent: 20 });
 
-  it('starts above one level and stops below a lower one', () => {
+  it('starts and stops with hysteresis on the state of charge', () => {
     const home = new Controller({ mode: 'sun-and-battery' });
     expect(home.for(30 * MINUTE, at(55)).powerW).toBe(0);
     expect(home.for(2 * MINUTE, at(61)).powerW).toBe(250);
@@ -191,7 +191,7 @@ describe('with sun and battery', () => {
     expect(home.for(30 * MINUTE, at(29)).powerW).toBe(0);
   });
 
-  it('never goes into the reserve, wherever the levels are', () => {
+  it('never uses the reserve, whatever the thresholds', () => {
     fc.assert(
       fc.property(fc.nat(100), fc.integer({ min: 1, max: 100 }), fc.nat(99), (reservePercent, start, stop) => {
         fc.pre(stop < start);
@@ -215,11 +215,11 @@ describe('with sun and battery', () => {
   });
 });
 
-describe('a signal from outside', () => {
+describe('a grid signal', () => {
   const always = (): Controller => new Controller({ mode: 'always' });
   const signal = (limitW: number, of?: 'home') => [{ from: 'The grid operator', limitW, untilMs: NOON + HOUR, of }];
 
-  it('that dims is named while it trains', () => {
+  it('is named while it limits training power', () => {
     const { standing, powerW } = always().decide(siteOf({}, { signals: signal(200) }));
     expect([powerW, standing.reason, standing.next!.what]).toEqual([
       200,
@@ -230,7 +230,7 @@ describe('a signal from outside', () => {
     expect(always().decide(siteOf({}, { signals: signal(900) })).standing.reason).toBe('at-work');
   });
 
-  it('of the whole home leaves what the rest of it does not take', () => {
+  it('for the whole home allows what the other loads leave', () => {
     const home = always();
     home.memory = { ...home.memory, isOn: true };
     const taking = (gridW: number, computeW: number) => siteOf({ gridW, computeW }, { signals: signal(2_000, 'home') });
@@ -249,11 +249,11 @@ describe('a signal from outside', () => {
   });
 });
 
-describe('cars that charge with the sun come first', () => {
+describe('solar-charging vehicles have priority', () => {
   const eager: Partial<Policy> = { startDelayS: 0, minOffMinutes: 0 };
   const garage = { name: 'Garage', leastW: 1_380, moreW: 3_680 };
 
-  it('one that charges takes what there is, and is named', () => {
+  it('a charging vehicle takes the surplus, and is named', () => {
     const vehicles = [{ ...garage, leastW: 0, moreW: 920 }];
     const { standing, powerW } = new Controller(eager).decide(surplus(700, { vehicles })(0));
     expect([powerW, standing.reason]).toEqual([0, 'no-sun']);
@@ -262,7 +262,7 @@ describe('cars that charge with the sun come first', () => {
     expect(new Controller(eager).decide(surplus(1_120, { vehicles })(0)).powerW).toBe(200);
   });
 
-  it('one that waits takes nothing of a surplus that is too small for it', () => {
+  it('a waiting vehicle ignores a surplus below its minimum', () => {
     const home = new Controller({ ...eager, importToleranceWh: 0, minOnMinutes: 0, stopDelayS: 0 });
     expect(home.decide(surplus(1_000, { vehicles: [garage] })(0)).powerW).toBe(250);
     home.nowMs += MINUTE;
@@ -270,7 +270,7 @@ describe('cars that charge with the sun come first', () => {
     expect(home.decide(surplus(1_500, { vehicles: [garage] })(250)).powerW).toBe(0);
   });
 
-  it('the battery trains for nobody while a car waits', () => {
+  it('the battery is not used for training while a vehicle waits', () => {
     const percent = { batteryPercent: 90, vehicles: [{ ...garage, leastW: 0 }] };
     const policy: Partial<Policy> = { ...eager, mode: 'sun-and-battery' };
     expect(new Controller(policy).decide(siteOf({ gridW: 0, batteryW: 0 }, percent)).powerW).toBe(0);
@@ -279,7 +279,7 @@ describe('cars that charge with the sun come first', () => {
     );
   });
 
-  it('cheap power that evcc takes is training’s as well, within the other rules', () => {
+  it('training uses grid power in evcc’s cheap hours, subject to the other rules', () => {
     const cheap = siteOf({ gridW: 3_000 }, { isCheapNow: true, intensityGPerKWh: 500 });
     expect(new Controller().decide(cheap)).toMatchObject({ powerW: 250, standing: { reason: 'at-work' } });
     expect(new Controller({ maxIntensityGPerKWh: 300 }).decide(cheap).powerW).toBe(0);
@@ -294,12 +294,12 @@ describe('in an outage', () => {
     batteryLastsHours: 14.2,
   };
 
-  it('what the battery has is the home’s, and it says for how long', () => {
+  it('the battery is reserved for the home, and its remaining time is reported', () => {
     const { standing } = new Controller({ mode: 'always' }).decide(surplus(1_000, outage)(0));
     expect(standing.next!.what).toBe('The grid is down: the battery (63 %) is reserved for the home, about 14 h.');
   });
 
-  it('whoever always trains trains on the sun alone, where the owner lets it', () => {
+  it('mode always trains on solar power only, if the owner allows it', () => {
     const home = new Controller({ mode: 'always', trainInOutage: true, startDelayS: 0, minOffMinutes: 0 });
     const dark = siteOf({ gridW: 0, batteryW: 700 }, outage);
     expect(home.decide(dark)).toMatchObject({ standing: { reason: 'no-sun' }, powerW: 0 });
@@ -308,7 +308,7 @@ describe('in an outage', () => {
     expect(home.decide(spills).powerW).toBe(250);
   });
 
-  it('charge of the battery is no surplus below the reserve, whatever comes first otherwise', () => {
+  it('battery charging below the reserve is not surplus, even without batteryFirst', () => {
     const home = new Controller({ trainInOutage: true, batteryFirst: false, startDelayS: 0, minOffMinutes: 0 });
     const charges = siteOf({ gridW: 0, batteryW: -2_000 }, outage);
     expect(home.decide(charges).powerW).toBe(0);
@@ -316,7 +316,7 @@ describe('in an outage', () => {
   });
 });
 
-describe('the rule that wins is named, by rank', () => {
+describe('the rule with the highest priority is reported', () => {
   const busy = surplus(1_000, {
     override: { kind: 'pause', untilMs: NOON + HOUR },
     signals: [{ from: 'The home’s energy manager', limitW: 0, untilMs: NOON + 2 * HOUR }],
@@ -350,7 +350,7 @@ describe('the rule that wins is named, by rank', () => {
     expect([standing.reason, powerW]).toEqual([reason, 0]);
   });
 
-  it('says until when quiet hours last, through a change of clocks', () => {
+  it('reports the end of quiet hours across a daylight saving change', () => {
     // The night in which clocks go forward: 01:59 is followed by 03:00.
     const home = new Controller({ quietHours: [{ from: '22:00', to: '06:00' }] });
     home.nowMs = Date.UTC(2026, 2, 28, 23);
@@ -358,13 +358,13 @@ describe('the rule that wins is named, by rank', () => {
     expect(standing.next).toEqual({ what: 'Quiet hours until 06:00.', atS: Date.UTC(2026, 2, 29, 4) / 1000 });
   });
 
-  it('hours that never end are told without an end', () => {
+  it('reports no end for quiet hours that cover the whole week', () => {
     const home = new Controller({ quietHours: [{ from: '00:00', to: '24:00' }] });
     const { standing } = home.decide(surplus(1_000)(0));
     expect(standing.next).toEqual({ what: 'Quiet hours.', atS: null });
   });
 
-  it('yields at once to whoever uses the machine, and starts again without the day’s patience', () => {
+  it('pauses at once on user activity, and restarts without the minimum off time', () => {
     const home = new Controller({ idleOnly: true });
     home.for(2 * MINUTE, surplus(400, { idleSinceMs: 0 }));
     expect(home.last!.powerW).toBeGreaterThan(0);
@@ -374,7 +374,7 @@ describe('the rule that wins is named, by rank', () => {
     expect(home.last!.powerW).toBeGreaterThan(0);
   });
 
-  it('a limit from outside caps the power, and stops it below what the machine needs', () => {
+  it('an external limit caps the power, and stops training below the minimum power', () => {
     const signal = (limitW: number) => surplus(1_000, { signals: [{ from: 'The grid', limitW, untilMs: null }] });
     const home = new Controller();
     home.for(2 * MINUTE, signal(200));
@@ -382,7 +382,7 @@ describe('the rule that wins is named, by rank', () => {
     expect(home.decide(signal(149)(200))).toMatchObject({ powerW: 0, standing: { reason: 'grid-signal' } });
   });
 
-  it('what the owner resumes trains without sun, and still obeys the grid', () => {
+  it('resume trains without a surplus, and still obeys grid signals', () => {
     const resumed = { override: { kind: 'resume', untilMs: NOON + HOUR } } as const;
     const home = new Controller({ idleOnly: true, quietHours: [{ from: '00:00', to: '24:00' }] });
     expect(home.decide(surplus(-500, { ...resumed, idleSinceMs: NOON })(0))).toMatchObject({
@@ -396,10 +396,10 @@ describe('the rule that wins is named, by rank', () => {
   });
 });
 
-describe('with limits on what comes from the grid', () => {
+describe('with carbon and price limits', () => {
   const hours = (...values: number[]) => seriesOf(NOON, HOUR, values, { quality: 'modelled', method: 'test' });
 
-  it('trains below the carbon intensity, and says when that is expected', () => {
+  it('trains below the intensity limit, and reports when that is expected', () => {
     const home = new Controller({ mode: 'always', maxIntensityGPerKWh: 200 });
     home.forecast = { intensityGPerKWh: hours(400, 350, 150) };
     expect(home.decide(siteOf({ gridW: 40 }, { intensityGPerKWh: 400 })).standing).toMatchObject({
@@ -412,20 +412,20 @@ describe('with limits on what comes from the grid', () => {
     expect(home.decide(siteOf({ gridW: 40 }, { intensityGPerKWh: 199 })).powerW).toBe(250);
   });
 
-  it('does not train where nobody knows', () => {
+  it('does not train if the value is unknown', () => {
     expect(new Controller({ mode: 'always', maxIntensityGPerKWh: 200 }).decide(siteOf()).standing.reason).toBe(
       'dirty-power',
     );
     expect(new Controller({ mode: 'always', maxPricePerKWh: 0.1 }).decide(siteOf()).standing.reason).toBe('dear-power');
   });
 
-  it('trains on its own sun meanwhile', () => {
+  it('still trains on solar surplus', () => {
     const home = new Controller({ mode: 'always', maxIntensityGPerKWh: 200 });
     expect(home.for(2 * MINUTE, surplus(500, { intensityGPerKWh: 400 })).powerW).toBe(250);
   });
 });
 
-it('whatever comes, decides something that makes sense', () => {
+it('returns a consistent decision for any input', () => {
   const watt = fc.option(fc.oneof(fc.double({ min: -20_000, max: 20_000, noNaN: true }), fc.constant(0)), {
     nil: undefined,
   });

@@ -12,7 +12,7 @@ const policy = policySchema.parse({
 });
 const at = (time: string) => linkCapsAt(policy, Date.parse(`2026-06-15T${time}:00+02:00`), 'Europe/Berlin');
 
-it('the share of a link goes by the clock at home, also past midnight; where hours overlap the lowest cap holds', () => {
+it('bandwidth limits follow local time, also past midnight, and the lowest applies where windows overlap', () => {
   expect(at('07:00')).toEqual({ upBitsPerS: 20e6, downBitsPerS: null });
   expect(at('08:00')).toEqual({ upBitsPerS: 1e6, downBitsPerS: null });
   expect(at('21:30')).toEqual({ upBitsPerS: 1e6, downBitsPerS: 50e6 });
@@ -20,7 +20,7 @@ it('the share of a link goes by the clock at home, also past midnight; where hou
   expect(linkCapsAt(policySchema.parse({}), 0, 'UTC')).toEqual(NO_CAPS);
 });
 
-it('of two caps the lower one holds, and none is no cap', () => {
+it('the lower of two limits applies, and null means unlimited', () => {
   const [some, others] = [
     { upBitsPerS: 1e6, downBitsPerS: null },
     { upBitsPerS: 2e6, downBitsPerS: 3e6 },
@@ -29,6 +29,6 @@ it('of two caps the lower one holds, and none is no cap', () => {
   expect(lowerCaps(others, NO_CAPS)).toEqual(others);
 });
 
-it.each([0, -1, 0.01])('%d Mbit/s is no cap: nothing of a model would arrive', (maxUpMbitPerS) => {
+it.each([0, -1, 0.01])('rejects a limit of %d Mbit/s as too low to transfer a model', (maxUpMbitPerS) => {
   expect(policySchema.safeParse({ link: { maxUpMbitPerS } }).success).toBe(false);
 });

@@ -31,8 +31,8 @@ const pv = (values: readonly number[]): SiteForecast => ({
   pvW: { low: series(values.map((w) => w / 2)), mid: series(values), high: series(values.map((w) => 2 * w)) },
 });
 
-describe('what a run is told of a site', () => {
-  it('is what the household leaves of the sun, and never what it takes', () => {
+describe('the forecast that a site sends to a run', () => {
+  it('is the solar surplus after household load', () => {
     const share = shareOf(siteOf(), pv([0, 200, 300, 900]), policyOf({ mode: 'sun' }), NOW);
     expect(share.startS).toBe(FULL / 1000);
     // Below 150 W the machine does not train.
@@ -41,14 +41,14 @@ describe('what a run is told of a site', () => {
     expect(share.gridW.every((w) => w === 0)).toBe(true);
   });
 
-  it('of one that always trains is all of its power, and what of it the sun gives', () => {
+  it('in mode always is the full power, split into solar and grid', () => {
     const forecast = { ...pv([0, 200, 300, 900]), intensityGPerKWh: series([400, 300, 200, Number.NaN]) };
     const share = shareOf(siteOf(), forecast, policyOf({ mode: 'always' }), NOW);
     expect(share.gridW.slice(0, 5)).toEqual([250, 150, 50, 0, 250]);
     expect(share.intensityGPerKWh.slice(0, 5)).toEqual([400, 300, 200, null, null]);
   });
 
-  it('leaves out what its owner does not allow: quiet hours, dirty and dear ones, an outage, off', () => {
+  it('excludes quiet hours, hours above the carbon or price limit, outages and mode off', () => {
     const forecast = { intensityGPerKWh: series([100, 300, 100, 100]), pricePerKWh: series([0.2, 0.2, 0.6, 0.2]) };
     const gridW = (change: Partial<Policy>, site: Partial<SiteNow> = {}) =>
       shareOf(siteOf(site), forecast, policyOf({ mode: 'always', ...change }), NOW).gridW.slice(0, 4);
@@ -61,7 +61,7 @@ describe('what a run is told of a site', () => {
     expect(gridW({}, { isGridConnected: false })).toEqual([0, 0, 0, 0]);
   });
 
-  it('counts an hour as quiet that is quiet in part, also where clocks are half an hour beside UTC', () => {
+  it('counts a partly quiet hour as quiet, also in half-hour time zones', () => {
     // 16:00 in Kolkata is 10:30 UTC.
     const policy = {
       ...policyOf({ mode: 'always', quietHours: [{ from: '16:00', to: '17:00' }] }),
@@ -70,7 +70,7 @@ describe('what a run is told of a site', () => {
     expect(shareOf(siteOf(), {}, policy, NOW).gridW.slice(0, 3)).toEqual([0, 0, 250]);
   });
 
-  it('can always be told: any site, policy and forecast make a message that the other side reads', () => {
+  it('is a valid message for any site, policy and forecast', () => {
     const value = fc.oneof(fc.double({ min: 0, max: 20_000, noNaN: true }), fc.constantFrom(Number.NaN, 1e9));
     const home = {
       battery: batteryOf(5_000, 5_000, 5_000, 0.9),
@@ -109,7 +109,7 @@ describe('what a run is told of a site', () => {
   });
 });
 
-describe('a plan of the run', () => {
+describe('the run’s schedule', () => {
   const plan = (gridWh: readonly number[], objective: GridPlan['objective'] = 'carbon'): GridPlan => ({
     startS: FULL / 1000,
     gridWh: [...gridWh],
@@ -118,7 +118,7 @@ describe('a plan of the run', () => {
   const decided = (change: Partial<SiteNow>, policy: Partial<Policy> = { mode: 'always' }, nowMs = NOW) =>
     decide(siteOf(change), {}, policyOf(policy), newMemory(nowMs), nowMs);
 
-  it('keeps an island off the grid until the hour that it names', () => {
+  it('keeps an island off the grid until its planned hour', () => {
     const { standing, powerW } = decided({ plan: plan([0, 0, 200, 0]) });
     expect(powerW).toBe(0);
     expect(standing).toEqual({
@@ -134,19 +134,19 @@ describe('a plan of the run', () => {
     expect(decided({ plan: plan([0, 0, 9], 'cost') }).standing.next!.what).toContain('when grid power is cheaper');
   });
 
-  it('that needs none of it says until when', () => {
+  it('reports until when no grid power is needed', () => {
     expect(decided({ plan: plan([0, 0]) }).standing.next).toEqual({
       what: "The run's schedule needs no grid power from this site until 14:00.",
       atS: FULL / 1000 + 7200,
     });
   });
 
-  it('binds nobody before it begins and once it is over', () => {
+  it('has no effect before its start or after its end', () => {
     expect(decided({ plan: plan([0, 0]) }, { mode: 'always' }, FULL + 2 * HOUR_MS).powerW).toBe(250);
     expect(decided({ plan: plan([0, 0]) }, { mode: 'always' }, FULL - 1).powerW).toBe(250);
   });
 
-  it('takes nothing from the sun, and comes after what the owner says', () => {
+  it('does not restrict solar power, and yields to the owner’s commands', () => {
     const sunny = siteOf({ plan: plan([0, 0]), power: { computeW: 250, gridW: -400, loadW: 100 } });
     const on = { ...newMemory(NOW), isOn: true };
     expect(decide(sunny, {}, policyOf({ mode: 'always' }), on, NOW)).toMatchObject({
@@ -160,7 +160,7 @@ describe('a plan of the run', () => {
   });
 });
 
-describe('what power from the grid causes in a home with a battery', () => {
+describe('the counterfactual intensity of grid power in a home with a battery', () => {
   const home = {
     battery: batteryOf(5_000, 5_000, 5_000, 0.81),
     reserveWh: 0,
@@ -177,12 +177,12 @@ describe('what power from the grid causes in a home with a battery', () => {
   const told = (site: Partial<SiteNow>) =>
     shareOf(siteOf(site), forecast, policyOf({ mode: 'always' }), NOW).intensityGPerKWh;
 
-  it('is that of the evening on which the battery lacks what training took', () => {
+  it('is the intensity of the evening in which the depleted battery causes import', () => {
     // 4,500 Wh for the household are nine hours: what training takes at noon is imported after them.
     expect(told({ home, batteryPercent: 100 })[0]).toBeCloseTo(600, 6);
   });
 
-  it("is the grid's own where the battery is empty, where there is none, and where nobody knows what it holds", () => {
+  it('is the grid intensity if the battery is empty, absent or has an unknown state of charge', () => {
     expect(told({ home, batteryPercent: 0 })[0]).toBeCloseTo(100, 6);
     expect(told({ home: { ...home, battery: NO_BATTERY }, batteryPercent: 0 })[0]).toBe(100);
     expect(told({ home })[0]).toBe(100);

@@ -31,7 +31,7 @@ const planned = (plan: BatteryPlan) => {
 const series = (...values: readonly number[]) => Float64Array.from(values);
 
 describe("a home's plan", () => {
-  it('without a battery takes the sun first, and then the cleanest hours', () => {
+  it('uses solar power first and then the cleanest hours, without a battery', () => {
     const outlook = {
       hours: 1,
       pvW: series(0, 300, 0, 0),
@@ -45,7 +45,7 @@ describe("a home's plan", () => {
     expect(plan.total).toBeCloseTo(0.1 * 500 + 0.3 * 100 + 0.2 * 300, 6);
   });
 
-  it('leaves the noon’s sun to the evening where the evening is dirty, and trains in a clean night', () => {
+  it('stores midday solar energy for a high-carbon evening, and trains in a low-carbon night', () => {
     // 900 Wh of sun at noon; in the evening the household needs 729 Wh, which is what comes back of them.
     const outlook = {
       hours: 1,
@@ -61,7 +61,7 @@ describe("a home's plan", () => {
     expect(plan.total).toBeCloseTo(40, 4);
   });
 
-  it('that cannot be names the rule, and bad input the figure', () => {
+  it('names the constraint if infeasible, and the value if the input is invalid', () => {
     const outlook = { hours: 1, pvW: series(0, 0), loadW: series(0, 0), importPerKWh: series(1, 1) };
     const job = { storedWh: 0, endStoredWh: 0, computeWh: 500, computeW: 200 };
     expect(planBattery(homeOf(0), outlook, job, solve)).toMatchObject({ kind: 'infeasible', rule: 'energy' });
@@ -78,7 +78,7 @@ describe("a home's plan", () => {
     });
   });
 
-  it('is never worse than what the home does by rule with the same work, and keeps every limit', () => {
+  it('is never worse than rule-based dispatch of the same work, and respects every limit', () => {
     const watts = fc.integer({ min: 0, max: 3_000 });
     const length = 12;
     const perStep = (value: fc.Arbitrary<number>) => fc.array(value, { minLength: length, maxLength: length });

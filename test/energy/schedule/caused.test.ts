@@ -36,15 +36,15 @@ function byRunningTwice(of: Home, { pvW, loadW, intensityGPerKWh }: Outlook, hel
   return importsOf(w).reduce((sum, wh, i) => sum + (wh - without[i]!) * intensityGPerKWh[i]!, 0) / w;
 }
 
-describe('what an hour of training would cause', () => {
-  it('is the grid of that hour in a home without sun and battery', () => {
+describe('the counterfactual emissions of an hour of training', () => {
+  it('equal that hour’s grid intensity without PV or battery', () => {
     const ahead = new HomeAhead(home(0));
     const given = outlook([0, 0], [300, 300], [120, 500]);
     expect(ahead.causedGPerKWh(given, 0, 0, 350)).toBeCloseTo(120, 9);
     expect(ahead.causedGPerKWh(given, 0, 1, 350)).toBeCloseTo(500, 9);
   });
 
-  it('is nothing where the battery gets full all the same, and the evening where it does not', () => {
+  it('are zero if the battery fills anyway, and otherwise those of the evening', () => {
     const of = home(2000);
     const ahead = new HomeAhead(of);
     const sunny = outlook([3000, 3000, 0, 0], [0, 0, 1000, 1000], [100, 100, 400, 400]);
@@ -54,13 +54,13 @@ describe('what an hour of training would cause', () => {
     expect(ahead.causedGPerKWh(cloudy, 0, 0, 500)).toBeCloseTo(400 * 0.81, 6);
   });
 
-  it('costs the mean intensity where the outlook ends before the battery is missed', () => {
+  it('use the mean intensity if the forecast ends before the deficit causes import', () => {
     const ahead = new HomeAhead(home(2000));
     const given = outlook([0, 0], [0, 0], [100, 300]);
     expect(ahead.causedGPerKWh(given, 2000, 0, 500)).toBeCloseTo(200, 6);
   });
 
-  it('is what running the home with and without says, on random days that end with a full battery', () => {
+  it('match a simulation with and without training, on random days that end with a full battery', () => {
     const random = seeded(3);
     const wrong: unknown[] = [];
     for (let trial = 0; trial < 200; trial++) {

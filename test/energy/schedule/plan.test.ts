@@ -73,7 +73,7 @@ describe('plans of random fleets', () => {
   });
 });
 
-describe('a plan that cannot be', () => {
+describe('an infeasible plan', () => {
   const job: PlanJob = { tokens: 50_000, deadlineMs: 4 * HOUR_MS, objective: 'carbon' };
   const sunny = islandOf('a', [300, 300, 300, 300], [100, 100, 100, 100]);
   const ruleOf = (islands: readonly PlanIsland[], changed: Partial<PlanJob> = {}): string => {
@@ -83,13 +83,13 @@ describe('a plan that cannot be', () => {
   it('names the deadline', () => expect(ruleOf([sunny], { deadlineMs: HOUR_MS })).toBe('deadline'));
   it('names energy', () => expect(ruleOf([islandOf('a', [100, 100, 0, 0], [1, 1, 1, 1])])).toBe('energy'));
   it('names quiet hours', () => expect(ruleOf([{ ...sunny, quiet: [true, true, true, false] }])).toBe('quiet-hours'));
-  it('names the least number of islands', () => expect(ruleOf([sunny], { minIslands: 2 })).toBe('minimum-islands'));
-  it('names the largest number of islands', () =>
+  it('names the minimum number of islands', () => expect(ruleOf([sunny], { minIslands: 2 })).toBe('minimum-islands'));
+  it('names the maximum number of islands', () =>
     expect(ruleOf([sunny, sunny], { tokens: 150_000, maxIslands: 1 })).toBe('maximum-islands'));
 });
 
 describe('bad input', () => {
-  it('plans nothing where nothing is known, and says so', () => {
+  it('leaves steps with unknown data unused, and reports them', () => {
     const islands = [islandOf('a', [Number.NaN, 300, 300], [10, 500, Number.NaN])];
     const plan = planned(planGreedy(islands, { tokens: 10_000, deadlineMs: 3 * HOUR_MS, objective: 'carbon' }));
     expect([...plan.energyWh[0]!]).toEqual([0, 100, 0]);
@@ -101,7 +101,7 @@ describe('bad input', () => {
   });
 });
 
-it('publishes the plan as Wh of each hour, unknown after its end', () => {
+it('publishes the plan as Wh per hour, with NaN after its end', () => {
   const islands = [islandOf('a', [300, 300, 300], [300, 100, 200])];
   const plan = planned(planGreedy(islands, { tokens: 45_000, deadlineMs: 3 * HOUR_MS, objective: 'carbon' }));
   const [curve] = budgetCurves(islands, plan, HOUR_MS, 3);

@@ -36,7 +36,7 @@ const goalOf = (tokensLeft: number, hours: number, change: Partial<RunGoal> = {}
 const gridOf = (plan: ReturnType<typeof planRun>): readonly (readonly number[])[] =>
   plan.islands.map(({ gridWh }) => gridWh.map((wh) => Math.round(wh)));
 
-describe('a plan of a run', () => {
+describe('a run’s schedule', () => {
   it('takes the cleanest hours of all islands together', () => {
     const islands = [
       expectedOf('dirty', forecastOf([700, 650, 600, 650])),
@@ -54,7 +54,7 @@ describe('a plan of a run', () => {
     expect(plan.gridTotal).toBeCloseTo(0.2 * 600, 6);
   });
 
-  it('counts the sun first: what it gives is not taken from the grid', () => {
+  it('counts solar energy before grid energy', () => {
     const sun = [0, 200, 200, 0];
     const islands = [
       expectedOf(
@@ -66,7 +66,7 @@ describe('a plan of a run', () => {
     expect(gridOf(planRun(goalOf(50_000, 4), islands, START_MS))).toEqual([[0, 0, 0, 100]]);
   });
 
-  it('trusts the edge of the forecast that it is told to', () => {
+  it('uses the configured forecast quantile', () => {
     const islands = [
       expectedOf(
         'home',
@@ -77,7 +77,7 @@ describe('a plan of a run', () => {
     expect([gridWh('low'), gridWh('mid'), gridWh('high')]).toEqual([100, 50, 0]);
   });
 
-  it('at one price takes the earliest hours, of all alike', () => {
+  it('prefers the earliest hours at equal price, across all islands', () => {
     const islands = ['a', 'b'].map((name) => expectedOf(name, forecastOf([null, null, null, null])));
     expect(gridOf(planRun(goalOf(80_000, 4), islands, START_MS))).toEqual([
       [200, 200, 0, 0],
@@ -85,13 +85,13 @@ describe('a plan of a run', () => {
     ]);
   });
 
-  it('does not count on an hour that is over, nor on what comes after the deadline', () => {
+  it('ignores past hours and hours after the deadline', () => {
     const islands = [expectedOf('a', forecastOf([100, 500, 500]))];
     const plan = planRun(goalOf(20_000, 1.5), islands, START_MS + HOUR_MS / 2);
     expect(gridOf(plan)).toEqual([[100, 100]]);
   });
 
-  it('takes power where it is paid for taking it, though one island alone tells such a price', () => {
+  it('uses negative prices, even if only one island reports them', () => {
     const priced = (pricePerKWh: number[]): IslandForecast => forecastOf([100, 100, 100], { pricePerKWh });
     const islands = [expectedOf('a', priced([0.3, -0.05, 0.2])), expectedOf('b', priced([0.3, 0.3, 0.1]))];
     const plan = planRun(goalOf(40_000, 3, { objective: 'cost' }), islands, START_MS);
@@ -104,12 +104,12 @@ describe('a plan of a run', () => {
     ]);
   });
 
-  it('names a deadline that is over', () => {
+  it('reports a deadline that has passed', () => {
     const plan = planRun(goalOf(1_000, -24), [expectedOf('a', forecastOf([100]))], START_MS);
     expect(plan).toMatchObject({ rule: 'deadline', message: expect.stringMatching(/^The deadline has passed/) });
   });
 
-  it('counts of a sun without end what the machine draws', () => {
+  it('caps solar power at the machine’s maximum', () => {
     const endless = [1e7, 1e7];
     const liar = forecastOf([100, 100], { sunW: { low: endless, mid: endless, high: endless } });
     const plan = planRun(
@@ -120,14 +120,14 @@ describe('a plan of a run', () => {
     expect([plan.sunTokens, gridOf(plan)[0]!.reduce((a, b) => a + b)]).toEqual([40_000, 200]);
   });
 
-  it('plans the share of a long run that its forecasts reach to', () => {
+  it('plans only the share of a long run that the forecasts cover', () => {
     const islands = [expectedOf('a', forecastOf([100, 200, 300, 400]))];
     // Half of what it could train, in ten times the time.
     const plan = planRun(goalOf(10 * 40_000, 40), islands, START_MS);
     expect(gridOf(plan)).toEqual([[200, 200, 0, 0]]);
   });
 
-  it('takes an island whose speed nobody knows for as fast as the others', () => {
+  it('assumes the mean efficiency for an island that reports none', () => {
     const islands = [
       expectedOf('new', forecastOf([100, 500], { tokensPerWh: null })),
       expectedOf('a', forecastOf([400, 500])),
@@ -144,7 +144,7 @@ describe('a plan of a run', () => {
     ['deadline', goalOf(1, -1), [expectedOf('a', forecastOf([1, 1]))]],
     ['deadline', goalOf(1e9, 2), [expectedOf('a', forecastOf([1, 1]))]],
     ['energy', goalOf(30_000, 2), [expectedOf('a', forecastOf([1, 1], { gridW: [200, 0] }))]],
-  ] as const)('that cannot be names the rule: %s', (rule, goal, islands) => {
+  ] as const)('names the constraint if infeasible: %s', (rule, goal, islands) => {
     const plan = planRun(goal, islands, START_MS);
     expect(plan.rule).toBe(rule);
     expect(plan.message).toMatch(/own policy\.$/);
@@ -152,7 +152,7 @@ describe('a plan of a run', () => {
     for (const budget of plan.islands) expect(gridPlanOf(plan, budget, 'carbon')).toBeNull();
   });
 
-  it('a forecast of another clock counts for nothing, however far away', () => {
+  it('ignores a forecast from a badly skewed clock', () => {
     const far = forecastOf([1, 1, 1, 1], { startS: 3600 * 2_000_000_000 });
     const plan = planRun(
       goalOf(20_000, 4),
@@ -163,7 +163,7 @@ describe('a plan of a run', () => {
     expect(gridOf(plan)).toEqual([[], [200, 0, 0, 0]]);
   });
 
-  it('holds what it says, for whatever islands tell', () => {
+  it('is consistent for any island reports', () => {
     const hours = fc.integer({ min: 1, max: 8 });
     const island = hours.chain((length) => {
       const perHour = <T>(value: fc.Arbitrary<T>) => fc.array(value, { minLength: length, maxLength: length });

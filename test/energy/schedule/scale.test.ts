@@ -6,7 +6,7 @@ import { seeded } from './islands.ts';
 
 const RETURNS = [0, 1, 1.7, 2.1];
 
-it('goes by a measured curve of up to 64 islands where none is given', () => {
+it('defaults to a measured speedup curve for up to 64 islands', () => {
   const job = { tokens: 3, tokensPerSlot: 1, whPerIslandSlot: 1, intensityGPerKWh: [100, 400] };
   // 3.1 times one island's takes twelve islands in the clean hour alone; with both hours fewer do.
   const plan = scaleByCarbon({ ...job, maxIslands: 64 });
@@ -31,7 +31,7 @@ function bruteForce(intensity: readonly number[], tokens: number): number {
   return best;
 }
 
-it('is as good as brute force for each number of tokens that it ends on', () => {
+it('matches brute force at every token count that it can reach exactly', () => {
   const random = seeded(3);
   for (let trial = 0; trial < 20; trial++) {
     const intensityGPerKWh = Array.from({ length: 4 }, () => 20 + 500 * random());
@@ -42,7 +42,7 @@ it('is as good as brute force for each number of tokens that it ends on', () => 
   }
 });
 
-it('names the deadline, refuses negative intensity and a curve whose returns grow', () => {
+it('names the deadline, and rejects negative intensity and a non-concave speedup curve', () => {
   const job = {
     tokens: 100,
     tokensPerSlot: 1,
@@ -56,7 +56,7 @@ it('names the deadline, refuses negative intensity and a curve whose returns gro
   expect(scaleByCarbon({ ...job, returns: [0, 1, 3, 4] })).toMatchObject({ kind: 'refused' });
 });
 
-it('measures balance by the share that each owner gave of what was there', () => {
+it('measures fairness by each owner’s share of available energy', () => {
   expect(
     participationBalance([
       { usedWh: 1, availableWh: 10 },
@@ -71,7 +71,7 @@ it('measures balance by the share that each owner gave of what was there', () =>
   ).toBeCloseTo(0.5, 12);
 });
 
-it('lets those wait who took part more than others, and the rest in', () => {
+it('excludes owners with above-average participation, and admits the rest', () => {
   const owners = [
     { name: 'often', participatedRounds: 1000, excluded: false },
     { name: 'seldom', participatedRounds: 0, excluded: true },

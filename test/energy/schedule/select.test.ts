@@ -23,7 +23,7 @@ describe.each(Object.entries(KINDS))('values: %s', (_, value) => {
     }
   });
 
-  it('the bracket of prices holds the one at which the amount is reached', () => {
+  it('the price bracket contains the marginal price', () => {
     const random = seeded(4);
     for (const count of [1, 10, 3000]) {
       const price = Float64Array.from({ length: count }, (_, k) => value(random, k));
@@ -58,7 +58,7 @@ function cheapest(islands: readonly PlanIsland[], tokens: number): number {
   return total;
 }
 
-it('without limits the plan costs exactly what the cheapest slots cost, of any fleet', () => {
+it('without participation limits, a plan costs exactly as much as the cheapest slots', () => {
   for (let seed = 1; seed <= 20; seed++) {
     const islands = [
       ...randomIslands(seed * 20, 24, seed),

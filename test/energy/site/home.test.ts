@@ -6,14 +6,14 @@ const siteWith = (parts: object) => siteSchema.parse({ location: { latitudeDeg: 
 const battery = { capacityWh: 10_000, chargeW: 5_000, dischargeW: 4_000, roundTripEfficiency: 0.81 };
 
 describe('the home of a site', () => {
-  it('has its battery and the limits that it names', () => {
+  it('has the configured battery and limits', () => {
     const solar = { arrays: [{ peakW: 8_000, tiltDeg: 30, azimuthDeg: 180 }], exportLimitW: 3_000 };
     const home = homeOf(siteWith({ battery, solar, grid: { importLimitW: 11_000 } }));
     expect(home.battery).toMatchObject({ capacityWh: 10_000, maxChargeW: 5_000, maxDischargeW: 4_000 });
     expect(home).toMatchObject({ exportLimitW: 3_000, importLimitW: 11_000 });
   });
 
-  it('has no battery and no limits where the site names none', () => {
+  it('has no battery and no limits by default', () => {
     const home = homeOf(siteWith({}));
     expect(home).toMatchObject({ reserveWh: 0, exportLimitW: Infinity, importLimitW: Infinity });
     expect([home.battery.capacityWh, reservePercentOf(home)]).toEqual([0, 0]);

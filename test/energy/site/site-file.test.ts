@@ -18,7 +18,7 @@ const errorOf = (source: string): string => {
   }
 };
 
-it('needs a place and panels, and no more', () => {
+it('requires only a location and panels', () => {
   const site = parseSite(
     'location: { latitudeDeg: 48, longitudeDeg: 8 }\nsolar: { arrays: [{ peakW: 5000, tiltDeg: 30, azimuthDeg: 180 }] }',
     'site.yaml',
@@ -27,7 +27,7 @@ it('needs a place and panels, and no more', () => {
   expect(site).toMatchObject({ name: 'home', machine: { trainW: 200 }, grid: { intensity: { gPerKWh: 475 } } });
 });
 
-describe('says where it is wrong, and what to do', () => {
+describe('reports the location of an error and a remedy', () => {
   it.each([
     ['an unknown key', HOME.replace('tiltDeg', 'tilt'), /site\.yaml:5:22: unknown key solar\.arrays\.0\.tilt/],
     [

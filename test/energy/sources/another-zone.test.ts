@@ -4,7 +4,7 @@ import { json, localService, NOW } from './local-service.ts';
 
 const service = localService();
 
-it('British figures are not used of another grid', () => {
+it('British data is not used for another grid', () => {
   for (const zone of ['DE', 'GB-NIR'])
     expect(() => service.open({ zone, intensity: { kind: 'gb-carbon-intensity' } })).toThrow(zone);
   for (const zone of ['GB', 'UK', 'gb-ork'])
@@ -33,7 +33,7 @@ it('an answer about another zone is refused', async () => {
   expect(service.said.join()).toMatch(/ERCOT.*PJM/);
 });
 
-it('estimated hours of Electricity Maps are told', async () => {
+it('estimated hours of Electricity Maps are reported', async () => {
   const point = (hour: number, isEstimated: boolean) => ({
     carbonIntensity: 300,
     datetime: `2026-03-10T${hour}:00:00.000Z`,

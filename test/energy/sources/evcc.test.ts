@@ -30,13 +30,13 @@ const garage = (change: Readonly<Record<string, unknown>> = {}) => ({
 });
 const vehicles = (...loadpoints: readonly unknown[]) => evccState({ loadpoints }).vehicles;
 
-describe('a car that charges with the sun', () => {
-  it('would take what is between its power and its most', () => {
+describe('a solar-charging vehicle', () => {
+  it('can use the difference between its current and maximum power', () => {
     expect(vehicles(garage())).toEqual([{ name: 'Garage', leastW: 0, moreW: 16 * 230 - 2_760 }]);
     expect(vehicles(garage({ phasesActive: 3, chargePower: 8_280 }))).toMatchObject([{ moreW: 3 * 16 * 230 - 8_280 }]);
   });
 
-  it('waits for its least power', () => {
+  it('waits for its minimum power', () => {
     expect(vehicles(garage({ charging: false, enabled: false, chargePower: 0, offeredCurrent: 0 }))).toEqual([
       { name: 'Garage', leastW: 1_380, moreW: 3_680 },
     ]);
@@ -66,11 +66,11 @@ describe('a car that charges with the sun', () => {
     ['charges at any price', { mode: 'now' }],
     ['is switched off', { mode: 'off', charging: false, enabled: false }],
     ['is away', { connected: false, charging: false, enabled: false }],
-  ])('wants no more when it %s', (_, change) => {
+  ])('needs no more power when it %s', (_, change) => {
     expect(vehicles(garage(change))).toEqual([]);
   });
 
-  it('of older versions is read as well; a title that is none has a number', () => {
+  it('is read from older versions, and numbered if it has no title', () => {
     expect(evccState({ result: { loadpoints: [garage({ title: '\u001b\n' })] } }).vehicles).toMatchObject([
       { name: 'charger 1' },
     ]);
@@ -103,7 +103,7 @@ const deps = () => ({
 const address = () => ({ host: '127.0.0.1', port: Number(evcc.host.split(':')[1]) });
 
 describe('evcc over time', () => {
-  it('is asked every ten seconds; what it said a minute ago says nothing of now', async () => {
+  it('is polled every ten seconds, and its state expires after a minute', async () => {
     answers['/api/state'] = { body: { loadpoints: [garage()] } };
     const watch = new Evcc(address(), deps());
     await watch.poll();
@@ -134,7 +134,7 @@ describe('evcc over time', () => {
       { body: { loadpoints: [garage({ chargePower: '11 kW' })] } },
       /loadpoints\.0\.chargePower/,
     ],
-  ])('%s is told', async (_, answer, message) => {
+  ])('%s is reported', async (_, answer, message) => {
     answers['/api/state'] = answer;
     const watch = new Evcc(address(), deps());
     await watch.poll();
@@ -157,7 +157,7 @@ describe('its tariff', () => {
     return sources.tariff(NOW, NOW + 3 * 3_600_000);
   };
 
-  it('has hours, quarters of them, and gaps', async () => {
+  it('has hourly and 15-minute rates, and gaps', async () => {
     const rates = [
       { start: '2026-03-10T13:00:00+01:00', end: '2026-03-10T14:00:00+01:00', value: 0.31 },
       { start: '2026-03-10T14:00:00+01:00', end: '2026-03-10T14:15:00+01:00', value: -0.02 },
@@ -172,13 +172,13 @@ describe('its tariff', () => {
     expect(perKWh.origin).toMatchObject({ quality: 'modelled', method: 'evcc, tariff of the grid' });
   });
 
-  it('of versions before is read as well', async () => {
+  it('is read from older versions', async () => {
     const rates = [{ start: '2026-03-10T12:00:00Z', end: '2026-03-10T13:00:00Z', price: 0.25 }];
     answers['/api/tariff/grid'] = { body: { result: { rates } } };
     expect((await prices())!.perKWh.values[0]).toBe(0.25);
   });
 
-  it('that nobody knows is none, and says why', async () => {
+  it('is undefined if unavailable, with the reason logged', async () => {
     expect(await prices()).toBeUndefined();
     expect(said).toEqual([expect.stringContaining('/api/tariff/grid')]);
   });

@@ -18,8 +18,8 @@ const answering = (delayMs = 0): void => {
 };
 const gb = () => service.open({ intensity: { kind: 'gb-carbon-intensity', baseUrl: service.baseUrl } });
 
-describe('two who ask', () => {
-  it('at once for other hours each get theirs', async () => {
+describe('two callers', () => {
+  it('requesting different ranges concurrently each get their own', async () => {
     answering(50);
     const sources = gb();
     const [now, later] = await Promise.all([
@@ -30,14 +30,14 @@ describe('two who ask', () => {
     expect(valueAt(later.averageG!, NOW + 3 * HOUR_MS)).toBe(15);
   });
 
-  it('at once for the same hours ask once', async () => {
+  it('requesting the same range concurrently share one request', async () => {
     answering(50);
     const sources = gb();
     await Promise.all([sources.intensity(NOW, NOW + HOUR_MS), sources.intensity(NOW, NOW + HOUR_MS)]);
     expect(service.asked).toHaveLength(1);
   });
 
-  it('in turns for other hours do not drive out each other’s answer', async () => {
+  it('alternating between ranges do not evict each other’s data', async () => {
     answering();
     const sources = gb();
     for (let i = 0; i < 4; i++) {
@@ -48,7 +48,7 @@ describe('two who ask', () => {
   });
 });
 
-it('an answer that does not depend on the hours is not asked for again for others', async () => {
+it('a range-independent response is reused for other ranges', async () => {
   const column = (value: number) => Array.from({ length: 96 }, () => value);
   service.reply = json({
     hourly: {
@@ -65,7 +65,7 @@ it('an answer that does not depend on the hours is not asked for again for other
   expect(service.asked).toHaveLength(1);
 });
 
-it('what a service wants of peace is kept over a restart', async () => {
+it('Retry-After survives a restart', async () => {
   service.reply = (_, response) => response.writeHead(429, { 'retry-after': '7200' }).end();
   await gb().intensity(NOW, NOW + HOUR_MS);
   service.nowMs += HOUR_MS;
@@ -76,7 +76,7 @@ it('what a service wants of peace is kept over a restart', async () => {
   expect(service.asked).toHaveLength(2);
 });
 
-it('a retry-after that is a date goes by the clock of the site', async () => {
+it('a Retry-After date is compared with the site’s clock', async () => {
   const until = new Date(NOW + 2 * HOUR_MS).toUTCString();
   service.reply = (_, response) => response.writeHead(503, { 'retry-after': until }).end();
   const sources = gb();
@@ -86,7 +86,7 @@ it('a retry-after that is a date goes by the clock of the site', async () => {
   expect(service.asked).toHaveLength(1);
 });
 
-it('GB Carbon Intensity is asked for fourteen days at most', async () => {
+it('GB Carbon Intensity requests cover at most fourteen days', async () => {
   answering();
   const { averageG } = await gb().intensity(NOW, NOW + 20 * 24 * HOUR_MS);
   expect(service.asked[0]).toBe(`/intensity/${iso(NOW)}/${iso(NOW + 14 * 24 * HOUR_MS)}`);
@@ -105,7 +105,7 @@ it('a base URL may have a path, and no password or query', async () => {
   for (const bad of ['http://me:secret@127.0.0.1', 'http://127.0.0.1/?key=1']) expect(() => of(bad)).toThrow(/query/);
 });
 
-it('a clock that is wrong is named beside an answer of other hours', async () => {
+it('a stale response is reported together with the local time', async () => {
   service.reply = json({ data: [{ from: iso(NOW - 30 * HOUR_MS), intensity: { forecast: 7 } }] });
   await gb().intensity(NOW, NOW + HOUR_MS);
   expect(service.said.join()).toMatch(/ends at 2026-03-09T06:30Z.*local time is 2026-03-10T12:00Z/);

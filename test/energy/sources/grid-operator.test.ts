@@ -52,7 +52,7 @@ const asked = async (events: readonly unknown[], change: Parameters<typeof opera
   return made.signals(nowMs, MACHINE);
 };
 
-describe('what an event asks for', () => {
+describe('the limit that an event requests', () => {
   const FROM = 'The grid operator (Flex: evening peak)';
   const untilMs = NOON + 60 * MINUTE;
   it.each([
@@ -67,7 +67,7 @@ describe('what an event asks for', () => {
     expect(await asked([adrEvent({ type, value })])).toEqual([{ from: FROM, untilMs, ...limit }]);
   });
 
-  it('less than before is less than the machine drew when the event began, until it ends', async () => {
+  it('a relative reduction uses the power at the start of the event as its baseline', async () => {
     vtn.events = [adrEvent({ type: 'DISPATCH_SETPOINT_RELATIVE', value: -0.05 })];
     const made = operator();
     await made.poll();
@@ -82,12 +82,12 @@ describe('what an event asks for', () => {
     ['SIMPLE', 0],
     ['PRICE', 0.3],
     ['GHG', 500],
-  ])('%s of %j asks nothing', async (type, value) => {
+  ])('%s of %j sets no limit', async (type, value) => {
     expect(await asked([adrEvent({ type, value })])).toEqual([]);
     expect(said).toEqual([]);
   });
 
-  it('units are those that it says, kW where it says none; others are told once, and not obeyed', async () => {
+  it('uses the stated unit, defaults to kW, and reports and ignores unknown units once', async () => {
     const units = (unit: string) =>
       adrEvent({
         type: 'DISPATCH_SETPOINT',
@@ -108,7 +108,7 @@ describe('what an event asks for', () => {
     ]);
   });
 
-  it('intervals follow one another, unless one has a time of its own; afterwards it is over', async () => {
+  it('intervals follow each other unless one has its own start, and then the event ends', async () => {
     const at = (value: number, period?: unknown) => ({
       payloads: [{ type: 'DISPATCH_SETPOINT', values: [value] }],
       intervalPeriod: period ?? null,
@@ -128,7 +128,7 @@ describe('what an event asks for', () => {
     ]);
   });
 
-  it('"now" and "for ever" are told as the specification writes them; a random start is within its time', () => {
+  it('"now" and "forever" follow the specification, and a randomized start stays in its range', () => {
     const event = (intervalPeriod: unknown, share = 0.5) =>
       windowsOf(eventSchema.parse(adrEvent({ intervalPeriod })), share, () => {})[0]!;
     expect(event({ start: '0001-01-01T00:00:00Z', duration: 'P9999Y' })).toMatchObject({
@@ -147,7 +147,7 @@ describe('what an event asks for', () => {
     ]);
   });
 
-  it('an event for others is not obeyed, where the home has names', async () => {
+  it('an event for other targets is ignored if the site has targets', async () => {
     const targets = ['group-2'];
     expect(await asked([adrEvent({ targets })], { targets: ['group-1'] })).toEqual([]);
     expect(await asked([adrEvent({ targets })], { targets: ['group-1', 'group-2'] })).toHaveLength(1);
@@ -158,8 +158,8 @@ describe('what an event asks for', () => {
   });
 });
 
-describe('an operator over time', () => {
-  it('an event begins, ends and is taken back; it is asked every ten seconds', async () => {
+describe('polling a grid operator', () => {
+  it('an event starts, ends and is cancelled, with a poll every ten seconds', async () => {
     vtn.events = [adrEvent({ start: '2026-03-10T12:05:00Z' })];
     const made = operator();
     await made.poll();
@@ -175,7 +175,7 @@ describe('an operator over time', () => {
     expect([vtn.device.asked.length, active(NOON + 5 * MINUTE)]).toEqual([before + 1, 0]);
   });
 
-  it('known events hold while it cannot be reached, over a restart too; it says so once, and when it is back', async () => {
+  it('known events stay in force while the VTN is down, also across a restart; outage and recovery are logged once', async () => {
     vtn.events = [adrEvent()];
     const made = operator();
     await made.poll();
@@ -206,7 +206,7 @@ describe('an operator over time', () => {
     expect([said.at(-1), made.standing.isHeard]).toEqual(['the grid operator is reachable again', true]);
   });
 
-  it('a token that was taken back is asked for again', async () => {
+  it('a revoked token is renewed', async () => {
     vtn.events = [adrEvent()];
     const made = operator();
     await made.poll();
@@ -216,7 +216,7 @@ describe('an operator over time', () => {
     expect([made.standing.isHeard, vtn.tokens]).toEqual([true, 42]);
   });
 
-  it('events beyond the first page are heard', async () => {
+  it('events beyond the first page are read', async () => {
     vtn.events = Array.from({ length: 120 }, (_, i) => adrEvent({ id: `e-${i}` }));
     const made = operator();
     await made.poll();
@@ -235,13 +235,13 @@ describe('an operator over time', () => {
   });
 });
 
-describe('an operator that is wrong', () => {
+describe('grid operator errors', () => {
   const problem = async (change: Parameters<typeof operator>[0] = {}): Promise<string | null> => {
     const made = operator(change);
     await made.poll();
     return made.standing.problem;
   };
-  it('a secret that is refused, a program that is not there, a variable that is not set', async () => {
+  it('a rejected secret, an unknown program and an unset variable', async () => {
     expect(await problem({ clientSecret: { env: 'WRONG' } })).toMatch(/token endpoint\) at .* refused \(401\)/);
     expect(await problem({ program: 'Summer' })).toBe(
       'The grid operator’s VTN has no program Summer; it has ResTOU, Flex.',
@@ -261,7 +261,7 @@ describe('an operator that is wrong', () => {
     expect(await problem()).toMatch(message);
   });
 
-  it('one event that cannot be read hides no other, and is told', async () => {
+  it('a malformed event is reported and does not hide others', async () => {
     const many = Array.from({ length: 1_001 }, () => ({ payloads: [] }));
     const evil = adrEvent({ id: 'e-2', eventName: `x\u001b[2J\n${'y'.repeat(150)}` });
     const signals = await asked([adrEvent(), { programID: 'p-1', id: 5 }, adrEvent({ intervals: many }), evil]);
@@ -273,12 +273,12 @@ describe('an operator that is wrong', () => {
     expect(said).toEqual(['2 or more events of the grid operator cannot be read and are ignored']);
   });
 
-  it('a file of events that is damaged is passed over', async () => {
+  it('a corrupt event cache is ignored', async () => {
     writeFileSync(path.join(folder, 'grid-operator.json'), '{"about":');
     expect(await asked([adrEvent()])).toHaveLength(1);
   });
 
-  it('whatever an event says, its limits are powers and its times are times', () => {
+  it('any event yields valid powers and times', () => {
     const any = fc.record({
       id: fc.string({ maxLength: 20 }),
       createdDateTime: fc.option(fc.oneof(fc.string(), fc.constant('2026-03-10T12:00:00Z'))),

@@ -37,7 +37,7 @@ describe('Electricity Maps', () => {
     expect([[...values], service.said]).toEqual([[100], []]);
   });
 
-  it('a held value says so, is no forecast, and expires two hours after its own', async () => {
+  it('a held value is marked, is not used as a forecast, and expires two hours after its step', async () => {
     service.reply = latest(NOW);
     const sources = open();
     service.nowMs = NOW + 1.5 * HOUR_MS;
@@ -112,7 +112,7 @@ describe('WattTime', () => {
   });
 });
 
-it('Open-Meteo: global irradiance is enough, and what is assumed is said', async () => {
+it('Open-Meteo: global irradiance is enough, and assumptions are reported', async () => {
   service.reply = json({
     hourly_units: { shortwave_radiation: 'W/m²', wind_speed_10m: 'undefined' },
     hourly: {

@@ -33,7 +33,7 @@ const gb = () =>
 const ask = (sources: Sources) => sources.intensity(NOW, NOW + 2 * HOUR_MS);
 
 describe('GB Carbon Intensity', () => {
-  it('gives half hours; a gap and an impossible value stay unknown, and are told', async () => {
+  it('returns half-hour steps, and reports gaps and implausible values as unknown', async () => {
     service.reply = json(gbAnswer);
     const { averageG, marginalG } = await ask(gb());
     expect([...averageG!.values]).toEqual([263, 250, Number.NaN, Number.NaN]);
@@ -43,7 +43,7 @@ describe('GB Carbon Intensity', () => {
     expect(service.asked).toEqual(['/intensity/2026-03-10T12:00Z/2026-03-10T14:00Z']);
   });
 
-  it('is asked once a quarter of an hour, also after a restart', async () => {
+  it('is requested once per 15 minutes, also across a restart', async () => {
     service.reply = json(gbAnswer);
     await ask(gb());
     await ask(gb());
@@ -53,7 +53,7 @@ describe('GB Carbon Intensity', () => {
     expect(service.asked).toHaveLength(2);
   });
 
-  it('asks again when its answer comes from the future, as the clock was set back', async () => {
+  it('is requested again if the cache is from the future because the clock was set back', async () => {
     service.reply = json(gbAnswer);
     await ask(gb());
     service.nowMs -= HOUR_MS;
@@ -74,7 +74,7 @@ describe('GB Carbon Intensity', () => {
     ['a broken connection', (q) => q.socket.destroy(), /cannot be reached/],
     ['a redirect', (_, r) => r.writeHead(302, { location: 'http://127.0.0.1:1/' }).end(), /returned HTTP 302/],
   ];
-  it.each(bad)('answers %s: the fallback says that it is one, and why', async (_, how, words) => {
+  it.each(bad)('responds with %s: the fallback is marked with the reason', async (_, how, words) => {
     service.reply = how;
     const { averageG } = await ask(gb());
     expect(valueAt(averageG!, NOW)).toBe(200);
@@ -83,7 +83,7 @@ describe('GB Carbon Intensity', () => {
     expect(service.said[0]).toMatch(words);
   });
 
-  it('is left in peace for as long as it wants', async () => {
+  it('honors Retry-After', async () => {
     service.reply = bad[0]![1];
     const sources = gb();
     await ask(sources);
@@ -95,7 +95,7 @@ describe('GB Carbon Intensity', () => {
     expect(service.asked).toHaveLength(2);
   });
 
-  it('is asked ever more rarely while it fails, and complained about once', async () => {
+  it('backs off while it fails, and logs the failure once', async () => {
     service.reply = bad[1]![1];
     const sources = gb();
     for (let minute = 0; minute < 60; minute++, service.nowMs += 60_000) await ask(sources);
@@ -104,7 +104,7 @@ describe('GB Carbon Intensity', () => {
     expect(service.said).toHaveLength(1);
   });
 
-  it('keeps its last answer for six hours, and says how old it is', async () => {
+  it('uses its last response for six hours, and reports its age', async () => {
     service.reply = json(gbAnswer);
     const sources = gb();
     await ask(sources);
@@ -117,7 +117,7 @@ describe('GB Carbon Intensity', () => {
     expect(valueAt((await ask(sources)).averageG!, NOW)).toBe(200);
   });
 
-  it('overlooks a file of kept answers that was damaged', async () => {
+  it('ignores a corrupt cache file', async () => {
     service.reply = json(gbAnswer);
     writeFileSync(path.join(service.folder, 'gb-carbon-intensity.json'), '{"about":');
     expect(valueAt((await ask(gb())).averageG!, NOW)).toBe(263);
@@ -125,7 +125,7 @@ describe('GB Carbon Intensity', () => {
 });
 
 describe('Electricity Maps', () => {
-  it('takes history and forecast with its token, which is kept nowhere', async () => {
+  it('reads history and forecast with a token that is never stored', async () => {
     let token: unknown;
     service.reply = (request, response) => {
       token = request.headers['auth-token'];
@@ -156,7 +156,7 @@ describe('Electricity Maps', () => {
     expect(readFileSync(path.join(service.folder, 'electricity-maps.json'), 'utf8')).not.toContain('secret');
   });
 
-  it('without a token, or with a wrong one, says so and gives nothing', async () => {
+  it('reports a missing or wrong token, and returns no data', async () => {
     service.reply = (_, r) => r.writeHead(401).end();
     const refused = service.open({
       intensity: { kind: 'electricity-maps', baseUrl: service.baseUrl, token: { env: 'TOKEN' } },
@@ -173,7 +173,7 @@ describe('Electricity Maps', () => {
 });
 
 describe('WattTime', () => {
-  it('logs in, turns pounds a MWh into grams a kWh, and logs in again when its token has expired', async () => {
+  it('logs in, converts lb/MWh to g/kWh, and logs in again when the token expires', async () => {
     let logins = 0;
     service.reply = (request, response) => {
       if (request.url === '/login') {
@@ -205,7 +205,7 @@ describe('WattTime', () => {
 
 describe('Open-Meteo', () => {
   const hour = (end: string) => Date.parse(end) / 1000;
-  it('takes the hour that ends at its time, clamps negative irradiance and says so; a gap is no weather', async () => {
+  it('reads times as step ends, clamps and reports negative irradiance, and keeps gaps', async () => {
     service.reply = json({
       hourly: {
         time: [hour('2026-03-10T13:00Z'), hour('2026-03-10T14:00Z'), hour('2026-03-10T15:00Z')],
@@ -225,7 +225,7 @@ describe('Open-Meteo', () => {
     expect(origin.method).toContain('1 negative irradiances taken as 0');
   });
 
-  it('stands back for a clear sky with clouds, which says that it stands in', async () => {
+  it('falls back to scaled clear-sky weather, which is marked as a fallback', async () => {
     service.reply = (_, r) => r.writeHead(503).end();
     const { at, origin } = await service
       .open({ weather: { kind: 'open-meteo', baseUrl: service.baseUrl } })
@@ -237,7 +237,7 @@ describe('Open-Meteo', () => {
 });
 
 describe('a file', () => {
-  it('has its unit turned into g/kWh, through the day of 25 hours, and its gaps stay', async () => {
+  it('is converted to g/kWh across a 25-hour day, and keeps its gaps', async () => {
     const file = path.join(service.folder, 'ci.csv');
     const rows = ['2026-10-25T02:00+02:00,0.3', '2026-10-25T02:00+01:00,0.4', '2026-10-25T03:00+01:00,'];
     writeFileSync(file, ['when,kg', ...rows].join('\n'));
@@ -258,7 +258,7 @@ describe('a file', () => {
     expect(() => service.open({ intensity: { kind: 'file', path: file, unit: 'g/kWh' } })).toThrow(words);
   });
 
-  it('of prices may be JSON, for a MWh, and below zero', async () => {
+  it('of prices may be JSON, per MWh, and negative', async () => {
     const file = path.join(service.folder, 'price.json');
     writeFileSync(file, JSON.stringify([{ time: '2026-03-10T12:00Z', value: -50 }]));
     const found = await service.open({ tariff: { kind: 'file', path: file, unit: 'MWh' } }).tariff(NOW, NOW + HOUR_MS);
@@ -266,7 +266,7 @@ describe('a file', () => {
   });
 });
 
-it('synthetic sources need no network, and say that nobody measured them', async () => {
+it('synthetic sources need no network, and are not labelled as measured', async () => {
   const sources = service.open({
     intensity: { kind: 'synthetic' },
     weather: { kind: 'synthetic' },

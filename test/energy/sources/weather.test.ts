@@ -20,7 +20,7 @@ const open = (more: object = {}) =>
   service.open({ weather: { kind: 'open-meteo', baseUrl: service.baseUrl, ...more } });
 
 describe('Open-Meteo', () => {
-  it('gives quarters of an hour, each that which ends at its time', async () => {
+  it('returns 15-minute steps, reading times as step ends', async () => {
     const times = [1, 2, 3, 4].map((i) => seconds(NOW + i * QUARTER_MS));
     service.reply = json({ minutely_15: answer(times, [100, 200, 300, 400]) });
     const { at, origin } = await open({ stepMinutes: 15 }).weather(NOW, NOW + HOUR_MS);
@@ -31,7 +31,7 @@ describe('Open-Meteo', () => {
     expect(new URL(service.asked[0]!, service.baseUrl).searchParams.get('hourly')).toBeNull();
   });
 
-  it('that has only gaps for the hours that are asked for is stood in for', async () => {
+  it('is replaced by the fallback if the requested range has only gaps', async () => {
     service.reply = json({
       hourly: answer(
         [1, 2].map((i) => seconds(NOW + i * HOUR_MS)),
@@ -44,7 +44,7 @@ describe('Open-Meteo', () => {
     expect(origin.insteadOf).toContain('open-meteo has no data for these hours');
   });
 
-  it('counts what cannot be: it stays unknown', async () => {
+  it('counts implausible values and leaves them unknown', async () => {
     service.reply = json({
       hourly: answer(
         [1, 2].map((i) => seconds(NOW + i * HOUR_MS)),
@@ -56,14 +56,14 @@ describe('Open-Meteo', () => {
     expect(origin.method).toContain('1 impossible values left out');
   });
 
-  it('that gives wind in another unit than was asked for is refused', async () => {
+  it('is rejected if wind has a unit other than the requested one', async () => {
     const hourly = answer([seconds(NOW + HOUR_MS)], [400]);
     service.reply = json({ hourly, hourly_units: { wind_speed_10m: 'km/h' } });
     const { origin } = await open().weather(NOW, NOW + HOUR_MS);
     expect(origin.insteadOf).toMatch(/wind_speed_10m in km\/h.*m\/s/);
   });
 
-  it('takes the key of an account, which is kept and told nowhere', async () => {
+  it('uses an API key that is never stored or logged', async () => {
     service.reply = json({ hourly: answer([seconds(NOW + HOUR_MS)], [400]) });
     await open({ token: { env: 'TOKEN' } }).weather(NOW, NOW + HOUR_MS);
     expect(service.asked[0]).toContain('apikey=top-secret');
@@ -83,7 +83,7 @@ describe('weather from a file', () => {
     return service.open({ weather: { kind: 'file', path: file, ...more } });
   };
 
-  it('has global irradiance, and what else its columns have; negative is 0 and told, a gap stays one', async () => {
+  it('reads global irradiance and optional columns, clamps and reports negative values, and keeps gaps', async () => {
     const sources = fromFile(
       'time,G,T\n2026-03-10T12:00Z,400,9\n2026-03-10T13:00Z,-4,8\n2026-03-10T14:00Z,,7\n2026-03-10T15:00Z,9000,7\n',
       { columns: { ghiWPerM2: 'G', airC: 'T' } },
@@ -110,7 +110,7 @@ describe('weather from a file', () => {
     });
   });
 
-  it('in kW is noticed', () => {
+  it('in kW is detected', () => {
     const rows = Array.from(
       { length: 24 },
       (_, i) => `2026-03-10T${String(i).padStart(2, '0')}:00Z,${i === 12 ? 0.9 : 0.1}`,
@@ -118,7 +118,7 @@ describe('weather from a file', () => {
     expect(() => fromFile(`time,ghi\n${rows.join('\n')}`)).toThrow(/0\.9 W\/m².*kW/);
   });
 
-  it('stands in for a service', async () => {
+  it('serves as a fallback for a service', async () => {
     const file = path.join(service.folder, 'weather.csv');
     writeFileSync(file, 'time,ghi\n2026-03-10T12:00Z,400\n');
     service.reply = (_, response) => response.writeHead(503).end();

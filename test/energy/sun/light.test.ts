@@ -31,19 +31,19 @@ const sunAt = (apparentZenithDeg: number, azimuthDeg: number): SunPosition => ({
 const air = { airC: 20, windMPerS: 1 };
 const dayMs = (day: number): number => Date.UTC(2014, 0, day, 12);
 
-describe('light without clouds', () => {
+describe('clear-sky irradiance', () => {
   it.each(table<'day'>('extraterrestrial'))(
-    'outside of the atmosphere on day $day is $value W/m²',
+    'extraterrestrial irradiance on day $day is $value W/m²',
     ({ day, value }) => {
       expect(extraterrestrialWPerM2(dayMs(day))).toBeCloseTo(value, 4);
     },
   );
 
-  it.each(table<'zenith'>('airMass'))('passes $value atmospheres at $zenith°', ({ zenith, value }) => {
+  it.each(table<'zenith'>('airMass'))('air mass is $value at $zenith°', ({ zenith, value }) => {
     expect(relativeAirMass(zenith)).toBeCloseTo(value, 5);
   });
 
-  it.each(table<'altitude'>('pressure'))('has $value Pa of air above $altitude m', ({ altitude, value }) => {
+  it.each(table<'altitude'>('pressure'))('pressure is $value Pa at $altitude m', ({ altitude, value }) => {
     expect(pressurePa(altitude)).toBeCloseTo(value, 4);
   });
 
@@ -62,7 +62,7 @@ describe('light without clouds', () => {
   );
 });
 
-describe('light behind clouds', () => {
+describe('irradiance decomposition', () => {
   it.each(table<'ghi' | 'zenith' | 'day', { dni: number; dhi: number }>('erbs'))(
     '$ghi W/m² at $zenith° are split into $value by Erbs',
     ({ ghi, zenith, day, value }) => {
@@ -80,7 +80,7 @@ describe('light behind clouds', () => {
     },
   );
 
-  it('needs two of three, and finds the third', () => {
+  it('derives the third component from any two', () => {
     const sun = sunAt(60, 180);
     const all = { ghiWPerM2: 400, dniWPerM2: 600, dhiWPerM2: 100 };
     const { ghiWPerM2, dniWPerM2, dhiWPerM2 } = all;
@@ -96,31 +96,31 @@ describe('light behind clouds', () => {
     }
   });
 
-  it('has no direct part while the sun is down, but twilight', () => {
+  it('has twilight but no direct component while the sun is down', () => {
     const weather = { dniWPerM2: 300, dhiWPerM2: 4, ...air };
     expect(completeIrradiance(weather, sunAt(92, 270), 1366)).toEqual({ ghiWPerM2: 4, dniWPerM2: 0, dhiWPerM2: 4 });
     expect(completeIrradiance(weather, sunAt(97, 270), 1366)).toEqual({ ghiWPerM2: 0, dniWPerM2: 0, dhiWPerM2: 0 });
   });
 
-  it('is all diffuse under a heavy sky, and mostly direct under a clear one', () => {
+  it('is all diffuse when overcast, and mostly direct when clear', () => {
     expect(erbsDiffuseShare(60, 40, 1366)).toBeGreaterThan(0.99);
     expect(erbsDiffuseShare(950, 20, 1366)).toBeLessThan(0.25);
   });
 });
 
-describe('a clear sky times a factor', () => {
+describe('scaled clear-sky weather', () => {
   const place: Place = { latitudeDeg: 48, longitudeDeg: 7.85, altitudeM: 278 };
   const noon = Date.parse('2026-06-21T11:30Z');
   const at = (factor: number) => clearSkyWeather(place, noon, 20, 1, factor);
 
-  it('is the clear sky at 1, and night at 0', () => {
+  it('equals the clear sky at factor 1, and night at 0', () => {
     const clear = ineichenPerez(sunPosition(place, noon).apparentZenithDeg, 278, extraterrestrialWPerM2(noon));
     expect(at(1).ghiWPerM2).toBeCloseTo(clear.ghiWPerM2, 9);
     expect(at(1).dniWPerM2).toBeCloseTo(clear.dniWPerM2, 9);
     expect(at(0)).toMatchObject({ ghiWPerM2: 0, dniWPerM2: 0, dhiWPerM2: 0 });
   });
 
-  it('has in proportion more diffuse light the darker it is, and always global = direct + diffuse', () => {
+  it('has a higher diffuse fraction when darker, and global = direct + diffuse', () => {
     const cosZenith = cosDeg(sunPosition(place, noon).apparentZenithDeg);
     let last = 0;
     for (const factor of [1, 0.9, 0.7, 0.5, 0.3, 0.1]) {
@@ -136,7 +136,7 @@ describe('a clear sky times a factor', () => {
   });
 });
 
-describe('light on a plane', () => {
+describe('plane-of-array irradiance', () => {
   it.each(
     table<'tilt' | 'azimuth' | 'zenith' | 'sunAzimuth', { beam: number; sky: number; ground: number }>('hayDavies'),
   )(
@@ -150,11 +150,11 @@ describe('light on a plane', () => {
     },
   );
 
-  it.each(table<'aoi'>('physicalIam'))('passes the glass by $value at $aoi°', ({ aoi, value }) => {
+  it.each(table<'aoi'>('physicalIam'))('the incidence angle modifier is $value at $aoi°', ({ aoi, value }) => {
     expect(glassIncidenceFactor(cosDeg(aoi))).toBeCloseTo(value, 5);
   });
 
-  it.each(table<'aoi'>('ashraeIam'))('passes by $value at $aoi° as ASHRAE has it', ({ aoi, value }) => {
+  it.each(table<'aoi'>('ashraeIam'))('the ASHRAE modifier is $value at $aoi°', ({ aoi, value }) => {
     expect(ashraeIncidenceFactor(cosDeg(aoi))).toBeCloseTo(value, 5);
   });
 });
@@ -164,7 +164,7 @@ describe('a horizon', () => {
   /** 20° high from east to south, free elsewhere. */
   const hill = [0, 20, 0, 0];
 
-  it('that is free takes nothing: (1 + cos tilt) / 2', () => {
+  it('that is unobstructed gives (1 + cos tilt) / 2', () => {
     for (const tilt of [0, 15, 35, 60, 90]) expect(skyViewShare(tilt, 200, [0])).toBeCloseTo((1 + cosDeg(tilt)) / 2, 4);
   });
 
@@ -172,11 +172,11 @@ describe('a horizon', () => {
     expect(skyViewShare(0, 180, [30])).toBeCloseTo(0.75, 6);
   });
 
-  it('counts more before a plane than behind it', () => {
+  it('matters more in front of a plane than behind it', () => {
     expect(skyViewShare(60, 180, [0, 30, 30, 0])).toBeLessThan(skyViewShare(60, 0, [0, 30, 30, 0]));
   });
 
-  it('blocks the sun and the bright sky around it, and a part of the rest', () => {
+  it('blocks beam and circumsolar light, and part of the sky', () => {
     const open = onPlane(planeOf(30, 180), sunAt(75, 135), light, 1366);
     const shaded = onPlane(planeOf(30, 180, hill), sunAt(75, 135), light, 1366);
     expect([shaded.beamWPerM2, shaded.circumsolarWPerM2]).toEqual([0, 0]);
@@ -184,7 +184,7 @@ describe('a horizon', () => {
     expect(shaded.skyWPerM2).toBeLessThan(open.skyWPerM2);
   });
 
-  it('lets the sun through where it is lower or elsewhere', () => {
+  it('does not block a sun above it or in another direction', () => {
     const over = onPlane(planeOf(30, 180, hill), sunAt(65, 135), light, 1366);
     const beside = onPlane(planeOf(30, 180, hill), sunAt(75, 200), light, 1366);
     expect(over.beamWPerM2).toBeGreaterThan(0);

@@ -62,7 +62,7 @@ console.log(JSON.stringify({ acW }));
     }
   };
 
-  it('has types, which need nothing else', () => {
+  it('has self-contained types', () => {
     expect(check()).toBe('');
     const source = path.join(consumer, 'index.ts');
     cpSync(source, `${source}.whole`);
@@ -71,7 +71,7 @@ console.log(JSON.stringify({ acW }));
     cpSync(`${source}.whole`, source);
   });
 
-  it('computes, and loads no other room and no dependency', () => {
+  it('runs without loading other modules or dependencies', () => {
     const script = [
       `import { registerHooks } from 'node:module';`,
       'const loaded = [];',
@@ -95,7 +95,7 @@ console.log(JSON.stringify({ acW }));
     ]);
   });
 
-  it('still lets its command and its files be reached', () => {
+  it('still exposes its command and its files', () => {
     const found = execFileSync(
       process.execPath,
       [

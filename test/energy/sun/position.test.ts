@@ -5,7 +5,7 @@ import { angleBetweenDeg, reference } from './reference.ts';
 /** Of the example in Reda and Andreas (2004, revised 2008), Solar Position Algorithm, NREL/TP-560-34302. */
 const GOLDEN: Place = { latitudeDeg: 39.742476, longitudeDeg: -105.1786, altitudeM: 1830.14 };
 
-describe('the place of the sun', () => {
+describe('solar position', () => {
   it("is that of the SPA paper's example", () => {
     const sun = sunPosition(GOLDEN, Date.parse('2003-10-17T12:30:30-07:00'), { pressurePa: 82_000, airC: 11 });
     expect(Math.abs(sun.apparentZenithDeg - 50.11162)).toBeLessThan(0.01);
@@ -71,7 +71,7 @@ describe('sunrise and sunset', () => {
     expect(error(times.setMs, golden.set)).toBeLessThan(6000);
   });
 
-  it('are not there in polar day and night, and that is said', () => {
+  it('are null in polar day and night, which is reported', () => {
     const tromsoe: Place = { latitudeDeg: 69.65, longitudeDeg: 18.96, altitudeM: 10 };
     const june = sunTimes(tromsoe, Date.parse('2026-06-21T12:00Z'));
     const december = sunTimes(tromsoe, Date.parse('2026-12-21T12:00Z'));
@@ -79,7 +79,7 @@ describe('sunrise and sunset', () => {
     expect([december.riseMs, december.setMs, december.always]).toEqual([null, null, 'down']);
   });
 
-  it('may be one without the other, where a polar day begins or ends', () => {
+  it('may occur singly at the start or end of polar day', () => {
     const tromsoe: Place = { latitudeDeg: 69.65, longitudeDeg: 18.96, altitudeM: 10 };
     const begins = sunTimes(tromsoe, Date.parse('2026-05-18T11:00Z'));
     const ends = sunTimes(tromsoe, Date.parse('2026-07-25T11:00Z'));
@@ -87,7 +87,7 @@ describe('sunrise and sunset', () => {
     expect(ends).toMatchObject({ riseMs: null, setMs: expect.any(Number), always: null });
   });
 
-  it('lie around the noon that is nearest', () => {
+  it('belong to the nearest solar noon', () => {
     const times = sunTimes(GOLDEN, Date.parse('2026-05-05T23:00:00-07:00'));
     expect(times.noonMs).toBeGreaterThan(Date.parse('2026-05-05T12:00:00-07:00') - 3_600_000);
     expect(times.noonMs).toBeLessThan(Date.parse('2026-05-05T12:00:00-07:00') + 3_600_000);

@@ -45,7 +45,7 @@ describe('cells, panels, inverter', () => {
     expect(cellTemperatureC(FAIMAN, row.poa, row.air, row.wind)).toBeCloseTo(row.value, 5);
   });
 
-  it('ballast on a flat roof is between rack and tiles', () => {
+  it('a flat-roof mount is warmer than a rack and cooler than a roof mount', () => {
     const [rack, ballast, tiles] = (['rack', 'flat-roof', 'roof'] as const).map((mounting) =>
       cellTemperatureC(CELL_MODELS[mounting], 800, 20, 1),
     );
@@ -68,18 +68,18 @@ describe('cells, panels, inverter', () => {
     expect(combinedLossPercent(Object.values(LOSSES_PERCENT))).toBeCloseTo(DEFAULT_LOSS_PERCENT, 2);
   });
 
-  it('no panel gives less than nothing, however hot', () => {
+  it('DC power is never negative, at any temperature', () => {
     expect(dcPowerW(4000, 1000, 300, -0.0047)).toBe(0);
   });
 
-  it('what the inverter throws away is a figure', () => {
+  it('reports clipped power', () => {
     const { acW, clippedW } = inverterPower(5000, 4000 / 1.2);
     expect(acW).toBeCloseTo(3333.333, 3);
     expect(clippedW).toBeCloseTo(0.96 * 5000 - 3333.333, 3);
     expect(inverterPower(3000, 4000 / 1.2).clippedW).toBe(0);
   });
 
-  it('what an export limit throws away is a figure', () => {
+  it('reports power curtailed by a feed-in limit', () => {
     expect(exportWithin(6000, 1500, 3000)).toEqual({ exportW: 3000, curtailedW: 1500 });
     expect(exportWithin(6000, 1500, undefined)).toEqual({ exportW: 4500, curtailedW: 0 });
     expect(exportWithin(1000, 1500, 0)).toEqual({ exportW: 0, curtailedW: 0 });
@@ -95,7 +95,7 @@ describe('a solar system', () => {
     expect(of(east, west).poaWPerM2).toEqual([...of(east).poaWPerM2, ...of(west).poaWPerM2]);
   });
 
-  it('loses the share that it says, 14.08 % when it says nothing', () => {
+  it('applies the configured losses, 14.08 % by default', () => {
     const dcW = (lossPercent?: number): number =>
       pvPower(freiburg, lossPercent === undefined ? south : { ...south, lossPercent }, noon, fair).dcW;
     expect(dcW(25) / dcW(0)).toBeCloseTo(0.75, 9);
@@ -110,7 +110,7 @@ describe('a solar system', () => {
     expect(thin).toBeGreaterThan(premium!);
   });
 
-  it('that looks east has its morning, and west its afternoon', () => {
+  it('peaks in the morning facing east, and in the afternoon facing west', () => {
     const of = (azimuthDeg: number, at: string): number =>
       pvPower(freiburg, { ...south, arrays: [{ ...south.arrays[0]!, azimuthDeg }] }, Date.parse(at), {
         dniWPerM2: 700,
@@ -194,7 +194,7 @@ describe('for every place, system, moment and weather', () => {
     );
   });
 
-  it('a panel that lies flat has the global irradiance', () => {
+  it('a horizontal panel receives the global irradiance', () => {
     fc.assert(
       fc.property(place, moment, irradiance, (place, atMs, ghiWPerM2) => {
         fc.pre(sunPosition(place, atMs).apparentZenithDeg < 89);
@@ -209,7 +209,7 @@ describe('for every place, system, moment and weather', () => {
     );
   });
 
-  it('more panels give no less, and a wall gives no more', () => {
+  it('more panels never lower the power, and an obstruction never raises it', () => {
     fc.assert(
       fc.property(place, array, moment, weather, (place, array, atMs, weather) => {
         const power = (each: typeof array) => pvPower(place, { arrays: [each], inverterW: 5000 }, atMs, weather);
@@ -235,7 +235,7 @@ describe('for every place, system, moment and weather', () => {
   });
 });
 
-describe('what cannot be is refused, with what, which value, and what to do', () => {
+describe('invalid input is rejected with the name, the value and a remedy', () => {
   const array = south.arrays[0]!;
   const withArray = (change: object): SolarSystem => ({ ...south, arrays: [{ ...array, ...change }] });
   it.each<[string, () => unknown, string, RegExp]>([

@@ -17,7 +17,7 @@ function expectAgreement({ poa, acFromDc, ac, cellBiasC }: Scores): void {
 }
 
 /** NREL's PVWatts v5 near Denver: test/fixtures/pvwatts-denver/README.md. */
-describe('beside PVWatts v5', () => {
+describe('compared with PVWatts v5', () => {
   it('every eleventh hour of light of a year agrees', () => {
     const hours = readHours(readThinnedYear());
     expect(hours).toHaveLength(391);

@@ -102,7 +102,7 @@ describe('data from --data', () => {
     expect(new Set(drawn).size).toBe(20);
   });
 
-  it('are needed where the run’s stay with their owners, and that is said at once', async () => {
+  it('are required in a run with private data, which fails at once without them', async () => {
     const { preparation } = await prepareData(job, home);
     const asked = {
       access: { kind: 'delivered' },

@@ -1,4 +1,4 @@
-import { Aggregation, type PayloadBuffer } from '../../src/coordinator/aggregation.ts';
+import { Aggregation, type PayloadBuffer } from '../../src/coordinator/aggregation/aggregation.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';
 import { packUpdate, packWhole } from '../../src/outer/encoded-fragment.ts';
 import type { Fragment } from '../../src/outer/fragments.ts';

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
-import { Aggregation } from '../../src/coordinator/aggregation.ts';
-import { SpillBuffer } from '../../src/coordinator/server/spill-buffer.ts';
+import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
+import { SpillBuffer } from '../../src/coordinator/aggregation/spill-buffer.ts';
 import type { Fragment } from '../../src/outer/fragments.ts';
 import { STRATEGIES } from '../../src/outer/settings.ts';
 

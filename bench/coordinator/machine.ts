@@ -1,6 +1,7 @@
-import type { Effect, Event } from '../../src/coordinator/events.ts';
-import type { RunState } from '../../src/coordinator/state.ts';
-import { initialState, react } from '../../src/coordinator/state-machine.ts';
+import type { Effect, Event } from '../../src/coordinator/core/events.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import type { RunState } from '../../src/coordinator/core/state.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import { settingsFor } from '../../test/coordinator/world.ts';
 
 /** The pure machine alone, with islands that do what they should: milliseconds of a round of due, contributions and a merge. */

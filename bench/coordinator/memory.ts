@@ -1,4 +1,4 @@
-import { SpillBuffer } from '../../src/coordinator/server/spill-buffer.ts';
+import { SpillBuffer } from '../../src/coordinator/aggregation/spill-buffer.ts';
 import { aggregationOf, contribution } from './aggregate.ts';
 
 /**

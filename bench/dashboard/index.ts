@@ -2,9 +2,9 @@ import { mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { readRunFile, writeRunFile } from '../../src/config/run-file.ts';
-import type { RunRecord } from '../../src/coordinator/events.ts';
-import { withHost } from '../../src/coordinator/run-energy.ts';
-import { runTotals } from '../../src/coordinator/run-totals.ts';
+import { runTotals } from '../../src/coordinator/api/run-totals.ts';
+import type { RunRecord } from '../../src/coordinator/core/events.ts';
+import { withHost } from '../../src/coordinator/features/energy/run-energy.ts';
 import {
   type Bucket,
   bucketOf,

@@ -1,9 +1,11 @@
-import { thriftyCodecs } from '../../src/coordinator/adaptive-compression.ts';
-import { Aggregation } from '../../src/coordinator/aggregation.ts';
-import { isAwaited, placeOf } from '../../src/coordinator/due.ts';
-import type { Effect, Event } from '../../src/coordinator/events.ts';
-import type { RunSettings, RunState } from '../../src/coordinator/state.ts';
-import { initialState, isOver, react } from '../../src/coordinator/state-machine.ts';
+import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
+import type { Effect, Event } from '../../src/coordinator/core/events.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import { isAwaited, placeOf } from '../../src/coordinator/core/schedule.ts';
+import type { RunSettings, RunState } from '../../src/coordinator/core/state.ts';
+import { isOver } from '../../src/coordinator/core/state.ts';
+import { thriftyCodecs } from '../../src/coordinator/features/slow-links/adaptive-compression.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import type { BatchSource } from '../../src/data/batches.ts';
 import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
 import {

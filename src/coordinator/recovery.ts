@@ -1,10 +1,16 @@
 import { HelioError } from '../util/errors.ts';
-import type { Effect, RunRecord } from './events.ts';
-import { applyRecord, isAsRecorded } from './merge-records.ts';
-import type { RunSettings, RunState } from './state.ts';
-import { initialState, react, trainedMsOf } from './state-machine.ts';
-import { upgradeState } from './state-upgrade.ts';
-import type { CommittedMerge, History, LoggedEvent } from './store/run-store.ts';
+import { applyMerge } from './core/apply-merge.ts';
+import type { Effect, RunRecord } from './core/events.ts';
+import { admit, leave } from './core/membership.ts';
+import { keysOf } from './core/persistent-map.ts';
+import { afterMerge, initialState } from './core/phases.ts';
+import { islandOf } from './core/roster.ts';
+import type { RunSettings, RunState } from './core/state.ts';
+import { trainedMsOf } from './core/state.ts';
+import { upgradeState } from './core/state-upgrade.ts';
+import { Transition } from './core/transition.ts';
+import { MERGE_FEATURES, react } from './state-machine.ts';
+import type { CommittedMerge, History, LoggedEvent, Merge, MergeRecord } from './store/run-store.ts';
 
 /** A run's state as recovered from its store, and the merges to replay on its tensors. */
 export interface Recovery {
@@ -124,3 +130,71 @@ const replayFailed = (problem: string, checkpoint = 'none'): HelioError =>
 
 const committedCheckpoint = (effects: readonly Effect[]): string | undefined =>
   effects.findLast((effect) => effect.kind === 'commit')?.checkpoint;
+
+/** Whether a replayed merge matches the committed one in islands, rounds, weights and steps. */
+export function isAsRecorded(decided: Merge, state: RunState, { fragment, version, what }: CommittedMerge): boolean {
+  if (decided.fragment !== fragment || decided.version !== version) return false;
+  if (what === null) return true;
+  const { runStep, progress, nextStep } = state.fragments[fragment]!;
+  return (
+    runStep === what.runStep &&
+    progress === what.progress &&
+    nextStep === what.nextStep &&
+    decided.contributions.length === what.contributions.length &&
+    decided.contributions.every((own, i) => {
+      const { island, key, round, steps, tokens, weight } = what.contributions[i]!;
+      return (
+        own.island === island &&
+        own.round === round &&
+        own.steps === steps &&
+        own.tokens === tokens &&
+        own.weight === weight &&
+        islandOf(state.islands, island)?.key === key
+      );
+    })
+  );
+}
+
+/**
+ * Applies a committed merge exactly as recorded, whatever the state machine would decide.
+ *
+ * @throws HelioError HELIO-3001 if the record contradicts the state: a version is missing, or a round was already
+ * merged
+ */
+export function applyRecord(
+  settings: RunSettings,
+  state: RunState,
+  { fragment, version, what }: CommittedMerge & { readonly what: MergeRecord },
+  nowMs: number,
+): { readonly state: RunState; readonly effects: readonly Effect[] } {
+  const before = state.fragments[fragment];
+  if (before?.version !== version - 1)
+    throw inconsistent(fragment, version, `the previous version is ${before?.version}`);
+  const step = new Transition(MERGE_FEATURES, settings, state, nowMs);
+  const { contributions, ...steps } = what;
+  for (const { island, key, round } of contributions) {
+    // The record may name an island that this version would have rejected. Its round still counts as merged.
+    if (islandOf(step.state.islands, island) === undefined) {
+      admit(step, { kind: 'joined', island, key, invitation: null, holds: [] });
+      if (islandOf(step.state.islands, island) === undefined)
+        throw inconsistent(fragment, version, `this run has no room for ${island}`);
+      leave(step, island, 'known from the record of a merge', 'left');
+    }
+    const { merged } = step.islandOf(island);
+    if (round <= merged[fragment]!)
+      throw inconsistent(fragment, version, `round ${round} of ${island} was merged before`);
+    step.island(island, { key });
+  }
+  const asked = 'asked' in before.stage ? keysOf(before.stage.asked) : contributions.map(({ island }) => island);
+  const merged = contributions.map(({ key: _key, sha256: _sha256, ...contribution }) => contribution);
+  applyMerge(step, { fragment, contributions: merged, ...steps }, asked);
+  afterMerge(step);
+  return { state: step.state, effects: step.effects };
+}
+
+const inconsistent = (fragment: number, version: number, why: string): HelioError =>
+  new HelioError(
+    'HELIO-3001',
+    `The record of fragment ${fragment}'s merge to version ${version} contradicts the run's log: ${why}.`,
+    'Restore the run from a copy. Nothing was changed.',
+  );

@@ -1,5 +1,5 @@
 import type { IncomingMessage } from 'node:http';
-import { allIslands } from '../coordinator/roster.ts';
+import { allIslands } from '../coordinator/core/roster.ts';
 import { MODEL_AWAITED, RefusedForNow } from '../protocol/refusal.ts';
 import { isExternal } from '../protocol/run-file/external.ts';
 import type { ServeLine } from '../report/records.ts';

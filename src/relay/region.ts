@@ -1,6 +1,6 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { Aggregation } from '../coordinator/aggregation.ts';
-import { SpillBuffer } from '../coordinator/server/spill-buffer.ts';
+import { Aggregation } from '../coordinator/aggregation/aggregation.ts';
+import { SpillBuffer } from '../coordinator/aggregation/spill-buffer.ts';
 import { type Codec, codecFor } from '../outer/codecs/index.ts';
 import { addContribution, openContribution, openFragment, packUpdate, packWhole } from '../outer/encoded-fragment.ts';
 import type { Fragment } from '../outer/fragments.ts';

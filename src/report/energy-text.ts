@@ -1,4 +1,4 @@
-import type { Factors, RunEnergy } from '../coordinator/run-energy.ts';
+import type { Factors, RunEnergy } from '../coordinator/features/energy/run-energy.ts';
 import { estimateEnergy, SUSTAINABLE_WEB_DESIGN } from '../energy/accounting/index.ts';
 import { QUALITIES, type Quality, qualityOfTotal } from '../energy/figure.ts';
 import { gramsCO2e, percent, watthours } from '../util/format.ts';

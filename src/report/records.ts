@@ -1,4 +1,4 @@
-import type { RunRecord } from '../coordinator/events.ts';
+import type { RunRecord } from '../coordinator/core/events.ts';
 import type { CodeTried } from '../net/lan/opaque-server.ts';
 import type { Unit } from '../protocol/run-file/job.ts';
 import type { Summary } from './summary.ts';

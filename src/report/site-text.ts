@@ -1,4 +1,4 @@
-import type { Measured, SiteQuality } from '../coordinator/site-quality.ts';
+import type { Measured, SiteQuality } from '../coordinator/core/site-quality.ts';
 import { byName, count, integer, percent } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
 

@@ -1,6 +1,6 @@
-import type { LimitedLoss } from '../coordinator/evaluation-state.ts';
-import type { IslandShare, RunEnergy } from '../coordinator/run-energy.ts';
-import type { SiteQuality } from '../coordinator/site-quality.ts';
+import type { LimitedLoss } from '../coordinator/core/evaluation-state.ts';
+import type { SiteQuality } from '../coordinator/core/site-quality.ts';
+import type { IslandShare, RunEnergy } from '../coordinator/features/energy/run-energy.ts';
 import type { Quality } from '../energy/figure.ts';
 import type { Answer } from '../privacy/federated-analytics/answer.ts';
 import type { Unit } from '../protocol/run-file/job.ts';

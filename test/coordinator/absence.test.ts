@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import type { RunRecord } from '../../src/coordinator/events.ts';
-import { islandOf } from '../../src/coordinator/roster.ts';
-import { standingOf } from '../../src/coordinator/standing.ts';
+import { standingOf } from '../../src/coordinator/api/island-status.ts';
+import type { RunRecord } from '../../src/coordinator/core/events.ts';
+import { islandOf } from '../../src/coordinator/core/roster.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { settingsFor, World, type WorldOptions } from './world.ts';
 

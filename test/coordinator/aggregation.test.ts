@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { Aggregation } from '../../src/coordinator/aggregation.ts';
+import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
 import { codecFor, decodeAll } from '../../src/outer/codecs/index.ts';
 import { packUpdate } from '../../src/outer/encoded-fragment.ts';
 import type { Fragment } from '../../src/outer/fragments.ts';

@@ -1,7 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import type { Effect, Event } from '../../src/coordinator/events.ts';
-import type { RunState } from '../../src/coordinator/state.ts';
-import { initialState, react } from '../../src/coordinator/state-machine.ts';
+import type { Effect, Event } from '../../src/coordinator/core/events.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import type { RunState } from '../../src/coordinator/core/state.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import { describeRecord } from '../../src/report/describe-record.ts';
 import { settingsFor } from './world.ts';
 

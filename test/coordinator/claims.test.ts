@@ -7,9 +7,10 @@ import {
   mostProgress,
   UNKNOWN_PACE,
   usualPace,
-} from '../../src/coordinator/claims.ts';
-import type { Event } from '../../src/coordinator/events.ts';
-import { initialState, react } from '../../src/coordinator/state-machine.ts';
+} from '../../src/coordinator/core/claims.ts';
+import type { Event } from '../../src/coordinator/core/events.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { LIES, type LieName } from './liars.ts';
 import { settingsFor, World } from './world.ts';

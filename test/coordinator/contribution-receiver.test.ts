@@ -1,8 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, expect, it } from 'vitest';
-import { islandOf } from '../../src/coordinator/roster.ts';
-import { ContributionReceiver } from '../../src/coordinator/server/contribution-receiver.ts';
+import { islandOf } from '../../src/coordinator/core/roster.ts';
 import type { Peer } from '../../src/coordinator/server/peer.ts';
+import { UpdateReceiver } from '../../src/coordinator/server/update-receiver.ts';
 import { type Content, encodeFrames, joined } from '../../src/protocol/frame.ts';
 import { contentHash } from '../../src/protocol/hash.ts';
 import { FIRST_UPDATE, type Hosted, hosted, Puppet } from './hosted.ts';
@@ -69,14 +69,14 @@ it('an island has so many contributions to a fragment under way, each of which w
   run = await hosted();
   const attic = puppet('attic');
   await attic.untilPulled(run.invite());
-  const receiver = new ContributionReceiver(
+  const receiver = new UpdateReceiver(
     { settings: { outer: { maxStaleness: 0 } } } as never,
     undefined as never,
     undefined as never,
     { state: () => run!.server.state } as never,
   );
   const peer = { name: 'attic', begun: new Map() } as unknown as Peer;
-  const begins = (change: object = {}, of = peer): boolean => receiver.begins(of, contribution(change));
+  const begins = (change: object = {}, of = peer): boolean => receiver.accepts(of, contribution(change));
   expect([begins({ version: 1 }), begins({ round: 0 }), begins({ fragment: 1 })]).toEqual([false, false, false]);
   expect(begins({}, { ...peer, name: 'cellar' })).toBe(false);
   expect([begins(), begins(), begins()]).toEqual([true, true, false]);
@@ -84,9 +84,9 @@ it('an island has so many contributions to a fragment under way, each of which w
 
 it('what may come of a fragment is as large as that one', () => {
   const options = { aggregation: { mostBytes: [24, 4_096] } } as never;
-  const receiver = new ContributionReceiver(options, undefined as never, undefined as never, undefined as never);
-  expect(receiver.mostBytes(contribution())).toBe(24);
-  expect(receiver.mostBytes(contribution({ fragment: 1 }))).toBe(4_096);
-  expect(() => receiver.mostBytes(contribution({ fragment: 2 }))).toThrow(/update to the unknown fragment 2/);
-  expect(() => receiver.mostBytes({ kind: 'base' })).toThrow(/transfer of kind base/);
+  const receiver = new UpdateReceiver(options, undefined as never, undefined as never, { features: () => [] } as never);
+  expect(receiver.maxBytes(contribution())).toBe(24);
+  expect(receiver.maxBytes(contribution({ fragment: 1 }))).toBe(4_096);
+  expect(() => receiver.maxBytes(contribution({ fragment: 2 }))).toThrow(/update to the unknown fragment 2/);
+  expect(() => receiver.maxBytes({ kind: 'base' })).toThrow(/transfer of kind base/);
 });

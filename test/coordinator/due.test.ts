@@ -1,7 +1,8 @@
 import { expect, it } from 'vitest';
-import { isAwaited, mayCome } from '../../src/coordinator/due.ts';
-import type { Event } from '../../src/coordinator/events.ts';
-import { initialState, react } from '../../src/coordinator/state-machine.ts';
+import type { Event } from '../../src/coordinator/core/events.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import { isAwaited, mayCome } from '../../src/coordinator/core/schedule.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import { settingsFor } from './world.ts';
 
 it('what an island begins to send between two waits is taken, as it does not begin again', () => {

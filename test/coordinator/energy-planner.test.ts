@@ -1,8 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import type { Event, RunRecord } from '../../src/coordinator/events.ts';
-import { EnergyPlanner } from '../../src/coordinator/server/energy-planner.ts';
-import type { RunState } from '../../src/coordinator/state.ts';
-import { initialState, react } from '../../src/coordinator/state-machine.ts';
+import type { Event, RunRecord } from '../../src/coordinator/core/events.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import type { RunState } from '../../src/coordinator/core/state.ts';
+import { EnergyPlanner } from '../../src/coordinator/features/energy/server-planner.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import type { GridPlan, IslandForecast } from '../../src/protocol/forecast.ts';
 import { settingsFor } from './world.ts';
 

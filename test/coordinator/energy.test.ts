@@ -1,11 +1,12 @@
 import fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
-import { islandTotals } from '../../src/coordinator/energy-state.ts';
-import type { Effect, Event } from '../../src/coordinator/events.ts';
-import { islandOf } from '../../src/coordinator/roster.ts';
-import type { RunState } from '../../src/coordinator/state.ts';
-import { initialState, react } from '../../src/coordinator/state-machine.ts';
-import { upgradeState } from '../../src/coordinator/state-upgrade.ts';
+import { islandTotals } from '../../src/coordinator/core/energy-state.ts';
+import type { Effect, Event } from '../../src/coordinator/core/events.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import { islandOf } from '../../src/coordinator/core/roster.ts';
+import type { RunState } from '../../src/coordinator/core/state.ts';
+import { upgradeState } from '../../src/coordinator/core/state-upgrade.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import { drawnWh, NO_TOTALS } from '../../src/energy/accounting/index.ts';
 import type { EnergyTotals } from '../../src/protocol/energy.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';

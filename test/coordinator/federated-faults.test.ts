@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import { allIslands } from '../../src/coordinator/roster.ts';
+import { allIslands } from '../../src/coordinator/core/roster.ts';
 import { SecureSite } from '../../src/island/features/secagg/client.ts';
 import { planNoise } from '../../src/privacy/differential/noise-plan.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';

@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { islandOf } from '../../src/coordinator/roster.ts';
+import { WorkerAggregation } from '../../src/coordinator/aggregation/worker-aggregation.ts';
+import { islandOf } from '../../src/coordinator/core/roster.ts';
 import { JoinRequests } from '../../src/coordinator/server/join-requests.ts';
 import type { Hello, Peer } from '../../src/coordinator/server/peer.ts';
-import { WorkerAggregation } from '../../src/coordinator/server/worker-aggregation.ts';
 import { type Identity, newIdentity } from '../../src/protocol/identity.ts';
 import { ADMIN, FRAGMENT, FRESH, type Hosted, hosted, Puppet } from './hosted.ts';
 import { settingsFor } from './world.ts';

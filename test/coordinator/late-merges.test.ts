@@ -1,7 +1,8 @@
 import { expect, it } from 'vitest';
-import { Aggregation } from '../../src/coordinator/aggregation.ts';
-import type { Effect, Event } from '../../src/coordinator/events.ts';
-import { initialState, react } from '../../src/coordinator/state-machine.ts';
+import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
+import type { Effect, Event } from '../../src/coordinator/core/events.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import { encodeNumbers } from '../../src/outer/codecs/numbers.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 import { upCodecsOf } from '../../src/outer/up-codecs.ts';

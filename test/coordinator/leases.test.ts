@@ -6,7 +6,7 @@ import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
-import { Leases, leaseOf } from '../../src/coordinator/leases.ts';
+import { Leases, leaseOf } from '../../src/coordinator/core/leases.ts';
 import { type Hosted, hosted, Puppet } from './hosted.ts';
 
 const TICK_MS = 250;

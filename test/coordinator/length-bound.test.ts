@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { type LengthVote, longestAllowed, withVotes } from '../../src/coordinator/norm-outliers.ts';
+import { type LengthVote, longestAllowed, withVotes } from '../../src/coordinator/core/norm-outliers.ts';
 
 const vote = (island: string, length: number, steps = 10): LengthVote => ({ island, length, steps });
 const merged = (...merges: readonly (readonly LengthVote[])[]): readonly LengthVote[] =>

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { has } from '../../src/coordinator/persistent-map.ts';
+import { has } from '../../src/coordinator/core/persistent-map.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { cases } from '../soak.ts';
 import { LIES, type Lie, type LieName } from './liars.ts';

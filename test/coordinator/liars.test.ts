@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { has } from '../../src/coordinator/persistent-map.ts';
+import { has } from '../../src/coordinator/core/persistent-map.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { seeds } from '../soak.ts';
 import { LIES, type LieName } from './liars.ts';

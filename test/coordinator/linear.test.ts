@@ -1,7 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import type { Effect, Event } from '../../src/coordinator/events.ts';
-import type { RunSettings, RunState } from '../../src/coordinator/state.ts';
-import { initialState, react } from '../../src/coordinator/state-machine.ts';
+import type { Effect, Event } from '../../src/coordinator/core/events.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import type { RunSettings, RunState } from '../../src/coordinator/core/state.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';
 import { Watched } from './watched.ts';
 import { settingsFor } from './world.ts';

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { addUpMasks, areMany } from '../../src/coordinator/server/mask-threads.ts';
+import { addUpMasks, areMany } from '../../src/coordinator/aggregation/mask-threads.ts';
 import { addMasks, type Mask } from '../../src/privacy/secure-sum/masks.ts';
 
 const masks = Array.from(

@@ -1,9 +1,10 @@
 import { describe, expect, it } from 'vitest';
-import type { Event } from '../../src/coordinator/events.ts';
-import { entriesOf } from '../../src/coordinator/persistent-map.ts';
-import { allIslands, islandOf } from '../../src/coordinator/roster.ts';
-import type { RunState } from '../../src/coordinator/state.ts';
-import { initialState, react } from '../../src/coordinator/state-machine.ts';
+import type { Event } from '../../src/coordinator/core/events.ts';
+import { entriesOf } from '../../src/coordinator/core/persistent-map.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import { allIslands, islandOf } from '../../src/coordinator/core/roster.ts';
+import type { RunState } from '../../src/coordinator/core/state.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import { checkTallies } from './tallies.ts';
 import { settingsFor } from './world.ts';
 

@@ -1,6 +1,6 @@
-import { Aggregation } from '../../src/coordinator/aggregation.ts';
-import type { RunSettings, RunState } from '../../src/coordinator/state.ts';
-import type { AggregationState } from '../../src/coordinator/state-pieces.ts';
+import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
+import type { AggregationState } from '../../src/coordinator/aggregation/state-pieces.ts';
+import type { RunSettings, RunState } from '../../src/coordinator/core/state.ts';
 import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
 import type { IslandEffect, Keep } from '../../src/island/core/state.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';

@@ -1,8 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
-import type { Event } from '../../src/coordinator/events.ts';
-import { waitsThatEnd } from '../../src/coordinator/patience.ts';
-import { initialState, react } from '../../src/coordinator/state-machine.ts';
+import type { Event } from '../../src/coordinator/core/events.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import { waitsThatEnd } from '../../src/coordinator/core/pull.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import { encodeFrames, joined } from '../../src/protocol/frame.ts';
 import { contentHash } from '../../src/protocol/hash.ts';
 import { updateText } from '../../src/protocol/identity.ts';

@@ -12,7 +12,7 @@ import {
   valuesOf,
   withEntry,
   withoutEntry,
-} from '../../src/coordinator/persistent-map.ts';
+} from '../../src/coordinator/core/persistent-map.ts';
 
 /** Names that every object has something under. */
 const INHERITED = ['constructor', 'tostring', 'toString', 'valueOf', 'hasOwnProperty', '__proto__', '__defineGetter__'];

@@ -1,7 +1,7 @@
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { afterEach, expect, it } from 'vitest';
-import { reachOf } from '../../src/coordinator/server/reach.ts';
+import { reachOf } from '../../src/coordinator/features/butterfly/server-reachability.ts';
 import { PieceServer } from '../../src/island/features/butterfly/piece-server.ts';
 
 const closing: (() => void)[] = [];

@@ -1,8 +1,9 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
-import type { Event } from '../../src/coordinator/events.ts';
-import type { RunSettings, RunState } from '../../src/coordinator/state.ts';
-import { initialState, react } from '../../src/coordinator/state-machine.ts';
+import type { Event } from '../../src/coordinator/core/events.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import type { RunSettings, RunState } from '../../src/coordinator/core/state.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import { NO_TOTALS } from '../../src/energy/accounting/index.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';
 import { cases } from '../soak.ts';

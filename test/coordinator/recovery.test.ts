@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
+import { allIslands, islandOf } from '../../src/coordinator/core/roster.ts';
+import type { RunSettings } from '../../src/coordinator/core/state.ts';
 import { recover } from '../../src/coordinator/recovery.ts';
-import { allIslands, islandOf } from '../../src/coordinator/roster.ts';
-import type { RunSettings } from '../../src/coordinator/state.ts';
 import type { History } from '../../src/coordinator/store/run-store.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { type Chances, settingsFor, World } from './world.ts';

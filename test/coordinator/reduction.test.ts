@@ -1,6 +1,5 @@
 import { expect, it } from 'vitest';
-import { type Part, Reduction } from '../../src/coordinator/server/reduction.ts';
-import { Stragglers } from '../../src/coordinator/server/stragglers.ts';
+import { type Part, Reduction, Stragglers } from '../../src/coordinator/features/butterfly/reduction.ts';
 import { chunkBounds } from '../../src/outer/chunks.ts';
 
 const ELEMENTS = 4 * 256;

@@ -1,10 +1,10 @@
 import { expect, it } from 'vitest';
-import type { Event } from '../../src/coordinator/events.ts';
-import { mapFrom } from '../../src/coordinator/persistent-map.ts';
+import type { Event } from '../../src/coordinator/core/events.ts';
+import { mapFrom } from '../../src/coordinator/core/persistent-map.ts';
+import { RelaySums } from '../../src/coordinator/features/relay/server-sums.ts';
 import type { ServerOptions } from '../../src/coordinator/server/options.ts';
 import type { Peer } from '../../src/coordinator/server/peer.ts';
 import type { Receipts } from '../../src/coordinator/server/receipts.ts';
-import { RelaySums } from '../../src/coordinator/server/relay-sums.ts';
 import { settingsFor } from './world.ts';
 
 it('two fragments of one version are summed up at the same moment, as at the end of a run', async () => {

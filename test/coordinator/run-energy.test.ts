@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { islandShare, runEnergy, type Used } from '../../src/coordinator/run-energy.ts';
+import { islandShare, runEnergy, type Used } from '../../src/coordinator/features/energy/run-energy.ts';
 import { NO_TOTALS } from '../../src/energy/accounting/index.ts';
 import type { EnergyTotals } from '../../src/protocol/energy.ts';
 import { NO_PROGRESS, type Progress } from '../../src/protocol/messages.ts';

@@ -1,10 +1,11 @@
 import { describe, expect, it } from 'vitest';
-import { isAdmitted, isAwaited } from '../../src/coordinator/due.ts';
-import type { RunRecord } from '../../src/coordinator/events.ts';
-import { entriesOf } from '../../src/coordinator/persistent-map.ts';
-import { allIslands, emptyRoster, islandOf } from '../../src/coordinator/roster.ts';
-import { standingOf } from '../../src/coordinator/standing.ts';
-import { initialState, react } from '../../src/coordinator/state-machine.ts';
+import { standingOf } from '../../src/coordinator/api/island-status.ts';
+import type { RunRecord } from '../../src/coordinator/core/events.ts';
+import { entriesOf } from '../../src/coordinator/core/persistent-map.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import { allIslands, emptyRoster, islandOf } from '../../src/coordinator/core/roster.ts';
+import { isAdmitted, isAwaited } from '../../src/coordinator/core/schedule.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { settingsFor, World, type WorldOptions } from './world.ts';
 

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import type { Event } from '../../src/coordinator/events.ts';
-import { initialState, react } from '../../src/coordinator/state-machine.ts';
+import type { Event } from '../../src/coordinator/core/events.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import type { Sampling } from '../../src/outer/sampling.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 import { standing } from '../../src/protocol/standing.ts';

@@ -1,8 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import { islandOf } from '../../src/coordinator/roster.ts';
-import type { RunSettings } from '../../src/coordinator/state.ts';
+import { islandOf } from '../../src/coordinator/core/roster.ts';
+import type { RunSettings } from '../../src/coordinator/core/state.ts';
 import { modelText, SecureSite } from '../../src/island/features/secagg/client.ts';
 import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
@@ -249,7 +249,7 @@ describe('a secure sum over real connections', { timeout: 30_000 }, () => {
   it('takes no update in the clear, and no island without a masking key', async () => {
     const [north] = await pulled();
     await north!.contribute([1, 1, 1, 1, 1, 1]);
-    expect((await north!.hears('refused')).what).toMatch(/came in the clear/);
+    expect((await north!.hears('refused')).what).toMatch(/arrived unmasked/);
     const old = new Puppet(run!.server.port, 'old', newIdentity());
     await old.hello(run!.invite());
     expect(await old.hears('refused')).toMatchObject({

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { workMergesOf } from '../../src/coordinator/run-totals.ts';
+import { workMergesOf } from '../../src/coordinator/api/run-totals.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { cases, IS_SOAK, ONE_SEED, seeds } from '../soak.ts';
 import { type Chances, settingsFor, World } from './world.ts';

@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { keysOf } from '../../src/coordinator/persistent-map.ts';
-import { islandOf } from '../../src/coordinator/roster.ts';
-import { standingOf } from '../../src/coordinator/standing.ts';
+import { standingOf } from '../../src/coordinator/api/island-status.ts';
+import { keysOf } from '../../src/coordinator/core/persistent-map.ts';
+import { islandOf } from '../../src/coordinator/core/roster.ts';
 import { encodeFrames, joined } from '../../src/protocol/frame.ts';
 import { contentHash } from '../../src/protocol/hash.ts';
 import { helloText, type Identity, isSignedBy, newIdentity, updateText } from '../../src/protocol/identity.ts';
@@ -41,7 +41,7 @@ describe('who comes in', () => {
 
   it.each<[string, (p: Puppet) => Promise<void>, RegExp, string]>([
     ['an expired invitation', (p) => p.hello(run.invite({ expiresAt: 1_000 })), /expired at 1970/, 'HELIO-4003'],
-    ["another run's", (p) => p.hello(run.invite({ run: 'other' })), /for the run other/, 'HELIO-4003'],
+    ["another run's", (p) => p.hello(run.invite({ run: 'other' })), /for run other/, 'HELIO-4003'],
     ['a forged one', async (p) => p.hello(`${await run.invite()}A`), /not signed by this run's host/, 'HELIO-4003'],
     [
       'a signature of another connection',

@@ -1,7 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import type { Event } from '../../src/coordinator/events.ts';
-import { allIslands } from '../../src/coordinator/roster.ts';
-import { initialState, react } from '../../src/coordinator/state-machine.ts';
+import type { Event } from '../../src/coordinator/core/events.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import { allIslands } from '../../src/coordinator/core/roster.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import { settingsFor } from './world.ts';
 
 const settings = settingsFor({}, { expectedIslands: 3 });

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { Aggregation } from '../../src/coordinator/aggregation.ts';
+import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
 import { packWhole } from '../../src/outer/encoded-fragment.ts';
 import { cutIntoFragments } from '../../src/outer/fragments.ts';
 import { seededRandom } from '../../src/util/random.ts';

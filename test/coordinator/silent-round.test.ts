@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import type { RunRecord } from '../../src/coordinator/events.ts';
+import type { RunRecord } from '../../src/coordinator/core/events.ts';
 import { STRATEGIES } from '../../src/outer/settings.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { SHAPE, settingsFor, World } from './world.ts';

@@ -1,10 +1,11 @@
 import { rmSync, writeFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import type { Event } from '../../src/coordinator/events.ts';
-import { entriesOf } from '../../src/coordinator/persistent-map.ts';
+import type { Event } from '../../src/coordinator/core/events.ts';
+import { entriesOf } from '../../src/coordinator/core/persistent-map.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import { islandOf } from '../../src/coordinator/core/roster.ts';
 import { recover } from '../../src/coordinator/recovery.ts';
-import { islandOf } from '../../src/coordinator/roster.ts';
-import { initialState, react } from '../../src/coordinator/state-machine.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import type { SignedReceipt } from '../../src/coordinator/store/receipts.ts';
 import type { MergeRecord } from '../../src/coordinator/store/run-store.ts';
 import { SqlRunStore } from '../../src/coordinator/store/sql-store.ts';

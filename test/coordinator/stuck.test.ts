@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it } from 'vitest';
-import { islandOf } from '../../src/coordinator/roster.ts';
+import { islandOf } from '../../src/coordinator/core/roster.ts';
 import { hosted, Puppet } from './hosted.ts';
 
 it('one that says that it is there, and reads nothing, is let go; one that reads stays', async () => {

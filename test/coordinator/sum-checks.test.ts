@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { Reduction } from '../../src/coordinator/server/reduction.ts';
-import { type Sum, SumChecks } from '../../src/coordinator/server/sum-checks.ts';
+import { Reduction } from '../../src/coordinator/features/butterfly/reduction.ts';
+import { type Sum, SumChecks } from '../../src/coordinator/features/butterfly/sum-checks.ts';
 import type { Offer } from '../../src/protocol/butterfly.ts';
 
 const ISLANDS = ['a', 'b', 'c', 'd'];

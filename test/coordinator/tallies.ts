@@ -1,6 +1,6 @@
-import { entriesOf, entryOf, has, keysOf } from '../../src/coordinator/persistent-map.ts';
-import { allIslands, canHandIn, islandOf } from '../../src/coordinator/roster.ts';
-import type { Island, RunState } from '../../src/coordinator/state.ts';
+import { entriesOf, entryOf, has, keysOf } from '../../src/coordinator/core/persistent-map.ts';
+import { allIslands, canHandIn, islandOf } from '../../src/coordinator/core/roster.ts';
+import type { Island, RunState } from '../../src/coordinator/core/state.ts';
 
 /** What the state counts along is what a look at everybody finds. @throws Error where it is not */
 export function checkTallies({ islands, fragments, checkpoint }: RunState): void {

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import type { RunRecord } from '../../src/coordinator/events.ts';
+import type { RunRecord } from '../../src/coordinator/core/events.ts';
 import { encodeNumbers } from '../../src/outer/codecs/numbers.ts';
 import { type OuterSettings, STRATEGIES } from '../../src/outer/settings.ts';
 import type { NumberCodecName } from '../../src/protocol/codec-names.ts';

@@ -1,16 +1,18 @@
-import { thriftyCodecs } from '../../src/coordinator/adaptive-compression.ts';
-import { isConsistent, mostLength } from '../../src/coordinator/claims.ts';
-import { isAwaited, placeOf } from '../../src/coordinator/due.ts';
-import type { Effect, Event, RunRecord } from '../../src/coordinator/events.ts';
-import { Leases, silence } from '../../src/coordinator/leases.ts';
-import { recordOf } from '../../src/coordinator/merge-records.ts';
-import { deadlineMs } from '../../src/coordinator/merging.ts';
-import { has } from '../../src/coordinator/persistent-map.ts';
+import { isConsistent, mostLength } from '../../src/coordinator/core/claims.ts';
+import type { Effect, Event, RunRecord } from '../../src/coordinator/core/events.ts';
+import { Leases, silence } from '../../src/coordinator/core/leases.ts';
+import { deadlineMs } from '../../src/coordinator/core/merging.ts';
+import { has } from '../../src/coordinator/core/persistent-map.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import { islandOf } from '../../src/coordinator/core/roster.ts';
+import { isAwaited, placeOf } from '../../src/coordinator/core/schedule.ts';
+import type { RunSettings, RunState } from '../../src/coordinator/core/state.ts';
+import { isOver, runStepOf } from '../../src/coordinator/core/state.ts';
+import { thriftyCodecs } from '../../src/coordinator/features/slow-links/adaptive-compression.ts';
 import { recover } from '../../src/coordinator/recovery.ts';
-import { islandOf } from '../../src/coordinator/roster.ts';
-import type { RunSettings, RunState } from '../../src/coordinator/state.ts';
-import { initialState, isOver, react, runStepOf } from '../../src/coordinator/state-machine.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import type { CommittedMerge, History, LoggedEvent } from '../../src/coordinator/store/run-store.ts';
+import { recordOf } from '../../src/coordinator/store/run-store.ts';
 import { isNews } from '../../src/island/core/rounds.ts';
 import {
   type IslandEffect,

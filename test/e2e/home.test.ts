@@ -4,7 +4,7 @@ import { type AddressInfo, createServer } from 'node:net';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
-import type { IslandShare } from '../../src/coordinator/run-energy.ts';
+import type { IslandShare } from '../../src/coordinator/features/energy/run-energy.ts';
 import { drawnWh, type EnergyInterval, readInterval, reportOf } from '../../src/energy/accounting/index.ts';
 import type { EnergyHandIn } from '../../src/protocol/energy.ts';
 import type { LiveRecord } from '../../src/report/records.ts';

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import type { RunRecord } from '../../src/coordinator/events.ts';
+import type { RunRecord } from '../../src/coordinator/core/events.ts';
 import { type Running, scratch, start, tinyRun } from './command.ts';
 
 /** Real islands behind two relays, one of which is killed while they train. */

@@ -1,5 +1,5 @@
 import { afterEach, expect, it } from 'vitest';
-import type { RunRecord } from '../../src/coordinator/events.ts';
+import type { RunRecord } from '../../src/coordinator/core/events.ts';
 import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
 import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it } from 'vitest';
-import { islandOf } from '../../src/coordinator/roster.ts';
-import { initialState } from '../../src/coordinator/state-machine.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import { islandOf } from '../../src/coordinator/core/roster.ts';
 import type { OwnerRules } from '../../src/island/core/platform.ts';
 import { RuleKeeper } from '../../src/island/features/energy/owner-rules.ts';
 import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';

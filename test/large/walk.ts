@@ -3,7 +3,7 @@ import { mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { placesOf } from '../../src/coordinator/state-pieces.ts';
+import { placesOf } from '../../src/coordinator/aggregation/state-pieces.ts';
 import { hashOf } from '../../src/coordinator/store/blobs.ts';
 import { FileBlobs } from '../../src/coordinator/store/file-blobs.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { Aggregation } from '../../src/coordinator/aggregation.ts';
+import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
 import { cosineOf, meanCosine, Sample } from '../../src/outer/agreement.ts';
 import type { Fragment } from '../../src/outer/fragments.ts';
 import { freshFragment, outerStep, outerStepAlong } from '../../src/outer/outer-optimizer.ts';

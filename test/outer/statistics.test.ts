@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { Aggregation } from '../../src/coordinator/aggregation.ts';
+import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';
 import { openFragment, packUpdate, packWhole } from '../../src/outer/encoded-fragment.ts';
 import { cutIntoFragments, fragmentsIn, manifestOf, type TensorLayout } from '../../src/outer/fragments.ts';

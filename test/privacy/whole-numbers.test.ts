@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import { Aggregation } from '../../src/coordinator/aggregation.ts';
+import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
 import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
 import type { Mask } from '../../src/privacy/secure-sum/masks.ts';
 import type { SumRule } from '../../src/privacy/secure-sum/sum-rule.ts';

@@ -3,11 +3,12 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { islandTotals } from '../../src/coordinator/energy-state.ts';
-import { islandOf } from '../../src/coordinator/roster.ts';
-import type { RunState } from '../../src/coordinator/state.ts';
-import { initialState, react } from '../../src/coordinator/state-machine.ts';
-import { upgradeState } from '../../src/coordinator/state-upgrade.ts';
+import { islandTotals } from '../../src/coordinator/core/energy-state.ts';
+import { initialState } from '../../src/coordinator/core/phases.ts';
+import { islandOf } from '../../src/coordinator/core/roster.ts';
+import type { RunState } from '../../src/coordinator/core/state.ts';
+import { upgradeState } from '../../src/coordinator/core/state-upgrade.ts';
+import { react } from '../../src/coordinator/state-machine.ts';
 import {
   type EnergyInterval,
   NO_TOTALS,

@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { Aggregation } from '../../../src/coordinator/aggregation.ts';
+import { Aggregation } from '../../../src/coordinator/aggregation/aggregation.ts';
 import {
   type ExampleSet,
   exampleBatchesOf,

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { keptJobOf } from '../../config/run-file.ts';
-import type { RunEnergy } from '../../coordinator/run-energy.ts';
+import type { RunEnergy } from '../../coordinator/features/energy/run-energy.ts';
 import { siteFolder } from '../../island/node/storage/state-folder.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';

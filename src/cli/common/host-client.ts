@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import path from 'node:path';
-import type { IslandShare, RunEnergy } from '../../coordinator/run-energy.ts';
-import type { SiteQuality } from '../../coordinator/site-quality.ts';
+import type { SiteQuality } from '../../coordinator/core/site-quality.ts';
+import type { IslandShare, RunEnergy } from '../../coordinator/features/energy/run-energy.ts';
 import { Grants } from '../../host/auth/grants.ts';
 import { marketFolder } from '../../market/server/market-host.ts';
 import { type Address, addressOfUrl, ask as askAt, type Question } from '../../net/http-client.ts';

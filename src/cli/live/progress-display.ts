@@ -1,6 +1,6 @@
 import { stripVTControlCharacters } from 'node:util';
 import pc from 'picocolors';
-import { entriesOf } from '../../coordinator/persistent-map.ts';
+import { entriesOf } from '../../coordinator/core/persistent-map.ts';
 import { emptyView, fold, leftS, speedOf, stepsDone, type View } from '../../host/live/progress.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { Unit } from '../../protocol/run-file/job.ts';

@@ -1,4 +1,4 @@
-import { dueStepOf } from '../../coordinator/due.ts';
+import { dueStepOf } from '../../coordinator/core/schedule.ts';
 import { keepsSecond, OUTER_OPTIMIZERS } from '../../outer/outer-optimizer.ts';
 import { type OuterSettings, sendsWhole, sparseCodecOf } from '../../outer/settings.ts';
 import { epsilonOf } from '../../privacy/differential/accountant.ts';

@@ -1,7 +1,6 @@
 import { countedAs, networksOf } from '../../net/address.ts';
 import { RefusedForNow } from '../../protocol/refusal.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { JoinRequest } from './http.ts';
 import type { Hello, Peer } from './peer.ts';
 
 /** How long the host has to answer before a request to join expires. */
@@ -149,3 +148,10 @@ const retryLater = (what: string, afterS: number): RefusedForNow =>
   );
 const blocked = (what: string): HelioError =>
   new HelioError('HELIO-4003', what, 'Ask the host for an invitation: `heliotrope invite`.');
+
+/** A request to join from an unknown island without an invitation. */
+export interface JoinRequest {
+  readonly island: string;
+  readonly key: string;
+  readonly address: string;
+}

@@ -1,18 +1,19 @@
+import type { IncomingMessage } from 'node:http';
 import type { LinkTurns } from '../../net/bandwidth-limiter.ts';
 import type { JoinCodeServer } from '../../net/join-code-routes.ts';
 import type { Traffic } from '../../net/traffic-counter.ts';
 import type { WebFile } from '../../protocol/delivery.ts';
 import type { Payload } from '../../protocol/frame.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import type { RunRecord } from '../events.ts';
-import type { RunSettings, RunState } from '../state.ts';
+import type { WorkerAggregation } from '../aggregation/worker-aggregation.ts';
+import type { RunRecord } from '../core/events.ts';
+import type { RunSettings, RunState } from '../core/state.ts';
 import type { BlobStore } from '../store/blobs.ts';
 import type { RunStore } from '../store/run-store.ts';
 import type { DataSource } from './data-source.ts';
-import type { HttpOptions, JoinRequest } from './http.ts';
+import type { JoinRequest } from './join-requests.ts';
 import type { Machine } from './peer.ts';
 import type { WorkChecks } from './work-checks.ts';
-import type { WorkerAggregation } from './worker-aggregation.ts';
 
 /** Everything that a `RunServer` needs: the run, its tensors, its stores, and callbacks. */
 export interface ServerOptions {
@@ -56,7 +57,7 @@ export interface ServerOptions {
   readonly sign: (text: string) => Promise<string>;
   /** The host's token for the HTTP API. */
   readonly adminToken: string;
-  readonly isAdminToken?: HttpOptions['isAdminToken'];
+  readonly isAdminToken?: ((token: string, request: IncomingMessage | undefined) => boolean) | undefined;
   readonly version: string;
   /** A monotonic clock, and Unix time. */
   readonly nowMs: () => number;

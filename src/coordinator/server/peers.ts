@@ -2,12 +2,11 @@ import { LinkMeter } from '../../net/bandwidth-meter.ts';
 import { type Traffic, TrafficCounter } from '../../net/traffic-counter.ts';
 import type { LinkQuality } from '../../protocol/link-quality.ts';
 import type { Reason } from '../../protocol/standing.ts';
-import type { Word } from '../events.ts';
-import { Leases, silence } from '../leases.ts';
-import { regionName } from '../relay-aggregation.ts';
-import { type Delivery, deliveryOver, mergeBytesOf } from '../slow-downlinks.ts';
+import { type Delivery, deliveryOver, mergeBytesOf } from '../core/download-time.ts';
+import type { Word } from '../core/events.ts';
+import { Leases, silence } from '../core/leases.ts';
+import { regionName } from '../core/weights.ts';
 import { InterruptedTransfers } from './interrupted-transfers.ts';
-import { Machines } from './machines.ts';
 import type { ServerOptions } from './options.ts';
 import { isReceiving, isStuck, type Machine, type Peer, trafficOn } from './peer.ts';
 
@@ -186,5 +185,28 @@ export class Peers {
       if (peer !== undefined) this.forget(peer, silence(silentMs), 'lease-expired');
       peer?.socket.close(1008, 'lease expired');
     }
+  }
+}
+
+/** The last known hardware of each island. */
+export class Machines {
+  readonly #gone: Map<string, Machine>;
+  readonly #isIsland: (name: string) => boolean;
+
+  /** @param isIsland whether the run knows this name; unknown names are not stored, since any client can invent them */
+  constructor(earlier: ReadonlyMap<string, Machine> | undefined, isIsland: (name: string) => boolean) {
+    this.#gone = new Map(earlier);
+    this.#isIsland = isIsland;
+  }
+
+  /** Saves a peer's hardware before its connection is dropped. */
+  keep({ name, machine }: Peer): void {
+    if (name !== undefined && machine !== undefined && this.#isIsland(name)) this.#gone.set(name, machine);
+  }
+
+  with(peers: Iterable<Peer>): ReadonlyMap<string, Machine> {
+    const all = new Machines(this.#gone, this.#isIsland);
+    for (const peer of peers) all.keep(peer);
+    return all.#gone;
   }
 }

@@ -1,5 +1,5 @@
 import { type Receipt, receiptText } from '../../protocol/receipts.ts';
-import type { Merged } from '../state.ts';
+import type { Merged } from '../core/state.ts';
 import type { SignedReceipt } from '../store/receipts.ts';
 import type { ServerOptions } from './options.ts';
 import type { Peer } from './peer.ts';

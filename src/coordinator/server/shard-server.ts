@@ -8,10 +8,10 @@ import { TokenBucket } from '../../net/limits.ts';
 import type { Answer } from '../../net/listener.ts';
 import { DATA_PATH, type DataOffer, type WebFile } from '../../protocol/delivery.ts';
 import { HelioError } from '../../util/errors.ts';
-import { objectionTo } from '../membership.ts';
-import { islandOf } from '../roster.ts';
-import type { RunState } from '../state.ts';
-import { isOver, runStepOf } from '../state-machine.ts';
+import { objectionTo } from '../core/membership.ts';
+import { islandOf } from '../core/roster.ts';
+import type { RunState } from '../core/state.ts';
+import { isOver, runStepOf } from '../core/state.ts';
 import type { DataIndex, DataPart, DataSource } from './data-source.ts';
 
 export interface DataDeskOptions {

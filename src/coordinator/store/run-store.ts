@@ -1,5 +1,6 @@
-import type { Event } from '../events.ts';
-import type { Merged, RunSettings, RunState } from '../state.ts';
+import type { Effect, Event } from '../core/events.ts';
+import { islandOf } from '../core/roster.ts';
+import type { Merged, RunSettings, RunState } from '../core/state.ts';
 import type { Bucket } from './downsample.ts';
 import type { SignedReceipt } from './receipts.ts';
 import type { KeptRecord, RecordQuery, SeriesPoint, SeriesQuery } from './series.ts';
@@ -126,4 +127,30 @@ export interface History {
   readonly merges: readonly CommittedMerge[];
   /** The settings of each session, with the event number after which they apply. */
   readonly sessions: readonly { readonly seq: number; readonly settings: RunSettings }[];
+}
+
+export type Merge = Effect & { readonly kind: 'merge' };
+
+/**
+ * Builds the record that is committed for a merge.
+ *
+ * @param state the state after the merge
+ * @param sha256Of the content hash of an island's update
+ */
+export function recordOf(
+  { fragment, contributions }: Merge,
+  state: RunState,
+  sha256Of: (island: string) => string | undefined,
+): MergeRecord {
+  const { runStep, progress, nextStep } = state.fragments[fragment]!;
+  return {
+    contributions: contributions.map((contribution) => ({
+      ...contribution,
+      key: islandOf(state.islands, contribution.island)!.key,
+      sha256: sha256Of(contribution.island) ?? '',
+    })),
+    runStep,
+    progress,
+    nextStep,
+  };
 }

@@ -1,6 +1,6 @@
 import { HelioError } from '../../util/errors.ts';
-import type { Event } from '../events.ts';
-import type { RunSettings, RunState } from '../state.ts';
+import type { Event } from '../core/events.ts';
+import type { RunSettings, RunState } from '../core/state.ts';
 import type { Database, Row, Transaction } from './database.ts';
 import type { Bucket } from './downsample.ts';
 import { migrate } from './migrations.ts';

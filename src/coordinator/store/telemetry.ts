@@ -1,5 +1,5 @@
 import { type Agreement, meanCosine } from '../../outer/agreement.ts';
-import type { RunRecord } from '../events.ts';
+import type { RunRecord } from '../core/events.ts';
 import { isHeld } from './database.ts';
 import { Downsampler, type Points } from './downsample.ts';
 import type { RunStore } from './run-store.ts';

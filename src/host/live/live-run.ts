@@ -1,11 +1,11 @@
-import { totalProgress } from '../../coordinator/membership.ts';
-import { allIslands } from '../../coordinator/roster.ts';
-import { islandShare } from '../../coordinator/run-energy.ts';
-import { meanLoss, workMergesOf } from '../../coordinator/run-totals.ts';
+import { standingOf } from '../../coordinator/api/island-status.ts';
+import { meanLoss, workMergesOf } from '../../coordinator/api/run-totals.ts';
+import { totalProgress } from '../../coordinator/core/membership.ts';
+import { allIslands } from '../../coordinator/core/roster.ts';
+import type { Island, RunState } from '../../coordinator/core/state.ts';
+import { isOver, nextMergeStepOf, runStepOf } from '../../coordinator/core/state.ts';
+import { islandShare } from '../../coordinator/features/energy/run-energy.ts';
 import type { Machine } from '../../coordinator/server/peer.ts';
-import { standingOf } from '../../coordinator/standing.ts';
-import type { Island, RunState } from '../../coordinator/state.ts';
-import { isOver, nextMergeStepOf, runStepOf } from '../../coordinator/state-machine.ts';
 import { NO_PROGRESS } from '../../protocol/messages.ts';
 import type { Standing } from '../../protocol/standing.ts';
 import type { RunCommand } from '../../report/api/commands.ts';

@@ -1,5 +1,5 @@
-import { emptyMap, entryOf, type PersistentMap, withEntry } from '../../coordinator/persistent-map.ts';
-import type { Phase } from '../../coordinator/state.ts';
+import { emptyMap, entryOf, type PersistentMap, withEntry } from '../../coordinator/core/persistent-map.ts';
+import type { Phase } from '../../coordinator/core/state.ts';
 import { toldLoss } from '../../protocol/messages.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { LiveRecord } from '../../report/records.ts';

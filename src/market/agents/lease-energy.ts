@@ -1,4 +1,4 @@
-import type { IslandShare } from '../../coordinator/run-energy.ts';
+import type { IslandShare } from '../../coordinator/features/energy/run-energy.ts';
 import { sourceShares } from '../../report/energy-text.ts';
 import { gramsCO2e, watthours } from '../../util/format.ts';
 import type { LeaseEnergy } from '../core/model/terms.ts';

@@ -1,6 +1,6 @@
 import { z } from 'zod';
-import { islandShareSchema } from '../../coordinator/run-energy.ts';
-import { siteQualitySchema } from '../../coordinator/site-quality.ts';
+import { siteQualitySchema } from '../../coordinator/core/site-quality.ts';
+import { islandShareSchema } from '../../coordinator/features/energy/run-energy.ts';
 import { linkQualitySchema } from '../../protocol/link-quality.ts';
 import { placeSchema } from '../../protocol/place.ts';
 import { standingSchema } from '../../protocol/standing.ts';

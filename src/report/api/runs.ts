@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { runEnergySchema } from '../../coordinator/run-energy.ts';
+import { runEnergySchema } from '../../coordinator/features/energy/run-energy.ts';
 import { standingSchema } from '../../protocol/standing.ts';
 import { simulationSchema } from '../simulation-label.ts';
 import { amount, count, known, unit } from './fields.ts';

@@ -1,6 +1,6 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import path from 'node:path';
-import type { RunRecord } from '../../coordinator/events.ts';
+import type { RunRecord } from '../../coordinator/core/events.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { isLanguage } from '../../ml/models/model.ts';

@@ -1,4 +1,3 @@
-import type { WorkerAggregation } from '../../coordinator/server/worker-aggregation.ts';
 import {
   placesOf,
   STATE_PARTS,
@@ -6,7 +5,8 @@ import {
   type StatePiece,
   type StatePieces,
   unfitting,
-} from '../../coordinator/state-pieces.ts';
+} from '../../coordinator/aggregation/state-pieces.ts';
+import type { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import { elementsOf } from '../../ml/tensor/parameters.ts';
 import { readSafetensors } from '../../ml/tensor/safetensors.ts';

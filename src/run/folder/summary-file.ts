@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { z } from 'zod';
-import { islandShareSchema, runEnergySchema } from '../../coordinator/run-energy.ts';
-import { siteQualitySchema } from '../../coordinator/site-quality.ts';
+import { siteQualitySchema } from '../../coordinator/core/site-quality.ts';
+import { islandShareSchema, runEnergySchema } from '../../coordinator/features/energy/run-energy.ts';
 import { readJson } from '../../util/files.ts';
 
 /**

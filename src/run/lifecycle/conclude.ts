@@ -1,5 +1,5 @@
 import path from 'node:path';
-import type { Ending, RunServer } from '../../coordinator/server/server.ts';
+import type { Ending, RunServer } from '../../coordinator/run-server.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { type Answer, answerOf } from '../../privacy/federated-analytics/answer.ts';
 import { SITES } from '../../privacy/federated-analytics/measures.ts';

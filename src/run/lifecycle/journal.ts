@@ -1,5 +1,5 @@
-import type { RunRecord } from '../../coordinator/events.ts';
-import { runTotals, type Totals } from '../../coordinator/run-totals.ts';
+import { runTotals, type Totals } from '../../coordinator/api/run-totals.ts';
+import type { RunRecord } from '../../coordinator/core/events.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { Telemetry } from '../../coordinator/store/telemetry.ts';
 import type { Traffic } from '../../net/traffic-counter.ts';

@@ -1,11 +1,13 @@
 import path from 'node:path';
 import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
 import { checkContinued } from '../../config/checks/outer-checks.ts';
-import type { RunRecord } from '../../coordinator/events.ts';
+import { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
+import type { RunRecord } from '../../coordinator/core/events.ts';
+import { initialState } from '../../coordinator/core/phases.ts';
+import type { RunSettings, RunState } from '../../coordinator/core/state.ts';
+import { runStepOf } from '../../coordinator/core/state.ts';
 import { type Recovery, recover } from '../../coordinator/recovery.ts';
-import { WorkerAggregation } from '../../coordinator/server/worker-aggregation.ts';
-import type { RunSettings, RunState } from '../../coordinator/state.ts';
-import { initialState, react, runStepOf } from '../../coordinator/state-machine.ts';
+import { react } from '../../coordinator/state-machine.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { isEndless, stepText } from '../../protocol/run-file/endless.ts';

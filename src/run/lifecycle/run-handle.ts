@@ -7,11 +7,11 @@ import path from 'node:path';
 import { energyPlanNotices } from '../../config/checks/energy-plan-checks.ts';
 import { examplePrivacyNotices } from '../../config/checks/example-privacy-checks.ts';
 import { outerNotices } from '../../config/checks/outer-checks.ts';
-import type { RunRecord } from '../../coordinator/events.ts';
-import { allIslands } from '../../coordinator/roster.ts';
-import { type Ending, RunServer } from '../../coordinator/server/server.ts';
-import type { WorkerAggregation } from '../../coordinator/server/worker-aggregation.ts';
-import { runStepOf } from '../../coordinator/state-machine.ts';
+import type { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
+import type { RunRecord } from '../../coordinator/core/events.ts';
+import { allIslands } from '../../coordinator/core/roster.ts';
+import { runStepOf } from '../../coordinator/core/state.ts';
+import { type Ending, RunServer } from '../../coordinator/run-server.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { GivenRun } from '../../coordinator/store/postgres.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
@@ -24,8 +24,7 @@ import { isExternal } from '../../protocol/run-file/external.ts';
 import { isQuestion, unitOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { questionNotices } from '../../report/question-text.ts';
-import type { LiveRecord, ServeLine } from '../../report/records.ts';
-import { faultText } from '../../report/records.ts';
+import { faultText, type LiveRecord, type ServeLine } from '../../report/records.ts';
 import { linkNotices, privacyNotices } from '../../report/run-notices.ts';
 import type { Summary } from '../../report/summary.ts';
 import { byProduct } from '../../util/optional-output.ts';
@@ -355,7 +354,7 @@ async function runUntilEnded(parts: Parts, left: Promise<SessionEnd>): Promise<S
     }
     // Finish verification first, because its findings decide whether rented islands are paid.
     await checks?.checks.finish();
-    await server.lastWords();
+    await server.awaitFinalReports();
     await server.close();
     await journal.close();
     await store.close();

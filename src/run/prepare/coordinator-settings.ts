@@ -1,4 +1,4 @@
-import type { RunSettings } from '../../coordinator/state.ts';
+import type { RunSettings } from '../../coordinator/core/state.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { holdsOutOwn, isQuestion } from '../../protocol/run-file/job.ts';

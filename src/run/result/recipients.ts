@@ -1,7 +1,7 @@
 import path from 'node:path';
-import { objectionTo, totalProgress } from '../../coordinator/membership.ts';
-import { allIslands } from '../../coordinator/roster.ts';
-import type { RunState } from '../../coordinator/state.ts';
+import { objectionTo, totalProgress } from '../../coordinator/core/membership.ts';
+import { allIslands } from '../../coordinator/core/roster.ts';
+import type { RunState } from '../../coordinator/core/state.ts';
 import { readJson, writeWhole } from '../../util/files.ts';
 
 /** The public keys that may download a run's result. They are in a file because the coordinator has ended by then. */

@@ -1,7 +1,7 @@
 import { availableParallelism } from 'node:os';
 import { checkLocalRunMemory } from '../../config/checks/memory-checks.ts';
 import { fetchHubDatasets } from '../../config/hub/dataset.ts';
-import { SpillBuffer } from '../../coordinator/server/spill-buffer.ts';
+import { SpillBuffer } from '../../coordinator/aggregation/spill-buffer.ts';
 import type { BatchList } from '../../data/batches.ts';
 import type { DataSizes } from '../../island/core/layout.ts';
 import { trustedFiles } from '../../island/node/data/data-files.ts';

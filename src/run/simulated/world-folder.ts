@@ -1,8 +1,8 @@
 import { appendFileSync, existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
 import { writeRunFile } from '../../config/run-file.ts';
-import type { RunRecord } from '../../coordinator/events.ts';
-import { assumedFromGrid } from '../../coordinator/run-energy.ts';
+import type { RunRecord } from '../../coordinator/core/events.ts';
+import { assumedFromGrid } from '../../coordinator/features/energy/run-energy.ts';
 import type { Machine } from '../../coordinator/server/peer.ts';
 import { type EnergyInterval, intervalLine } from '../../energy/accounting/index.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';

@@ -1,4 +1,4 @@
-import { costName } from '../../coordinator/run-totals.ts';
+import { costName } from '../../coordinator/api/run-totals.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import type { Curve, EnergyCurve } from '../../report/api/history.ts';
 import { siteClockOf } from '../folder/stored-homes.ts';

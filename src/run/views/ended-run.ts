@@ -1,12 +1,12 @@
 import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { keptJobOf } from '../../config/run-file.ts';
-import { totalProgress } from '../../coordinator/membership.ts';
-import { islandShare, type RunEnergy, runEnergy } from '../../coordinator/run-energy.ts';
-import { meanLoss } from '../../coordinator/run-totals.ts';
+import { RUN_IS_OVER } from '../../coordinator/api/island-status.ts';
+import { meanLoss } from '../../coordinator/api/run-totals.ts';
+import { totalProgress } from '../../coordinator/core/membership.ts';
+import type { SiteQuality } from '../../coordinator/core/site-quality.ts';
+import { islandShare, type RunEnergy, runEnergy } from '../../coordinator/features/energy/run-energy.ts';
 import type { Machine } from '../../coordinator/server/peer.ts';
-import type { SiteQuality } from '../../coordinator/site-quality.ts';
-import { RUN_IS_OVER } from '../../coordinator/standing.ts';
 import { readStore, type StoredHistory } from '../../coordinator/store/read-only.ts';
 import { NO_PROGRESS } from '../../protocol/messages.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';

@@ -1,4 +1,4 @@
-import type { RunRecord } from '../../coordinator/events.ts';
+import type { RunRecord } from '../../coordinator/core/events.ts';
 import { type KeptRecord, RECORD_KINDS, type RecordKind } from '../../coordinator/store/series.ts';
 import type { Standing } from '../../protocol/standing.ts';
 import type { Events, EventView } from '../../report/api/history.ts';

@@ -1,9 +1,9 @@
-import type { RunRecord } from '../../coordinator/events.ts';
-import { totalProgress } from '../../coordinator/membership.ts';
-import { runEnergy } from '../../coordinator/run-energy.ts';
-import { runTotals } from '../../coordinator/run-totals.ts';
-import { withMeasured } from '../../coordinator/site-quality.ts';
-import type { Island } from '../../coordinator/state.ts';
+import { runTotals } from '../../coordinator/api/run-totals.ts';
+import type { RunRecord } from '../../coordinator/core/events.ts';
+import { totalProgress } from '../../coordinator/core/membership.ts';
+import { withMeasured } from '../../coordinator/core/site-quality.ts';
+import type { Island } from '../../coordinator/core/state.ts';
+import { runEnergy } from '../../coordinator/features/energy/run-energy.ts';
 import { Downsampler } from '../../coordinator/store/downsample.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import type { KeptRecord } from '../../coordinator/store/series.ts';

@@ -1,4 +1,4 @@
-import { type RunEnergy, withHost } from '../../coordinator/run-energy.ts';
+import { type RunEnergy, withHost } from '../../coordinator/features/energy/run-energy.ts';
 import type { SeriesPoint } from '../../coordinator/store/series.ts';
 import { type EnergyInterval, NO_TOTALS, sumOfTotals, totalsOfRecord } from '../../energy/accounting/index.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';

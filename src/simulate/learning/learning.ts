@@ -1,5 +1,5 @@
-import { Aggregation, type Measured, type PayloadBuffer } from '../../coordinator/aggregation.ts';
-import type { Effect } from '../../coordinator/events.ts';
+import { Aggregation, type Measured, type PayloadBuffer } from '../../coordinator/aggregation/aggregation.ts';
+import type { Effect } from '../../coordinator/core/events.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import type { Evaluation } from '../../ml/training/trainer.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';

@@ -1,4 +1,4 @@
-import type { Hop } from '../../coordinator/slow-downlinks.ts';
+import type { Hop } from '../../coordinator/core/download-time.ts';
 import { BusyTime } from './busy-time.ts';
 import type { Path } from './description.ts';
 import { lossyBitsPerS } from './lossy.ts';

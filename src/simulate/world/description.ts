@@ -1,4 +1,4 @@
-import type { RunSettings } from '../../coordinator/state.ts';
+import type { RunSettings } from '../../coordinator/core/state.ts';
 import type { OuterSettings } from '../../outer/settings.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
 import type { SimulatedSite } from '../homes-file.ts';

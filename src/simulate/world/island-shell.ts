@@ -1,4 +1,4 @@
-import { backIn } from '../../coordinator/absence.ts';
+import { backIn } from '../../coordinator/core/absence.ts';
 import { isNews } from '../../island/core/rounds.ts';
 import { type IslandEffect, type IslandEvent, type IslandState, newIsland } from '../../island/core/state.ts';
 import { activity, isWanted } from '../../island/core/state-machine.ts';

@@ -1,5 +1,5 @@
-import type { Event } from '../../coordinator/events.ts';
-import type { Hop } from '../../coordinator/slow-downlinks.ts';
+import type { Hop } from '../../coordinator/core/download-time.ts';
+import type { Event } from '../../coordinator/core/events.ts';
 import type { Global, Merged, Place, Told } from '../../island/core/state.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Connection } from './connection.ts';

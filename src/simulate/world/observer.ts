@@ -1,4 +1,4 @@
-import type { RunRecord } from '../../coordinator/events.ts';
+import type { RunRecord } from '../../coordinator/core/events.ts';
 import type { EnergyInterval } from '../../energy/accounting/index.ts';
 import type { HomeRecord } from '../home-records.ts';
 

@@ -1,4 +1,4 @@
-import type { Hop } from '../../coordinator/slow-downlinks.ts';
+import type { Hop } from '../../coordinator/core/download-time.ts';
 import { LEAST_BYTES, smoothedRate } from '../../protocol/stream-rate.ts';
 
 /** What somebody is sent, as whoever sends it learns of it (`link-meter.ts`): for how long it has been coming, and how fast. */

@@ -1,4 +1,4 @@
-import type { Event, Region } from '../../coordinator/events.ts';
+import type { Event, Region } from '../../coordinator/core/events.ts';
 import type { Told } from '../../island/core/state.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Connection } from './connection.ts';

@@ -1,5 +1,5 @@
-import type { RunRecord } from '../../coordinator/events.ts';
-import type { RunSettings } from '../../coordinator/state.ts';
+import type { RunRecord } from '../../coordinator/core/events.ts';
+import type { RunSettings } from '../../coordinator/core/state.ts';
 import type { Fragment } from '../../outer/fragments.ts';
 import { pickedOf } from '../../outer/sampling.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';

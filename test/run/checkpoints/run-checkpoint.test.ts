@@ -3,15 +3,15 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
-import { Aggregation, type AggregationSettings } from '../../../src/coordinator/aggregation.ts';
-import { WorkerAggregation } from '../../../src/coordinator/server/worker-aggregation.ts';
+import { Aggregation, type AggregationSettings } from '../../../src/coordinator/aggregation/aggregation.ts';
 import {
   type AggregationState,
   PlacedPieces,
   piecesOf,
   STATE_PARTS,
   type StatePieces,
-} from '../../../src/coordinator/state-pieces.ts';
+} from '../../../src/coordinator/aggregation/state-pieces.ts';
+import { WorkerAggregation } from '../../../src/coordinator/aggregation/worker-aggregation.ts';
 import { hashOf } from '../../../src/coordinator/store/blobs.ts';
 import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
 import { decodeSafetensors } from '../../../src/ml/tensor/safetensors.ts';

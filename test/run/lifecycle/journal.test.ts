@@ -11,7 +11,7 @@ import {
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, describe, expect, it } from 'vitest';
-import type { RunRecord } from '../../../src/coordinator/events.ts';
+import type { RunRecord } from '../../../src/coordinator/core/events.ts';
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
 import { openSqlite } from '../../../src/coordinator/store/sqlite.ts';
 import { NO_PROGRESS } from '../../../src/protocol/messages.ts';

@@ -1,5 +1,5 @@
 <script module lang="ts">
-  import type { RunEnergy } from '../../../src/coordinator/run-energy.ts';
+  import type { RunEnergy } from '../../../src/coordinator/features/energy/run-energy.ts';
 
   export type BySource = RunEnergy['computeWh'];
   export const SOURCES = [

@@ -1,11 +1,10 @@
-import type { Effect, Event } from '../../../coordinator/events.ts';
-import { directIslands, hasUsualLink } from '../../../coordinator/reduce-scatter.ts';
-import { islandOf, trainingNames } from '../../../coordinator/roster.ts';
-import { MOST_HOLDERS } from '../../../coordinator/server/all-gather.ts';
-import { AGAIN_MS, Reduction } from '../../../coordinator/server/reduction.ts';
-import { Stragglers } from '../../../coordinator/server/stragglers.ts';
-import { CHECKED_OF } from '../../../coordinator/server/sum-checks.ts';
-import type { RunSettings, RunState } from '../../../coordinator/state.ts';
+import type { Effect, Event } from '../../../coordinator/core/events.ts';
+import { islandOf, trainingNames } from '../../../coordinator/core/roster.ts';
+import type { RunSettings, RunState } from '../../../coordinator/core/state.ts';
+import { directIslands, hasUsualLink } from '../../../coordinator/features/butterfly/merge.ts';
+import { AGAIN_MS, Reduction, Stragglers } from '../../../coordinator/features/butterfly/reduction.ts';
+import { MOST_HOLDERS } from '../../../coordinator/features/butterfly/server-all-gather.ts';
+import { CHECKED_OF } from '../../../coordinator/features/butterfly/sum-checks.ts';
 import { chunkCount } from '../../../outer/chunks.ts';
 import { encodedBytes } from '../../../outer/codecs/numbers.ts';
 import type { Fragment } from '../../../outer/fragments.ts';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { RunEnergy } from '../../../../src/coordinator/run-energy.ts';
+  import type { RunEnergy } from '../../../../src/coordinator/features/energy/run-energy.ts';
   import { qualityOfTotal } from '../../../../src/energy/figure.ts';
   import type { Run } from '../../../../src/report/api/runs.ts';
   import { gramsCO2e } from '../../charts/curves.ts';

@@ -1,0 +1,81 @@
+import type { Fragment } from '../../outer/fragments.ts';
+import { addPluginRules } from '../../outer/plugin-rules.ts';
+import type { EncodedFragment } from '../../protocol/frame.ts';
+import { contentHash } from '../../protocol/hash.ts';
+import { loadPlugins } from '../../util/plugins.ts';
+import { answerCalls } from '../../util/remote-calls.ts';
+import { callerPort } from '../../util/threads.ts';
+import { hashOf } from '../store/blobs.ts';
+import { Aggregation, type AggregationSettings, type ChunkSum, type LeftSum, type Measured } from './aggregation.ts';
+import { SpillBuffer } from './spill-buffer.ts';
+import { PlacedPieces, type StatePart, type StatePiece } from './state-pieces.ts';
+import type { Digest, MergeResult } from './worker-aggregation.ts';
+
+/** The worker thread behind `WorkerAggregation`. Result buffers are transferred, not copied. */
+let aggregation: Aggregation | undefined;
+/** Set while the initial state is loading. */
+let placed: PlacedPieces | undefined;
+
+/** Cached hashes, by fragment. */
+const digests: Digest[] = [];
+
+function withHash({ delta, ...merged }: ReturnType<Aggregation['merge']>): MergeResult {
+  const bytes = new Uint8Array(delta.buffer as ArrayBuffer);
+  return { ...merged, delta: bytes, hash: hashOf(bytes) };
+}
+
+const calls = {
+  begin(
+    fragments: readonly Fragment[],
+    settings: AggregationSettings,
+    steps: readonly number[],
+    bufferBytes: number,
+  ): void {
+    const made = new Aggregation(fragments, settings, { steps }, () => new SpillBuffer(bufferBytes / fragments.length));
+    placed = new PlacedPieces(fragments, (part, fragment) => made.array(part, fragment));
+    aggregation = made;
+  },
+  place: (piece: StatePiece): void => placed!.put(piece),
+  placed(): void {
+    placed!.requireAll();
+    placed = undefined;
+  },
+  contribute: (fragment: number, island: string, encoded: EncodedFragment, mostLength: number): Measured =>
+    aggregation!.contribute(fragment, island, encoded, mostLength),
+  merge: (...given: Parameters<Aggregation['merge']>): MergeResult => withHash(aggregation!.merge(...given)),
+  contributeMasked: (fragment: number, session: string, island: string, payload: Uint8Array<ArrayBuffer>): void =>
+    aggregation!.contributeMasked(fragment, session, island, payload),
+  mergeSum: (fragment: number, sum: LeftSum): MergeResult => withHash(aggregation!.mergeSum(fragment, sum)),
+  takeChunk: (fragment: number, sum: ChunkSum): boolean => aggregation!.takeChunk(fragment, sum),
+  dropChunks: (fragment: number): void => aggregation!.dropChunks(fragment),
+  mergeReduced: (...given: Parameters<Aggregation['mergeReduced']>): MergeResult =>
+    withHash(aggregation!.mergeReduced(...given)),
+  follow(fragment: number, delta: Uint8Array<ArrayBuffer>): void {
+    aggregation!.follow(fragment, new Float32Array(delta.buffer, delta.byteOffset, delta.byteLength / 4));
+  },
+  async digest(fragment: number): Promise<Digest> {
+    const version = aggregation!.version(fragment);
+    const known = digests[fragment];
+    if (known?.version === version) return known;
+    const digest = { version, hash: await contentHash(aggregation!.whole(fragment).payload) };
+    digests[fragment] = digest;
+    return digest;
+  },
+  whole: (fragment: number): EncodedFragment => aggregation!.whole(fragment),
+  steps: (): readonly number[] => aggregation!.fragments.map((_, fragment) => aggregation!.version(fragment)),
+  elements: (part: StatePart, fragment: number): number => aggregation!.array(part, fragment).length,
+  read: (part: StatePart, fragment: number, begin: number, end: number): Float32Array =>
+    aggregation!.array(part, fragment).slice(begin, end),
+  settle: (): void => aggregation!.settle(),
+  takeParameters: (fragment: number): Float32Array => aggregation!.array('parameters', fragment),
+};
+
+addPluginRules(await loadPlugins());
+
+answerCalls(callerPort(), calls, (method, result) => {
+  if (method === 'read' || method === 'takeParameters') return [(result as Float32Array<ArrayBuffer>).buffer];
+  if (method === 'whole') return [(result as EncodedFragment).payload.buffer];
+  if (method !== 'merge' && method !== 'mergeSum' && method !== 'mergeReduced') return [];
+  const { encoded, delta } = result as MergeResult;
+  return [encoded.payload.buffer, delta.buffer];
+});

@@ -1,0 +1,480 @@
+import { type Agreement, cosineOf, Sample } from '../../outer/agreement.ts';
+import { addPayload, chunkBounds, squaresIn } from '../../outer/chunks.ts';
+import { type Codec, codecFor, malformed, squaresOf } from '../../outer/codecs/index.ts';
+import { addContribution, openContribution, packUpdate, packWhole } from '../../outer/encoded-fragment.ts';
+import { type Fragment, pack, unpack } from '../../outer/fragments.ts';
+import {
+  type Contribution,
+  contributionOf,
+  type MergeRule,
+  mergeFragment,
+  type PseudoGradient,
+  stepFragment,
+} from '../../outer/merge.ts';
+import { freshFragment, type GlobalFragment, outerStepAlong, type Target } from '../../outer/outer-optimizer.ts';
+import { type OuterSettings, sendsWhole } from '../../outer/settings.ts';
+import { mergeRuleOf } from '../../outer/shared-momentum.ts';
+import { statisticsOffset } from '../../outer/statistics.ts';
+import { type Exchanging, upCodecsOf } from '../../outer/up-codecs.ts';
+import { maskedBytes, openSum, openWithinClip } from '../../privacy/secure-sum/masked.ts';
+import type { Mask } from '../../privacy/secure-sum/masks.ts';
+import { fixedPointOf } from '../../privacy/secure-sum/sum-rule.ts';
+import { openWhole } from '../../privacy/secure-sum/whole-numbers.ts';
+import type { NumberCodecName } from '../../protocol/codec-names.ts';
+import type { EncodedFragment, MaskedFragment } from '../../protocol/frame.ts';
+import type { AggregationState, StatePart } from './state-pieces.ts';
+
+export type AggregationSettings = MergeRule &
+  Exchanging &
+  Pick<OuterSettings, 'downCodec' | 'errorFeedback' | 'pull' | 'differentialPrivacy' | 'tailAverage'> &
+  Partial<Pick<OuterSettings, 'fragments'>>;
+
+/** One fragment's global parameters, outer optimizer state and downlink codec state. */
+interface GlobalState {
+  readonly layout: Fragment;
+  /** Codecs that updates may use, the run's own first. */
+  readonly up: readonly [Codec, ...Codec[]];
+  readonly down: Codec;
+  readonly global: GlobalFragment;
+  readonly residual: Float32Array;
+  readonly memory: Float32Array;
+  /** Offset from θ to the running average of all merged models (`outer.tailAverage`); empty if disabled. */
+  readonly tail: Float32Array;
+}
+
+/** Stores encoded updates until their merge. */
+export interface PayloadBuffer {
+  /** @returns a function that reads the payload back; valid until {@link clear} */
+  put(payload: EncodedFragment['payload']): () => EncodedFragment['payload'];
+  clear(): void;
+}
+
+/** Maximum number of islands per merge for which cosine similarity is reported. */
+const MOST_SAMPLED = 64;
+
+const memoryBuffer = (): PayloadBuffer => ({ put: (payload) => () => payload, clear: () => {} });
+
+/** The inputs of a secure sum: its contributors, and the masks that do not cancel. */
+export interface OpenedSum {
+  readonly islands: readonly string[];
+  readonly masks: readonly Mask[];
+  /** Number of participants for which the fixed-point encoding leaves headroom. */
+  readonly sites: number;
+  /** With adaptive clipping: the scale factor of the encoded values. */
+  readonly clipScale?: number | undefined;
+}
+
+/** A secure sum whose remaining masks may already be summed into one array. */
+export type LeftSum = Omit<OpenedSum, 'masks'> & { readonly masks: readonly Mask[] | Uint32Array };
+
+interface PendingUpdate {
+  readonly form: EncodedFragment['form'];
+  readonly codec: Codec;
+  readonly payload: () => EncodedFragment['payload'];
+  readonly squares: number;
+}
+
+/** The sum of one chunk of a fragment, computed by an island (`outer.topology: butterfly`). */
+export interface ChunkSum {
+  readonly chunk: number;
+  readonly count: number;
+  readonly codec: NumberCodecName;
+  readonly payload: Uint8Array<ArrayBuffer>;
+  /** Upper bound on the sum's norm, from the norms of its parts. */
+  readonly mostLength: number;
+}
+
+/** The norm ‖Δₘ‖ of an update, and whether the update was stored for the merge. */
+export interface Measured {
+  readonly length: number;
+  readonly kept: boolean;
+}
+
+/** The encoded broadcast, the averaged pseudo-gradient, and statistics on how well the updates agreed. */
+interface Merged {
+  readonly encoded: EncodedFragment;
+  readonly delta: Float32Array;
+  readonly agreement: Agreement;
+  /** Share of updates within the adaptive clipping norm. */
+  readonly within?: number;
+}
+
+/** Sampled coordinates of one island's update. Not available under secure aggregation. */
+interface Sampled {
+  readonly island: string;
+  readonly squares: number;
+  readonly sample: Sample;
+}
+
+/** Holds the run's tensors and the pending, still encoded updates, and computes merges. */
+export class Aggregation {
+  readonly fragments: readonly Fragment[];
+  readonly #settings: AggregationSettings;
+  readonly #states: GlobalState[];
+  readonly #buffers: readonly PayloadBuffer[];
+  /** Masked updates of the current secure sum, by fragment. */
+  readonly #masked: { session: string; readonly payloads: Map<string, PendingUpdate['payload']> }[];
+  readonly #pending: Map<string, PendingUpdate>[];
+  /** The butterfly sum of the current merge, by fragment. */
+  readonly #reduced: (Float32Array | undefined)[] = [];
+  /** A sample of the latest pseudo-gradient, by fragment. */
+  readonly #directions: Sample[] = [];
+  /** Scratch for θ before it is encoded; as large as the largest fragment. */
+  readonly #scratch: Float32Array;
+
+  /**
+   * @param state missing parts get their initial values; missing parameters are zero, to be filled through {@link
+   * array}
+   */
+  constructor(
+    fragments: readonly Fragment[],
+    settings: AggregationSettings,
+    state: Partial<AggregationState>,
+    newBuffer: () => PayloadBuffer = memoryBuffer,
+  ) {
+    const exact = sendsWhole(settings);
+    const fallbacks = upCodecsOf(settings, fragments).slice(1);
+    this.fragments = fragments;
+    this.#settings = settings;
+    this.#states = fragments.map((layout, i) => {
+      const kept = (arrays: ReadonlyMap<string, Float32Array> | undefined): Float32Array | undefined =>
+        arrays === undefined || arrays.size === 0 ? undefined : pack(layout, arrays);
+      const fresh = freshFragment(kept(state.parameters) ?? new Float32Array(layout.elements), settings);
+      const down = codecFor(exact ? 'f32' : settings.downCodec, layout);
+      return {
+        layout,
+        up: [codecFor(settings.upCodec, layout), ...fallbacks.map(({ codec }) => codecFor(codec, layout))],
+        down,
+        global: {
+          ...fresh,
+          velocity: kept(state.velocity) ?? fresh.velocity,
+          second: kept(state.second) ?? fresh.second,
+          steps: state.steps?.[i] ?? 0,
+        },
+        // An exact codec leaves no residual.
+        residual: exact ? new Float32Array(0) : (kept(state.residual) ?? new Float32Array(layout.elements)),
+        memory: state.memories?.[i] ?? new Float32Array(down.memoryElements),
+        tail: kept(state.tail) ?? new Float32Array(settings.tailAverage > 0 ? layout.elements : 0),
+      };
+    });
+    this.#scratch = new Float32Array(exact ? 0 : Math.max(...fragments.map(({ elements }) => elements)));
+    this.#pending = fragments.map(() => new Map());
+    this.#masked = fragments.map(() => ({ session: '', payloads: new Map() }));
+    this.#buffers = fragments.map(newBuffer);
+  }
+
+  /** The default codec for updates to a fragment. */
+  codec(fragment: number): Codec {
+    return this.#states[fragment]!.up[0];
+  }
+
+  /** Maximum size in bytes of an update to a fragment. */
+  static mostBytes(
+    layout: Fragment,
+    { upCodec, secureAggregation }: Pick<OuterSettings, 'upCodec' | 'secureAggregation'>,
+  ): number {
+    if (secureAggregation !== undefined) return maskedBytes(layout.elements);
+    return Math.max(4 * layout.elements, codecFor(upCodec, layout).mostBytes);
+  }
+
+  /**
+   * Stores an island's update until the merge, replacing any earlier one.
+   *
+   * @param encoded a difference to a recent version of the fragment; the caller checks staleness
+   * @param maxNorm an update with a larger norm is measured but not stored (`norm-outliers.ts`)
+   * @throws HelioError HELIO-4004 if it cannot be decoded, HELIO-4008 if it is not finite, HELIO-3002 to 3004 if it
+   * cannot be stored
+   */
+  contribute(
+    fragment: number,
+    island: string,
+    encoded: EncodedFragment,
+    mostLength = Number.POSITIVE_INFINITY,
+  ): Measured {
+    const { up, global } = this.#states[fragment]!;
+    const codec = up.find(({ name }) => name === encoded.codec);
+    if (codec === undefined)
+      throw malformed(
+        `it uses the codec ${encoded.codec}, but the run accepts only ${up.map(({ name }) => name).join(', ')}`,
+      );
+    const gradient = openContribution(encoded, codec, global.parameters);
+    const length = Math.sqrt(gradient.squares);
+    if (length > mostLength) return { length, kept: false };
+    const payload = this.#buffers[fragment]!.put(encoded.payload);
+    this.#pending[fragment]!.set(island, {
+      form: encoded.form,
+      codec,
+      payload,
+      squares: gradient.squares,
+    });
+    return { length, kept: true };
+  }
+
+  /**
+   * Averages the named islands' updates in the given order, takes the outer step, and drops the updates.
+   *
+   * @param later islands whose updates are kept for the next merge
+   */
+  merge(
+    fragment: number,
+    weights: readonly { readonly island: string; readonly weight: number }[],
+    later: readonly string[] = [],
+  ): Merged {
+    const waiting = this.#pending[fragment]!;
+    const state = this.#states[fragment]!;
+    const samples: Sampled[] = [];
+    const contributions = weights.map(({ island, weight }) => {
+      const { form, codec, payload, squares } = waiting.get(island)!;
+      const addTo: PseudoGradient['addTo'] = (sum, scale) => {
+        const sample = samples.length < MOST_SAMPLED ? new Sample(state.layout.elements) : undefined;
+        if (sample !== undefined) samples.push({ island, squares, sample });
+        addContribution({ form, payload: payload() }, codec, state.global.parameters, sum, scale, sample);
+      };
+      return { squares, addTo, weight };
+    });
+    const merged = this.#merge(fragment, contributions, samples);
+    this.#keepOnly(fragment, later);
+    return merged;
+  }
+
+  #keepOnly(fragment: number, later: readonly string[]): void {
+    const waiting = this.#pending[fragment]!;
+    const kept = later.flatMap((island) => {
+      const one = waiting.get(island);
+      return one === undefined ? [] : [{ island, one, payload: one.payload().slice() }];
+    });
+    waiting.clear();
+    this.#buffers[fragment]!.clear();
+    for (const { island, one, payload } of kept)
+      waiting.set(island, { ...one, payload: this.#buffers[fragment]!.put(payload) });
+  }
+
+  /**
+   * Stores the sum of one chunk until the merge.
+   *
+   * @returns false if its norm exceeds the bound
+   * @throws HelioError HELIO-4004 if its size is wrong
+   */
+  takeChunk(fragment: number, { chunk, count, codec, payload, mostLength }: ChunkSum): boolean {
+    const { elements } = this.fragments[fragment]!;
+    const { begin, end } = chunkBounds(elements, count, chunk);
+    // The negated comparison also rejects NaN.
+    if (!(Math.sqrt(squaresIn(codec, end - begin, payload)) <= mostLength)) return false;
+    this.#reduced[fragment] ??= new Float32Array(elements);
+    const place = this.#reduced[fragment].subarray(begin, end);
+    place.fill(0);
+    addPayload(place, codec, payload, 1);
+    return true;
+  }
+
+  /** Discards the chunks of an abandoned merge. */
+  dropChunks(fragment: number): void {
+    this.#reduced[fragment] = undefined;
+  }
+
+  /**
+   * Merges the butterfly sum and the directly uploaded updates. The outer optimizer sees them as one pseudo-gradient.
+   */
+  mergeReduced(
+    fragment: number,
+    others: readonly { readonly island: string; readonly scale: number }[],
+    later: readonly string[] = [],
+  ): Merged {
+    const { global, layout } = this.#states[fragment]!;
+    const waiting = this.#pending[fragment]!;
+    const sum = this.#reduced[fragment] ?? new Float32Array(layout.elements);
+    for (const { island, scale } of others) {
+      const { form, codec, payload } = waiting.get(island)!;
+      addContribution({ form, payload: payload() }, codec, global.parameters, sum, scale);
+    }
+    this.dropChunks(fragment);
+    this.#keepOnly(fragment, later);
+    return this.#merge(fragment, [contributionOf(sum, 1)]);
+  }
+
+  #merge(fragment: number, contributions: readonly Contribution[], samples: readonly Sampled[] = []): Merged {
+    const state = this.#states[fragment]!;
+    const into = this.#target(state);
+    const rule = mergeRuleOf(this.#settings, fragment);
+    return this.#averaging(fragment, () => {
+      const { merged, delta } = mergeFragment(state.layout, state.global, contributions, rule, into);
+      const agreement = this.#agreement(fragment, delta, samples);
+      return { encoded: this.#adopt(fragment, state, merged), delta, agreement };
+    });
+  }
+
+  /**
+   * Runs `move`, which changes θ, and updates the running average of all merged models; the n-th has weight n^γ. The
+   * average is stored as an offset from θ, so zero is the right initial value, also for a run resumed without one.
+   */
+  #averaging<T>(fragment: number, move: () => T): T {
+    const { tail, global } = this.#states[fragment]!;
+    for (let i = 0; i < tail.length; i++) tail[i] = tail[i]! + global.parameters[i]!;
+    const result = move();
+    const { parameters, steps } = this.#states[fragment]!.global;
+    const { tailAverage } = this.#settings;
+    const before = 1 - (tailAverage + 1) / (steps + tailAverage);
+    for (let i = 0; i < tail.length; i++) tail[i] = before * (tail[i]! - parameters[i]!);
+    return result;
+  }
+
+  /** Replaces θ with the running average of all merged models: the run's final model. */
+  settle(): void {
+    for (const [fragment, state] of this.#states.entries()) {
+      const { tail, global } = state;
+      for (let i = 0; i < tail.length; i++) global.parameters[i] = global.parameters[i]! + tail[i]!;
+      tail.fill(0);
+      this.#states[fragment] = { ...state, global: { ...global, steps: global.steps + 1 } };
+    }
+  }
+
+  #agreement(fragment: number, delta: Float32Array, samples: readonly Sampled[]): Agreement {
+    const before = this.#directions[fragment];
+    const direction = this.#direct(fragment, delta);
+    const correlation = before === undefined ? null : cosineOf(direction, before);
+    return {
+      length: Math.sqrt(squaresOf(delta.subarray(0, statisticsOffset(this.fragments[fragment]!)))),
+      islands: samples.map(({ island, squares, sample }) => ({
+        island,
+        length: Math.sqrt(squares),
+        cosine: cosineOf(sample, direction),
+      })),
+      correlation,
+      outerStep: outerStepAlong(this.#settings, correlation),
+    };
+  }
+
+  /** Stores a sample of the pseudo-gradient, to correlate it with the next one. */
+  #direct(fragment: number, delta: Float32Array): Sample {
+    const direction = new Sample(delta.length);
+    direction.take(delta.subarray(0, statisticsOffset(this.fragments[fragment]!)), 0);
+    this.#directions[fragment] = direction;
+    return direction;
+  }
+
+  /**
+   * Stores a masked update. Updates of an earlier session are dropped, because their masks fit no other sum.
+   *
+   * @throws HelioError HELIO-4004 if its size does not match the fragment
+   */
+  contributeMasked(fragment: number, session: string, island: string, payload: MaskedFragment['payload']): void {
+    const masked = this.#masked[fragment]!;
+    const bytes = maskedBytes(this.fragments[fragment]!.elements);
+    if (payload.length !== bytes) throw malformed(`it has ${payload.length} masked bytes instead of ${bytes}`);
+    if (masked.session !== session) {
+      masked.payloads.clear();
+      this.#buffers[fragment]!.clear();
+      masked.session = session;
+    }
+    masked.payloads.set(island, this.#buffers[fragment]!.put(payload));
+  }
+
+  /**
+   * Unmasks a secure sum and merges its mean (for federated analytics, the sum itself) as one pseudo-gradient. The
+   * individual updates stay hidden.
+   */
+  mergeSum(fragment: number, { islands, masks, sites, clipScale = 1 }: LeftSum): Merged {
+    const { payloads } = this.#masked[fragment]!;
+    const { secureAggregation, differentialPrivacy } = this.#settings;
+    const { elements } = this.fragments[fragment]!;
+    const uploaded = islands.map((island) => payloads.get(island)!);
+    const fixed = fixedPointOf({ secureAggregation: secureAggregation!, differentialPrivacy }, sites);
+    const opened = secureAggregation!.whole
+      ? { mean: openWhole(uploaded, elements, masks as readonly Mask[]) }
+      : differentialPrivacy?.adaptiveClip
+        ? openWithinClip(uploaded, elements, masks, fixed)
+        : { mean: openSum(uploaded, elements, masks, fixed) };
+    payloads.clear();
+    this.#buffers[fragment]!.clear();
+    const { mean, ...statistics } = opened;
+    if (clipScale !== 1) for (let i = 0; i < mean.length; i++) mean[i] = mean[i]! * clipScale;
+    return { ...this.#merge(fragment, [contributionOf(mean, 1)]), ...statistics };
+  }
+
+  /** Replays the outer step of an earlier merge from its averaged pseudo-gradient. */
+  follow(fragment: number, delta: Float32Array): void {
+    const state = this.#states[fragment]!;
+    const rule = mergeRuleOf(this.#settings, fragment);
+    this.#direct(fragment, delta);
+    this.#averaging(fragment, () =>
+      this.#adopt(fragment, state, stepFragment(state.layout, state.global, delta, rule, this.#target(state))),
+    );
+  }
+
+  /**
+   * Output buffers of the outer step. It works in place, except for θ when the old value is needed to encode the
+   * difference.
+   */
+  #target({ global }: GlobalState): Target {
+    const { parameters, velocity, second } = global;
+    const exact = sendsWhole(this.#settings);
+    return { parameters: exact ? parameters : this.#scratch.subarray(0, parameters.length), velocity, second };
+  }
+
+  /**
+   * Makes the merge result the fragment's state. With a lossy codec, the coordinator adopts the decoded value and
+   * carries the residual to the next merge, so that all sides hold the same bits.
+   *
+   * @returns the broadcast for islands that have the previous version
+   */
+  #adopt(fragment: number, state: GlobalState, merged: GlobalFragment): EncodedFragment {
+    if (sendsWhole(this.#settings)) {
+      this.#states[fragment] = { ...state, global: merged };
+      return packWhole(merged.parameters);
+    }
+    const update = {
+      parameters: merged.parameters,
+      base: state.global.parameters,
+      residual: state.residual,
+      sign: 1,
+      memory: state.memory,
+      inPlace: true,
+    } as const;
+    const { encoded, arrives, residual, memory } = packUpdate(state.down, update, this.#settings.errorFeedback);
+    this.#states[fragment] = { ...state, global: { ...merged, parameters: arrives }, residual, memory };
+    return encoded;
+  }
+
+  /** Outer steps taken: the fragment's version. */
+  version(fragment: number): number {
+    return this.#states[fragment]!.global.steps;
+  }
+
+  /** The full current fragment, for joining islands. */
+  whole(fragment: number): EncodedFragment {
+    return packWhole(this.#states[fragment]!.global.parameters);
+  }
+
+  /** The live array, not a copy, of one part of a fragment's state; empty if that part is unused. */
+  array(part: StatePart, fragment: number): Float32Array {
+    const { global, residual, memory, tail } = this.#states[fragment]!;
+    switch (part) {
+      case 'parameters':
+      case 'velocity':
+      case 'second':
+        return global[part];
+      case 'residual':
+        return residual;
+      case 'memory':
+        return memory;
+      case 'tail':
+        return tail;
+    }
+  }
+
+  state(): AggregationState {
+    const collect = (part: (state: GlobalState) => Float32Array): ReadonlyMap<string, Float32Array> =>
+      new Map(
+        this.#states.flatMap((state) => (part(state).length === 0 ? [] : [...unpack(state.layout, part(state))])),
+      );
+    return {
+      parameters: collect(({ global }) => global.parameters),
+      velocity: collect(({ global }) => global.velocity),
+      second: collect(({ global }) => global.second),
+      residual: collect(({ residual }) => residual),
+      tail: collect(({ tail }) => tail),
+      memories: this.#states.map(({ memory }) => memory),
+      steps: this.#states.map(({ global }) => global.steps),
+    };
+  }
+}

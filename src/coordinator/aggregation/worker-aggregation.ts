@@ -1,0 +1,164 @@
+import type { Agreement } from '../../outer/agreement.ts';
+import { type Fragment, unpack } from '../../outer/fragments.ts';
+import { wordsOf } from '../../privacy/secure-sum/fixed-point.ts';
+import type { EncodedFragment } from '../../protocol/frame.ts';
+import { ThreadClient } from '../../util/threads.ts';
+import {
+  Aggregation,
+  type AggregationSettings,
+  type ChunkSum,
+  type LeftSum,
+  type Measured,
+  type OpenedSum,
+} from './aggregation.ts';
+import { addUpMasks, areMany } from './mask-threads.ts';
+import { type AggregationState, piecesOf, type StatePart, type StatePieces } from './state-pieces.ts';
+
+/** The encoded broadcast, and the averaged float32 pseudo-gradient with its hash, for the store. */
+export interface MergeResult {
+  readonly encoded: EncodedFragment;
+  readonly delta: Uint8Array<ArrayBuffer>;
+  readonly hash: string;
+  readonly agreement: Agreement;
+  /** Share of updates within the adaptive clipping norm. */
+  readonly within?: number;
+}
+
+/** The version of a fragment, and the hash of its float32 parameters. */
+export interface Digest {
+  readonly version: number;
+  readonly hash: string;
+}
+
+const BUFFER_BYTES = 2 ** 30;
+
+/** Runs `Aggregation` in a worker thread, so that merges do not block heartbeats and messages. Calls run in order. */
+export class WorkerAggregation {
+  readonly fragments: readonly Fragment[];
+  /** Maximum size in bytes of an update, by fragment. */
+  readonly mostBytes: readonly number[];
+  readonly #isWhole: boolean;
+  readonly #thread = new ThreadClient(new URL('./aggregation-thread', import.meta.url), 'aggregation');
+
+  private constructor(fragments: readonly Fragment[], settings: AggregationSettings) {
+    this.fragments = fragments;
+    this.#isWhole = settings.secureAggregation?.whole === true;
+    this.mostBytes = fragments.map((fragment) => Aggregation.mostBytes(fragment, settings));
+  }
+
+  /**
+   * @param state named arrays or pieces; either is streamed to the thread
+   * @param bufferBytes memory for pending updates of all fragments; the rest spills to disk
+   * @throws HelioError HELIO-3001 if the state does not fit the fragments
+   */
+  static async begin(
+    fragments: readonly Fragment[],
+    settings: AggregationSettings,
+    state: StatePieces | (Pick<AggregationState, 'parameters'> & Partial<AggregationState>),
+    bufferBytes = BUFFER_BYTES,
+  ): Promise<WorkerAggregation> {
+    const aggregation = new WorkerAggregation(fragments, settings);
+    const thread = aggregation.#thread;
+    try {
+      await thread.call('begin', [fragments, settings, state.steps ?? [], bufferBytes]);
+      for await (const piece of 'pieces' in state ? state.pieces : piecesOf(fragments, state))
+        await thread.call('place', [piece], [piece.data.buffer]);
+      await thread.call('placed', []);
+    } catch (error) {
+      await aggregation.close();
+      throw error;
+    }
+    return aggregation;
+  }
+
+  /** @throws HelioError HELIO-4004 if it cannot be decoded. @see Aggregation.contribute */
+  contribute(fragment: number, island: string, encoded: EncodedFragment, mostLength: number): Promise<Measured> {
+    return this.#thread.call('contribute', [fragment, island, encoded, mostLength], [encoded.payload.buffer]);
+  }
+
+  merge(
+    fragment: number,
+    weights: Parameters<Aggregation['merge']>[1],
+    later: readonly string[] = [],
+  ): Promise<MergeResult> {
+    return this.#thread.call('merge', [fragment, weights, later]);
+  }
+
+  /** @throws HelioError HELIO-4004 if its size does not match the fragment */
+  contributeMasked(fragment: number, session: string, island: string, payload: Uint8Array<ArrayBuffer>): Promise<void> {
+    return this.#thread.call('contributeMasked', [fragment, session, island, payload], [payload.buffer]);
+  }
+
+  /** A large set of masks is first summed in other threads. No other call may be made meanwhile. */
+  mergeSum(fragment: number, sum: OpenedSum): Promise<MergeResult> {
+    const merge = (masks: LeftSum['masks']): Promise<MergeResult> =>
+      this.#thread.call('mergeSum', [fragment, { ...sum, masks }]);
+    const words = wordsOf(this.fragments[fragment]!.elements);
+    // Exact integers span two words, and their masks are added with carry.
+    return !this.#isWhole && areMany(sum.masks, words) ? addUpMasks(sum.masks, words).then(merge) : merge(sum.masks);
+  }
+
+  /** @throws HelioError HELIO-4004 when its size is wrong. @see Aggregation.takeChunk */
+  takeChunk(fragment: number, sum: ChunkSum): Promise<boolean> {
+    return this.#thread.call('takeChunk', [fragment, sum], [sum.payload.buffer]);
+  }
+
+  dropChunks(fragment: number): Promise<void> {
+    return this.#thread.call('dropChunks', [fragment]);
+  }
+
+  mergeReduced(...given: Parameters<Aggregation['mergeReduced']>): Promise<MergeResult> {
+    return this.#thread.call('mergeReduced', given);
+  }
+
+  /** Replays a committed outer step. @param delta is transferred to the thread */
+  follow(fragment: number, delta: Uint8Array): Promise<void> {
+    const { buffer, byteLength } = delta;
+    const own = byteLength === buffer.byteLength ? (delta as Uint8Array<ArrayBuffer>) : delta.slice();
+    return this.#thread.call('follow', [fragment, own], [own.buffer]);
+  }
+
+  /** A fragment's version and hash, after all merges requested so far. */
+  digest(fragment: number): Promise<Digest> {
+    return this.#thread.call('digest', [fragment]);
+  }
+
+  whole(fragment: number): Promise<EncodedFragment> {
+    return this.#thread.call('whole', [fragment]);
+  }
+
+  /** The number of elements in one part of a fragment's state. */
+  elements(part: StatePart, fragment: number): Promise<number> {
+    return this.#thread.call('elements', [part, fragment]);
+  }
+
+  /** Copies a range of one part. No merge may run between related reads. */
+  read(part: StatePart, fragment: number, begin: number, end: number): Promise<Float32Array> {
+    return this.#thread.call('read', [part, fragment, begin, end]);
+  }
+
+  /** Outer steps taken, by fragment. */
+  steps(): Promise<readonly number[]> {
+    return this.#thread.call('steps', []);
+  }
+
+  /** Replaces θ with the running average of all merged models, if enabled. */
+  settle(): Promise<void> {
+    return this.#thread.call('settle', []);
+  }
+
+  /** Transfers the final parameters out of the thread, by name. No call may follow. */
+  async takeResult(): Promise<ReadonlyMap<string, Float32Array>> {
+    await this.settle();
+    const parameters = new Map<string, Float32Array>();
+    for (const [fragment, layout] of this.fragments.entries()) {
+      const packed = await this.#thread.call<Float32Array>('takeParameters', [fragment]);
+      for (const [name, data] of unpack(layout, packed)) parameters.set(name, data);
+    }
+    return parameters;
+  }
+
+  close(): Promise<void> {
+    return this.#thread.end();
+  }
+}

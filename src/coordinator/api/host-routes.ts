@@ -1,0 +1,80 @@
+import { createRoute, type OpenAPIHono, z } from '@hono/zod-openapi';
+import { receiptSchema } from '../../protocol/receipts.ts';
+import { keysOf } from '../core/persistent-map.ts';
+import { countOf } from '../core/roster.ts';
+import type { RunState } from '../core/state.ts';
+import type { SignedReceipt } from '../store/receipts.ts';
+
+/** The host's routes for invitations and receipts. */
+export interface HostRouteHandlers {
+  readonly state: () => RunState;
+  readonly revoke: (invitation: string, islands: boolean) => void;
+  readonly receipts: (island: string | null) => Promise<readonly SignedReceipt[]>;
+}
+
+const id = z.string().regex(/^[A-Za-z0-9_-]{1,32}$/);
+const invitationSchema = z.object({ invitation: id, islands: z.int(), revoked: z.boolean() }).openapi('Invitation');
+const signedSchema = z.object({ receipt: receiptSchema, signature: z.string() }).openapi('SignedReceipt');
+const island = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/);
+const json = <T extends z.ZodType>(schema: T, description: string) => ({
+  description,
+  content: { 'application/json': { schema } },
+});
+const body = z.strictObject({ islands: z.boolean().default(false) });
+
+const ROUTES = {
+  list: createRoute({
+    method: 'get',
+    path: '/v1/invitations',
+    summary: 'List the invitations that were used or revoked.',
+    security: [{ host: [] }],
+    responses: { 200: json(z.array(invitationSchema), 'Each invitation, with the number of islands that used it.') },
+  }),
+  revoke: createRoute({
+    method: 'post',
+    path: '/v1/invitations/{invitation}/revoke',
+    summary: 'Revoke an invitation. With `islands`, also remove the islands that used it.',
+    security: [{ host: [] }],
+    request: {
+      params: z.object({ invitation: id }),
+      body: { content: { 'application/json': { schema: body } }, required: true },
+    },
+    responses: { 200: json(invitationSchema, 'The revoked invitation.') },
+  }),
+  receipts: createRoute({
+    method: 'get',
+    path: '/v1/receipts',
+    summary: 'List the latest receipts (at most 10,000), for one island or all.',
+    security: [{ host: [] }],
+    request: { query: z.object({ island: island.optional() }) },
+    responses: { 200: json(z.array(signedSchema), 'Receipts for merged updates, signed by the island and the host.') },
+  }),
+} as const;
+
+/** Paths that require the host's token. */
+export const HOST_PATHS = ['/v1/invitations', '/v1/invitations/*', '/v1/receipts'] as const;
+
+export function addHostRoutes(app: OpenAPIHono, { state, revoke, receipts }: HostRouteHandlers): void {
+  app.openapi(ROUTES.list, (c) => {
+    const { islands, revoked = {} } = state();
+    const ids = [...new Set([...keysOf(islands.byInvitation), ...Object.keys(revoked)])].toSorted();
+    return c.json(
+      ids.map((each) => described(state(), each)),
+      200,
+    );
+  });
+  app.openapi(ROUTES.revoke, (c) => {
+    const { invitation } = c.req.valid('param');
+    revoke(invitation, c.req.valid('json').islands);
+    return c.json(described(state(), invitation), 200);
+  });
+  app.openapi(ROUTES.receipts, async (c) => c.json([...(await receipts(c.req.valid('query').island ?? null))], 200));
+}
+
+function described({ islands, revoked = {} }: RunState, invitation: string): z.output<typeof invitationSchema> {
+  return {
+    invitation,
+    islands: countOf(islands.byInvitation, invitation),
+    revoked: Object.hasOwn(revoked, invitation),
+  };
+}

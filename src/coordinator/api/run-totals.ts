@@ -1,0 +1,72 @@
+import { toldLoss } from '../../protocol/messages.ts';
+import { totalProgress } from '../core/membership.ts';
+import type { Island, RunState } from '../core/state.ts';
+import type { RunEnergy } from '../features/energy/run-energy.ts';
+
+/**
+ * A sample of the whole run for its time series. Values are cumulative, so that any of them can be a chart's x-axis.
+ */
+export interface Totals {
+  readonly islands: Iterable<Pick<Island, 'status' | 'progress' | 'past'>>;
+  readonly runStep: number;
+  readonly energy: RunEnergy;
+  /** Summed over all islands. */
+  readonly sentBytes: number;
+  /** Wall-clock time for which the run has been hosted. */
+  readonly wallS: number;
+}
+
+type Point = readonly [count: number, min: number, max: number, sum: number, last: number];
+
+/** The name of a cost metric. Different currencies are never added. */
+export const costName = (currency: string): string => `cost ${currency}`;
+
+/** The mean of the islands' latest training losses; null if none has reported one. */
+export function meanLoss(islands: readonly Pick<Island, 'progress'>[]): number | null {
+  let [sum, count] = [0, 0];
+  for (const { progress } of islands) {
+    const loss = progress === null ? null : toldLoss(progress);
+    if (loss === null) continue;
+    sum += loss;
+    count++;
+  }
+  return count === 0 ? null : sum / count;
+}
+
+/** Metrics by name, in the format of `store/downsample.ts`. `loss` aggregates one value per training island. */
+export function runTotals({ islands, runStep, energy, sentBytes, wallS }: Totals): Readonly<Record<string, Point>> {
+  let [tokens, training] = [0, 0];
+  let loss: Point | undefined;
+  for (const island of islands) {
+    tokens += totalProgress(island)?.tokens ?? 0;
+    if (island.status !== 'training') continue;
+    training++;
+    if (island.progress === null || island.progress.tokens === 0) continue;
+    const own = toldLoss(island.progress);
+    if (own === null) continue;
+    const [count, least, greatest, sum] = loss ?? [0, own, own, 0];
+    loss = [count + 1, Math.min(least, own), Math.max(greatest, own), sum + own, own];
+  }
+  const { pv, battery, grid, unallocated } = energy.computeWh;
+  const values: Record<string, number> = {
+    runStep,
+    tokens,
+    training,
+    sentBytes,
+    wallS,
+    energyWh: energy.totalWh,
+    sunWh: pv,
+    batteryWh: battery,
+    gridWh: grid,
+    unallocatedWh: unallocated,
+    attributionalG: energy.attributionalG,
+    counterfactualG: energy.counterfactualG,
+  };
+  for (const { currency, amount } of energy.cost) values[costName(currency)] = amount;
+  const points: Record<string, Point> = loss === undefined ? {} : { loss };
+  for (const [name, value] of Object.entries(values)) points[name] = [1, value, value, value, value];
+  return points;
+}
+
+/** The number of real merges, excluding the final tail averaging. */
+export const workMergesOf = ({ merges, means = 0 }: RunState): number => merges - means;

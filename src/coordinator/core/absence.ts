@@ -1,0 +1,121 @@
+import type { Reason, Standing } from '../../protocol/standing.ts';
+import { startingAt } from './claims.ts';
+import { releaseEvaluation, wakeEvaluation } from './evaluation.ts';
+import type { Event } from './events.ts';
+import { has, keysOf, withEntry } from './persistent-map.ts';
+import { pullFor } from './pull.ts';
+import { islandOf } from './roster.ts';
+import { isPicked, waitForTurn } from './sampling.ts';
+import type { Island, RunState } from './state.ts';
+import type { Transition } from './transition.ts';
+
+/**
+ * Islands that are away: paused by their owner's policy, e.g. after sunset or while the owner uses the machine. This is
+ * not a failure. Merges do not wait for them, the run does not fail while all are away, and each returns to its own
+ * name and shard.
+ */
+
+/** How long after its announced return time an island is still expected. Solar forecasts are inexact. */
+const RETURN_GRACE_MS = 24 * 3_600_000;
+/** The assumed absence if the island announces no return time, and the longest absence that is accepted. */
+const DEFAULT_ABSENCE_MS = 3 * 24 * 3_600_000;
+const MAX_ABSENCE_MS = 14 * 24 * 3_600_000;
+
+/** Handles an island's status report. Only a change to or from `away` affects the run. */
+export function islandStands(step: Transition, event: Event & { readonly kind: 'standing' }): void {
+  const { island: name, standing, atS } = event;
+  const island = step.islandOf(name);
+  // A pause ordered by the coordinator takes precedence. The island reports again when it reconnects.
+  if (island.rest?.isOrdered) return;
+  step.island(name, { told: standing, ...(atS === undefined ? {} : { toldS: atS }) });
+  const isAway = standing.state === 'away';
+  if (island.status === 'training' && isAway) goAway(step, name, event);
+  else if (island.status === 'away' && isAway)
+    step.island(name, { rest: { ...island.rest!, untilMs: expectedUntilMs(step.nowMs, event) } });
+  else if (island.status === 'away') comeBack(step, island);
+}
+
+/** Marks an island as away. While it stays connected, it can still upload its unmerged work. */
+function goAway(step: Transition, name: string, event: Event & { readonly kind: 'standing' }): void {
+  const { nowMs } = step;
+  step.island(name, {
+    status: 'away',
+    rest: { sinceMs: nowMs, untilMs: expectedUntilMs(nowMs, event), connected: true },
+    overdue: false,
+  });
+  releaseEvaluation(step, name);
+  step.record({ kind: 'island', island: name, status: 'away', reason: describeAbsence(event.standing) });
+}
+
+/**
+ * Resumes an island that stayed connected and so has all merges. Like a new island, it is not awaited until its next
+ * merge.
+ */
+function comeBack(step: Transition, { name, paces, rest: _, ...island }: Island): void {
+  step.put({
+    ...island,
+    name,
+    status: 'training',
+    paces: paces.map((pace) => startingAt(pace, step.nowMs)),
+    expected: island.expected.map(() => false),
+    due: island.due.map(() => null),
+  });
+  step.update({ aloneSinceMs: null });
+  wakeEvaluation(step);
+  step.record({ kind: 'island', island: name, status: 'training', reason: "resumed by its owner's policy" });
+  if (step.state.phase !== 'training' && step.state.phase !== 'paused') return;
+  if (!isPicked(step, 0, name)) return waitForTurn(step, 0, name);
+  step.send(name, { kind: 'start' });
+  joinOpenPulls(step, name);
+}
+
+/** Adds a returning island to the pulls in progress; otherwise those merges would overwrite its new work. */
+function joinOpenPulls(step: Transition, name: string): void {
+  if (step.settings.outer.pull === 'due') return;
+  for (const [fragment, { stage, late }] of step.state.fragments.entries()) {
+    // An island cannot join a secure sum late: it shares no masks with the other participants.
+    if (stage.kind !== 'pulling' || stage.sum !== undefined || has(stage.asked, name)) continue;
+    if (late !== undefined && has(late, name)) continue;
+    step.fragment(fragment, { stage: { ...stage, asked: withEntry(stage.asked, name, true), open: stage.open + 1 } });
+    step.send(name, pullFor(step.state.fragments[fragment]!, fragment, step.islandOf(name))!);
+  }
+}
+
+const LOST: ReadonlySet<Reason> = new Set(['connection-lost', 'lease-expired', 'coordinator-restarted']);
+
+/**
+ * Handles a lost connection of an away island, which stays away and keeps its unmerged work. @returns whether it
+ * applied
+ */
+export function fallsAsleep(step: Transition, { name, status, rest, due }: Island, because: Reason): boolean {
+  if (status !== 'away' || rest === undefined || !LOST.has(because)) return false;
+  step.island(name, { rest: { ...rest, connected: false }, due: due.map(() => null) });
+  return true;
+}
+
+/** The absence record after a coordinator restart, when the length of the downtime is unknown. */
+export const asleepAfterRestart = (nowMs: number) => ({
+  sinceMs: nowMs,
+  untilMs: nowMs + RETURN_GRACE_MS,
+  connected: false,
+});
+
+/** Whether an away island is expected to return. If so, a run without training islands waits instead of failing. */
+export const isAnyoneExpectedBack = ({ islands }: RunState, nowMs: number): boolean =>
+  keysOf(islands.away).some((name) => islandOf(islands, name)!.rest!.untilMs > nowMs);
+
+const describeAbsence = ({ reason, next }: Standing): string => next?.what ?? reason.replaceAll('-', ' ');
+
+const expectedUntilMs = (nowMs: number, { backInMs }: Event & { readonly kind: 'standing' }): number =>
+  nowMs +
+  (backInMs === undefined ? DEFAULT_ABSENCE_MS : Math.min(MAX_ABSENCE_MS, Math.max(0, backInMs) + RETURN_GRACE_MS));
+
+/**
+ * Converts an away island's announced return time to a delay, because the state machine only has a monotonic clock.
+ *
+ * @param nowS Unix time
+ */
+export function backIn({ state, next }: Standing, nowS: number): { readonly backInMs?: number } {
+  const atS = next?.atS ?? null;
+  return state !== 'away' || atS === null ? {} : { backInMs: Math.max(0, Math.round(1000 * (atS - nowS))) };
+}

@@ -1,0 +1,32 @@
+import { NO_TOTALS, sumOfTotals } from '../../energy/accounting/index.ts';
+import type { EnergyTotals } from '../../protocol/energy.ts';
+
+/** The energy that an island has reported to the run. */
+export interface IslandEnergy {
+  /** One entry per energy log, newest last. An island starts a new log when it loses its files. */
+  readonly accounts: readonly EnergyAccount[];
+  /** Why its latest report was rejected. */
+  readonly refused?: Refusal;
+}
+
+export interface EnergyAccount {
+  readonly account: string;
+  readonly totals: EnergyTotals;
+}
+
+/** An island's report of its cumulative energy use for the run. */
+export interface EnergyClaim extends EnergyAccount {
+  /** The island's platform. */
+  readonly host: 'process' | 'tab' | 'cluster';
+  /** Unix time of arrival, by the coordinator's clock. */
+  readonly atS: number;
+}
+
+export interface Refusal {
+  readonly rule: 'accounts' | 'backwards' | 'power' | 'time' | 'tokens' | 'parts' | 'emissions' | 'clock';
+  readonly reason: string;
+}
+
+/** The sum over all of an island's energy logs. */
+export const islandTotals = ({ accounts }: IslandEnergy): EnergyTotals =>
+  accounts.length === 0 ? NO_TOTALS : accounts.map(({ totals }) => totals).reduce(sumOfTotals);

@@ -1,0 +1,361 @@
+import { acceptedAnswer, doubting, isPlausible, outliers, overall, wantedAtFirst } from './evaluation-answers.ts';
+import type { Evaluation, EvaluationPart, EvaluationRequest } from './evaluation-state.ts';
+import type { Event } from './events.ts';
+import { panelOf } from './sampling.ts';
+import { countTraining, training } from './schedule.ts';
+import { type MeasuredSite, withMeasured } from './site-quality.ts';
+import type { Island, RunState } from './state.ts';
+import type { Transition } from './transition.ts';
+
+/**
+ * Starts a validation of the merged model. The held-out batches are split into parts and assigned to islands. An island
+ * that missed a merge is sent it first; messages arrive in order, so all parts requested between two merges evaluate
+ * the same model.
+ *
+ * No island can block the run: after a timeout another is asked, and if none answers, the evaluation is skipped. Late
+ * results still count. `evaluation-answers.ts` cross-checks the results.
+ */
+export function beginEvaluation(step: Transition, label: Evaluation['label']): void {
+  const { settings, state } = step;
+  // Federated analytics has no model to evaluate.
+  if (settings.evaluation.parts === 0) return;
+  const id = state.evaluations + 1;
+  const runStep = Math.min(...state.fragments.flatMap((f) => (f.isMomentum ? [] : f.runStep)));
+  const able = evaluators(step).length;
+  const { own = false } = settings.evaluation;
+  const count = own ? Math.max(1, able) : settings.evaluation.parts;
+  const wanted = own
+    ? 1
+    : wantedAtFirst(count, able, settings.stop.loss !== undefined || settings.stop.patience !== undefined);
+  const part: EvaluationPart = { wanted, asked: [], answers: [], passed: [] };
+  step.update({
+    evaluations: id,
+    evaluation: {
+      id,
+      label,
+      merges: state.merges,
+      runStep,
+      parts: Array.from({ length: count }, () => part),
+      untilMs: step.nowMs + Math.max(settings.gatherMs, MIN_LEASES * settings.leaseMs),
+      nextLookMs: 0,
+    },
+  });
+  advanceEvaluation(step);
+}
+
+/** Minimum deadline of a whole evaluation, in heartbeat timeouts. */
+const MIN_LEASES = 8;
+/** An island's timeout is this multiple of the usual evaluation time, with a lower bound. */
+const WAIT_FACTOR = 4;
+const MIN_TIMEOUT_MS = 2_000;
+
+const NO_EVALUATOR =
+  "no connected island can evaluate the model: all joined with --no-evaluate, have no validation data, or the run's data are private and stay on the host's disk";
+
+const NO_SCORED_TOKENS =
+  'the validation data have no tokens to score: the prompts, or the text before the answers, fill the whole context';
+
+/** The islands that can evaluate. Those still downloading a merge are skipped if others can replace them. */
+function evaluators(step: Transition): readonly Island[] {
+  const able = training(step.state).filter(({ evaluates }) => evaluates);
+  const prompt = able.filter(({ downlink }) => downlink?.is !== 'receiving');
+  return panelOf(step, prompt.length === 0 || step.settings.evaluation.own === true ? able : prompt);
+}
+
+/** Advances the evaluation as far as possible. For most events this returns in O(1). */
+export function advanceEvaluation(step: Transition): void {
+  const before = step.state.evaluation;
+  if (before === null || step.nowMs < before.nextLookMs) return;
+  if (step.nowMs >= before.untilMs) return giveUp(step, before, 'no island answered in time');
+  expireRequests(step);
+  // Avoids listing the evaluators, which is O(islands), while every part is assigned.
+  if (isUnderWay(step.state.evaluation!)) return scheduleCheck(step);
+  const able = evaluators(step);
+  if (before.isPast === true) return concludePast(step, able.length);
+  if (able.length === 0 && countTraining(step.state) > 0) return giveUp(step, before, NO_EVALUATOR);
+  ask(step, able);
+  const { parts } = step.state.evaluation!;
+  if (parts.some(isOpen)) return scheduleCheck(step);
+  const doubted = withRechecks(step, parts, able.length);
+  if (doubted.every((part, i) => part.wanted === parts[i]!.wanted)) return conclude(step);
+  setParts(step, doubted);
+  ask(step, able);
+  if (step.state.evaluation!.parts.some(isOpen)) return scheduleCheck(step);
+  // No other island is available for a second opinion.
+  conclude(step);
+}
+
+/**
+ * Handles a merge during an evaluation. Requests already sent still evaluate the previous model, as messages keep their
+ * order, but no new request can. They must be allowed to finish: with streamed fragments, no gap between merges may be
+ * long enough.
+ */
+export function passEvaluation(step: Transition): void {
+  const { evaluation } = step.state;
+  if (evaluation !== null) step.update({ evaluation: isUnderWay(evaluation) ? { ...evaluation, isPast: true } : null });
+}
+
+/** Finishes an evaluation that a merge has overtaken, or drops it if results are missing. */
+function concludePast(step: Transition, islands: number): void {
+  const { parts } = step.state.evaluation!;
+  const isWhole =
+    !parts.some(isOpen) && withRechecks(step, parts, islands).every((part, i) => part.wanted === parts[i]!.wanted);
+  // No island can evaluate another's private data, so a partial result is accepted.
+  const isGood = isWhole || (step.settings.evaluation.own === true && parts.some(({ answers }) => answers.length > 0));
+  if (isGood) conclude(step);
+  else step.update({ evaluation: null });
+}
+
+/** Requests second opinions, except on private data. */
+const withRechecks = (
+  step: Transition,
+  parts: readonly EvaluationPart[],
+  islands: number,
+): readonly EvaluationPart[] =>
+  step.settings.evaluation.own === true ? parts : doubting(parts, islands, tokensKnown(step));
+
+const isOpen = ({ wanted, answers }: EvaluationPart): boolean => answers.length < wanted;
+/** Whether a part needs another evaluator. */
+const isLacking = ({ wanted, answers, asked }: EvaluationPart): boolean => answers.length + asked.length < wanted;
+
+/** Whether every part is assigned and some results are pending. */
+const isUnderWay = ({ parts }: Evaluation): boolean => parts.some(isOpen) && !parts.some(isLacking);
+
+/** Makes the next transition re-examine the evaluation. */
+export function wakeEvaluation(step: Transition): void {
+  const { evaluation } = step.state;
+  if (evaluation !== null && evaluation.nextLookMs > 0) step.update({ evaluation: { ...evaluation, nextLookMs: 0 } });
+}
+
+function scheduleCheck(step: Transition): void {
+  const evaluation = step.state.evaluation!;
+  const deadlines = evaluation.parts.flatMap(({ asked }) => asked.map(({ untilMs }) => untilMs));
+  step.update({ evaluation: { ...evaluation, nextLookMs: Math.min(evaluation.untilMs, ...deadlines) } });
+}
+
+const setParts = (step: Transition, parts: readonly EvaluationPart[]): void =>
+  step.update({ evaluation: { ...step.state.evaluation!, parts } });
+
+/** Drops requests that have timed out. */
+function expireRequests(step: Transition): void {
+  const late = new Set<string>();
+  const parts = step.state.evaluation!.parts.map((part) => {
+    const over = part.asked.filter(({ untilMs }) => untilMs <= step.nowMs).map(({ island }) => island);
+    for (const island of over) late.add(island);
+    return over.length === 0 ? part : withoutRequests(part, over);
+  });
+  if (late.size === 0) return;
+  setParts(step, parts);
+  for (const island of late) recordLapse(step, island, 'it did not answer in time');
+}
+
+const withoutRequests = (part: EvaluationPart, islands: readonly string[]): EvaluationPart => ({
+  ...part,
+  asked: part.asked.filter(({ island }) => !islands.includes(island)),
+  passed: [...part.passed, ...islands],
+});
+
+function recordLapse(step: Transition, island: string, reason: string): void {
+  step.island(island, { lapses: step.islandOf(island).lapses + 1 });
+  step.record({ kind: 'doubted', island, reason });
+}
+
+/**
+ * Assigns open parts, preferring islands with the fewest failures and then the fewest parts. A part stays open if no
+ * island is left.
+ */
+function ask(step: Transition, able: readonly Island[]): void {
+  const evaluation = step.state.evaluation!;
+  if (!evaluation.parts.some(isLacking)) return;
+  const load = new Map<string, number>(able.map(({ name }) => [name, 0]));
+  for (const { island } of evaluation.parts.flatMap(({ asked }) => asked))
+    load.set(island, (load.get(island) ?? 0) + 1);
+  const assigned = new Map<string, number[]>();
+  const { own = false } = step.settings.evaluation;
+  const taken = new Set(own ? evaluation.parts.flatMap(islandsOf) : []);
+  // With private data each island gets one part, so one sort replaces a search per part.
+  const free = own ? able.filter(({ name }) => !taken.has(name)).toSorted((a, b) => a.lapses - b.lapses) : [];
+  let asking = 0;
+  const parts = evaluation.parts.map((part, index) => {
+    const asked = [...part.asked];
+    for (let missing = part.wanted - part.answers.length - asked.length; missing > 0; missing--) {
+      const known = new Set(islandsOf({ ...part, asked }));
+      const first = part.answers.length + asked.length === 0;
+      // The choice of a second evaluator must not be predictable.
+      const turn = first ? 0 : Math.floor(step.nowMs * 997 + index * 61);
+      const island = own ? free[asking++]?.name : pickEvaluator(able, known, load, turn);
+      if (island === undefined) break;
+      load.set(island, load.get(island)! + 1);
+      const mine = [...(assigned.get(island) ?? []), index];
+      assigned.set(island, mine);
+      asked.push(requestOf(step, island, mine.length));
+    }
+    const isExhausted = asked.length === 0 && (own || part.answers.length > 0) && part.answers.length < part.wanted;
+    return { ...part, asked, wanted: isExhausted ? part.answers.length : part.wanted };
+  });
+  setParts(step, parts);
+  for (const [island, mine] of assigned) {
+    sendLatest(step, island);
+    step.send(island, { kind: 'evaluate', evaluation: evaluation.id, parts: mine, of: parts.length });
+  }
+}
+
+/** All islands that were ever asked for a part. */
+const islandsOf = ({ asked, answers, passed }: EvaluationPart): readonly string[] => [
+  ...[...asked, ...answers].map(({ island }) => island),
+  ...passed,
+];
+
+/** Sends an evaluator the fragments that it lacks. With asynchronous merges, most islands are behind. */
+function sendLatest(step: Transition, island: string): void {
+  const versions = step.state.fragments.map(({ version }) => version);
+  const { shown } = step.islandOf(island);
+  const fragments = versions.flatMap((version, index) => (shown[index] === version ? [] : [index]));
+  if (fragments.length === 0) return;
+  step.island(island, { shown: versions });
+  step.effect({ kind: 'show', island, fragments, state: step.state });
+}
+
+function pickEvaluator(
+  able: readonly Island[],
+  known: ReadonlySet<string>,
+  load: ReadonlyMap<string, number>,
+  turn: number,
+): string | undefined {
+  let best: Island | undefined;
+  for (let i = 0; i < able.length; i++) {
+    const island = able[(i + turn) % able.length]!;
+    if (known.has(island.name)) continue;
+    const sooner =
+      best === undefined ||
+      island.lapses < best.lapses ||
+      (island.lapses === best.lapses && load.get(island.name)! < load.get(best.name)!);
+    if (sooner) best = island;
+  }
+  return best?.name;
+}
+
+function requestOf({ nowMs, settings, state }: Transition, island: string, nth: number): EvaluationRequest {
+  const usualMs = state.evaluateMs ?? Number.POSITIVE_INFINITY;
+  const timeoutMs = Math.min(settings.leaseMs, Math.max(MIN_TIMEOUT_MS, WAIT_FACTOR * nth * usualMs));
+  return { island, sinceMs: nowMs, untilMs: nowMs + timeoutMs, nth };
+}
+
+/** Cancels the requests of an island that left, so that others are asked. It may be asked again if it returns. */
+export function releaseEvaluation(step: Transition, island: string): void {
+  const { evaluation } = step.state;
+  if (evaluation === null) return;
+  const concerns = ({ asked }: EvaluationPart): boolean => asked.some((request) => request.island === island);
+  if (!evaluation.parts.some(concerns)) return;
+  setParts(
+    step,
+    evaluation.parts.map((part) =>
+      concerns(part) ? { ...part, asked: part.asked.filter((request) => request.island !== island) } : part,
+    ),
+  );
+  wakeEvaluation(step);
+}
+
+/** Accepts one result per part from each island that was asked for it. */
+export function answerEvaluation(step: Transition, event: Event & { readonly kind: 'evaluated' }): void {
+  const { evaluation } = step.state;
+  const part = evaluation?.parts[event.part];
+  if (evaluation === null || part === undefined || evaluation.id !== event.evaluation) return;
+  const { island, lossSum, tokens, correct = null } = event;
+  const request = part.asked.find((asked) => asked.island === island);
+  const wasAsked = request !== undefined || part.passed.includes(island);
+  if (!wasAsked || part.answers.some((answer) => answer.island === island)) return;
+  const asked = part.asked.filter((other) => other !== request);
+  const answer = { island, lossSum, tokens, correct };
+  if (isPlausible(answer)) {
+    if (request !== undefined) recordDuration(step, request);
+    const changed = { ...part, asked, answers: [...part.answers, answer] };
+    setParts(step, evaluation.parts.with(event.part, changed));
+  } else {
+    setParts(step, evaluation.parts.with(event.part, { ...part, asked, passed: [...part.passed, island] }));
+    recordLapse(step, island, `a loss of ${lossSum} over ${tokens} tokens is impossible`);
+  }
+  wakeEvaluation(step);
+}
+
+/** Updates the usual evaluation time. The estimate rises at once and decays slowly. */
+function recordDuration(step: Transition, { sinceMs, nth }: EvaluationRequest): void {
+  const tookMs = (step.nowMs - sinceMs) / nth;
+  const before = step.state.evaluateMs ?? 0;
+  step.update({ evaluateMs: Math.max(tookMs, 0.75 * before + 0.25 * tookMs) });
+}
+
+/** The token count of each part in the previous evaluation. */
+const tokensKnown = ({ state, settings }: Transition): readonly number[] =>
+  state.partTokens.length === settings.evaluation.parts ? state.partTokens : [];
+
+function conclude(step: Transition): void {
+  const { parts: all, label, runStep, merges } = step.state.evaluation!;
+  // A private part has no result if its island has left.
+  const parts = all.filter(({ answers }) => answers.length > 0);
+  const result = overall(parts, step.settings.evaluation.own);
+  if (result === undefined) return giveUp(step, step.state.evaluation!, NO_SCORED_TOKENS);
+  const { loss, tokens, accuracy, robustLoss, limited } = result;
+  const apart = new Set(parts.flatMap(outliers).map(({ island }) => island));
+  for (const island of apart) recordLapse(step, island, 'its result differs from that of other islands');
+  step.update({
+    evaluation: null,
+    partTokens: parts.map((part) => acceptedAnswer(part).tokens),
+    lastLoss: loss,
+    lastRobustLoss: robustLoss,
+    lastLimited: limited ?? null,
+    lastAccuracy: accuracy,
+    lastLossMerges: merges,
+    // The extra validation of an interrupted run does not count for early stopping: a resumed run ends at the same merge.
+    ...(step.state.checkpoint?.thenStop === true ? {} : { lowest: lowestAfter(step.state.lowest, robustLoss) }),
+    ...(label === 'before' ? { firstLoss: loss, firstAccuracy: accuracy } : {}),
+  });
+  const sites = noteSites(step, parts, label);
+  step.record({
+    kind: 'evaluation',
+    label,
+    runStep,
+    loss,
+    tokens,
+    ...(accuracy === null ? {} : { accuracy }),
+    ...(limited === undefined ? {} : { limited }),
+    ...(sites.length === 0 ? {} : { sites }),
+  });
+}
+
+const lowestAfter = (lowest: RunState['lowest'], loss: number): NonNullable<RunState['lowest']> =>
+  lowest === undefined || loss < lowest.loss
+    ? { loss, validations: 0 }
+    : { ...lowest, validations: lowest.validations + 1 };
+
+function giveUp(step: Transition, { label, runStep }: Evaluation, reason: string): void {
+  step.update({ evaluation: null });
+  step.record({ kind: 'evaluation-given-up', label, runStep, reason });
+}
+
+/**
+ * Stores each federation site's validation result. Nothing is stored under differential privacy: a site's loss leaks
+ * information that ε does not cover.
+ *
+ * @returns the results for the evaluation record; empty if the data is shared or differentially private
+ */
+export function noteSites(
+  step: Transition,
+  parts: readonly EvaluationPart[],
+  label: Evaluation['label'],
+): readonly MeasuredSite[] {
+  const { evaluation, outer } = step.settings;
+  if (evaluation.own !== true || outer.differentialPrivacy !== undefined) return [];
+  const sites = parts
+    .flatMap(({ answers }) => answers)
+    .filter(({ tokens }) => tokens > 0)
+    .map(({ island, lossSum, tokens, correct }) => ({
+      island,
+      loss: lossSum / tokens,
+      examples: tokens,
+      accuracy: correct === null ? null : correct / tokens,
+    }));
+  for (const site of sites)
+    step.island(site.island, { measured: withMeasured(step.islandOf(site.island).measured, site, label) });
+  return sites;
+}

@@ -1,0 +1,318 @@
+import type { Agreement } from '../../outer/agreement.ts';
+import type { EnergyTotals } from '../../protocol/energy.ts';
+import type { CoordinatorMessage, Progress } from '../../protocol/messages.ts';
+import type { Contributor, MaskingKey, Sum } from '../../protocol/secure-sum.ts';
+import type { Reason, Standing } from '../../protocol/standing.ts';
+import type { ThinLink } from '../../protocol/thin-link.ts';
+import type { EnergyClaim, Refusal } from './energy-state.ts';
+import type { Evaluation, LimitedLoss } from './evaluation-state.ts';
+import type { MeasuredSite } from './site-quality.ts';
+import type { Held, Island, KnownRelay, Merged, Phase, RunState } from './state.ts';
+
+/**
+ * The state machine's inputs (events) and outputs (effects, and records for the run's history). Events are stored and
+ * replayed, so their kinds and fields must not change.
+ */
+
+/** An island's download speed relative to the others. `receiving`: slow, and still downloading an earlier merge. */
+export type Downlink = 'receiving' | 'slow' | 'usual';
+
+export type Event =
+  /** `holds` is empty if the island has no state from this run. */
+  | {
+      readonly kind: 'joined';
+      readonly island: string;
+      readonly key: string;
+      /** Null for a known island, or one that the host approved. */
+      readonly invitation: { readonly id: string; readonly uses: number } | null;
+      /** Whether the island can run validation; true by default. */
+      readonly evaluates?: boolean;
+      readonly holds: readonly Held[];
+      /** Unix time; absent in logs from earlier versions. */
+      readonly atS?: number;
+      readonly masking?: MaskingKey | undefined;
+    }
+  /** A protocol violation, such as a malformed frame, a wrong signature or non-finite values. */
+  | {
+      readonly kind: 'offended';
+      readonly island: string;
+      readonly reason: string;
+      /** Bans at once: recomputation has shown the island's work to be false. */
+      readonly bans?: boolean;
+    }
+  | { readonly kind: 'ready'; readonly island: string; readonly restored: string | null }
+  | { readonly kind: 'progress'; readonly island: string; readonly progress: Progress }
+  /** The measured uplink bandwidth of an island that supports fallback codecs; null if the link is no longer slow. */
+  | { readonly kind: 'link'; readonly island: string; readonly upBitsPerS: number | null; readonly isCap?: boolean }
+  | { readonly kind: 'relay-link'; readonly relay: string; readonly upBitsPerS: number | null }
+  | { readonly kind: 'downlink'; readonly island: string; readonly is: Downlink }
+  | {
+      readonly kind: 'due';
+      readonly island: string;
+      readonly fragment: number;
+      readonly version: number;
+      /** How long the island can keep training before it blocks on the merge. */
+      readonly slackMs: number;
+    }
+  /** An update has arrived. `steps` and `tokens` are the island's claims; `length` is the measured norm. */
+  | {
+      readonly kind: 'contributed';
+      readonly island: string;
+      readonly fragment: number;
+      readonly version: number;
+      readonly round: number;
+      readonly steps: number;
+      readonly tokens: number;
+      readonly length?: number | undefined;
+      /** Butterfly: the update stays on the island, and its norm is self-reported. */
+      readonly isOffered?: true;
+      /** The relay that holds the update, if any. */
+      readonly relay?: string | undefined;
+    }
+  /** The butterfly reduction has finished without the updates of the `lost` islands; null if it failed. */
+  | {
+      readonly kind: 'reduced';
+      readonly fragment: number;
+      readonly version: number;
+      readonly lost: readonly string[] | null;
+    }
+  /** Which peers can connect to this island; null if it must upload to the coordinator. */
+  | { readonly kind: 'reachable'; readonly island: string; readonly reach: NonNullable<Island['reach']> | null }
+  /** The relays' partial sums have arrived, without the updates of the `lost` islands. */
+  | { readonly kind: 'summed'; readonly fragment: number; readonly session: string; readonly lost: readonly string[] }
+  /** Sent when a pull times out: the progress, from 0 to 1, of the uploads in flight. */
+  | {
+      readonly kind: 'arriving';
+      readonly fragment: number;
+      readonly shares: readonly { readonly island: string; readonly share: number }[];
+    }
+  /** An update is rejected without penalty. `length` is set if its norm was the reason. */
+  | {
+      readonly kind: 'left-out';
+      readonly island: string;
+      readonly fragment: number;
+      readonly round: number;
+      readonly steps: number;
+      readonly length?: number | undefined;
+      readonly reason: string;
+    }
+  | {
+      readonly kind: 'evaluated';
+      readonly island: string;
+      readonly evaluation: number;
+      readonly part: number;
+      readonly lossSum: number;
+      readonly tokens: number;
+      readonly correct?: number | undefined;
+    }
+  | { readonly kind: 'saved'; readonly island: string; readonly checkpoint: string }
+  /** The island has rotated its masking key. */
+  | { readonly kind: 'masking'; readonly island: string; readonly masking: MaskingKey }
+  /** The committee of a secure sum has answered; `masks` tells whether the masks could be recovered. */
+  | { readonly kind: 'unmasked'; readonly fragment: number; readonly session: string; readonly masks: boolean }
+  /** The share of a secure sum's updates that were within the adaptive clipping norm. */
+  | { readonly kind: 'clip-measured'; readonly within: number }
+  | { readonly kind: 'left'; readonly island: string; readonly reason: string; readonly because?: Reason }
+  /** An island reports its status, e.g. that its owner's policy has paused it. */
+  | {
+      readonly kind: 'standing';
+      readonly island: string;
+      readonly standing: Standing;
+      /** Unix time of arrival. */
+      readonly atS?: number | undefined;
+      /** The delay until the island expects to return, if it announced one. */
+      readonly backInMs?: number | undefined;
+      /** For an away island: the fragments for which it has unmerged steps. */
+      readonly due?: readonly { readonly fragment: number; readonly version: number }[] | undefined;
+    }
+  | ({ readonly kind: 'energy'; readonly island: string } & EnergyClaim)
+  /** A relay was admitted. It may reconnect after its invitation expires. */
+  | { readonly kind: 'relay-came'; readonly relay: KnownRelay }
+  /** The host revokes an invitation. With `islands`, the islands that used it are removed too. */
+  | { readonly kind: 'revoked'; readonly invitation: string; readonly islands: boolean }
+  /** The coordinator has restarted: no island is connected, and nothing is in progress. */
+  | { readonly kind: 'recovered'; readonly trainedMs: number }
+  /** The run was moved to another host without the islands' keys. */
+  | { readonly kind: 'keys-forgotten' }
+  | { readonly kind: 'stop-requested' }
+  /** The host is about to save the model and exit, while its islands keep training. */
+  | { readonly kind: 'validation-requested' }
+  | { readonly kind: 'tick' };
+
+/** The updates of a merge that one relay holds. */
+export interface Region {
+  readonly relay: string;
+  /** The codec for the relay's sum, if not the run's own. */
+  readonly codec?: ThinLink['codec'];
+  readonly members: readonly { readonly island: string; readonly weight: number }[];
+}
+
+/** A message that the state machine can build. The welcome needs the model, so the server builds it. */
+export type Word = Exclude<CoordinatorMessage, { readonly kind: 'welcome' }>;
+
+export type Effect =
+  | { readonly kind: 'send'; readonly island: string; readonly message: Word }
+  /** Sends an island the welcome and these fragments; if `fresh`, also the preprocessing settings and base weights. */
+  | {
+      readonly kind: 'send-state';
+      readonly island: string;
+      readonly fresh: boolean;
+      readonly fragments: readonly number[];
+      /** The state at this point, before any merge that the same event decides. */
+      readonly state: RunState;
+    }
+  /** Merges the updates with these weights, in this order, and broadcasts the result to `receivers`. */
+  | {
+      readonly kind: 'merge';
+      readonly fragment: number;
+      readonly version: number;
+      readonly weights: readonly { readonly island: string; readonly weight: number }[];
+      /** All updates that arrived, for the merge record. */
+      readonly contributions: readonly Merged[];
+      readonly receivers: readonly string[];
+      /** Islands whose late updates are kept for the next merge. */
+      readonly waiting?: readonly string[];
+    }
+  /**
+   * Starts a butterfly reduction; answered by `reduced`. Lists uploaded updates too, since weights are normalized over
+   * all.
+   */
+  | {
+      readonly kind: 'reduce';
+      readonly fragment: number;
+      readonly version: number;
+      readonly contributions: readonly {
+        readonly island: string;
+        readonly weight: number;
+        readonly length: number;
+        readonly isOffered: boolean;
+      }[];
+    }
+  /** Asks relays for the averages of the updates that they hold; answered by `summed`. */
+  | {
+      readonly kind: 'sum';
+      readonly fragment: number;
+      readonly session: string;
+      readonly regions: readonly Region[];
+    }
+  /** Asks the committee of a secure sum for the masks that do not cancel; answered by `unmasked`. */
+  | {
+      readonly kind: 'unmask';
+      readonly fragment: number;
+      readonly version: number;
+      readonly sum: Sum;
+      readonly contributors: readonly Contributor[];
+    }
+  /** Sends an island the current fragments for evaluation, not for training. */
+  | {
+      readonly kind: 'show';
+      readonly island: string;
+      readonly fragments: readonly number[];
+      readonly state: RunState;
+    }
+  | { readonly kind: 'disconnect'; readonly island: string }
+  | { readonly kind: 'save'; readonly checkpoint: string }
+  /** Replaces each fragment with the running average of all merged models. */
+  | { readonly kind: 'settle' }
+  /** Completes a checkpoint. `missing` lists the islands that did not save their state. */
+  | { readonly kind: 'commit'; readonly checkpoint: string; readonly missing: readonly string[] }
+  | { readonly kind: 'record'; readonly record: RunRecord }
+  | { readonly kind: 'end'; readonly status: 'finished' | 'interrupted' | 'failed'; readonly reason: string };
+
+/** An entry of the run's history, for metrics.jsonl, events.log and the dashboard. */
+export type RunRecord =
+  | { readonly kind: 'phase'; readonly phase: Phase; readonly reason: string }
+  | { readonly kind: 'island'; readonly island: string; readonly status: Island['status']; readonly reason: string }
+  | { readonly kind: 'progress'; readonly island: string; readonly progress: Progress }
+  | {
+      readonly kind: 'merge';
+      readonly fragment: number;
+      readonly version: number;
+      readonly runStep: number;
+      readonly contributions: readonly Merged[];
+      readonly missing: readonly string[];
+      /** The privacy budget spent so far per island, under differential privacy. */
+      readonly epsilon?: number;
+    }
+  /** How well the updates of a merge agreed in direction. */
+  | ({ readonly kind: 'agreement'; readonly fragment: number; readonly version: number } & Agreement)
+  | {
+      readonly kind: 'evaluation';
+      readonly label: Evaluation['label'];
+      readonly runStep: number;
+      readonly loss: number;
+      readonly tokens: number;
+      /** For classifiers only. */
+      readonly accuracy?: number;
+      readonly limited?: LimitedLoss;
+      /** Each federation site's result on its own data. Visible to the host only. */
+      readonly sites?: readonly MeasuredSite[];
+    }
+  /** No island could validate in time. The run continues. */
+  | {
+      readonly kind: 'evaluation-given-up';
+      readonly label: Evaluation['label'];
+      readonly runStep: number;
+      readonly reason: string;
+    }
+  /**
+   * Replay found committed merges, starting with this one, that this version would decide differently. They are kept as
+   * committed.
+   */
+  | { readonly kind: 'took-records'; readonly merges: number; readonly fragment: number; readonly version: number }
+  /** An island's cumulative energy use: self-reported, and checked for plausibility. */
+  | { readonly kind: 'energy'; readonly island: string; readonly totals: EnergyTotals }
+  /** An implausible energy report, which is not counted. */
+  | {
+      readonly kind: 'energy-refused';
+      readonly island: string;
+      readonly rule: Refusal['rule'];
+      readonly reason: string;
+    }
+  /** The grid energy plan was recomputed. If no plan is feasible, `rule` names the violated constraint. */
+  | {
+      readonly kind: 'plan';
+      readonly rule: string | null;
+      readonly message: string;
+      readonly objective: 'carbon' | 'cost';
+      /** Unix time. */
+      readonly deadlineS: number;
+      readonly tokensLeft: number;
+      readonly sunTokens: number;
+      readonly gridTokens: number;
+      /** In gCO2e or currency, depending on `objective`. */
+      readonly gridTotal: number;
+      readonly islands: number;
+    }
+  /** An island timed out on an evaluation, or reported a result that others contradict. */
+  | { readonly kind: 'doubted'; readonly island: string; readonly reason: string }
+  | { readonly kind: 'left-out'; readonly island: string; readonly fragment: number; readonly reason: string }
+  /** An island's upload plan changed because its link is slow; null: back to the default. */
+  | { readonly kind: 'link'; readonly island: string; readonly thin: ThinLink | null }
+  | { readonly kind: 'relay-link'; readonly relay: string; readonly thin: ThinLink | null }
+  /** Merges stop, or resume, waiting for an island with a slow downlink. */
+  | { readonly kind: 'downlink'; readonly island: string; readonly isSlow: boolean }
+  /** An island now exchanges updates with peers directly; null: through the coordinator. */
+  | { readonly kind: 'reach'; readonly island: string; readonly reach: Island['reach'] | null }
+  | {
+      readonly kind: 'checkpoint';
+      readonly checkpoint: string;
+      readonly runStep: number;
+      /** Islands that did not save their state. */
+      readonly missing: readonly string[];
+    }
+  /** Text that the model generated at this checkpoint. */
+  | {
+      readonly kind: 'sample';
+      readonly checkpoint: string;
+      readonly runStep: number;
+      readonly prompt: string;
+      readonly text: string;
+    }
+  | {
+      readonly kind: 'offence';
+      readonly island: string;
+      readonly reason: string;
+      readonly offences: number;
+      readonly banned: boolean;
+    };

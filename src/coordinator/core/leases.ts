@@ -1,0 +1,73 @@
+import { ListeningClock } from '../../protocol/listening-clock.ts';
+
+/** A longer gap between ticks is a coordinator stall, and the excess does not count against islands. */
+const MOST_TICK_MS = 1_000;
+/** Browsers run the timers of a hidden tab only once a minute. */
+const TAB_LEASE_MS = 90_000;
+/** After this share of the timeout without a complete message, any received bytes count as a heartbeat. */
+const QUIET = 1 / 3;
+
+interface Lease {
+  readonly leaseMs: number;
+  /** On the {@link ListeningClock}, which skips coordinator stalls. */
+  seenMs: number;
+}
+
+export interface Silent {
+  readonly island: string;
+  readonly silentMs: number;
+}
+
+/**
+ * Tracks the heartbeat timeout (lease) of each connected island. Heartbeats are not state machine events: they are
+ * frequent, and only their absence matters.
+ */
+export class Leases {
+  readonly #leaseMs: number;
+  readonly #leases = new Map<string, Lease>();
+  #clock: ListeningClock | undefined;
+
+  /** @param leaseMs the default heartbeat timeout */
+  constructor(leaseMs: number) {
+    this.#leaseMs = leaseMs;
+  }
+
+  seen(island: string, nowMs: number, leaseMs?: number): void {
+    this.#clock ??= new ListeningClock(MOST_TICK_MS, nowMs);
+    const seenMs = this.#clock.at(nowMs);
+    const lease = this.#leases.get(island);
+    if (lease !== undefined && leaseMs === undefined) lease.seenMs = seenMs;
+    else this.#leases.set(island, { leaseMs: leaseMs ?? this.#leaseMs, seenMs });
+  }
+
+  end(island: string): void {
+    this.#leases.delete(island);
+  }
+
+  /**
+   * Returns the islands that have timed out, each once. Call it on every tick, after reading the sockets.
+   *
+   * @param isHeard whether bytes have arrived from an island, e.g. part of a large frame on a slow link
+   */
+  expire(nowMs: number, isHeard: (island: string) => boolean = () => false): readonly Silent[] {
+    this.#clock ??= new ListeningClock(MOST_TICK_MS, nowMs);
+    this.#clock.tick(nowMs);
+    const atMs = this.#clock.at(nowMs);
+    const silent: Silent[] = [];
+    for (const [island, lease] of this.#leases) {
+      const silentMs = atMs - lease.seenMs;
+      if (silentMs <= lease.leaseMs * QUIET) continue;
+      if (isHeard(island)) lease.seenMs = atMs;
+      else if (silentMs > lease.leaseMs) silent.push({ island, silentMs });
+    }
+    for (const { island } of silent) this.end(island);
+    return silent;
+  }
+}
+
+/** The heartbeat timeout for an island's platform. */
+export const leaseOf = (host: 'process' | 'tab' | 'cluster', leaseMs: number): number =>
+  host === 'tab' ? Math.max(leaseMs, TAB_LEASE_MS) : leaseMs;
+
+/** The reason that is logged for a heartbeat timeout. */
+export const silence = (silentMs: number): string => `silent for ${Math.round(silentMs / 1000)} s`;

@@ -1,0 +1,245 @@
+import { sendsWhole } from '../../outer/settings.ts';
+import type { Progress } from '../../protocol/messages.ts';
+import type { Reason } from '../../protocol/standing.ts';
+import { fallsAsleep } from './absence.ts';
+import { startingAt, UNKNOWN_PACE } from './claims.ts';
+import { releaseEvaluation } from './evaluation.ts';
+import type { Event } from './events.ts';
+import { forgetLate } from './late-updates.ts';
+import { emptyMap, entryOf, withEntry } from './persistent-map.ts';
+import { allIslands, countOf, islandOf, mapIslands } from './roster.ts';
+import { isAdmitted } from './schedule.ts';
+import { abandonedShard, freeShard, MAX_SCANNED_ISLANDS } from './shards.ts';
+import type { Held, Island, KnownRelay, RunState } from './state.ts';
+import type { Transition } from './transition.ts';
+
+/** Maximum islands per run, including those that left, unless the run expects more. */
+const MAX_ISLANDS = 32_000;
+
+export const isConnected = ({ status, rest }: Island): boolean =>
+  status !== 'gone' && (status !== 'away' || rest?.connected === true);
+
+/** All connected islands, including those still joining. */
+export const present = (state: RunState): readonly Island[] => allIslands(state.islands).filter(isConnected);
+
+/** Protocol violations after which a key is banned. */
+const MAX_OFFENCES = 3;
+
+/** An island that asks to join. `invitation` is null if the island may be known, or the host approved it. */
+export interface Newcomer {
+  readonly island: string;
+  readonly key: string;
+  readonly invitation: { readonly id: string; readonly uses: number } | null;
+}
+
+export interface Objection {
+  readonly code: 'HELIO-4003' | 'HELIO-4005';
+  readonly what: string;
+  readonly remedy: string;
+}
+
+/**
+ * Whether the run has a key for this name. After a run is moved without keys, any admitted island can claim the name.
+ */
+export const isKnown = ({ islands }: Pick<RunState, 'islands'>, name: string): boolean =>
+  (islandOf(islands, name)?.key ?? '') !== '';
+
+/**
+ * Why an island may not join, or null. Checked at the handshake and again on joining, as its invitation may be revoked
+ * in between.
+ */
+export function objectionTo(
+  state: Pick<RunState, 'islands' | 'banned' | 'revoked'>,
+  { island: name, key, invitation }: Newcomer,
+  most = MAX_ISLANDS,
+): Objection | null {
+  const { islands, banned, revoked = {} } = state;
+  const offence = entryOf(banned, key);
+  if (offence !== undefined)
+    return {
+      code: 'HELIO-4005',
+      what: `The island ${name} was banned from this run: ${offence}`,
+      // The ban applies to the key, so the host can admit the machine under a new one.
+      remedy: "Ask the run's host for a new invitation, and join with a different --name and --state.",
+    };
+  const refused = (what: string, remedy: string): Objection => ({ code: 'HELIO-4003', what, remedy });
+  const named = islandOf(islands, name);
+  if (named !== undefined && isKnown(state, name)) {
+    if (named.key !== key)
+      return refused(
+        `The name ${name} belongs to another island of this run.`,
+        'Join with a different --name, or with the --state folder that this island used before.',
+      );
+    if (named.sentAway !== true) return null;
+    return refused(
+      'The host has revoked the invitation that this island joined with.',
+      'Ask the host for a new invitation, and join with a different --name.',
+    );
+  }
+  if (named === undefined && islands.all.size >= most)
+    return refused(
+      `The run has reached its limit of ${most} islands.`,
+      'Rejoin under the name of an island that has left.',
+    );
+  if (invitation === null) return null;
+  if (Object.hasOwn(revoked, invitation.id))
+    return refused('The host has revoked this invitation.', 'Ask the host for a new one.');
+  const used = countOf(islands.byInvitation, invitation.id);
+  if (used < invitation.uses) return null;
+  return refused(
+    `The invitation is used up: its limit was ${invitation.uses}.`,
+    'Ask the host for another: `heliotrope invite`.',
+  );
+}
+
+/** Admits a new or returning island. It replaces any open connection under the same name. */
+export function admit(step: Transition, event: Event & { readonly kind: 'joined' }): void {
+  const { island: name, key, invitation, holds, evaluates, masking } = event;
+  const objection = objectionTo(step.state, event, Math.max(MAX_ISLANDS, step.settings.expectedIslands));
+  if (objection !== null) {
+    step.send(name, { kind: 'refused', ...objection });
+    return step.effect({ kind: 'disconnect', island: name });
+  }
+  const known = islandOf(step.state.islands, name);
+  const { fragments } = step.state;
+  const merged = known?.merged ?? fragments.map(() => 0);
+  const kept = fragments.map((_, index) => canResume(step, index, holds[index], merged[index]!));
+  const island: Island = {
+    name,
+    status: 'joining',
+    key,
+    invitation: isKnown(step.state, name) ? known!.invitation : (invitation?.id ?? null),
+    offences: known?.offences ?? 0,
+    evaluates: evaluates ?? true,
+    lapses: known?.lapses ?? 0,
+    shard: known?.shard ?? takeShard(step, name),
+    merged,
+    // For a fragment that restarts from the global model, timing starts again.
+    paces: fragments.map((_, index) => {
+      const pace = known?.paces[index] ?? UNKNOWN_PACE;
+      return kept[index] ? pace : startingAt(pace, step.nowMs);
+    }),
+    answerMs: known?.answerMs ?? null,
+    missed: known?.missed ?? 0,
+    overdue: known?.overdue ?? false,
+    expected: kept,
+    sent: fragments.map(({ version }, index) => (kept[index] ? holds[index]!.version : version)),
+    shown: fragments.map(({ version }, index) => (kept[index] ? holds[index]!.newest : version)),
+    due: fragments.map(() => null),
+    // Progress counters restart with the island's process.
+    ...(holds.length > 0 && known !== undefined
+      ? { progress: known.progress, past: known.past }
+      : { progress: null, past: known === undefined ? null : totalProgress(known) }),
+    joins: (known?.joins ?? 0) + 1,
+    ...sinceOf(known, event),
+    ...(known?.energy === undefined ? {} : { energy: known.energy }),
+    ...(known?.fellBehind === undefined ? {} : { fellBehind: known.fellBehind }),
+    ...(known?.sums === undefined ? {} : { sums: known.sums }),
+    ...(known?.measured === undefined ? {} : { measured: known.measured }),
+    ...(masking === undefined ? {} : { masking }),
+  };
+  step.put(island);
+  const reason = known === undefined ? 'new' : holds.length > 0 ? 'connected again' : 'back';
+  step.record({ kind: 'island', island: name, status: 'joining', reason });
+  step.effect({
+    kind: 'send-state',
+    island: name,
+    fresh: holds.length === 0,
+    fragments: fragments.flatMap((_, index) => (kept[index] ? [] : [index])),
+    state: step.state,
+  });
+}
+
+/** The time of the first join; unknown for islands that joined under an earlier version. */
+function sinceOf(known: Island | undefined, { atS }: Event & { readonly kind: 'joined' }): Pick<Island, 'sinceS'> {
+  const sinceS = known === undefined ? atS : known.sinceS;
+  return sinceS === undefined ? {} : { sinceS };
+}
+
+/**
+ * Whether a returning island can keep its local state of a fragment: its work is unmerged, its base is recent enough,
+ * and it can decode the next broadcast.
+ */
+function canResume({ settings, state }: Transition, index: number, held: Held | undefined, merged: number): boolean {
+  const fragment = state.fragments[index]!;
+  if (held === undefined || held.round <= merged || !isAdmitted(settings, fragment, held.version)) return false;
+  return held.newest === fragment.version || (sendsWhole(settings.outer) && held.newest <= fragment.version);
+}
+
+/** Counts a protocol violation. The third bans the island's key; with `bans`, the first does. */
+export function offend(step: Transition, name: string, reason: string, bans = false): void {
+  const { key, offences: before } = step.islandOf(name);
+  const offences = before + 1;
+  const banned = bans || offences >= MAX_OFFENCES;
+  step.island(name, { offences });
+  step.record({ kind: 'offence', island: name, reason, offences, banned });
+  if (!banned) return;
+  step.update({ banned: withEntry(step.state.banned, key, reason) });
+  leave(step, name, `banned after ${offences} offence${offences === 1 ? '' : 's'}`, 'offences');
+  step.effect({ kind: 'disconnect', island: name });
+}
+
+/** Maximum relays remembered per run. A forgotten relay needs a valid invitation again. */
+const MOST_RELAYS = 1_000;
+
+export function rememberRelay(step: Transition, relay: KnownRelay): void {
+  const others = (step.state.relays ?? []).filter(({ name }) => name !== relay.name);
+  step.update({ relays: [...others, relay].slice(-MOST_RELAYS) });
+}
+
+/** Revokes an invitation. Islands that joined with it stay, unless `islands` is set. */
+export function revoke(step: Transition, invitation: string, islands: boolean): void {
+  step.update({ revoked: { ...step.state.revoked, [invitation]: true } });
+  if (!islands) return;
+  const { relays } = step.state;
+  if (relays !== undefined) step.update({ relays: relays.filter((relay) => relay.invitation !== invitation) });
+  // The same machine may also have joined under another name and invitation; that membership is unaffected.
+  for (const { name, status } of allIslands(step.state.islands).filter((island) => island.invitation === invitation)) {
+    step.island(name, { sentAway: true, left: 'invitation-revoked' });
+    if (status === 'gone') continue;
+    leave(step, name, 'the host revoked its invitation', 'invitation-revoked');
+    step.effect({ kind: 'disconnect', island: name });
+  }
+}
+
+/** Drops all island keys and invitations, for a run that moves to another host. */
+export function forgetKeys(step: Transition): void {
+  const anonymous = { key: '', sentAway: false, invitation: null } as const;
+  const islands = mapIslands(step.state.islands, (island) => ({ ...island, ...anonymous }));
+  step.update({ islands: { ...islands, byInvitation: emptyMap }, revoked: {}, relays: [] });
+}
+
+export function leave(step: Transition, name: string, reason: string, because: Reason): void {
+  forgetLate(step, name);
+  if (fallsAsleep(step, step.islandOf(name), because)) return;
+  step.island(name, { status: 'gone', left: because });
+  releaseEvaluation(step, name);
+  step.record({ kind: 'island', island: name, status: 'gone', reason });
+}
+
+function takeShard(step: Transition, name: string): number {
+  const { islands } = step.state;
+  const shards = step.settings.expectedIslands;
+  const { shard, nextShard } = freeShard(islands, shards, name);
+  step.update({ islands: { ...islands, nextShard } });
+  const isUnused = nextShard.fewest === 0;
+  const mayHaveLost = islands.all.size > islands.training.size + islands.away.size;
+  if (isUnused || !mayHaveLost || islands.all.size > MAX_SCANNED_ISLANDS) return shard;
+  return abandonedShard(allIslands(islands), shards) ?? shard;
+}
+
+/** An island's counters, summed over all its connections. */
+export function totalProgress({ progress, past }: Pick<Island, 'progress' | 'past'>): Progress | null {
+  if (progress === null || past === null) return progress ?? past;
+  return {
+    ...progress,
+    tokens: past.tokens + progress.tokens,
+    skippedSteps: past.skippedSteps + progress.skippedSteps,
+    computeS: past.computeS + progress.computeS,
+    waitS: past.waitS + progress.waitS,
+    exchangeS: past.exchangeS + progress.exchangeS,
+    evaluateS: past.evaluateS + progress.evaluateS,
+    cpuS: past.cpuS + progress.cpuS,
+    peakMemoryBytes: Math.max(past.peakMemoryBytes, progress.peakMemoryBytes),
+  };
+}

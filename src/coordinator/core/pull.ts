@@ -1,0 +1,113 @@
+import type { Event, Word } from './events.ts';
+import { has, keysOf } from './persistent-map.ts';
+import { canHandIn } from './roster.ts';
+import type { FragmentState, Island, Pulling, RunState } from './state.ts';
+import { NEVER_MS, type Transition } from './transition.ts';
+
+/** A pull requests islands' updates. Its timeout follows past response times, and grows while uploads make progress. */
+
+const MIN_TIMEOUT_MS = 1_000;
+
+/**
+ * Four times the slowest island's usual response time, up to the heartbeat timeout. Islands that missed the last pull
+ * do not lengthen it.
+ */
+export function patienceMs({ settings }: Transition, islands: readonly Island[]): number {
+  const answering = islands.filter(({ missed }) => missed === 0);
+  const slowestMs = (answering.length > 0 ? answering : islands).reduce(
+    (slowest, { answerMs }) => Math.max(slowest, answerMs ?? Number.POSITIVE_INFINITY),
+    0,
+  );
+  return Math.min(settings.leaseMs, Math.max(MIN_TIMEOUT_MS, 4 * slowestMs));
+}
+
+/** Fragments whose pull has timed out with answers outstanding. */
+export const waitsThatEnd = ({ fragments }: RunState, nowMs: number): readonly number[] =>
+  fragments.flatMap(({ stage }, index) =>
+    stage.kind === 'pulling' && stage.open > 0 && nowMs >= stage.untilMs ? [index] : [],
+  );
+
+/** Safety factor for varying bandwidth. */
+const SAFETY_FACTOR = 1.25;
+
+/**
+ * Extends a pull by the estimated remaining upload time, up to {@link maxWaitMs}. An upload can outlast the heartbeat
+ * timeout: 100 M parameters are 50 MB, which takes a home uplink 20 seconds to minutes. Without the extension, the
+ * island would miss every merge.
+ */
+export function waitForArriving(
+  step: Transition,
+  { fragment: index, shares }: Event & { readonly kind: 'arriving' },
+): void {
+  const fragment = step.state.fragments[index];
+  if (fragment?.stage.kind !== 'pulling') return;
+  const { stage, version } = fragment;
+  // A stalled upload earns no extension.
+  const cameShares = shares.reduce((sum, { share }) => sum + Math.min(1, share), stage.arrived.size);
+  if (cameShares < (stage.cameShares ?? 0) + LEAST_PROGRESS) return;
+  const passedMs = step.nowMs - stage.sinceMs;
+  const isOpen = (name: string): boolean =>
+    has(stage.asked, name) && !has(stage.arrived, name) && canHandIn(step.islandOf(name));
+  const needMs = new Map(
+    shares.flatMap(({ island, share }) =>
+      share > 0 && isOpen(island) ? [[island, passedMs / Math.min(1, share)] as const] : [],
+    ),
+  );
+  const mostMs = mostWaitMs(step, stage, index, needMs);
+  const worthMs = [...needMs]
+    .filter(([island, ms]) => ms <= mostMs && isHopeful(step.islandOf(island), version))
+    .map(([, ms]) => ms);
+  const untilMs = stage.sinceMs + Math.min(mostMs, SAFETY_FACTOR * Math.max(0, ...worthMs));
+  if (untilMs > Math.max(step.nowMs, stage.untilMs)) step.fragment(index, { stage: { ...stage, untilMs, cameShares } });
+}
+
+/** Minimum progress between two checks, as a share of one update. */
+const LEAST_PROGRESS = 0.02;
+
+/**
+ * The longest wait: the duration of the round, so that a straggler can at most halve the run's speed, or twice the
+ * median upload time, which covers runs where all links are slow.
+ */
+function mostWaitMs(
+  step: Transition,
+  { asked, arrived, sinceMs }: Pulling,
+  index: number,
+  needMs: ReadonlyMap<string, number>,
+): number {
+  const islands = keysOf(asked).map((name) => step.islandOf(name));
+  const halfMs = lowerMedian(
+    islands.map(({ name, answerMs }) => (has(arrived, name) ? answerMs! : (needMs.get(name) ?? NEVER_MS))),
+  );
+  const workMs = lowerMedian(islands.map(({ paces }) => sinceMs - (paces[index]!.receivedMs ?? sinceMs)));
+  return Math.max(step.settings.leaseMs, workMs, halfMs === NEVER_MS ? 0 : 2 * halfMs);
+}
+
+const lowerMedian = (values: readonly number[]): number =>
+  values.toSorted((a, b) => a - b)[Math.floor((values.length - 1) / 2)]!;
+
+const MOST_DOUBLINGS = 6;
+
+/** Whether to wait for an island at this version, with exponential backoff after each missed pull. */
+export const isHopeful = ({ missed }: Island, version: number): boolean =>
+  version % 2 ** Math.min(missed, MOST_DOUBLINGS) === 0;
+
+/**
+ * The pull message for an island; undefined if it is not part of the secure sum, or reconnected with a new masking key.
+ */
+export function pullFor(
+  { stage, version }: FragmentState,
+  fragment: number,
+  { name, masking, thin }: Pick<Island, 'name' | 'masking' | 'thin'>,
+): (Word & { readonly kind: 'pull' }) | undefined {
+  const { sum, direct = [] } = stage.kind === 'pulling' ? stage : {};
+  if (sum === undefined)
+    return {
+      kind: 'pull',
+      fragment,
+      version,
+      ...(direct.includes(name) ? { direct: direct.length } : {}),
+      ...(thin === undefined ? {} : { thin }),
+    };
+  const isAsked = sum.sites.some((site) => site.island === name && site.masking === masking?.masking);
+  return isAsked ? { kind: 'pull', fragment, version, sum } : undefined;
+}

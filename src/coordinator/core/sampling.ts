@@ -1,0 +1,149 @@
+import { siteWeight } from '../../outer/merge.ts';
+import { panelSize, pickedOf, type Sampling } from '../../outer/sampling.ts';
+import { epsilonOf } from '../../privacy/differential/accountant.ts';
+import { emptyMap, has, keysOf, mapFrom, withEntry } from './persistent-map.ts';
+import { allIslands } from './roster.ts';
+import { training } from './schedule.ts';
+import type { Island } from './state.ts';
+import { NEVER_MS, type Transition } from './transition.ts';
+
+/**
+ * Client sampling: only some islands train each round. The others wait and receive no model until they are selected;
+ * away islands are never selected. The selection is a function of the run's seed and merge history, so it is
+ * reproducible and favors no name.
+ */
+
+/** Selects the islands for the round that starts now. @returns their names */
+export function pickRound(step: Transition, index: number): readonly string[] {
+  const { sampling } = step.settings.outer;
+  const eligible = training(step.state).filter((island) => hasBudget(step, island));
+  // Too few islands have privacy budget left for another sum, so the run ends.
+  if (isAllSpent(step)) step.update({ isSpent: true });
+  const names = pick(step, index, sampling!, eligible);
+  const untilMs = sampling!.deadlineS === undefined ? NEVER_MS : step.nowMs + 1000 * sampling!.deadlineS;
+  step.fragment(index, { round: { picked: mapFrom(names.map((name) => [name, true])), untilMs } });
+  return names;
+}
+
+/** Whether too few islands have privacy budget left, even counting disconnected ones. */
+const isAllSpent = (step: Transition): boolean =>
+  step.settings.outer.differentialPrivacy !== undefined &&
+  allIslands(step.state.islands).filter((island) => hasBudget(step, island)).length < minParticipants(step);
+
+/** Selects replacements for islands that left, if the round would otherwise fail. */
+export function pickMore(step: Transition, index: number): void {
+  const others = training(step.state).filter((island) => !island.expected[index] && hasBudget(step, island));
+  if (isAllSpent(step)) return step.update({ isSpent: true });
+  const missing = minParticipants(step) - countActive(step, index);
+  const names = pick(step, index, { sites: missing, spare: 0, by: 'chance' }, others).slice(0, missing);
+  const { picked, untilMs } = step.state.fragments[index]!.round!;
+  const all = names.reduce((map, name) => withEntry(map, name, true as const), picked);
+  step.fragment(index, { round: { picked: all, untilMs } });
+  for (const name of names) beginRound(step, index, name);
+}
+
+/** Whether too few selected islands remain for the round while others are available. */
+export const lacksIslands = (step: Transition, index: number): boolean =>
+  countActive(step, index) < Math.min(minParticipants(step), step.state.islands.training.size);
+
+/** The number of selected islands that have finished or are expected to. */
+function countActive({ state }: Transition, index: number): number {
+  const { due, lacking } = state.islands.tallies[index]!;
+  return due.size + lacking;
+}
+
+const minParticipants = ({ settings }: Transition): number => settings.outer.secureAggregation?.minSites ?? 1;
+
+/** Starts an island's round, and first sends it the latest model if needed. */
+export function beginRound(step: Transition, index: number, name: string): void {
+  const { version } = step.state.fragments[index]!;
+  const { shown, sent, expected, due, paces } = step.islandOf(name);
+  if (shown[index] !== version) step.effect({ kind: 'show', island: name, fragments: [index], state: step.state });
+  step.island(name, {
+    shown: shown.with(index, version),
+    sent: sent.with(index, version),
+    expected: expected.with(index, true),
+    due: due.with(index, null),
+    paces: paces.with(index, { ...paces[index]!, workSinceMs: step.nowMs, receivedMs: step.nowMs }),
+  });
+  step.send(name, { kind: 'start' });
+}
+
+/** Pauses an island until it is selected. */
+export function waitForTurn(step: Transition, index: number, name: string): void {
+  const { expected, due } = step.islandOf(name);
+  step.island(name, { expected: expected.with(index, false), due: due.with(index, null), overdue: false });
+  step.send(name, { kind: 'wait' });
+}
+
+/** Whether an island trains in this round; always true without sampling. */
+export const isPicked = (
+  { settings, state }: Pick<Transition, 'settings' | 'state'>,
+  index: number,
+  name: string,
+): boolean => settings.outer.sampling === undefined || has(state.fragments[index]!.round?.picked ?? emptyMap, name);
+
+/**
+ * The islands to pull, or undefined while the round continues. Once enough have finished, those are pulled. At the
+ * deadline, all selected islands are pulled with their partial work (Li et al., arXiv 1812.06127, section 3).
+ */
+export function handingIn({ settings, state, nowMs }: Transition, index: number): readonly string[] | undefined {
+  const { sites } = settings.outer.sampling!;
+  const { due } = state.islands.tallies[index]!;
+  const { round } = state.fragments[index]!;
+  if (due.size === 0 || round === undefined) return undefined;
+  if (sites !== undefined && due.size >= sites) return keysOf(due);
+  return nowMs >= round.untilMs ? keysOf(round.picked) : undefined;
+}
+
+/** A fixed sample of islands for validation, so that losses are comparable between rounds. */
+export function panelOf({ settings }: Pick<Transition, 'settings'>, eligible: readonly Island[]): readonly Island[] {
+  const { sampling } = settings.outer;
+  if (sampling === undefined) return eligible;
+  return ranked(eligible, (name) => hashToUnit(`${settings.seed ?? 0} panel ${name}`)).slice(
+    0,
+    panelSize(sampling, settings.expectedIslands),
+  );
+}
+
+function pick(step: Transition, index: number, sampling: Sampling, eligible: readonly Island[]): readonly string[] {
+  const { seed = 0, outer, expectedIslands } = step.settings;
+  const { version, lengths } = step.state.fragments[index]!;
+  // The last update's norm makes the selection unpredictable in advance.
+  const turn = `${seed} ${version} ${lengths.at(-1)?.length ?? ''}`;
+  const weights = new Map(eligible.map(({ name }) => [name, sampling.by === 'weight' ? siteWeight(outer, name) : 1]));
+  // Weighted sampling without replacement by exponential keys (Efraimidis and Spirakis, 2006).
+  const times = new Map(
+    [...weights].map(([name, weight]) => [name, -Math.log(hashToUnit(`${turn} ${name}`)) / weight]),
+  );
+  const names = ranked(eligible, (name) => times.get(name)!).map(({ name }) => name);
+  const count = sampling.share === undefined ? pickedOf(sampling, expectedIslands) : withinShare();
+  return names.slice(0, Math.max(minParticipants(step), count));
+
+  /** Poisson sampling: each island is selected independently. */
+  function withinShare(): number {
+    const mean = [...weights.values()].reduce((sum, weight) => sum + weight, 0) / eligible.length;
+    const limit = -Math.log1p(-Math.min(1 - 1e-9, sampling.share! * (1 + sampling.spare))) / mean;
+    return names.filter((name) => times.get(name)! <= limit).length;
+  }
+}
+
+function ranked(islands: readonly Island[], rank: (name: string) => number): readonly Island[] {
+  const places = islands.map((island) => ({ island, at: rank(island.name) }));
+  return places.toSorted((a, b) => a.at - b.at || (a.island.name < b.island.name ? -1 : 1)).map(({ island }) => island);
+}
+
+/** Whether one more sum keeps an island within the run's ε. */
+function hasBudget({ settings }: Transition, { sums = 0 }: Island): boolean {
+  const { differentialPrivacy } = settings.outer;
+  return differentialPrivacy === undefined || epsilonOf(differentialPrivacy, sums + 1) <= differentialPrivacy.epsilon;
+}
+
+/** Hashes a text to a number in (0, 1), with FNV-1a and the murmur3 finalizer. */
+function hashToUnit(text: string): number {
+  let h = 0x811c9dc5;
+  for (let i = 0; i < text.length; i++) h = Math.imul(h ^ text.charCodeAt(i), 0x01000193);
+  h = Math.imul(h ^ (h >>> 16), 0x85ebca6b);
+  h = Math.imul(h ^ (h >>> 13), 0xc2b2ae35);
+  return (((h ^ (h >>> 16)) >>> 0) + 0.5) / 2 ** 32;
+}

@@ -1,0 +1,141 @@
+import { innerStepsAt, type OuterSettings } from '../../outer/settings.ts';
+import { isMomentum } from '../../outer/shared-momentum.ts';
+import { mostProgress } from './claims.ts';
+import type { Event } from './events.ts';
+import { isLateAwaited, lateOf } from './late-updates.ts';
+import { entryOf, has, valuesOf } from './persistent-map.ts';
+import { canHandIn, islandOf, trainingNames } from './roster.ts';
+import type { FragmentState, Island, Pulling, RunSettings, RunState } from './state.ts';
+import type { Transition } from './transition.ts';
+
+/** The merge schedule: when each fragment is due, and whether an island's update is still accepted. */
+
+/** All training islands. O(islands): call it once per merge, not once per event. */
+export const training = ({ islands }: Pick<RunState, 'islands'>): readonly Island[] =>
+  trainingNames(islands).map((name) => islandOf(islands, name)!);
+
+export const countTraining = ({ islands }: Pick<RunState, 'islands'>): number => islands.training.size;
+
+/** The step within a round at which a fragment is due. */
+export const dueStepOf = (
+  { innerSteps, fragments }: Pick<OuterSettings, 'innerSteps' | 'fragments'>,
+  fragment: number,
+): number => Math.max(1, Math.round(((fragment + 1) * innerSteps) / fragments));
+
+/** When a fragment is first due after step `from`. Fragments are staggered evenly over the H inner steps. */
+export function firstDue(settings: RunSettings, fragment: number, from: number): number {
+  const { outer, steps } = settings;
+  if (isMomentum(outer, fragment)) return momentumDue(settings, from);
+  return Math.min(steps, from + dueStepOf(outer, fragment));
+}
+
+/** When a fragment is due next, after a merge at the run's step `runStep`. */
+export function nextDue(settings: RunSettings, fragment: number, runStep: number): number {
+  if (isMomentum(settings.outer, fragment)) return momentumDue(settings, runStep);
+  const { startSteps } = settings.outer;
+  if (runStep < startSteps) return Math.min(settings.steps, runStep + 1);
+  if (startSteps > 0 && runStep === startSteps) return firstDue(settings, fragment, runStep);
+  return Math.min(settings.steps, runStep + innerStepsAt(settings.outer, runStep));
+}
+
+/** The shared momentum is due with the model's last fragment, every `shareMomentumEvery` rounds. */
+function momentumDue(settings: RunSettings, from: number): number {
+  const { fragments, shareMomentumEvery } = settings.outer;
+  let due = from;
+  for (let round = 0; round < shareMomentumEvery!; round++) due = nextDue(settings, fragments - 1, due);
+  return due;
+}
+
+/** Whether version `base` of a fragment is within `maxStaleness`. */
+export const isAdmitted = ({ outer }: RunSettings, { version }: FragmentState, base: number): boolean =>
+  base <= version && version - base <= outer.maxStaleness;
+
+type Claim = Pick<Event & { readonly kind: 'contributed' }, 'island' | 'fragment' | 'version' | 'round'>;
+
+/** Whether an update was requested, and its round has not been merged yet. */
+export function isAwaited(settings: RunSettings, state: RunState, claim: Claim): boolean {
+  const { island, fragment, version, round } = claim;
+  const known = state.fragments[fragment];
+  const late = known && entryOf(lateOf(known), island);
+  if (late !== undefined) {
+    const { merged } = islandOf(state.islands, island)!;
+    return round > merged[fragment]! && isLateAwaited(late, version, settings.outer);
+  }
+  if (known?.stage.kind !== 'pulling' || !has(known.stage.asked, island)) return false;
+  // One update per pull: a duplicate would only fill the buffer.
+  if (has(known.stage.arrived, island)) return false;
+  const from = islandOf(state.islands, island)!;
+  // An update that missed a merge which the island has since received is part of the island's next round.
+  const { carryOver, exactOverlap } = settings.outer;
+  if ((carryOver || exactOverlap) && version < from.sent[fragment]!) return false;
+  return isNext(settings, known, from, claim);
+}
+
+/**
+ * Whether to accept an upload that is starting: it is requested now, or may be by the time it completes. A pull that
+ * times out empty is retried at once, and the island does not restart its upload for that.
+ */
+export function mayCome(settings: RunSettings, state: RunState, begun: Claim): boolean {
+  if (isAwaited(settings, state, begun)) return true;
+  const known = state.fragments[begun.fragment];
+  const from = islandOf(state.islands, begun.island);
+  return known?.stage.kind === 'open' && from !== undefined && isNext(settings, known, from, begun);
+}
+
+/** Whether the round is unmerged and its base version is recent enough. */
+const isNext = (settings: RunSettings, known: FragmentState, from: Island, { fragment, version, round }: Claim) =>
+  canHandIn(from) && round > from.merged[fragment]! && isAdmitted(settings, known, version);
+
+/** The latest round that the coordinator has received from an island for a fragment. */
+function newestRound({ fragments, islands }: RunState, fragment: number, island: string): number {
+  const { stage, ...rest } = fragments[fragment]!;
+  const arrived = 'arrived' in stage ? (entryOf(stage.arrived, island)?.round ?? 0) : 0;
+  const late = entryOf(lateOf(rest), island)?.arrived?.round ?? 0;
+  return Math.max(arrived, late, islandOf(islands, island)!.merged[fragment]!);
+}
+
+/**
+ * Inner steps until an island that receives a fragment now must report it due; 0 if the fragment is finished. With
+ * `stepsBySpeed`, slower islands take proportionally fewer (dynamic local updates, arXiv 2401.09135, section 5). An
+ * island with a slow uplink also takes fewer (`earlyShare`).
+ */
+export function stepsUntilDue(settings: RunSettings, state: RunState, fragment: number, island: string): number {
+  const { nextStep, runStep, fastest } = state.fragments[fragment]!;
+  const { earlyShare = 1, ...known } = islandOf(state.islands, island)!;
+  const steps = nextStep === runStep ? 0 : Math.max(1, Math.round(earlyShare * (nextStep - runStep)));
+  if (!settings.outer.stepsBySpeed || steps === 0 || fastest === null) return steps;
+  const own = claimedSpeedOf(known);
+  return own === 0 ? steps : Math.max(1, Math.min(steps, Math.round((steps * own) / fastest)));
+}
+
+/** Keeps reported throughput finite, for sums and JSON. */
+const MOST_SPEED = 1e12;
+
+/** The island's reported tokens per second of compute since it connected; 0 if it has reported none. */
+export const claimedSpeedOf = ({ progress }: Island): number =>
+  progress === null || progress.computeS === 0 ? 0 : Math.min(MOST_SPEED, progress.tokens / progress.computeS);
+
+/** The run's step after an asynchronous merge: the merged steps are averaged over all training islands. */
+export function partOfRound(step: Transition, index: number, { arrived }: Pick<Pulling, 'arrived'>): number {
+  const steps = valuesOf(arrived).reduce((sum, contribution) => sum + contribution.steps, 0);
+  const { progress } = step.state.fragments[index]!;
+  return Math.min(step.settings.steps, progress + steps / Math.max(1, countTraining(step.state)));
+}
+
+/** The run's step after a synchronous merge: as scheduled, unless the islands trained fewer steps. */
+export function wholeRound(step: Transition, index: number, { arrived }: Pick<Pulling, 'arrived'>): number {
+  const { progress, nextStep, runStep } = step.state.fragments[index]!;
+  const trained = mostProgress(valuesOf(arrived).map(({ steps }) => steps));
+  return Math.min(Math.max(nextStep, runStep), Math.max(progress, runStep) + trained);
+}
+
+/** The schedule that is sent to an island along with a fragment's parameters. */
+export function placeOf(settings: RunSettings, state: RunState, fragment: number, island: string) {
+  const { version } = state.fragments[fragment]!;
+  return {
+    fragment,
+    version,
+    stepsUntilDue: stepsUntilDue(settings, state, fragment, island),
+    round: newestRound(state, fragment, island),
+  };
+}

@@ -1,0 +1,418 @@
+import type { OuterSettings } from '../../outer/settings.ts';
+import type { UpCodec } from '../../outer/up-codecs.ts';
+import type { Progress } from '../../protocol/messages.ts';
+import type { MaskingKey, Sum } from '../../protocol/secure-sum.ts';
+import type { Reason, Standing } from '../../protocol/standing.ts';
+import type { ThinLink } from '../../protocol/thin-link.ts';
+import type { IslandEnergy } from './energy-state.ts';
+import type { Evaluation, LimitedLoss } from './evaluation-state.ts';
+import type { LengthVote } from './norm-outliers.ts';
+import type { PersistentMap } from './persistent-map.ts';
+import type { NextShard } from './shards.ts';
+import type { SiteQuality } from './site-quality.ts';
+
+/** A run's settings and state, as plain JSON. Checkpoints store it, so field names and values must not change. */
+
+export interface RunSettings {
+  readonly outer: OuterSettings;
+  /** Inner steps at which the run ends. */
+  readonly steps: number;
+  /** Maximum tokens or examples per inner step; absent in logs from earlier versions. */
+  readonly tokensPerStep?: number | undefined;
+  readonly expectedIslands: number;
+  /** Islands to wait for before training starts; defaults to `expectedIslands`. */
+  readonly awaitedIslands?: number | undefined;
+  readonly stop: {
+    readonly tokens?: number | undefined;
+    readonly loss?: number | undefined;
+    readonly patience?: number | undefined;
+    readonly minutes?: number | undefined;
+  };
+  /** Full-model merges between two evaluations, and the number of parts per evaluation. */
+  readonly evaluation: {
+    readonly everyMerges: number;
+    readonly parts: number;
+    /** Each island evaluates on its private data: one part per island, without cross-checks. */
+    readonly own?: boolean;
+  };
+  readonly checkpointEveryMerges: number;
+  readonly leaseMs: number;
+  /** How long a run waits without any island before it fails. */
+  readonly gatherMs: number;
+  /** Seeds client sampling. */
+  readonly seed?: number;
+  /** Codecs that updates may use, the default first. Empty or absent if the run does not adapt to slow links. */
+  readonly upCodecs?: readonly UpCodec[];
+}
+
+export type Phase =
+  | 'gathering'
+  | 'measuring'
+  | 'training'
+  | 'paused'
+  | 'concluding'
+  | 'finished'
+  | 'interrupted'
+  | 'failed';
+
+/** A relay's name is bound to its key, like an island's. */
+export interface KnownRelay {
+  readonly name: string;
+  readonly key: string;
+  /** ID of the invitation that it first joined with. */
+  readonly invitation: string;
+  /** Its uplink bandwidth, if slow, and the codec of its sums, if not the run's own. */
+  readonly upBitsPerS?: number | undefined;
+  readonly codec?: ThinLink['codec'];
+}
+
+export interface RunState {
+  readonly phase: Phase;
+  /** Since when no island has been training; null while one is. */
+  readonly aloneSinceMs: number | null;
+  readonly islands: Roster;
+  /** Islands that were training when the coordinator crashed. The restarted run waits briefly for them. */
+  readonly returning: readonly string[];
+  readonly fragments: readonly FragmentState[];
+  /** Due reports that came implausibly early; each counts from its `fromMs`. */
+  readonly early: PersistentMap<EarlyDue>;
+  /** The next time at which `early` is examined. */
+  readonly earlyFromMs: number;
+  /** Fragment merges so far. */
+  readonly merges: number;
+  /** The value of `merges` after the last tail averaging. */
+  readonly settled?: number;
+  /** How many of `merges` were tail averaging, without updates from islands. */
+  readonly means?: number;
+  readonly mergedTokens: number;
+  /** Secure sums that were, or may have been, unmasked. Each spends privacy budget. */
+  readonly sums?: number;
+  /** The adaptive clipping norm, relative to its initial value. */
+  readonly clipScale?: number;
+  /** Too few islands have privacy budget left for another sum. */
+  readonly isSpent?: true;
+  /** Training time of earlier sessions of a resumed run. */
+  readonly trainedMs: number;
+  readonly trainingSinceMs: number | null;
+  /** Training time up to the last merge. */
+  readonly mergedAtMs: number;
+  readonly evaluations: number;
+  readonly evaluation: Evaluation | null;
+  /** Smoothed time that an island takes for one evaluation part; null before the first. */
+  readonly evaluateMs: number | null;
+  /** Tokens per part in the last evaluation; empty before the first. */
+  readonly partTokens: readonly number[];
+  readonly firstLoss: number | null;
+  readonly lastLoss: number | null;
+  /** `lastLoss` with every outlier clamped, for stop rules; absent in states from earlier versions. */
+  readonly lastRobustLoss?: number;
+  /** Set if outliers were clamped in `lastLoss` itself. */
+  readonly lastLimited?: LimitedLoss | null;
+  /** A classifier's validation accuracy, initially and at the last evaluation. */
+  readonly firstAccuracy: number | null;
+  readonly lastAccuracy: number | null;
+  /** Value of {@link RunState.merges} that the last loss belongs to. */
+  readonly lastLossMerges: number;
+  /** For early stopping: the best loss, and the number of validations since. */
+  readonly lowest?: { readonly loss: number; readonly validations: number };
+  readonly checkpoints: number;
+  readonly checkpoint: PendingCheckpoint | null;
+  /** Value of {@link RunState.merges} when the latest checkpoint started. */
+  readonly checkpointMerges: number;
+  /** The latest complete checkpoint, and the islands that did not save their state for it. */
+  readonly committed: { readonly id: string; readonly merges: number; readonly missing?: readonly string[] } | null;
+  /** Banned keys, with the reason. */
+  readonly banned: PersistentMap<string>;
+  /** IDs of revoked invitations. */
+  readonly revoked?: Readonly<Record<string, true>>;
+  /** Admitted relays, newest last. */
+  readonly relays?: readonly KnownRelay[];
+  readonly stopRequested: boolean;
+  /** The checkpoint that this run was resumed from, which its islands restore. */
+  readonly restore: string | null;
+}
+
+/**
+ * The islands of a run, as immutable data. A run may have 10,000 islands, so they are held in a {@link PersistentMap},
+ * with counters that spare events a scan over all of them.
+ */
+export interface Roster {
+  readonly all: PersistentMap<Island>;
+  /** Names by status. */
+  readonly training: PersistentMap<true>;
+  readonly away: PersistentMap<true>;
+  /** The number of training islands that merges do not wait for. */
+  readonly overdue: number;
+  /** One per fragment. */
+  readonly tallies: readonly Tally[];
+  /** The number of islands per shard and per invitation. */
+  readonly byShard: PersistentMap<number>;
+  readonly nextShard: NextShard;
+  readonly byInvitation: PersistentMap<number>;
+}
+
+/** For one fragment: the islands that are due, and the number still awaited. */
+export interface Tally {
+  readonly due: PersistentMap<true>;
+  readonly lacking: number;
+}
+
+/**
+ * One island: joining → training ⇄ away → gone. An away island is paused by its owner's policy: merges do not wait for
+ * it, and it returns by itself, even after disconnecting. A gone island may rejoin under its name.
+ */
+export interface Island {
+  readonly name: string;
+  readonly status: 'joining' | 'training' | 'away' | 'gone';
+  /** Set while it is away. */
+  readonly rest?: Rest;
+  readonly shard: number;
+  /**
+   * The public key that owns this name. Empty after a run is moved without keys; the next admitted island then claims
+   * the name.
+   */
+  readonly key: string;
+  /** ID of the invitation that it joined with. */
+  readonly invitation: string | null;
+  /** The number of its protocol violations. */
+  readonly offences: number;
+  /** Whether it can validate. */
+  readonly evaluates: boolean;
+  /** Evaluation parts that it missed or got wrong. Islands with fewer are asked first. */
+  readonly lapses: number;
+  /** By fragment: its latest merged round, initially 0. Prevents merging a round twice. */
+  readonly merged: readonly number[];
+  /** Smoothed time from a pull to its update; null before the first. */
+  readonly answerMs: number | null;
+  /** Consecutive pulls that it missed. While positive, it does not lengthen the pull timeout. */
+  readonly missed: number;
+  /** The host revoked its invitation and removed it; it cannot rejoin. */
+  readonly sentAway?: boolean;
+  /** It did not become due in time. Merges do not wait for it until it is due again. */
+  readonly overdue?: boolean;
+  /** By fragment: whether it was training at the last merge. Only then does the next merge wait for it. */
+  readonly expected: readonly boolean[];
+  /** By fragment: the latest version sent to it for training, and the latest sent for any purpose. */
+  readonly sent: readonly number[];
+  readonly shown: readonly number[];
+  /** By fragment: its timing and training speed. */
+  readonly paces: readonly Pace[];
+  /** By fragment: the time at which it will block on the merge; null if it is not due. */
+  readonly due: readonly (number | null)[];
+  readonly progress: Progress | null;
+  /** Counters summed over its earlier connections. */
+  readonly past: Progress | null;
+  readonly joins: number;
+  /** Unix time of its first join; absent if it joined under an earlier version. */
+  readonly sinceS?: number;
+  /** Its reported energy use; absent without an energy log. */
+  readonly energy?: IslandEnergy;
+  /** The merged model's quality on its private data, self-reported. */
+  readonly measured?: SiteQuality;
+  /** The status that it last reported. */
+  readonly told?: Standing;
+  /** Unix time of that report. */
+  readonly toldS?: number;
+  /** Why it is gone. */
+  readonly left?: Reason;
+  /** With client sampling: the number of secure sums that it took part in. */
+  readonly sums?: number;
+  /** Its public key for agreeing on masks in secure aggregation. */
+  readonly masking?: MaskingKey;
+  /** Its uplink bandwidth, if slow, and its upload plan, if not the default. */
+  readonly upBitsPerS?: number | undefined;
+  readonly thin?: ThinLink | undefined;
+  /**
+   * For a butterfly island: its link looked slow for the first time at the last merge, or it reported a bandwidth cap.
+   */
+  readonly seemsThin?: boolean;
+  /**
+   * For a very slow uplink: the share of a round's steps after which it uploads, so that its update arrives in time.
+   */
+  readonly earlyShare?: number | undefined;
+  /** Set while its downlink is much slower than the others'. `holds`: it was told to stop training. */
+  readonly downlink?:
+    | {
+        readonly is: 'receiving' | 'slow';
+        readonly sinceMerges: number;
+        readonly sinceMs: number;
+        readonly holds?: true;
+      }
+    | undefined;
+  /** Consecutive merges to which it contributed no steps. */
+  readonly empty?: number;
+  /** How often a slow download made it miss merges since its work was last merged. */
+  readonly fellBehind?: number;
+  /** Butterfly: whether peers reach it from the coordinator's local network only (`near`) or from anywhere (`open`). */
+  readonly reach?: 'near' | 'open';
+}
+
+export interface Rest {
+  readonly sinceMs: number;
+  /** Until when the island is expected back: its announced time plus a grace period. */
+  readonly untilMs: number;
+  /** Only a connected island can still upload its unmerged work. */
+  readonly connected: boolean;
+  /** The coordinator ordered this pause as backpressure; it is not the owner's policy. */
+  readonly isOrdered?: true;
+}
+
+export interface FragmentState {
+  /** This fragment holds the shared inner momentum, not model parameters. It merges less often. */
+  readonly isMomentum?: true;
+  readonly version: number;
+  /**
+   * The run's step at this fragment's last merge (`runStep`) and next merge (`nextStep`). An asynchronous merge
+   * advances the run by a fraction of a round; `progress` is `runStep` with that fraction.
+   */
+  readonly runStep: number;
+  readonly progress: number;
+  readonly nextStep: number;
+  /** Recent update norms, for outlier rejection. */
+  readonly lengths: readonly LengthVote[];
+  /** Median steps per millisecond; null while too few islands have been measured. */
+  readonly pace: number | null;
+  /** Tokens per second of the fastest training island; null before any has reported. */
+  readonly fastest: number | null;
+  /** Pending late updates, by island. */
+  readonly late?: PersistentMap<LateUpdate>;
+  /** With client sampling: the islands selected for this round, and its deadline. */
+  readonly round?: { readonly picked: PersistentMap<true>; readonly untilMs: number };
+  readonly stage:
+    | {
+        readonly kind: 'open';
+        /** Set while some islands are due but no quorum: the deadline for the others. */
+        readonly untilMs?: number;
+      }
+    | {
+        readonly kind: 'grace';
+        readonly sinceMs: number;
+        readonly untilMs: number;
+        /** When the first due island would block. */
+        readonly holdsMs: number;
+      }
+    | {
+        readonly kind: 'pulling';
+        readonly sinceMs: number;
+        readonly untilMs: number;
+        readonly asked: PersistentMap<true>;
+        readonly arrived: PersistentMap<Arrived>;
+        /** The number of pulled islands that can still answer and have not. */
+        readonly open: number;
+        /** Total upload progress when the timeout was last extended. */
+        readonly cameShares?: number;
+        /** Set for a secure sum. */
+        readonly sum?: Sum;
+        /** Butterfly: the pulled islands that keep their updates for a direct exchange. */
+        readonly direct?: readonly string[];
+      }
+    | {
+        /** Butterfly: islands are summing their offered updates. */
+        readonly kind: 'reducing';
+        readonly asked: PersistentMap<true>;
+        readonly arrived: PersistentMap<Arrived>;
+        readonly isReduced: boolean;
+      }
+    | {
+        /** Relays are summing the updates that they hold. The server sees the transfers, so it decides the timeout. */
+        readonly kind: 'summing';
+        readonly session: string;
+        readonly isDone: boolean;
+        readonly asked: PersistentMap<true>;
+        readonly arrived: PersistentMap<Arrived>;
+      }
+    | {
+        /** Secure aggregation: the committee is supplying the masks that do not cancel. */
+        readonly kind: 'unmasking';
+        readonly untilMs: number;
+        readonly sum: Sum;
+        readonly asked: PersistentMap<true>;
+        readonly arrived: PersistentMap<Arrived>;
+      };
+}
+
+/** An update that awaits its merge, with its bounded counts and its norm (`length`; absent in old logs). */
+export interface Arrived {
+  readonly round: number;
+  readonly steps: number;
+  readonly tokens: number;
+  readonly length?: number | undefined;
+  /** Staleness: merges since its base version, if any. */
+  readonly behind?: number;
+  /** Butterfly: the update stays on its island. */
+  readonly isOffered?: true;
+  /** The relay that holds the update, if any. */
+  readonly relay?: string | undefined;
+}
+
+/** An update that takes longer than a merge waits (`late-updates.ts`). */
+export interface LateUpdate {
+  /** The time and fragment version at which it was requested. */
+  readonly sinceMs: number;
+  readonly version: number;
+  /** It holds full parameters, which would undo later merges, so it is discarded on arrival. */
+  readonly isWhole?: boolean;
+  readonly arrived?: Arrived & { readonly base: number };
+}
+
+/** An island's part in a merge. Its round counts as merged even if the weight is 0. */
+export interface Merged extends Omit<Arrived, 'behind' | 'isOffered'> {
+  readonly island: string;
+  readonly weight: number;
+}
+
+/** An island's timing for one fragment. Fields are null if unknown, e.g. after a restart. */
+export interface Pace {
+  /** The earliest time at which the work in its next update can have started. */
+  readonly workSinceMs: number | null;
+  /** When it was last sent the fragment. */
+  readonly receivedMs: number | null;
+  /** Steps per millisecond, from `receivedMs` until it was due or uploaded. */
+  readonly stepsPerMs: number | null;
+}
+
+export interface EarlyDue {
+  readonly island: string;
+  readonly fragment: number;
+  readonly version: number;
+  readonly fromMs: number;
+  /** When the island says it will block. */
+  readonly holdsMs: number;
+}
+
+/** A reconnecting island's local position in one fragment. */
+export interface Held {
+  /** The version that it trains from, and the latest version that it has. */
+  readonly version: number;
+  readonly newest: number;
+  readonly round: number;
+}
+
+export interface PendingCheckpoint {
+  readonly id: string;
+  readonly merges: number;
+  readonly waiting: PersistentMap<true>;
+  /** The number of `waiting` islands that can still answer. */
+  readonly open: number;
+  readonly asked: number;
+  /** How long the first half took to save; null until then. */
+  readonly halfMs: number | null;
+  readonly thenStop: boolean;
+  readonly sinceMs: number;
+}
+
+/** The step of the next merge. */
+export const nextMergeStepOf = ({ fragments }: Pick<RunState, 'fragments'>): number =>
+  Math.min(...fragments.map(({ nextStep }) => nextStep));
+
+export const isOver = (phase: Phase): boolean => phase === 'finished' || phase === 'interrupted' || phase === 'failed';
+
+/** Training time at `nowMs`, over all sessions of the run. */
+export const trainedMsOf = ({ trainedMs, trainingSinceMs }: RunState, nowMs: number): number =>
+  trainedMs + (trainingSinceMs === null ? 0 : nowMs - trainingSinceMs);
+
+/** The step of the run: that of its least advanced fragment. */
+export const runStepOf = (state: RunState): number =>
+  Math.min(...state.fragments.flatMap((f) => (f.isMomentum ? [] : f.runStep)));
+
+export type Pulling = FragmentState['stage'] & { readonly kind: 'pulling' };

@@ -1,0 +1,111 @@
+import type { Effect, RunRecord, Word } from './events.ts';
+import { has } from './persistent-map.ts';
+import { canHandIn, islandOf, withIsland } from './roster.ts';
+import type { FragmentState, Island, Merged, Pulling, RunSettings, RunState } from './state.ts';
+
+/** Stands in for an infinite time, which JSON cannot represent. */
+export const NEVER_MS = Number.MAX_SAFE_INTEGER;
+
+/** The islands that a pull will ask for their updates, and the stage fields that features add. */
+export interface PullPlan extends Pick<Pulling, 'sum' | 'direct'> {
+  readonly islands: readonly Island[];
+}
+
+/** A stage in which updates have been requested. */
+export type Collecting = Extract<FragmentState['stage'], { readonly arrived: unknown }>;
+
+/**
+ * The points at which an optional feature can change a merge, in the order in which a merge reaches them. `index` is
+ * the fragment. `state-machine.ts` lists the features; `core/` imports none of them.
+ */
+export interface MergeHooks {
+  /** An island is due. @returns true if the feature requests its update itself, so that it does not count as due */
+  takeDue?(step: Transition, index: number, island: string): boolean;
+  /** Adjusts a pull before it is sent. @returns undefined to postpone the pull */
+  planPull?(step: Transition, index: number, plan: PullPlan): PullPlan | undefined;
+  /** An island has reconnected, and is about to be sent any open pull again. */
+  rejoined?(step: Transition, index: number, island: string): void;
+  /** A pull has timed out without the updates of the `missing` islands. */
+  pullTimedOut?(step: Transition, index: number, stage: Pulling, missing: readonly string[]): void;
+  /** The updates are complete. @returns true if the feature takes over, usually with a stage of its own */
+  aggregate?(step: Transition, index: number, stage: Collecting): boolean;
+  /** Advances a stage that a feature has started. Each feature ignores the others' stages. */
+  advance?(step: Transition, index: number, stage: Collecting): void;
+  /** A merge is about to be applied. `asked` are the islands that were pulled. */
+  beforeMerge?(step: Transition, index: number, asked: readonly string[], merged: readonly Merged[]): void;
+  /** False excludes an island from the broadcast of the result. */
+  receivesResult?(step: Transition, island: Island): boolean;
+}
+
+/** Accumulates the new state and the effects while the state machine handles one event. */
+export class Transition {
+  readonly settings: RunSettings;
+  readonly features: readonly MergeHooks[];
+  readonly nowMs: number;
+  readonly effects: Effect[] = [];
+  /** False postpones a merge that is ready. */
+  readonly mayMerge: boolean;
+  state: RunState;
+
+  constructor(features: readonly MergeHooks[], settings: RunSettings, state: RunState, nowMs: number, mayMerge = true) {
+    this.features = features;
+    this.settings = settings;
+    this.mayMerge = mayMerge;
+    this.state = state;
+    this.nowMs = nowMs;
+  }
+
+  /** Training time so far, over all sessions of the run. */
+  get trainedMs(): number {
+    const { trainedMs, trainingSinceMs } = this.state;
+    return trainedMs + (trainingSinceMs === null ? 0 : this.nowMs - trainingSinceMs);
+  }
+
+  update(change: Partial<RunState>): void {
+    this.state = { ...this.state, ...change };
+  }
+
+  /** The island must exist. */
+  islandOf(name: string): Island {
+    return islandOf(this.state.islands, name)!;
+  }
+
+  island(name: string, change: Partial<Island>): void {
+    this.put({ ...this.islandOf(name), ...change });
+  }
+
+  /** Adds or replaces an island. */
+  put(island: Island): void {
+    const { name } = island;
+    const could = canHandIn(islandOf(this.state.islands, name));
+    this.update({ islands: withIsland(this.state.islands, island) });
+    if (could !== canHandIn(island)) this.#answersExpected(name, could ? -1 : 1);
+  }
+
+  /** Keeps the counts of outstanding answers right when an island becomes able or unable to answer. */
+  #answersExpected(name: string, by: 1 | -1): void {
+    for (const [index, { stage }] of this.state.fragments.entries())
+      if (stage.kind === 'pulling' && has(stage.asked, name) && !has(stage.arrived, name))
+        this.fragment(index, { stage: { ...stage, open: stage.open + by } });
+    const { checkpoint } = this.state;
+    if (checkpoint !== null && has(checkpoint.waiting, name))
+      this.update({ checkpoint: { ...checkpoint, open: checkpoint.open + by } });
+  }
+
+  fragment(index: number, change: Partial<FragmentState>): void {
+    const fragment = { ...this.state.fragments[index]!, ...change };
+    this.update({ fragments: this.state.fragments.with(index, fragment) });
+  }
+
+  effect(effect: Effect): void {
+    this.effects.push(effect);
+  }
+
+  send(island: string, message: Word): void {
+    this.effect({ kind: 'send', island, message });
+  }
+
+  record(record: RunRecord): void {
+    this.effect({ kind: 'record', record });
+  }
+}

@@ -1,0 +1,38 @@
+import { weightInMerge } from '../../outer/merge.ts';
+import { entriesOf, mapFrom, type PersistentMap } from './persistent-map.ts';
+import type { Arrived, Merged } from './state.ts';
+import type { Transition } from './transition.ts';
+
+/** The arrived updates with their merge weights, sorted by island name. */
+export const weighed = ({ settings: { outer } }: Transition, arrived: PersistentMap<Arrived>): readonly Merged[] =>
+  entriesOf(arrived).map(([island, { behind, isOffered: _, ...contribution }]) => ({
+    island,
+    ...contribution,
+    weight: weightInMerge(outer, { island, behind, ...contribution }),
+  }));
+
+/** The name under which a relay's sum enters a merge. Island names cannot contain a colon. */
+export const regionName = (relay: string): string => `relay:${relay}`;
+
+/** Removes lost updates. Their islands continue from the merge result. */
+export function without(arrived: PersistentMap<Arrived>, lost: readonly string[]): PersistentMap<Arrived> {
+  const gone = new Set(lost);
+  return mapFrom(entriesOf(arrived).filter(([island]) => !gone.has(island)));
+}
+
+/** The name under which an update is summed: its island's, or its relay's. */
+export const nameInSum = ({ island, relay }: Pick<Merged, 'island' | 'relay'>): string =>
+  relay === undefined ? island : regionName(relay);
+
+/** The weighted inputs of a merge: each direct upload, and one sum per relay. */
+export function addedUp(
+  contributions: readonly Pick<Merged, 'island' | 'weight' | 'relay'>[],
+): readonly { readonly island: string; readonly weight: number }[] {
+  const weights = new Map<string, number>();
+  for (const contribution of contributions) {
+    if (contribution.weight === 0) continue;
+    const name = nameInSum(contribution);
+    weights.set(name, (weights.get(name) ?? 0) + contribution.weight);
+  }
+  return [...weights].map(([island, weight]) => ({ island, weight }));
+}

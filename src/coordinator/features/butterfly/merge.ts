@@ -1,0 +1,97 @@
+import type { OuterSettings } from '../../../outer/settings.ts';
+import { MAX_CHUNKS } from '../../../protocol/butterfly.ts';
+import type { Event } from '../../core/events.ts';
+import { lateOf } from '../../core/late-updates.ts';
+import { merge } from '../../core/merging.ts';
+import { entriesOf, entryOf, has, keysOf, mapFrom, valuesOf } from '../../core/persistent-map.ts';
+import { canHandIn } from '../../core/roster.ts';
+import type { Island, Merged, Pulling } from '../../core/state.ts';
+import type { MergeHooks, Transition } from '../../core/transition.ts';
+import { addedUp, nameInSum, weighed, without } from '../../core/weights.ts';
+
+/**
+ * Merge decisions for `outer.topology: butterfly`. Islands that can reach each other keep their updates and sum them
+ * peer to peer before the merge. Scheduling and weights are decided as in any other merge.
+ */
+export const butterflyHooks: MergeHooks = {
+  planPull(step, _, plan) {
+    const direct = directIslands(step.settings.outer, plan.islands);
+    return direct.length === 0 ? plan : { ...plan, direct };
+  },
+  aggregate(step, index, stage) {
+    if (!valuesOf(stage.arrived).some(({ isOffered }) => isOffered)) return false;
+    reduce(step, index, stage);
+    return true;
+  },
+  advance(step, index, stage) {
+    if (stage.kind === 'reducing' && stage.isReduced && step.mayMerge) merge(step, index, stage);
+  },
+};
+
+/**
+ * The islands that exchange directly in a merge, sorted by name; empty if fewer than two can reach each other. An
+ * island with a slow link would delay its peers, so it uploads to the coordinator.
+ */
+export function directIslands(
+  { topology }: Pick<OuterSettings, 'topology'>,
+  islands: readonly Island[],
+): readonly string[] {
+  if (topology !== 'butterfly') return [];
+  const reaching = (reach: Island['reach']): readonly string[] =>
+    islands.filter((island) => island.reach === reach && hasUsualLink(island)).map(({ name }) => name);
+  const [near, open] = [reaching('near'), reaching('open')];
+  const direct = open.length > near.length ? open : near;
+  return direct.length < 2 ? [] : direct.toSorted().slice(0, MAX_CHUNKS);
+}
+
+export const hasUsualLink = ({ thin, downlink }: Island): boolean => thin === undefined && downlink === undefined;
+
+export function reachable(step: Transition, { island, reach }: Event & { readonly kind: 'reachable' }): void {
+  const { reach: _, ...before } = step.islandOf(island);
+  step.put(reach === null ? before : { ...before, reach });
+  step.record({ kind: 'reach', island, reach });
+}
+
+/** Starts the reduction, once all updates have been uploaded or offered. */
+export function reduce(step: Transition, index: number, { asked, arrived }: Pick<Pulling, 'asked' | 'arrived'>): void {
+  const { version } = step.state.fragments[index]!;
+  step.fragment(index, { stage: { kind: 'reducing', asked, arrived, isReduced: false } });
+  const all = weighed(step, arrived);
+  const isOffered = ({ island }: Merged): boolean => entryOf(arrived, island)?.isOffered === true;
+  const lengthOf = (name: string): number =>
+    all.reduce((most, { length = 0, ...each }) => (nameInSum(each) === name ? Math.max(most, length) : most), 0);
+  const offered = addedUp(all.filter(isOffered));
+  const others = addedUp(all.filter((each) => !isOffered(each)));
+  step.effect({
+    kind: 'reduce',
+    fragment: index,
+    version,
+    contributions: [
+      ...offered.map((each) => ({ ...each, length: lengthOf(each.island), isOffered: true })),
+      ...others.map((each) => ({ ...each, length: lengthOf(each.island), isOffered: false })),
+    ],
+  });
+}
+
+/**
+ * Handles the end of a reduction. If it failed, the offered updates are pulled to the coordinator, so that no work is
+ * lost.
+ */
+export function reduced(
+  step: Transition,
+  { fragment: index, version, lost }: Event & { readonly kind: 'reduced' },
+): void {
+  const { stage, version: now } = step.state.fragments[index]!;
+  if (stage.kind !== 'reducing' || version !== now) return;
+  if (lost !== null)
+    return step.fragment(index, { stage: { ...stage, arrived: without(stage.arrived, lost), isReduced: true } });
+  const late = lateOf(step.state.fragments[index]!);
+  const asked = mapFrom(entriesOf(stage.asked).filter(([name]) => !has(late, name)));
+  const arrived = mapFrom(entriesOf(stage.arrived).filter(([, { isOffered }]) => isOffered !== true));
+  const lacking = keysOf(asked).filter((name) => !has(arrived, name) && canHandIn(step.islandOf(name)));
+  const { nowMs, settings } = step;
+  step.fragment(index, {
+    stage: { kind: 'pulling', sinceMs: nowMs, untilMs: nowMs + settings.leaseMs, asked, arrived, open: lacking.length },
+  });
+  for (const name of lacking) step.send(name, { kind: 'pull', fragment: index, version });
+}

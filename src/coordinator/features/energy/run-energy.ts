@@ -1,0 +1,193 @@
+import { z } from 'zod';
+import {
+  drawnWh,
+  estimateEnergy,
+  NO_TOTALS,
+  networkEnergy,
+  SUSTAINABLE_WEB_DESIGN,
+  sumOfTotals,
+} from '../../../energy/accounting/index.ts';
+import type { EnergyTotals } from '../../../protocol/energy.ts';
+import type { Progress } from '../../../protocol/messages.ts';
+import { islandTotals } from '../../core/energy-state.ts';
+import { totalProgress } from '../../core/membership.ts';
+import type { Island } from '../../core/state.ts';
+
+/**
+ * A run's energy use and emissions. Figures come from the islands' energy logs, or else are estimated from CPU seconds
+ * (`assumed`), and include the coordinator and the network. Average and marginal, location-based and market-based
+ * emissions are reported separately and never added.
+ */
+
+const amount = z.number();
+const bySource = z.object({ pv: amount, battery: amount, grid: amount, unallocated: amount });
+const byQuality = z.object({ measured: amount, modelled: amount, assumed: amount });
+
+/**
+ * Energy in Wh, emissions in gCO2e. Each breakdown sums to `totalWh`; estimates count as `unallocated` and `assumed`.
+ */
+const shareFields = {
+  totalWh: amount,
+  /** The part of `totalWh` that no energy log covers. */
+  estimatedWh: amount,
+  computeWh: bySource,
+  qualityWh: byQuality,
+  /** Location-based, with average intensity. */
+  attributionalG: amount,
+  /**
+   * Emissions that would not have occurred without the run, at average intensity. Excludes the network, whose share is
+   * unknown.
+   */
+  counterfactualG: amount,
+  /** Marginal emissions, where a marginal intensity is known. */
+  marginal: z.object({ extraImportWh: amount, g: amount, lostExportG: amount }),
+  market: z.object({ wh: amount, g: amount }),
+  cost: z.array(z.object({ currency: z.string(), wh: amount, amount })),
+  /** Embodied emissions of the hardware, prorated over training time; null if no owner reports them. */
+  embodiedG: amount.nullable(),
+  /** Energy drawn from batteries that will cause grid import later. */
+  storedDebtWh: amount,
+};
+
+export const islandShareSchema = z.object({
+  ...shareFields,
+  /** The time covered by the island's energy log; 0 without one. */
+  coveredS: amount,
+  /** Why its latest report was rejected. */
+  refused: z.string().nullable(),
+});
+export type IslandShare = z.output<typeof islandShareSchema>;
+
+export const runEnergySchema = z.object({
+  ...shareFields,
+  parts: z.object({ islandsWh: amount, coordinatorWh: amount, networkWh: amount }),
+  /** Islands that have trained, those with an energy log, and those that report embodied emissions. */
+  islands: z.int(),
+  withBooks: z.int(),
+  withEmbodied: z.int(),
+});
+export type RunEnergy = z.output<typeof runEnergySchema>;
+
+/** Fallback factors from the run file's `energy` section. */
+export interface Factors {
+  readonly wattsPerCore: number;
+  readonly intensityGPerKWh: number;
+}
+
+export interface Used {
+  readonly islands: Iterable<Worker>;
+  readonly coordinatorCpuS: number;
+  /** Excludes traffic between processes on one machine. */
+  readonly networkBytes: number;
+}
+
+type Worker = Pick<Island, 'progress' | 'past' | 'energy'>;
+
+/** An island's energy use: its energy log, plus an estimate from CPU seconds for work that the log does not cover. */
+export function islandShare(island: Worker, factors: Factors): IslandShare {
+  const books = island.energy === undefined ? NO_TOTALS : islandTotals(island.energy);
+  const estimated = estimateOf(unloggedCpuS(totalProgress(island), books), factors);
+  return {
+    ...shareOf(sumOfTotals(estimated, books)),
+    estimatedWh: drawnWh(estimated),
+    coveredS: books.coveredS,
+    refused: island.energy?.refused?.reason ?? null,
+  };
+}
+
+/** CPU seconds of the work that the energy log does not cover yet. */
+function unloggedCpuS(progress: Progress | null, books: EnergyTotals): number {
+  if (progress === null) return 0;
+  const { computeS, exchangeS, evaluateS, cpuS } = progress;
+  const busyS = computeS + exchangeS + evaluateS;
+  if (books.drawingS === 0) return cpuS;
+  return busyS > books.drawingS ? cpuS * (1 - books.drawingS / busyS) : 0;
+}
+
+/** Estimates energy from CPU seconds, and assumes that all of it came from the grid. */
+function estimateOf(cpuS: number, { wattsPerCore, intensityGPerKWh }: Factors): EnergyTotals {
+  const { energyWh, gCO2e } = estimateEnergy(cpuS, wattsPerCore, intensityGPerKWh);
+  return assumedFromGrid(energyWh, gCO2e);
+}
+
+export const assumedFromGrid = (energyWh: number, gCO2e: number): EnergyTotals =>
+  assumed(energyWh, gCO2e, { ...NO_TOTALS.counterfactual, extraImportWh: energyWh, averageG: gCO2e });
+
+const assumed = (wh: number, g: number, counterfactual: EnergyTotals['counterfactual']): EnergyTotals => ({
+  ...NO_TOTALS,
+  computeWh: { ...NO_TOTALS.computeWh, unallocated: wh },
+  qualityWh: { ...NO_TOTALS.qualityWh, assumed: wh },
+  attributionalG: g,
+  counterfactual,
+});
+
+export function runEnergy(used: Used, factors: Factors): RunEnergy {
+  return withHost(islandsEnergy(used.islands), used, factors);
+}
+
+/** The islands' total, without the coordinator and the network. */
+export interface IslandsEnergy {
+  readonly books: EnergyTotals;
+  /** CPU seconds that no energy log covers. */
+  readonly outsideCpuS: number;
+  readonly storedDebtWh: number;
+  readonly islands: number;
+  readonly withBooks: number;
+  readonly withEmbodied: number;
+}
+
+export function islandsEnergy(all: Iterable<Worker>): IslandsEnergy {
+  let books = NO_TOTALS;
+  let [outsideCpuS, storedDebtWh, islands, withBooks, withEmbodied] = [0, 0, 0, 0, 0];
+  for (const island of all) {
+    const progress = totalProgress(island);
+    const own = island.energy === undefined ? NO_TOTALS : islandTotals(island.energy);
+    outsideCpuS += unloggedCpuS(progress, own);
+    if (own !== NO_TOTALS) {
+      books = sumOfTotals(books, own);
+      storedDebtWh += own.counterfactual.storedDebtWh;
+    }
+    const drawn = drawnWh(own);
+    if ((progress?.tokens ?? 0) === 0 && drawn === 0) continue;
+    islands++;
+    if (drawn > 0) withBooks++;
+    if (own.embodiedG !== null) withEmbodied++;
+  }
+  return { books, outsideCpuS, storedDebtWh, islands, withBooks, withEmbodied };
+}
+
+export function withHost(
+  { books, outsideCpuS, storedDebtWh, ...counts }: IslandsEnergy,
+  { coordinatorCpuS, networkBytes }: Omit<Used, 'islands'>,
+  factors: Factors,
+): RunEnergy {
+  const estimated = estimateOf(outsideCpuS, factors);
+  const coordinator = estimateOf(coordinatorCpuS, factors);
+  const { wh: networkWh } = networkEnergy(networkBytes, SUSTAINABLE_WEB_DESIGN);
+  // Networks draw nearly the same power with or without this traffic, so its counterfactual share is zero.
+  const network = assumed(networkWh, (networkWh / 1000) * factors.intensityGPerKWh, NO_TOTALS.counterfactual);
+  const coordinatorWh = drawnWh(coordinator);
+  return {
+    ...shareOf([estimated, coordinator, network].reduce(sumOfTotals, books)),
+    storedDebtWh,
+    estimatedWh: drawnWh(estimated) + coordinatorWh + networkWh,
+    parts: { islandsWh: drawnWh(books) + drawnWh(estimated), coordinatorWh, networkWh },
+    ...counts,
+  };
+}
+
+function shareOf(all: EnergyTotals) {
+  const { computeWh, qualityWh, attributionalG, counterfactual, marginal, market, cost, embodiedG } = all;
+  return {
+    totalWh: drawnWh(all),
+    computeWh,
+    qualityWh,
+    attributionalG,
+    counterfactualG: counterfactual.averageG,
+    marginal,
+    market,
+    cost,
+    embodiedG,
+    storedDebtWh: counterfactual.storedDebtWh,
+  };
+}

@@ -1,0 +1,94 @@
+import type { OuterSettings } from '../../../outer/settings.ts';
+import { HelioError } from '../../../util/errors.ts';
+import type { Event, Region } from '../../core/events.ts';
+import { reopenLate } from '../../core/late-updates.ts';
+import { aggregateUpdates } from '../../core/merging.ts';
+import { entryOf, valuesOf, withoutEntry } from '../../core/persistent-map.ts';
+import { canHandIn } from '../../core/roster.ts';
+import type { Merged, Pulling } from '../../core/state.ts';
+import type { MergeHooks, Transition } from '../../core/transition.ts';
+import { weighed, without } from '../../core/weights.ts';
+import { followRelays } from '../slow-links/adaptive-compression.ts';
+
+/**
+ * Merge decisions for islands behind relays (`protocol/relay.ts`), which hold their islands' updates. The coordinator
+ * selects and weights the updates as usual. Each relay then returns one average, which enters the merge with their
+ * total weight.
+ */
+export const relayHooks: MergeHooks = {
+  rejoined: askAgain,
+  aggregate: (step, index, stage) =>
+    stage.kind === 'pulling' &&
+    valuesOf(stage.arrived).some(({ relay }) => relay !== undefined) &&
+    askForSums(step, index, stage, weighed(step, stage.arrived)),
+  advance(step, index, stage) {
+    if (stage.kind === 'summing' && stage.isDone && step.mayMerge) aggregateUpdates(step, index, stage);
+  },
+};
+
+/** Requests the relays' sums. @returns whether any relay holds updates of this merge */
+export function askForSums(
+  step: Transition,
+  index: number,
+  { asked, arrived }: Pulling,
+  contributions: readonly Merged[],
+): boolean {
+  const regions = Map.groupBy(
+    contributions.filter(({ relay, weight }) => relay !== undefined && weight > 0),
+    ({ relay }) => relay!,
+  );
+  if (regions.size === 0) return false;
+  const codecs = followRelays(step, index, contributions);
+  const session = `${step.state.fragments[index]!.version}-${Math.floor(step.nowMs)}`;
+  step.fragment(index, { stage: { kind: 'summing', session, isDone: false, asked, arrived } });
+  step.effect({
+    kind: 'sum',
+    fragment: index,
+    session,
+    regions: [...regions].map(
+      ([relay, members]): Region => ({
+        relay,
+        codec: codecs.get(relay),
+        members: members.map(({ island, weight }) => ({ island, weight })),
+      }),
+    ),
+  });
+  return true;
+}
+
+/** Handles the arrival of the relays' sums. Islands whose relay failed are dropped from this merge. */
+export function summed(step: Transition, { fragment, session, lost }: Event & { readonly kind: 'summed' }): void {
+  const stage = step.state.fragments[fragment]?.stage;
+  if (stage?.kind !== 'summing' || stage.session !== session) return;
+  reopenLate(step, fragment, lost);
+  step.fragment(fragment, { stage: { ...stage, arrived: without(stage.arrived, lost), isDone: true } });
+}
+
+/** Drops the relayed update of a reconnected island, so that it is pulled again: its relay may have lost it. */
+export function askAgain(step: Transition, index: number, name: string): void {
+  const { stage } = step.state.fragments[index]!;
+  if (stage.kind !== 'pulling' || entryOf(stage.arrived, name)?.relay === undefined) return;
+  const open = stage.open + (canHandIn(step.islandOf(name)) ? 1 : 0);
+  step.fragment(index, { stage: { ...stage, arrived: withoutEntry(stage.arrived, name), open } });
+}
+
+/**
+ * A relay uploads one average for all its islands. Robust averaging rules need the individual updates, and masks cancel
+ * only in the full sum, so neither works with relays.
+ *
+ * @throws HelioError HELIO-4003 if the run cannot use relays
+ */
+export function requireMean({ averaging, secureAggregation }: OuterSettings): void {
+  if (secureAggregation !== undefined)
+    throw new HelioError(
+      'HELIO-4003',
+      'This run uses secure aggregation, which does not work through a relay: masks cancel only in the sum of all updates.',
+      'Let the islands join the run directly, or host it without secure aggregation.',
+    );
+  if (averaging !== 'mean')
+    throw new HelioError(
+      'HELIO-4003',
+      `This run uses the averaging rule ${averaging}, which needs each island's update, but a relay uploads only their average.`,
+      'Let the islands join the run directly, or host it with `outer.averaging: mean`.',
+    );
+}

@@ -1,0 +1,131 @@
+import { weightInMerge } from '../../../outer/merge.ts';
+import { innerStepsAt } from '../../../outer/settings.ts';
+import { nextClip } from '../../../privacy/differential/clip.ts';
+import { countHiding, MAX_COMPLETE_SITES, MAX_SUM_SITES, type Sum } from '../../../protocol/secure-sum.ts';
+import type { Event } from '../../core/events.ts';
+import { merge } from '../../core/merging.ts';
+import { entriesOf, entryOf, keysOf, valuesOf } from '../../core/persistent-map.ts';
+import type { FragmentState, Island, Pulling, RunState } from '../../core/state.ts';
+import type { MergeHooks, Transition } from '../../core/transition.ts';
+import { discardRound } from '../../core/updates.ts';
+
+/**
+ * Merge decisions for secure aggregation (`privacy/`). All participants are pulled together, because they share
+ * pairwise masks. Before the merge, a committee of them supplies the masks that do not cancel.
+ */
+export const secaggHooks: MergeHooks = {
+  planPull(step, index, plan) {
+    const sum = sumOf(step, index, plan.islands);
+    if (sum === undefined) return plan;
+    // Islands refuse a sum with too few participants. This happens if one disconnects after the first is due.
+    if (sum.sites.length < step.settings.outer.secureAggregation!.minSites) return undefined;
+    return { ...plan, sum, islands: sum.sites.map(({ island }) => step.islandOf(island)) };
+  },
+  aggregate(step, index, stage) {
+    if (stage.kind !== 'pulling' || stage.sum === undefined) return false;
+    endSecurePull(step, index, stage.sum, stage);
+    return true;
+  },
+  advance(step, index, stage) {
+    if (stage.kind === 'unmasking' && step.nowMs >= stage.untilMs)
+      dropSum(step, index, stage, 'too few committee members answered in time');
+  },
+};
+
+/** The participants and session ID of a new secure sum; undefined without secure aggregation. */
+export function sumOf(step: Transition, index: number, islands: readonly Island[]): Sum | undefined {
+  const { outer, tokensPerStep = 1 } = step.settings;
+  if (outer.secureAggregation === undefined) return undefined;
+  const { version, nextStep, runStep } = step.state.fragments[index]!;
+  const steps = Math.max(1, nextStep - runStep) + outer.overlapSteps;
+  return {
+    session: `${version}-${Math.floor(step.nowMs)}`,
+    sites: islands
+      .flatMap(({ name, key, masking }) => (masking === undefined ? [] : [{ island: name, key, ...masking }]))
+      .slice(0, outer.secureAggregation.committee === 'all' ? MAX_COMPLETE_SITES : MAX_SUM_SITES),
+    wholeWeight: islands.reduce(
+      (most, { name }) => Math.max(most, weightInMerge(outer, { island: name, tokens: tokensPerStep * steps, steps })),
+      0,
+    ),
+    ...(outer.differentialPrivacy?.adaptiveClip ? { clipScale: step.state.clipScale ?? 1 } : {}),
+  };
+}
+
+/** Adapts the clipping norm to the share of updates that were within it. */
+export function clipMeasured(step: Transition, { within }: Event & { readonly kind: 'clip-measured' }): void {
+  if (step.settings.outer.differentialPrivacy?.adaptiveClip)
+    step.update({ clipScale: nextClip(step.state.clipScale ?? 1, within) });
+}
+
+/** Asks the committee for the remaining masks. The deadline is one heartbeat timeout, or several for a large sum. */
+export function askForMasks(step: Transition, index: number, sum: Sum, { asked, arrived }: Pulling): void {
+  const { version } = step.state.fragments[index]!;
+  const untilMs = step.nowMs + step.settings.leaseMs * Math.ceil(sum.sites.length / MAX_COMPLETE_SITES);
+  step.fragment(index, { stage: { kind: 'unmasking', sum, asked, arrived, untilMs } });
+  countSum(step, keysOf(asked));
+  step.effect({ kind: 'unmask', fragment: index, version, sum, contributors: contributorsOf(sum, arrived) });
+}
+
+/**
+ * Counts a sum against the privacy budget. With client sampling, the island that took part most often sets the count.
+ */
+function countSum(step: Transition, sites: readonly string[]): void {
+  const { sums = 0 } = step.state;
+  if (step.settings.outer.sampling === undefined) return step.update({ sums: sums + 1 });
+  for (const name of sites) step.island(name, { sums: (step.islandOf(name).sums ?? 0) + 1 });
+  step.update({ sums: sites.reduce((most, name) => Math.max(most, step.islandOf(name).sums!), sums) });
+}
+
+const contributorsOf = ({ sites }: Sum, arrived: Pulling['arrived']) =>
+  sites.flatMap(({ island }, site) => {
+    const contribution = entryOf(arrived, island);
+    return contribution === undefined ? [] : [{ site, round: contribution.round }];
+  });
+
+/**
+ * Marks the rounds of an interrupted unmasking as merged. The sum may have been revealed, and no round may be in two
+ * sums.
+ */
+export function withoutOpened(state: RunState, name: string, merged: readonly number[]): readonly number[] {
+  return merged.map((round, index) => {
+    const { stage } = state.fragments[index]!;
+    return stage.kind === 'unmasking' ? Math.max(round, entryOf(stage.arrived, name)?.round ?? 0) : round;
+  });
+}
+
+/** Starts unmasking. With too few real updates to hide each other, the sum stays masked and the pull is repeated. */
+function endSecurePull(step: Transition, index: number, sum: Sum, stage: Pulling): void {
+  const { outer } = step.settings;
+  const { secureAggregation, sampling, graceS } = outer;
+  const { runStep } = step.state.fragments[index]!;
+  const steps = valuesOf(stage.arrived).map((contribution) => contribution.steps);
+  if (countHiding(steps, innerStepsAt(outer, runStep)) < secureAggregation!.minSites) {
+    const { round } = step.state.fragments[index]!;
+    // Pulled islands block for the grace window and then need time to train; an earlier pull would get the same update.
+    const untilMs = step.nowMs + 1000 * (graceS + (sampling?.deadlineS ?? 0));
+    return step.fragment(index, {
+      stage: { kind: 'open' },
+      ...(round === undefined || sampling?.deadlineS === undefined ? {} : { round: { ...round, untilMs } }),
+    });
+  }
+  askForMasks(step, index, sum, stage);
+}
+
+/** Merges a secure sum whose masks were recovered, or drops it. */
+export function unmasked(step: Transition, { fragment, session, masks }: Event & { readonly kind: 'unmasked' }): void {
+  const { stage } = step.state.fragments[fragment]!;
+  if (stage.kind !== 'unmasking' || stage.sum.session !== session) return;
+  if (masks) merge(step, fragment, stage);
+  else dropSum(step, fragment, stage, 'the shares from a participant or from committee members are inconsistent');
+}
+
+/**
+ * Drops a secure sum and its rounds. The coordinator may have learned the sum anyway, so no round may be uploaded
+ * again.
+ */
+function dropSum(step: Transition, index: number, { arrived }: Unmasking, why: string): void {
+  step.fragment(index, { stage: { kind: 'open' } });
+  for (const [island, { round }] of entriesOf(arrived))
+    discardRound(step, island, index, round, `the secure sum could not be unmasked: ${why}`);
+}
+type Unmasking = FragmentState['stage'] & { readonly kind: 'unmasking' };

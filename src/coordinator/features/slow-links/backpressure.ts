@@ -1,0 +1,81 @@
+import { type OuterSettings, sendsWhole } from '../../../outer/settings.ts';
+import { standing } from '../../../protocol/standing.ts';
+import { releaseEvaluation } from '../../core/evaluation.ts';
+import { leave } from '../../core/membership.ts';
+import { keysOf } from '../../core/persistent-map.ts';
+import type { Island } from '../../core/state.ts';
+import type { Transition } from '../../core/transition.ts';
+
+/**
+ * Backpressure for islands whose downlink is slower than the stream of merges. Their work would be stale, so they stop
+ * training until they catch up. An island that has missed merges reconnects to fetch the latest model. If it falls
+ * behind again, it is paused with exponential backoff, because each retry transfers the whole model.
+ */
+
+/** Maximum number of merges queued for one island. Beyond this, the whole model is smaller than the backlog. */
+const MOST_MERGES = 8;
+/** Work that is one round behind can still be merged, one merge later. */
+const ROUNDS_BEHIND = 2;
+const MIN_BACKOFF_MS = 10 * 60_000;
+const MAX_BACKOFF_MS = 12 * 3_600_000;
+
+const WHY = 'Merges arrive faster than this island can download them';
+const HELP = 'Use a faster link, or raise outer.innerSteps or choose a smaller outer.downCodec in the run file.';
+export const CATCHES_UP = standing('holding', 'thin-downlink', `${WHY}. Training resumes once it has caught up.`);
+
+/** Whether an island's backlog is short enough to send it the current merge. */
+export const keepsUp = ({ settings, state }: Transition, { downlink }: Island): boolean =>
+  downlink?.is !== 'receiving' || state.merges - downlink.sinceMerges < mostMerges(settings.outer);
+
+const mergesUntilHold = ({ fragments }: OuterSettings): number => Math.min(MOST_MERGES, ROUNDS_BEHIND * fragments);
+/** If each broadcast holds the full parameters, a longer queue does not help an island that has stopped training. */
+const mostMerges = (outer: OuterSettings): number => (sendsWhole(outer) ? mergesUntilHold(outer) : MOST_MERGES);
+
+/**
+ * Stops an island that is too far behind. Called before the broadcast, so that the message does not queue behind it.
+ */
+export function holdIfBehind(step: Transition, { name, downlink }: Island): void {
+  if (downlink?.is !== 'receiving' || downlink.holds === true) return;
+  const behind = step.state.merges + 1 - downlink.sinceMerges;
+  if (behind < mergesUntilHold(step.settings.outer)) return;
+  step.island(name, { downlink: { ...downlink, holds: true } });
+  step.send(name, { kind: 'wait' });
+  step.send(name, { kind: 'standing', ...CATCHES_UP });
+}
+
+/** Handles an island that has finished downloading its backlog. @param island its state while it was downloading */
+export function hasReceived(step: Transition, { name, sent, downlink, fellBehind = 0 }: Island): void {
+  if (step.state.fragments.every(({ version }, index) => version === sent[index])) {
+    if (downlink!.holds === true) step.send(name, { kind: 'start' });
+    return;
+  }
+  step.island(name, { fellBehind: fellBehind + 1 });
+  const { quorum } = step.settings.outer;
+  const isNeeded = step.state.islands.training.size <= (quorum === 'all' ? 1 : quorum);
+  if (fellBehind === 0 || isNeeded) return forceReconnect(step, name);
+  const { nowMs } = step;
+  const triedMs = nowMs - downlink!.sinceMs;
+  const backoffMs = Math.min(MAX_BACKOFF_MS, 2 ** (fellBehind - 1) * Math.max(MIN_BACKOFF_MS, 4 * triedMs));
+  const what = `${WHY}. It pauses for ${Math.round(backoffMs / 60_000)} min and then retries. ${HELP}`;
+  const told = standing('away', 'thin-downlink', what);
+  const rest = { sinceMs: nowMs, untilMs: nowMs + backoffMs, connected: true, isOrdered: true } as const;
+  // Keeping `downlink` excludes the island from broadcasts and pulls.
+  step.island(name, { status: 'away', told, rest, downlink });
+  releaseEvaluation(step, name);
+  step.send(name, { kind: 'wait' });
+  step.send(name, { kind: 'standing', ...told });
+  step.record({ kind: 'island', island: name, status: 'away', reason: what });
+}
+
+/** Ends backoff pauses that have expired, or all of them if the run is below quorum. */
+export function endRests(step: Transition): void {
+  for (const name of keysOf(step.state.islands.away)) {
+    const { isOrdered, connected, untilMs } = step.islandOf(name).rest!;
+    if (isOrdered && connected && (step.nowMs >= untilMs || step.state.phase === 'paused')) forceReconnect(step, name);
+  }
+}
+
+function forceReconnect(step: Transition, name: string): void {
+  leave(step, name, 'reconnects to fetch the latest model', 'connected-again');
+  step.effect({ kind: 'disconnect', island: name });
+}

@@ -1,0 +1,103 @@
+import type { OuterSettings } from '../../../outer/settings.ts';
+import type { Delivery } from '../../core/download-time.ts';
+import type { Downlink, Event } from '../../core/events.ts';
+import { askLate, lateOf, mayBeLate, mayComeLate } from '../../core/late-updates.ts';
+import { has } from '../../core/persistent-map.ts';
+import { islandOf } from '../../core/roster.ts';
+import { training } from '../../core/schedule.ts';
+import type { Island, Roster } from '../../core/state.ts';
+import type { Transition } from '../../core/transition.ts';
+import { thriftyCodecs } from './adaptive-compression.ts';
+import { hasReceived, holdIfBehind } from './backpressure.ts';
+
+/**
+ * Detects islands that download merges much more slowly than the others, so that merges do not wait for them. Any
+ * message would queue behind their download, so they are pulled only after it, for a late update.
+ */
+
+/**
+ * An island is slow if its download takes this multiple of the median, plus a fixed margin. The factor is large because
+ * islands share a saturated host link unevenly, and an excluded island would need the whole model again over that link.
+ */
+const SLOW_FACTOR = 10;
+const SLOW_FACTOR_WHEN_DUE = 3;
+const MARGIN_MS = 10_000;
+/**
+ * Hysteresis: a slow island stays slow until it is below this share of the threshold, as sending it less makes it look
+ * faster.
+ */
+const RECOVERY_SHARE = 0.5;
+
+/**
+ * Whether to detect slow downlinks. Asynchronous and sampled merges never wait for them, and secure aggregation needs
+ * every participant.
+ */
+export const mayBeSlow = ({ pull, sampling, secureAggregation }: OuterSettings): boolean =>
+  pull === 'present' && sampling === undefined && secureAggregation === undefined;
+
+/**
+ * Classifies downlinks relative to the median, since a large model may take minutes for every island.
+ *
+ * @param areDue whether most islands have finished their round; by then, every normal download is complete
+ */
+export function downlinksOf(
+  deliveries: readonly Delivery[],
+  wasSlow: (island: string) => boolean = () => false,
+  areDue = false,
+): ReadonlyMap<string, Downlink> {
+  const needMs = deliveries.map(({ receivingMs, mergeMs }) => Math.max(receivingMs, mergeMs)).sort((a, b) => a - b);
+  const usualMs = needMs[Math.floor((needMs.length - 1) / 2)] ?? 0;
+  const slowMs = MARGIN_MS + (areDue ? SLOW_FACTOR_WHEN_DUE : SLOW_FACTOR) * usualMs;
+  return new Map(
+    deliveries.map(({ island, receivingMs, mergeMs }) => {
+      const isSlow = Math.max(receivingMs, mergeMs) > (wasSlow(island) ? RECOVERY_SHARE : 1) * slowMs;
+      return [island, !isSlow ? 'usual' : receivingMs > 0 ? 'receiving' : 'slow'];
+    }),
+  );
+}
+
+/** Events for the training islands whose downlink class has changed. */
+export function downlinkNews(islands: Roster, deliveries: readonly Delivery[]): readonly Event[] {
+  const before = (island: string): Downlink => downlinkOf(islandOf(islands, island) ?? {});
+  const areDue = islands.tallies.some(({ due }) => 2 * due.size > islands.training.size);
+  return [...downlinksOf(deliveries, (island) => before(island) !== 'usual', areDue)].flatMap(([island, is]) =>
+    islandOf(islands, island)?.status === 'training' && before(island) !== is ? [{ kind: 'downlink', island, is }] : [],
+  );
+}
+
+export const downlinkOf = ({ downlink }: Pick<Island, 'downlink'>): Downlink => downlink?.is ?? 'usual';
+
+export function downlinkIs(step: Transition, { island: name, is }: Event & { readonly kind: 'downlink' }): void {
+  const island = step.islandOf(name);
+  const was = downlinkOf(island);
+  if (is === was || island.status !== 'training') return;
+  step.island(name, {
+    downlink: is === 'usual' ? undefined : { is, sinceMerges: step.state.merges, sinceMs: step.nowMs },
+  });
+  if (was === 'receiving') hasReceived(step, island);
+  const hasChanged = (was === 'usual' || is === 'usual') && step.islandOf(name).status === 'training';
+  if (hasChanged) step.record({ kind: 'downlink', island: name, isSlow: is !== 'usual' });
+}
+
+/**
+ * Requests late updates from the islands that were downloading during this pull, before the broadcast overwrites their
+ * work. Stops the islands that are further behind.
+ *
+ * @param asked the islands that were pulled for this merge
+ */
+export function askSlow(step: Transition, index: number, asked: ReadonlySet<string>): void {
+  if (!mayBeSlow(step.settings.outer)) return;
+  const islands = training(step.state);
+  for (const island of islands) holdIfBehind(step, island);
+  if (!mayBeLate(step.settings.outer)) return;
+  const late = lateOf(step.state.fragments[index]!);
+  const [codec] = thriftyCodecs(step.settings).thriftyCodecs ?? [];
+  for (const { name, downlink, thin, upBitsPerS } of islands) {
+    if (downlink?.is !== 'slow' || has(late, name) || asked.has(name)) continue;
+    if (mayComeLate(step.settings) || thin?.codec !== undefined) askLate(step, index, [name]);
+    // Only a difference can be merged late, not full parameters. An island with a measured uplink supports such a
+    // codec.
+    else if (codec !== undefined && upBitsPerS !== undefined)
+      askLate(step, index, [name], { codec, merges: 1, upBitsPerS });
+  }
+}

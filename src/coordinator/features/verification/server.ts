@@ -1,0 +1,123 @@
+import { mostInnerSteps } from '../../../outer/settings.ts';
+import type { Transfer } from '../../../protocol/frame.ts';
+import { islandOf } from '../../core/roster.ts';
+import type { FeatureContext } from '../../server/context.ts';
+import type { ServerFeature } from '../../server/feature.ts';
+import type { Peer } from '../../server/peer.ts';
+import type { Shown } from '../../server/work-checks.ts';
+
+/** Maximum size of a verified round, as a multiple of the inner steps. Matches the maximum speedup in `claims.ts`. */
+export const MOST_ROUNDS = 64;
+
+/** Passes a sample of untrusted islands' updates to the host's `WorkChecks`, which recomputes them. */
+export function verificationFeature({ options, state, take }: FeatureContext): ServerFeature {
+  const { checks, aggregation, job, settings } = options;
+  const requests = new AskedMoments(aggregation.fragments.reduce((sum, { elements }) => sum + elements, 0));
+  return {
+    uploads: {
+      moments: {
+        maxBytes: () => requests.mostBytes,
+        accepts: (peer) => requests.begins(peer),
+        receive: (_peer, island, _header, transfer) => requests.take(island, transfer),
+      },
+    },
+    welcome: (message, _, { invitation }) => (checks?.isChecked(invitation) ? { ...message, checked: true } : message),
+    inspectUpdate(peer, island, { fragment, version, round, steps, tokens, form, codec, work }, { payload, hash }) {
+      // A newly joined island is pulled with the others, but has no steps to verify.
+      if (checks === undefined || steps === 0) return undefined;
+      const { invitation, shard } = islandOf(state().islands, island)!;
+      if (!checks.isChecked(invitation)) return undefined;
+      // An honest island on another version may compute different values.
+      if (work === undefined || peer.isOtherVersion)
+        return "its work is verified by recomputation, which requires the host's version of Heliotrope";
+      // A coarser codec could hide false work.
+      if (codec !== settings.outer.upCodec)
+        return `its work is verified, which requires the codec ${settings.outer.upCodec}, not ${codec}`;
+      const maxSteps = MOST_ROUNDS * mostInnerSteps(settings.outer);
+      if (steps > maxSteps)
+        return `its work is verified, which allows at most ${maxSteps} steps per round, not ${steps}`;
+      if (!checks.picks({ key: peer.key, tokens }, invitation) || form === 'masked') return undefined;
+      // The original buffer is transferred to the aggregation thread.
+      const update = { form, codec, payload: payload.slice() };
+      return () =>
+        checks.check({
+          island,
+          key: peer.key,
+          device: peer.machine?.device,
+          shard: { index: shard % job.islands, count: job.islands },
+          // The merge is still pending, so the fragment is the island's starting point.
+          parameters: aggregation.whole(fragment),
+          version,
+          runStep: state().fragments[fragment]!.runStep,
+          round,
+          steps,
+          tokens,
+          update,
+          hash,
+          work,
+          moments: () => requests.ask(peer, island, work.moments),
+          refute: (reason) => take({ kind: 'offended', island, reason, bans: true }),
+        });
+    },
+    onIslandLeft: (island) => requests.forget(island),
+  };
+}
+
+/**
+ * Timeout for the optimizer state, which queues behind other uploads: a fixed time, plus the transfer at this
+ * bandwidth.
+ */
+const ANSWER_TIMEOUT_MS = 120_000;
+const BITS_PER_S = 4e6;
+/** Size limit of the optimizer state: two float32 moments per parameter, plus metadata. */
+const BYTES_PER_ELEMENT = 8;
+const METADATA_BYTES = 4_096;
+
+/** Pending requests for islands' optimizer state. Unrequested uploads are ignored. */
+export class AskedMoments {
+  readonly #mostBytes: number;
+  /** By island and hash: on a slow link, a new request can precede the previous answer. */
+  readonly #asked = new Map<string, Map<string, (shown: Shown) => void>>();
+
+  /** @param elements the number of trained parameters */
+  constructor(elements: number) {
+    this.#mostBytes = BYTES_PER_ELEMENT * elements + METADATA_BYTES;
+  }
+
+  ask(peer: Peer, island: string, hash: string): Promise<Shown> {
+    if (peer.socket.readyState !== peer.socket.OPEN) return Promise.resolve('cut-off');
+    const { promise, resolve } = Promise.withResolvers<Shown>();
+    const asked = this.#asked.get(island) ?? new Map<string, (shown: Shown) => void>();
+    this.#asked.set(island, asked);
+    const mostMs = ANSWER_TIMEOUT_MS + (8_000 * this.#mostBytes) / BITS_PER_S;
+    const timer = setTimeout(() => answer('not-shown'), mostMs).unref();
+    const answer = (shown: Shown): void => {
+      clearTimeout(timer);
+      asked.delete(hash);
+      resolve(shown);
+    };
+    asked.get(hash)?.('not-shown');
+    asked.set(hash, answer);
+    peer.channel.send({ kind: 'show-moments', hash });
+    return promise;
+  }
+
+  /** Whether to buffer an upload from this peer. */
+  begins({ name }: Peer): boolean {
+    return name !== undefined && (this.#asked.get(name)?.size ?? 0) > 0;
+  }
+
+  get mostBytes(): number {
+    return this.#mostBytes;
+  }
+
+  take(island: string, { hash, payload }: Transfer): void {
+    this.#asked.get(island)?.get(hash)?.(payload);
+  }
+
+  /** Fails the pending requests of a disconnected island. */
+  forget(island: string): void {
+    for (const answer of [...(this.#asked.get(island)?.values() ?? [])]) answer('cut-off');
+    this.#asked.delete(island);
+  }
+}

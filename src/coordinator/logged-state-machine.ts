@@ -1,0 +1,159 @@
+import type { Effect, Event } from './core/events.ts';
+import { deadlineMs } from './core/merging.ts';
+import { waitsThatEnd } from './core/pull.ts';
+import type { RunState } from './core/state.ts';
+import { isOver, trainedMsOf } from './core/state.ts';
+import type { ServerOptions } from './server/options.ts';
+import { react } from './state-machine.ts';
+
+type Share = (Event & { readonly kind: 'arriving' })['shares'][number];
+type Options = Pick<ServerOptions, 'settings' | 'state' | 'store' | 'nowMs'>;
+
+export interface Outcome {
+  readonly effects: readonly Effect[];
+  readonly state: RunState;
+  /** The event's sequence number in the log; 0 if it was not logged. */
+  readonly seq: number;
+}
+
+interface Latest {
+  readonly progress?: Event;
+  readonly standing?: Event;
+  readonly energy?: Event;
+}
+
+const TICK_MS = 250;
+
+/**
+ * Holds the run's state, feeds events and ticks to the pure state machine, and logs the events that change the state.
+ */
+export class StateMachine {
+  readonly #options: Options;
+  readonly #perform: (outcome: Outcome) => void;
+  readonly #fail: (error: unknown) => void;
+  readonly #arriving: (fragment: number) => readonly Share[];
+  readonly #ticker: NodeJS.Timeout;
+  #deadline: NodeJS.Timeout | undefined;
+  #state: RunState;
+  #suspended = false;
+  #stopped = false;
+  /** The latest progress, status and energy event per island. They trigger no decision, so they are logged lazily. */
+  readonly #latest = new Map<string, Latest>();
+
+  constructor(
+    options: Options,
+    handlers: {
+      readonly perform: (outcome: Outcome) => void;
+      readonly failed: (error: unknown) => void;
+      /** Called before each regular tick. */
+      readonly beforeTick: () => void;
+      /** The progress of the uploads in flight for a fragment. */
+      readonly arriving: (fragment: number) => readonly Share[];
+    },
+  ) {
+    this.#options = options;
+    this.#state = options.state;
+    this.#perform = handlers.perform;
+    this.#fail = handlers.failed;
+    this.#arriving = handlers.arriving;
+    const tick = (): void => {
+      if (this.#stopped) return;
+      handlers.beforeTick();
+      this.#tick();
+      options.store.flush().catch(handlers.failed);
+    };
+    // After a stall, timers fire before I/O. `setImmediate` lets pending messages be read before timeouts are checked.
+    this.#ticker = setInterval(() => setImmediate(tick), TICK_MS);
+  }
+
+  get state(): RunState {
+    return this.#state;
+  }
+
+  get suspended(): boolean {
+    return this.#suspended;
+  }
+
+  /** Ignores all further events. */
+  suspend(): void {
+    this.#suspended = true;
+  }
+
+  /** Stops the timers. */
+  stop(): void {
+    this.#stopped = true;
+    clearInterval(this.#ticker);
+    clearTimeout(this.#deadline);
+  }
+
+  take(event: Event): void {
+    const isLate = isOver(this.#state.phase) && event.kind !== 'recovered' && event.kind !== 'energy';
+    if (this.#suspended || isLate) return;
+    const { settings, nowMs } = this.#options;
+    const now = nowMs();
+    try {
+      const { state, effects } = react(settings, this.#state, event, now);
+      const changed = state !== this.#state;
+      this.#state = state;
+      const seq = changed || effects.length > 0 ? this.#log(now, event, effects.length > 0) : 0;
+      this.#perform({ effects, state, seq });
+      // Other fragments may be ready for their merge as well.
+      if (effects.some((effect) => effect.kind === 'merge')) this.take({ kind: 'tick' });
+      else if (changed) this.#scheduleDeadline(now);
+    } catch (error) {
+      this.#fail(error);
+    }
+  }
+
+  /** Logs the deferred events of the given islands, or of all. */
+  logProgress(now: number, islands: Iterable<string> = this.#latest.keys()): void {
+    for (const island of islands) {
+      const { progress, standing, energy } = this.#latest.get(island) ?? {};
+      for (const event of [progress, standing, energy]) if (event !== undefined) this.#options.store.append(now, event);
+      this.#latest.delete(island);
+    }
+  }
+
+  #tick(): void {
+    for (const fragment of waitsThatEnd(this.#state, this.#options.nowMs())) {
+      const shares = this.#arriving(fragment);
+      if (shares.length > 0) this.take({ kind: 'arriving', fragment, shares });
+    }
+    this.take({ kind: 'tick' });
+  }
+
+  /** Schedules an extra tick for a deadline that falls before the next regular one. */
+  #scheduleDeadline(now: number): void {
+    clearTimeout(this.#deadline);
+    const waitMs = (deadlineMs(this.#options.settings, this.#state) ?? Number.POSITIVE_INFINITY) - now;
+    if (waitMs < TICK_MS) this.#deadline = setTimeout(() => setImmediate(() => this.#tick()), Math.max(1, waitMs));
+  }
+
+  /**
+   * Logs an event. One that decided nothing is deferred until its island joins, leaves or saves, or until the next
+   * merge.
+   */
+  #log(now: number, event: Event, decided: boolean): number {
+    if (event.kind === 'progress' || event.kind === 'energy' || (event.kind === 'standing' && !decided)) {
+      this.#latest.set(event.island, { ...this.#latest.get(event.island), [event.kind]: event });
+      return 0;
+    }
+    if (event.kind === 'left' || event.kind === 'joined' || event.kind === 'standing' || event.kind === 'saved')
+      this.logProgress(now, [event.island]);
+    return this.#options.store.append(now, event);
+  }
+}
+
+/** Saves a snapshot on shutdown, so that the next coordinator, possibly another version, has nothing to replay. */
+export async function saveState(options: ServerOptions, machine: StateMachine): Promise<void> {
+  const { store, aggregation, onSave, nowMs } = options;
+  const now = nowMs();
+  const { state } = machine;
+  const versions = await aggregation.steps();
+  // If a merge could not be committed, the state is ahead of the tensors and only the log is reliable.
+  if (state.fragments.some(({ version }, fragment) => version !== versions[fragment])) return;
+  const blobs = await onSave();
+  machine.logProgress(now);
+  const trainingSinceMs = state.trainingSinceMs === null ? null : now;
+  await store.saveSuspended({ state: { ...state, trainedMs: trainedMsOf(state, now), trainingSinceMs }, blobs });
+}

@@ -1,0 +1,32 @@
+import { butterflyFeature } from './features/butterfly/server.ts';
+import { type EnergyFeature, energyFeature } from './features/energy/server.ts';
+import { relayFeature } from './features/relay/server.ts';
+import type { Relays } from './features/relay/server-connections.ts';
+import { secaggFeature } from './features/secagg/server.ts';
+import { slowLinksFeature } from './features/slow-links/server.ts';
+import { verificationFeature } from './features/verification/server.ts';
+import type { FeatureContext } from './server/context.ts';
+import type { ServerFeature } from './server/feature.ts';
+
+export interface ServerFeatures {
+  readonly all: readonly ServerFeature[];
+  /** The features that the run's status reports on. */
+  readonly relays: Relays;
+  readonly energy: EnergyFeature;
+}
+
+/** The table through which the server dispatches messages, uploads and effects. Register a new feature here. */
+export function createServerFeatures(context: FeatureContext): ServerFeatures {
+  const relay = relayFeature(context);
+  const energy = energyFeature(context);
+  const all = [
+    secaggFeature(context),
+    butterflyFeature(context),
+    // Before slow links, which reads the link reports that this feature stores.
+    relay,
+    slowLinksFeature(context),
+    verificationFeature(context),
+    energy,
+  ];
+  return { all, relays: relay.relays, energy };
+}

@@ -1,0 +1,27 @@
+import type { Event, RunRecord } from '../core/events.ts';
+import type { RunState } from '../core/state.ts';
+import type { EffectExecutor } from './effect-executor.ts';
+import type { ServerOptions } from './options.ts';
+import type { Peer } from './peer.ts';
+import type { Peers } from './peers.ts';
+import type { Receipts } from './receipts.ts';
+import type { UpdateReceiver } from './update-receiver.ts';
+
+/** The parts of a `RunServer` that features may use. */
+export interface FeatureContext {
+  readonly options: ServerOptions;
+  readonly peers: Peers;
+  readonly receipts: Receipts;
+  readonly effects: EffectExecutor;
+  readonly updates: UpdateReceiver;
+  readonly state: () => RunState;
+  /** Feeds an event to the state machine. */
+  readonly take: (event: Event) => void;
+  readonly peer: (island: string) => Peer | undefined;
+  /** Adds a record to the run's history. */
+  readonly record: (record: RunRecord) => void;
+  /** Sends a peer the error, and closes its connection. */
+  readonly refuse: (peer: Peer, error: unknown) => void;
+  /** Lifts the limits on unauthenticated connections from a peer. */
+  readonly letIn: (peer: Peer) => void;
+}

@@ -1,0 +1,90 @@
+import type { Content, Packed, Transfer } from '../../protocol/frame.ts';
+import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
+import type { MergeResult } from '../aggregation/worker-aggregation.ts';
+import type { Effect, RunRecord } from '../core/events.ts';
+import type { Island } from '../core/state.ts';
+import type { Peer } from './peer.ts';
+
+type Kind<Union, K> = Union & { readonly kind: K };
+
+/** The header of an uploaded update. */
+export type UpdateHeader = Kind<Content, 'contribution'>;
+
+/** Receives one kind of binary upload. */
+export interface UploadHandler<Header> {
+  maxBytes(header: Header): number;
+  /** Whether to buffer an upload that is starting. Otherwise it is skipped. */
+  accepts(peer: Peer, header: Header): boolean;
+  receive(peer: Peer, island: string, header: Header, transfer: Transfer): Promise<void> | void;
+}
+
+/** Sends a payload by another route. @returns false if this peer needs the regular transfer */
+export type AlternativeRoute = (peer: Peer) => boolean;
+
+/**
+ * The I/O side of an optional feature. `server-features.ts` lists the features; `server/` imports none of them. Where a
+ * hook returns a value, the first feature that returns one is used.
+ */
+export interface ServerFeature {
+  /** Handlers for islands' messages. They run before the server's own; an error refuses the connection. */
+  readonly messages?: {
+    readonly [K in IslandMessage['kind']]?: (peer: Peer, island: string, message: Kind<IslandMessage, K>) => unknown;
+  };
+  readonly uploads?: { readonly [K in Content['kind']]?: UploadHandler<Kind<Content, K>> };
+  /** Handlers for the feature's own effects. Later effects wait for a returned promise. */
+  readonly effects?: { readonly [K in Effect['kind']]?: (effect: Kind<Effect, K>) => Promise<void> | void };
+
+  /** Handles a message from a peer that need not be an island. @returns whether it did */
+  intercept?(peer: Peer, message: IslandMessage): boolean;
+  /** Whether a peer that is not an island may upload. */
+  owns?(peer: Peer): boolean;
+  /** Extends the welcome message. */
+  welcome?(
+    message: Kind<CoordinatorMessage, 'welcome'>,
+    peer: Peer,
+    island: Island,
+  ): Kind<CoordinatorMessage, 'welcome'>;
+
+  /** Sees an update before it is stored. @returns a reason to reject it, or a function to call once it is accepted */
+  inspectUpdate?(
+    peer: Peer,
+    island: string,
+    header: UpdateHeader,
+    transfer: Transfer,
+  ): string | (() => void) | undefined;
+  /** Stores a masked update. @returns false if it is obsolete */
+  storeMasked?(island: string, header: UpdateHeader, transfer: Transfer): Promise<boolean>;
+  /** Computes a merge in place of the plain weighted average. */
+  merge?(effect: Kind<Effect, 'merge'>): Promise<MergeResult> | undefined;
+  /** Prepares another route for a merge result. */
+  routeResult?(effect: Kind<Effect, 'merge'>, packed: Packed): Promise<AlternativeRoute | undefined>;
+  /** Prepares another route for a full fragment. */
+  routeFragment?(peer: Peer, packed: Packed, fragment: number, version: number): Promise<AlternativeRoute | undefined>;
+  /** Replaces any transfer to a peer. @returns whether it did */
+  send?(peer: Peer, packed: Packed): boolean;
+  /** A payload that a peer may request by hash. */
+  payloadOf?(hash: string): Packed | undefined;
+
+  /** A merge is committed, and about to be broadcast. */
+  onMerged?(packed: Packed, result: MergeResult): void;
+  onAdmitted?(peer: Peer): void;
+  onIslandLeft?(island: string): void;
+  onSocketClosed?(peer: Peer): void;
+  onRecord?(record: RunRecord): void;
+  onRunEnded?(effect: Kind<Effect, 'end'>): void;
+  /** Called four times a second. */
+  tick?(): void;
+  close?(): void;
+}
+
+/** The first result of `call` that is not undefined. */
+export function firstFeatureResult<T>(
+  features: readonly ServerFeature[],
+  call: (feature: ServerFeature) => T | undefined,
+): T | undefined {
+  for (const feature of features) {
+    const result = call(feature);
+    if (result !== undefined) return result;
+  }
+  return undefined;
+}

@@ -1,0 +1,212 @@
+import type { Content, Transfer } from '../../protocol/frame.ts';
+import { isSignedBy, updateText } from '../../protocol/identity.ts';
+import { workText } from '../../protocol/work.ts';
+import { HelioError } from '../../util/errors.ts';
+import { isConsistent, mostLength } from '../core/claims.ts';
+import type { Event } from '../core/events.ts';
+import { lateOf } from '../core/late-updates.ts';
+import { has } from '../core/persistent-map.ts';
+import { islandOf } from '../core/roster.ts';
+import { isAwaited, mayCome } from '../core/schedule.ts';
+import type { RunSettings, RunState } from '../core/state.ts';
+import type { EffectExecutor } from './effect-executor.ts';
+import { faultOf } from './fault.ts';
+import { firstFeatureResult, type ServerFeature, type UpdateHeader, type UploadHandler } from './feature.ts';
+import type { ServerOptions } from './options.ts';
+import type { Peer } from './peer.ts';
+import type { Receipts } from './receipts.ts';
+
+/** Concurrent uploads per island and fragment: a late update, and the currently requested one behind it. */
+const MAX_CONCURRENT_UPLOADS = 2;
+
+/** The metadata that an island reports with an update. */
+type Claimed = Pick<UpdateHeader, 'fragment' | 'version' | 'round' | 'steps' | 'tokens'>;
+
+export interface UpdateReceiverContext {
+  features(): readonly ServerFeature[];
+  state(): RunState;
+  /** Reports an update as received or rejected. */
+  take(peer: Peer, event: Event & { readonly kind: 'contributed' | 'left-out' }): void;
+}
+
+/** Accepts updates that are signed and were requested. No other upload may use memory. */
+export class UpdateReceiver {
+  readonly #options: ServerOptions;
+  readonly #effects: EffectExecutor;
+  readonly #receipts: Receipts;
+  readonly #context: UpdateReceiverContext;
+
+  constructor(options: ServerOptions, effects: EffectExecutor, receipts: Receipts, context: UpdateReceiverContext) {
+    this.#receipts = receipts;
+    this.#options = options;
+    this.#effects = effects;
+    this.#context = context;
+  }
+
+  /** The size limit of an upload in bytes. @throws HelioError HELIO-4004 for an unexpected kind or fragment */
+  maxBytes(content: Content): number {
+    if (content.kind !== 'contribution') return this.#handlerOf(content).maxBytes(content);
+    const limit = this.#options.aggregation.mostBytes[content.fragment];
+    if (limit === undefined) throw unexpected(`An island sent an update to the unknown fragment ${content.fragment}.`);
+    return limit;
+  }
+
+  /**
+   * Whether to buffer an upload that is starting. An unrequested upload may just be late, so it is skipped without
+   * penalty.
+   */
+  accepts(peer: Peer, content: Content): boolean {
+    if (content.kind !== 'contribution') return this.#handlerOf(content).accepts(peer, content);
+    if (peer.name === undefined) return false;
+    const begun = peer.begun.get(content.fragment) ?? 0;
+    if (begun >= MAX_CONCURRENT_UPLOADS) return false;
+    if (!mayCome(this.#options.settings, this.#context.state(), { ...content, island: peer.name })) return false;
+    peer.begun.set(content.fragment, begun + 1);
+    return true;
+  }
+
+  /**
+   * Handles a complete upload.
+   *
+   * @throws HelioError HELIO-4004 if it is malformed, HELIO-4008 if its signature is wrong or its values are not finite
+   */
+  async receive(peer: Peer, island: string, transfer: Transfer): Promise<void> {
+    const { content, hash } = transfer;
+    if (content.kind !== 'contribution') return this.#handlerOf(content).receive(peer, island, content, transfer);
+    const { fragment } = content;
+    const isSecure = this.#options.settings.outer.secureAggregation !== undefined;
+    try {
+      // A run with secure aggregation never reads or stores an unmasked update.
+      if (isSecure !== (content.form === 'masked'))
+        throw unexpected(
+          `An update arrived ${isSecure ? 'unmasked in a run with' : 'masked in a run without'} secure aggregation.`,
+        );
+      const { work } = content;
+      const signed = await Promise.all([
+        isSignedBy(peer.key, updateText(this.#options.run, content, hash), content.signature),
+        work === undefined || isSignedBy(peer.key, workText(hash, work), work.signature),
+      ]);
+      if (signed.includes(false)) throw notSigned();
+      await this.#exclusively(peer, fragment, () => this.#store(peer, island, content, transfer));
+    } finally {
+      peer.begun.set(fragment, peer.begun.get(fragment)! - 1);
+    }
+  }
+
+  /**
+   * Handles an update whose payload stays elsewhere. It is validated like an upload, but its norm is as reported.
+   *
+   * @param isWanted called after validation; false drops the update
+   * @throws HelioError HELIO-4008 if its signature is wrong
+   */
+  async receiveNotice(
+    peer: Peer,
+    island: string,
+    update: Claimed & Pick<UpdateHeader, 'form' | 'codec'>,
+    { length, hash, signature }: { readonly length: number; readonly hash: string; readonly signature: string },
+    where: { readonly relay: string } | { readonly isOffered: true },
+    isWanted: () => boolean = () => true,
+  ): Promise<void> {
+    const { fragment, version, round, steps, tokens, form, codec } = update;
+    if (!this.#isAwaited(island, update)) return;
+    if (!(await isSignedBy(peer.key, updateText(this.#options.run, update, hash), signature))) throw notSigned();
+    await this.#exclusively(peer, fragment, async () => {
+      const limit = await this.#normLimit(peer, island, update);
+      if (limit === undefined) return;
+      const event = { island, fragment, version, round, steps, tokens, length } as const;
+      if (length > limit)
+        return this.#context.take(peer, { kind: 'left-out', ...event, reason: normTooLarge(length, limit) });
+      if (!isWanted()) return;
+      const claimed = { steps, tokens, form, codec };
+      this.#receipts.handedIn(fragment, island, { key: peer.key, version, round, claimed, hash, signature });
+      this.#context.take(peer, { kind: 'contributed', ...event, ...where });
+    });
+  }
+
+  #handlerOf({ kind }: Content): UploadHandler<Content> {
+    const handler = firstFeatureResult(this.#context.features(), ({ uploads }) => uploads?.[kind]);
+    if (handler === undefined) throw unexpected(`An island sent a transfer of kind ${kind}.`);
+    return handler as UploadHandler<Content>;
+  }
+
+  /** Processes one update per peer and fragment at a time, and drops duplicates that arrive meanwhile. */
+  async #exclusively(peer: Peer, fragment: number, work: () => Promise<void>): Promise<void> {
+    if (peer.taking.has(fragment)) return;
+    peer.taking.add(fragment);
+    await work().finally(() => peer.taking.delete(fragment));
+  }
+
+  #isAwaited(island: string, { fragment, version, round }: Claimed): boolean {
+    return isAwaited(this.#options.settings, this.#context.state(), { island, fragment, version, round });
+  }
+
+  /** The norm bound for an update; undefined if the update is not awaited, or was rejected for its token count. */
+  async #normLimit(peer: Peer, island: string, update: Claimed): Promise<number | undefined> {
+    const { settings, nowMs } = this.#options;
+    if (!this.#isAwaited(island, update)) return undefined;
+    // A late update may belong to the next merge, so it must not enter the one that is being computed.
+    while (this.#effects.busy) await this.#effects.settled();
+    if (!this.#isAwaited(island, update)) return undefined;
+    const { fragment, round, steps, tokens } = update;
+    const claim = { claimedSteps: steps, claimedTokens: tokens };
+    if (!isConsistent(settings, claim)) {
+      const reason = tooManyTokens(settings, update);
+      this.#context.take(peer, { kind: 'left-out', island, fragment, round, steps, reason });
+      return undefined;
+    }
+    const { fragments, islands } = this.#context.state();
+    return mostLength(settings, fragments[fragment]!, islandOf(islands, island)!.paces[fragment]!, claim, nowMs());
+  }
+
+  /** Passes an update to the aggregation thread, and reports it to the state machine. */
+  async #store(peer: Peer, island: string, content: UpdateHeader, transfer: Transfer): Promise<void> {
+    const { payload, hash } = transfer;
+    const { fragment, version, round, steps, tokens, form, codec, signature } = content;
+    const { aggregation } = this.#options;
+    const limit = await this.#normLimit(peer, island, content);
+    if (limit === undefined) return;
+    const reject = (reason: string, length?: number): void =>
+      this.#context.take(peer, { kind: 'left-out', island, fragment, round, steps, reason, length });
+    const before = this.#context.state().fragments[fragment]!.version;
+    const features = this.#context.features();
+    const verdict = firstFeatureResult(features, (feature) => feature.inspectUpdate?.(peer, island, content, transfer));
+    if (typeof verdict === 'string') return reject(verdict);
+    let length: number | undefined;
+    try {
+      if (form === 'masked') {
+        if (!(await firstFeatureResult(features, (feature) => feature.storeMasked?.(island, content, transfer))))
+          return;
+      } else {
+        const measured = await aggregation.contribute(fragment, island, { form, codec, payload }, limit);
+        if (!measured.kept) return reject(normTooLarge(measured.length, limit), measured.length);
+        ({ length } = measured);
+      }
+    } catch (error) {
+      // A full disk on the coordinator is not the island's fault, and the other updates can still be merged.
+      if (faultOf(error) === 'disk') return reject(`the coordinator could not store it: ${(error as HelioError).what}`);
+      throw error;
+    }
+    // A merge that was decided meanwhile has dropped all buffered updates except late ones. The island will be pulled
+    // again.
+    const now = this.#context.state().fragments[fragment]!;
+    if (now.version !== before && !has(lateOf(now), island)) return;
+    const claimed = { steps, tokens, form, codec };
+    this.#receipts.handedIn(fragment, island, { key: peer.key, version, round, claimed, hash, signature });
+    verdict?.();
+    this.#context.take(peer, { kind: 'contributed', island, fragment, version, round, steps, tokens, length });
+  }
+}
+
+const notSigned = (): HelioError =>
+  new HelioError('HELIO-4008', 'An update is not signed by its island.', 'Sign each update for this run.');
+
+const tooManyTokens = (
+  { tokensPerStep }: Pick<RunSettings, 'tokensPerStep'>,
+  { tokens, steps }: Pick<UpdateHeader, 'tokens' | 'steps'>,
+): string => `it claims ${tokens} tokens in ${steps} steps, but a step has at most ${tokensPerStep}`;
+
+const normTooLarge = (length: number, limit: number): string =>
+  `its norm is ${length.toPrecision(3)}, above the limit of ${limit.toPrecision(3)} derived from other islands' updates`;
+
+const unexpected = (what: string): HelioError =>
+  new HelioError('HELIO-4004', what, 'Upload only updates that are signed for this run.');

@@ -5,7 +5,7 @@
 import path from 'node:path';
 import { z } from 'zod';
 import { islandsSchema } from '../plan/islands-file.ts';
-import { SIMULATED_WORLD } from '../report/simulation-label.ts';
+import { SIMULATED_WORLD } from '../report/api/simulation-label.ts';
 import type { Summary } from '../report/summary.ts';
 import { HelioError } from '../util/errors.ts';
 import { sanitized } from '../util/terminal-text.ts';

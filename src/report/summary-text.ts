@@ -4,10 +4,10 @@ import pc from 'picocolors';
 import type { HomeTotals } from '../simulate/home-records.ts';
 import { bytes, compact, count, duration, gramsCO2e, integer, percent, watthours } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
+import { simulationIn, simulationNotice } from './api/simulation-label.ts';
 import { bookLines } from './energy-text.ts';
 import { headlineOf, qualityOf, risenSince } from './model-quality.ts';
 import { answerLines } from './question-text.ts';
-import { simulationIn, simulationNotice } from './simulation-label.ts';
 import { siteLines } from './site-text.ts';
 import type { Summary } from './summary.ts';
 

@@ -3,9 +3,9 @@ import { expect, it } from 'vitest';
 import { parse } from 'yaml';
 import type { ModelConfig } from '../../src/ml/models/model.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
+import { simulatedHomes } from '../../src/report/api/simulation-label.ts';
 import { energySummary } from '../../src/report/energy-text.ts';
 import { modelCard } from '../../src/report/model-card.ts';
-import { simulatedHomes } from '../../src/report/simulation-label.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { hardwareOf } from '../../src/run/lifecycle/summarize.ts';
 

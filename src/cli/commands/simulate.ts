@@ -1,5 +1,5 @@
 import { readWorldSource, type SimulateOptions, simulateSource } from '../../api/simulate.ts';
-import { SIMULATED_WORLD } from '../../report/simulation-label.ts';
+import { SIMULATED_WORLD } from '../../report/api/simulation-label.ts';
 import { worldLines } from '../../report/simulation-text.ts';
 import type { CurvePoint } from '../../simulate/world/description.ts';
 import type { Way } from '../../simulate/world/world.ts';

@@ -3,7 +3,7 @@ import { readerOf } from '../../market/core/message.ts';
 import { OPERATORS } from '../../market/core/model/commands.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import { deskOf, offersOf, planOf, quoteOf, windowsOf } from '../../market/server/views.ts';
-import { remembered } from '../../util/memoize.ts';
+import { remembered } from '../../run/views/memoize.ts';
 import type { Api, ApiEnvironment, ApiOptions } from './context.ts';
 import { addressOf, socketOf } from './guard.ts';
 import { MARKET } from './market-routes.ts';

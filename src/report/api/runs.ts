@@ -1,8 +1,8 @@
 import { z } from 'zod';
 import { runEnergySchema } from '../../coordinator/features/energy/run-energy.ts';
 import { standingSchema } from '../../protocol/standing.ts';
-import { simulationSchema } from '../simulation-label.ts';
 import { amount, count, known, unit } from './fields.ts';
+import { simulationSchema } from './simulation-label.ts';
 
 /**
  * `gathering`, `measuring`, `training`, `paused` and `concluding` are the coordinator's phases. A `suspended` run was

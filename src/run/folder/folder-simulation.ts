@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { type Simulation, simulatedHomes, simulationIn } from '../../report/simulation-label.ts';
+import { type Simulation, simulatedHomes, simulationIn } from '../../report/api/simulation-label.ts';
 import { readJson } from '../../util/files.ts';
 import { readKeptHomes } from './stored-homes.ts';
 

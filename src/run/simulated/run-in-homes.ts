@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { readHomes } from '../../config/homes-file.ts';
 import { totalOf } from '../../energy/accounting/index.ts';
-import { simulatedHomes, simulationNotice } from '../../report/simulation-label.ts';
+import { simulatedHomes, simulationNotice } from '../../report/api/simulation-label.ts';
 import type { Summary } from '../../report/summary.ts';
 import type { HomeTotals } from '../../simulate/home-records.ts';
 import { parseSpeed, type SiteClock, siteMs, writeClock } from '../../simulate/site-clock.ts';

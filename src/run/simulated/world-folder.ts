@@ -6,8 +6,8 @@ import { assumedFromGrid } from '../../coordinator/features/energy/run-energy.ts
 import type { Machine } from '../../coordinator/server/peer.ts';
 import { type EnergyInterval, intervalLine } from '../../energy/accounting/index.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { SIMULATED_WORLD } from '../../report/api/simulation-label.ts';
 import type { LiveRecord } from '../../report/records.ts';
-import { SIMULATED_WORLD } from '../../report/simulation-label.ts';
 import type { Summary } from '../../report/summary.ts';
 import type { HomeRecord } from '../../simulate/home-records.ts';
 import type { SimulatedSite } from '../../simulate/homes-file.ts';

@@ -5,8 +5,8 @@ import { isQuestion, unitOf } from '../../protocol/run-file/job.ts';
 import type { Run, RunLine } from '../../report/api/runs.ts';
 import { questionSentence } from '../../report/question-text.ts';
 import { count, duration, roughly, watthours } from '../../util/format.ts';
-import { lastKnown } from '../../util/memoize.ts';
 import { simulationOf } from '../folder/folder-simulation.ts';
+import { lastKnown } from './memoize.ts';
 import type { RunSource } from './run-source.ts';
 
 /** Number of validation losses in a sparkline. */

@@ -8,7 +8,7 @@ import { lockRun, refuseIfHosted } from '../../../src/run/folder/run-lock.ts';
 
 /** Locks between real processes. */
 
-const SOURCE = path.resolve(import.meta.dirname, '../../src/run/folder');
+const SOURCE = path.resolve(import.meta.dirname, '../../../src/run/folder');
 let folder = '';
 const children: ChildProcess[] = [];
 beforeEach(() => {

@@ -27,7 +27,7 @@ import { readServed } from '../../../src/run/network/addresses.ts';
 import { hostOptions } from '../../host/host-options.ts';
 import { leaksIn, readSecret, secretTexts } from './secrets.ts';
 
-const IRIS = path.resolve(import.meta.dirname, '../../data/iris/iris.csv');
+const IRIS = path.resolve(import.meta.dirname, '../../../data/iris/iris.csv');
 
 function newRuns(): string {
   const root = mkdtempSync(path.join(tmpdir(), 'heliotrope-secrets-'));

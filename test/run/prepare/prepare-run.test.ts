@@ -14,7 +14,7 @@ import { initialParameters } from '../../../src/run/prepare/parameters.ts';
 import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
 
-const NOVEL = readFileSync(path.resolve(import.meta.dirname, '../../data/austen/persuasion.txt'), 'utf8');
+const NOVEL = readFileSync(path.resolve(import.meta.dirname, '../../../data/austen/persuasion.txt'), 'utf8');
 const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-prepare-'));
 
 function prepare(folder: string, text: string, more: object = {}) {
@@ -59,7 +59,7 @@ describe('a newly trained tokenizer', () => {
   });
 
   it('is skipped if the run file names a tokenizer file or folder', async () => {
-    const qwen = path.resolve(import.meta.dirname, '../fixtures/tokenizers/qwen');
+    const qwen = path.resolve(import.meta.dirname, '../../fixtures/tokenizers/qwen');
     for (const place of [qwen, path.join(qwen, 'tokenizer.json')]) {
       const { tokenizer } = await prepare(scratch(), NOVEL.slice(0, 6_000), { tokenizer: { path: place } });
       expect([tokenizer!.endOfText, tokenizer!.chatTemplate !== undefined]).toEqual(['<|im_end|>', true]);
@@ -95,11 +95,11 @@ describe('the target tokens per step, used for time estimates', () => {
 
 it('rejects tokenizer settings when the base model has its own', async () => {
   const base = scratch();
-  cpSync(path.resolve(import.meta.dirname, '../fixtures/transformers-llama'), base, { recursive: true });
+  cpSync(path.resolve(import.meta.dirname, '../../fixtures/transformers-llama'), base, { recursive: true });
   await expect(prepare(scratch(), NOVEL, { model: { base } })).rejects.toThrow(
     /it has no tokenizer\.json.*Save the tokenizer beside the weights/,
   );
-  cpSync(path.resolve(import.meta.dirname, '../fixtures/tokenizers/qwen'), base, { recursive: true });
+  cpSync(path.resolve(import.meta.dirname, '../../fixtures/tokenizers/qwen'), base, { recursive: true });
   for (const tokenizer of [{ vocabularySize: 300 }, { path: 'other.json' }])
     await expect(prepare(scratch(), NOVEL, { model: { base }, tokenizer })).rejects.toThrow(
       /tokenizer\.\w+ is set, but the base model .* has its own tokenizer.*Remove the tokenizer section/,

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { integer } from '../util/format.ts';
+import { integer } from '../../util/format.ts';
 
 /** The label that every summary, page and download of a simulated run carries. This module is pure. */
 

@@ -1,4 +1,4 @@
-import { within } from '../coordinator/store/retry.ts';
+import { within } from '../../coordinator/store/retry.ts';
 
 /** A cached result with an expiry. Many pages request the same data, and each request would query the store. */
 

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { lastKnown } from '../../src/util/memoize.ts';
+import { lastKnown } from '../../../src/run/views/memoize.ts';
 
 const away = () => new Promise<never>(() => {});
 const broken = async (): Promise<never> => {

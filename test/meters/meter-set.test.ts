@@ -177,7 +177,7 @@ describe('a set of meters', () => {
     expect(set.value('pv-power')).toBeUndefined();
     expect(set.held()[0]).toMatchObject({
       state: 'doubted',
-      doubt: { kind: 'sticks', what: expect.stringMatching(/exactly pv-power 7,000, grid-power .* for 15 minutes/) },
+      doubt: { kind: 'sticks', what: expect.stringMatching(/exactly pv-power 7,000, grid-power .* for 16 minutes/) },
     });
     await pass(0, () => (values['grid-power'] = -6_000));
     expect(set.value('pv-power')?.value).toBe(7_000);

@@ -111,7 +111,7 @@ describe('a home that lacks a part', () => {
   it('does not take a battery with unknown field names for an absent one', async () => {
     const home = await homeWith([evcc({ battery: { watts: 900, level: 50 } })], NOON);
     expect((await home.later()).reason).toBe('meter-silent');
-    expect(home.log).toContainEqual(expect.stringContaining('there is no battery.power in /api/state'));
+    expect(home.log).toContainEqual(expect.stringContaining('the response has no battery.power in /api/state'));
   });
 
   it('logs nothing about an absent battery, and once that a sign has no effect', async () => {

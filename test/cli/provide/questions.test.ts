@@ -82,7 +82,7 @@ it.each<[Flags, RegExp]>([
   [{ roof: '300 W' }, /the panels produce \d+ W, the household uses \d+ W, and training needs 120 W/],
   [{ roof: '2 kW', battery: '30 kWh', mode: 'sun' }, /the rest charges the battery/],
   [{ quiet: '06:00-20:00' }, /Quiet hours until 20:00/],
-  [{ mode: 'off' }, /mode is off/],
+  [{ mode: 'off' }, /mode is "off"/],
   [{ lat: '78' }, /the panels produce nothing/],
 ])('says why a winter day would not have trained with %j', async (flags, reason) => {
   const answers = await askAll({ lat: '48', lon: '8', timeZone: 'Europe/Berlin', roof: '8 kW', ...flags }, undefined);

@@ -4,9 +4,6 @@
  */
 
 import path from 'node:path';
-import { energyPlanNotices } from '../../config/checks/energy-plan-checks.ts';
-import { examplePrivacyNotices } from '../../config/checks/example-privacy-checks.ts';
-import { outerNotices } from '../../config/checks/outer-checks.ts';
 import type { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
 import type { RunRecord } from '../../coordinator/core/events.ts';
 import { allIslands } from '../../coordinator/core/roster.ts';
@@ -21,11 +18,9 @@ import type { LinkTurns } from '../../net/bandwidth-limiter.ts';
 import type { WebFile } from '../../protocol/delivery.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
-import { isQuestion, unitOf } from '../../protocol/run-file/job.ts';
+import { unitOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { questionNotices } from '../../report/question-text.ts';
 import { faultText, type LiveRecord, type ServeLine } from '../../report/records.ts';
-import { linkNotices, privacyNotices } from '../../report/run-notices.ts';
 import type { Summary } from '../../report/summary.ts';
 import { byProduct } from '../../util/optional-output.ts';
 import { VERSION } from '../../util/package.ts';
@@ -40,6 +35,7 @@ import { brokenLinks, lastServed, type Served, standingLink } from '../network/a
 import { lanHost } from '../network/lan-host.ts';
 import type { HostPort } from '../network/port.ts';
 import { settingsOf } from '../prepare/coordinator-settings.ts';
+import { noticesOf } from '../prepare/notices.ts';
 import { frozenFile } from '../prepare/parameters.ts';
 import { sharedJob } from '../prepare/shared-job.ts';
 import { writeRecipients } from '../result/recipients.ts';
@@ -286,16 +282,7 @@ async function openParts(
     unit: unitOf(prepared.job),
     parameters: prepared.parameterCount,
     keptAs: opened.keptAs ?? null,
-    notices: isQuestion(prepared.job)
-      ? questionNotices(prepared.job)
-      : [
-          ...prepared.notices,
-          ...outerNotices(prepared.job),
-          ...linkNotices(prepared.job, prepared.fragments, options.up?.share.bitsPerS ?? null),
-          ...privacyNotices(prepared.job, prepared.trainedCount),
-          ...examplePrivacyNotices(prepared.job),
-          ...energyPlanNotices(prepared.job, Date.now()),
-        ],
+    notices: noticesOf(prepared, options.up?.share.bitsPerS ?? null),
   });
   return {
     opened,

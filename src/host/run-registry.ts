@@ -1,0 +1,414 @@
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { existsSync } from 'node:fs';
+import type { IncomingMessage } from 'node:http';
+import path from 'node:path';
+import { type Submission, submittedJob } from '../config/submitted-run.ts';
+import { RefusedForNow } from '../protocol/refusal.ts';
+import type { RunLine } from '../report/api/runs.ts';
+import type { ServeLine } from '../report/records.ts';
+import { faultText } from '../report/records.ts';
+import { type Hosting, readHosting, writeHosting } from '../run/folder/hosting-file.ts';
+import { latestRun, listRuns } from '../run/folder/run-folder.ts';
+import { lockFolder } from '../run/folder/run-lock.ts';
+import { removeRunFolder } from '../run/folder/run-secrets.ts';
+import { SharedCpu } from '../run/lifecycle/costs.ts';
+import { type AwaitedRun, type OpenedRun, openRun } from '../run/lifecycle/open-run.ts';
+import type { DescriptionAnswer } from '../run/model-upload/model-description.ts';
+import type { HostPort } from '../run/network/port.ts';
+import { Refused } from '../run/network/refused.ts';
+import { EndedRuns } from '../run/views/ended-runs.ts';
+import { lineOf } from '../run/views/overview.ts';
+import type { RunSource, Runs } from '../run/views/run-source.ts';
+import { withHomes } from '../run/views/with-homes.ts';
+import { HelioError } from '../util/errors.ts';
+import type { Cluster } from './failover/cluster.ts';
+import { BEAT_MS } from './failover/failure-detector.ts';
+import { LeftRuns } from './failover/moved-runs.ts';
+import type { Held } from './failover/owned-run.ts';
+import type { Look } from './failover/presence.ts';
+import { RunTaking } from './failover/run-failover.ts';
+import { atRest, type ChangeAtRest, standingAtRest } from './inactive-run.ts';
+import { HostedRun, type HostedRunOptions, invitationOf, type Stage } from './run-supervisor.ts';
+
+export interface RunRegistryOptions extends Omit<HostedRunOptions, 'port' | 'cpu' | 'emit' | 'onStage' | 'dashboard'> {
+  /** Directory that contains the run folders. */
+  readonly runs: string;
+  /** Local directories that submitted runs may read. */
+  readonly dataRoots: readonly string[];
+  /**
+   * Whether the host accepts submissions and resumes its runs after a restart. False for a host that serves a single
+   * run.
+   */
+  readonly isLasting: boolean;
+  /** The cluster that this host belongs to, for failover. */
+  readonly cluster?: Cluster | undefined;
+  /** @param run undefined for output about the host itself */
+  readonly emit: (run: string | undefined, line: ServeLine) => void;
+}
+
+/** The parts of the host that runs need. They are functions, because the port opens after the registry is created. */
+interface HostServices {
+  readonly port: () => HostPort;
+  readonly dashboard: () => string | null;
+}
+
+/** The runs of one host: starts, resumes, lists and removes them, persists their stages, and applies failovers. */
+export class RunRegistry implements Runs {
+  readonly #options: RunRegistryOptions;
+  readonly #host: HostServices;
+  readonly #runs = new Map<string, HostedRun>();
+  readonly #ended: EndedRuns;
+  readonly #cpu = new SharedCpu();
+  /** Tracks the run that each async callback belongs to, so that an uncaught error fails only that run. */
+  readonly #currentRun = new AsyncLocalStorage<HostedRun>();
+  readonly #failover: RunTaking | undefined;
+  readonly #moved: LeftRuns | undefined;
+  #partitionTimer: NodeJS.Timeout | undefined;
+  #isClosing = false;
+
+  constructor(options: RunRegistryOptions, host: HostServices) {
+    this.#options = options;
+    this.#host = host;
+    this.#ended = new EndedRuns(options.runs, (run) => !this.#isLive(run) && this.#isOwn(run));
+    const { cluster, isLasting } = options;
+    if (cluster === undefined) return;
+    this.#moved = isLasting ? new LeftRuns(cluster) : undefined;
+    this.#failover = new RunTaking(
+      cluster,
+      {
+        begin: (held) => this.#adopt(held),
+        lose: (run, why) => this.#lose(run, why),
+        fail: (run, why) => this.#runs.get(run)?.broke(why),
+        line: (run) => this.#lineOf(run),
+      },
+      isLasting,
+    );
+  }
+
+  /** Starts watching for network partitions and uncaught errors. Called once the port is open. */
+  start(): void {
+    if (this.#failover !== undefined)
+      this.#partitionTimer = setInterval(() => void this.#failover?.stepDown(), BEAT_MS).unref();
+    if (!this.#options.isLasting) return;
+    process.on('uncaughtException', this.#onUncaught);
+    process.on('unhandledRejection', this.#onUncaught);
+  }
+
+  get isClosing(): boolean {
+    return this.#isClosing;
+  }
+
+  /** Resumes the previous process's runs one at a time. */
+  async resumeAll(): Promise<void> {
+    const { runs, emit } = this.#options;
+    const found = listRuns(runs).flatMap((run) => {
+      const hosting = readHosting(path.join(runs, run));
+      return hosting === undefined || hosting.stage === 'over' ? [] : [{ run, hosting }];
+    });
+    // Failover resumes runs that are in the cluster database. Runs from before the cluster belong to this host.
+    const { cluster } = this.#options;
+    const local = cluster === undefined ? found : found.filter(({ hosting }) => hosting.copy === undefined);
+    for (const { run } of local)
+      await cluster
+        ?.add(run)
+        .catch((error: unknown) =>
+          emit(run, { kind: 'notice', sentence: `Could not register the local run ${run} in the database: ${error}` }),
+        );
+    for (const { run, hosting } of local) this.#restore(run, hosting);
+    for (const { run, hosting } of local)
+      if (hosting.stage === 'live')
+        await this.#resume(run).catch((error: unknown) =>
+          emit(run, { kind: 'notice', sentence: `Could not resume ${run}: ${String(error)}` }),
+        );
+  }
+
+  /** Starts a run whose folder this process has already locked. */
+  async begin(opened: OpenedRun | AwaitedRun): Promise<HostedRun> {
+    const hosted = this.#newRun(path.basename(opened.folder));
+    await this.#currentRun.run(hosted, () => hosted.begin(async () => opened));
+    await this.#publishRun(hosted.run);
+    return hosted;
+  }
+
+  /**
+   * Publishes a run to the cluster. Once this resolves, every host lists the run, and it survives a failure of this
+   * host.
+   */
+  async #publishRun(run: string): Promise<void> {
+    const held = this.#options.cluster?.held.get(run);
+    await held?.sync(await this.#lineOf(run));
+  }
+
+  /** The run's list entry as JSON, for other hosts. */
+  async #lineOf(run: string): Promise<string | undefined> {
+    const source = await this.find(run);
+    return source && JSON.stringify(await lineOf(source));
+  }
+
+  /**
+   * Starts a submitted run, and resolves when islands can join.
+   * @throws HelioError if the submission is invalid or the host is full
+   */
+  async submit(submission: Submission): Promise<{ readonly run: string; readonly invitation: string }> {
+    const { dataRoots, runs, isLasting } = this.#options;
+    if (!isLasting)
+      throw new HelioError(
+        'HELIO-1006',
+        'This host serves a single run and does not accept submissions.',
+        'Start a host that does: `heliotrope serve`, without a run file.',
+      );
+    const job = await submittedJob(submission, dataRoots);
+    const before = this.#runs.get(job.name);
+    if (before !== undefined && before.stage.kind !== 'over')
+      throw new HelioError(
+        'HELIO-1006',
+        `This host already has an unfinished run named ${job.name}.`,
+        `Rename the new run, or end the existing one: \`heliotrope run ${before.stage.kind === 'live' ? 'stop' : 'remove'} ${job.name}\`.`,
+      );
+    const { cluster } = this.#options;
+    if (cluster?.isFull === true) throw hostFullError(cluster.mostRuns);
+    const keepAs = await cluster?.add(job.name);
+    const hosted = this.#newRun(job.name);
+    const opened = await this.#currentRun
+      .run(hosted, () => openRun({ kind: 'job', job, dataFolder: '/', runs, keepAs }))
+      .catch(async (error: unknown) => {
+        // Roll back, so that an earlier run with this name is unchanged and the client can submit again.
+        if (before === undefined) this.#runs.delete(job.name);
+        else this.#runs.set(job.name, before);
+        await cluster?.remove(job.name, keepAs);
+        throw error;
+      });
+    await this.#currentRun.run(hosted, () => hosted.begin(async () => opened));
+    await this.#publishRun(job.name);
+    const { stage } = hosted;
+    return { run: job.name, invitation: invitationOf(stage) ?? '' };
+  }
+
+  async list(): Promise<readonly RunLine[]> {
+    const here = [...this.#runs.values()].flatMap(({ stage }) =>
+      stage.kind === 'live' ? [withHomes(stage.source)] : [],
+    );
+    const live = await Promise.all(here.map(lineOf));
+    const ended = (await this.#ended.list()).map((line) => ({ ...line, ...this.#inactiveStatus(line.run) }));
+    const own = new Set([...live, ...ended].map(({ run }) => run));
+    const others = ((await this.#options.cluster?.lines()) ?? []).filter(({ run }) => !own.has(run));
+    return [...live, ...ended, ...others].toSorted((a, b) => (b.startedAtS ?? 0) - (a.startedAtS ?? 0));
+  }
+
+  async find(run: string): Promise<RunSource | undefined> {
+    const name = run === 'latest' ? latestRun(this.#options.runs) : run;
+    const hosted = name === undefined ? undefined : this.#runs.get(name);
+    if (hosted?.stage.kind === 'live') return withHomes(hosted.stage.source);
+    const ended =
+      (await this.#ended.find(run)) ?? ((await this.#fetched(name)) ? await this.#ended.find(run) : undefined);
+    return ended && atRest(ended, hosted?.stage, (what) => this.#changeInactive(ended.run, what));
+  }
+
+  async #fetched(run: string | undefined): Promise<boolean> {
+    return run !== undefined && (await this.#options.cluster?.fetch(run)) === true;
+  }
+
+  /** The supervisor of a run that this process hosts or has hosted. */
+  hosted(run: string): HostedRun | undefined {
+    return this.#runs.get(run);
+  }
+
+  /** Takes over or abandons runs according to the latest state of the cluster. */
+  onSnapshot(snapshot: Look): void {
+    this.#failover?.see(snapshot);
+    void this.#moved?.look(snapshot);
+  }
+
+  /** Hands over every run, so that the next host resumes them. */
+  async handOver(): Promise<void> {
+    this.#stopCatching();
+    this.#isClosing = true;
+    clearInterval(this.#partitionTimer);
+    await Promise.all([...this.#runs.values()].map((run) => run.handOver()));
+  }
+
+  close(): Promise<void> {
+    return this.#ended.close();
+  }
+
+  #newRun(run: string): HostedRun {
+    const { emit } = this.#options;
+    const hosted = new HostedRun(run, {
+      ...this.#options,
+      port: this.#host.port(),
+      cpu: this.#cpu,
+      emit,
+      given: () => this.#options.cluster?.given(run),
+      isRoomElsewhere: () => this.#options.cluster?.isRoomElsewhere === true,
+      onWritten: async () => this.#options.cluster?.held.get(run)?.copyLogs(),
+      dashboard: this.#host.dashboard,
+      onStage: (changed) => this.#persistStage(changed),
+    });
+    this.#runs.set(run, hosted);
+    return hosted;
+  }
+
+  /** Persists a stage change for the next process. A full disk loses only this record. */
+  #persistStage(hosted: HostedRun): void {
+    const { run, stage } = hosted;
+    const { isLasting, runs, emit, cluster } = this.#options;
+    const folder = path.join(runs, run);
+    // Another host has taken over the run.
+    if (this.#runs.get(run) !== hosted) return;
+    if (stage.kind === 'failed' && this.#failover?.failed(run, stage.error) === true) {
+      this.#moved?.add(run);
+      return void this.#runs.delete(run);
+    }
+    if (stage.kind === 'failed') emit(run, { kind: 'error', ...stage.error.toJSON() });
+    if (this.#isClosing || stage.kind === 'preparing' || !existsSync(folder)) return;
+    const hosting = hostingOf(stage);
+    const held = cluster?.held.get(run);
+    held?.enter(hosting);
+    if (!isLasting) return;
+    try {
+      writeHosting(folder, { ...hosting, copy: held?.given.copy, host: held?.given.host });
+    } catch (error) {
+      emit(run, { kind: 'notice', sentence: `Could not save the stage of ${run} for the next restart: ${error}` });
+    }
+  }
+
+  #resume(run: string): Promise<void> {
+    const hosted = this.#runs.get(run) ?? this.#newRun(run);
+    const folder = path.join(this.#options.runs, run);
+    return this.#currentRun.run(hosted, () => hosted.begin(() => openRun({ kind: 'resume', folder })));
+  }
+
+  /**
+   * Continues a run that was taken over and whose folder has been restored.
+   * @returns whether the run resumed, or was restored as paused or failed
+   */
+  async #adopt({ name, hosting }: Held): Promise<boolean> {
+    if (hosting.stage === 'live')
+      return this.#resume(name).then(
+        () => true,
+        () => false,
+      );
+    this.#restore(name, hosting);
+    return true;
+  }
+
+  #restore(run: string, hosting: Held['hosting']): void {
+    const hosted = this.#newRun(run);
+    if (hosting.stage === 'paused') hosted.restore({ kind: 'paused' });
+    if (hosting.stage === 'failed')
+      hosted.restore({ kind: 'failed', error: new HelioError(hosting.code, hosting.what, hosting.remedy) });
+  }
+
+  /** Abandons a run that another host took over. Nothing more is written for it. */
+  #lose(run: string, why: HelioError): void {
+    const hosted = this.#runs.get(run);
+    this.#options.emit(run, { kind: 'notice', sentence: why.message });
+    this.#runs.delete(run);
+    this.#moved?.add(run);
+    hosted?.lose(why);
+  }
+
+  async #changeInactive(run: string, what: ChangeAtRest): Promise<void> {
+    // The local folder is only a copy, so take ownership first. This succeeds only if no live host owns the run.
+    if (!this.#isOwn(run) && !(await this.#fetched(run)))
+      throw new HelioError(
+        'HELIO-1005',
+        `The run ${run} is no longer on this host: another host owns it or has removed it.`,
+        'List the runs with `heliotrope run list`.',
+      );
+    if (what === 'resume') return this.#resume(run);
+    if (what === 'stop') {
+      // Only a live run can write its model and report, so resume it before stopping it.
+      await this.#resume(run);
+      return this.#runs.get(run)?.stop();
+    }
+    // A run that is waiting for its model holds the folder lock.
+    await this.#runs.get(run)?.handOver();
+    const folder = path.join(this.#options.runs, run);
+    const unlock = lockFolder(folder);
+    try {
+      await this.#options.cluster?.remove(run);
+      removeRunFolder(folder);
+      this.#runs.delete(run);
+    } finally {
+      unlock();
+    }
+  }
+
+  /**
+   * Accepts a model description (POST) or weights (PUT) from an island.
+   * @throws Refused if the run already has a model or is not on this host
+   */
+  async receiveModel(run: string, request: IncomingMessage): Promise<DescriptionAnswer | undefined> {
+    const hosted = this.#runs.get(run);
+    if (hosted !== undefined && request.method === 'POST') return hosted.describe(request);
+    const stage = hosted?.stage;
+    if (stage?.kind === 'awaiting') return stage.model.take(request).then(() => undefined);
+    throw stage === undefined
+      ? new Refused(404, 'HELIO-1005', `There is no run ${run} here.`, 'Ask its host for a new invitation.')
+      : new Refused(
+          409,
+          'HELIO-1006',
+          `The run ${run} already has a model.`,
+          'Join the run: the coordinator sends the model.',
+        );
+  }
+
+  #isLive(run: string): boolean {
+    return this.#runs.get(run)?.stage.kind === 'live';
+  }
+
+  /** In a cluster, a local folder may belong to a run that another host now owns. */
+  #isOwn(run: string): boolean {
+    const { cluster, runs } = this.#options;
+    if (cluster === undefined || cluster.held.has(run)) return true;
+    return readHosting(path.join(runs, run))?.copy === undefined;
+  }
+
+  #inactiveStatus(run: string): Partial<Pick<RunLine, 'state' | 'standing'>> {
+    const stage = this.#runs.get(run)?.stage;
+    return stage === undefined ? {} : standingAtRest(run, stage);
+  }
+
+  /** The error for an island whose run has no coordinator here, or undefined for an unknown run. */
+  absence(run: string | undefined): HelioError | undefined {
+    const [only] = this.#runs.values();
+    const hosted = run === undefined ? (this.#runs.size === 1 ? only : undefined) : this.#runs.get(run);
+    const { cluster } = this.#options;
+    const isLeaving = this.#isClosing && (cluster?.peers.length ?? 0) > 0;
+    if (run !== undefined && (isLeaving || (hosted === undefined && cluster?.isMoving(run) === true)))
+      return new RefusedForNow(`The run ${run} is moving to another host.`, 'The island retries automatically.', 1);
+    return hosted?.absence;
+  }
+
+  #stopCatching(): void {
+    process.off('uncaughtException', this.#onUncaught);
+    process.off('unhandledRejection', this.#onUncaught);
+  }
+
+  readonly #onUncaught = (error: unknown): void => {
+    const hosted = this.#currentRun.getStore();
+    // The error belongs to no run, so it terminates the process as usual.
+    if (hosted === undefined) {
+      this.#stopCatching();
+      throw error;
+    }
+    this.#options.emit(hosted.run, { kind: 'fault', place: 'a callback of the run', what: faultText(error) });
+    hosted.broke(error);
+  };
+}
+
+const hostFullError = (mostRuns: number): HelioError =>
+  new HelioError(
+    'HELIO-1006',
+    `This host accepts at most ${mostRuns} runs, and no other host has capacity.`,
+    mostRuns === 0
+      ? "Check the host's log: its disk is full, or a newer version of Heliotrope has migrated its database."
+      : 'Wait for a run to end, raise --most-runs, or start another host.',
+  );
+
+/** The stage to persist for the next process. A run that is waiting for its model is stored as live and waits again. */
+function hostingOf(stage: Exclude<Stage, { readonly kind: 'preparing' }>): Hosting {
+  if (stage.kind === 'failed') return { stage: 'failed', ...stage.error.toJSON() };
+  return { stage: stage.kind === 'awaiting' ? 'live' : stage.kind };
+}

@@ -5,7 +5,7 @@ import { pathToFileURL } from 'node:url';
 import { expect, it, onTestFinished } from 'vitest';
 import { ThreadClient } from '../src/util/threads.ts';
 
-it('a thread that has died fails the calls that come later, too, and says of what', async () => {
+it('a dead thread rejects later calls too, with the cause', async () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'threads-'));
   onTestFinished(() => rmSync(folder, { recursive: true }));
   writeFileSync(path.join(folder, 'dying.ts'), "throw new Error('no memory');");

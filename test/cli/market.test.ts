@@ -19,7 +19,7 @@ import { earnings } from '../../src/run/market/machine-offer.ts';
 import { ROOT } from '../e2e/command.ts';
 import { OFFER } from '../market/world.ts';
 
-it('every command of market and ledger that a sentence names is there', () => {
+it('every market and ledger command that a message mentions exists', () => {
   const program = buildProgram(() => {});
   const known = new Set(
     program.commands
@@ -34,7 +34,7 @@ it('every command of market and ledger that a sentence names is there', () => {
   const named = files.flatMap((file) =>
     [...readFileSync(file, 'utf8').matchAll(/heliotrope ((?:market|ledger) [a-z-]+)/g)].map(([, name]) => name!),
   );
-  // What participants sign begins alike.
+  // Signed texts have the same prefix as commands.
   const signed = new Set(['market message', 'market reading']);
   expect(named.length).toBeGreaterThan(20);
   expect([...new Set(named)].filter((name) => !known.has(name) && !signed.has(name))).toEqual([]);
@@ -64,7 +64,7 @@ it.each([
   expect([(fromS - nowMs / 1000) / 3_600, (untilS - nowMs / 1000) / 3_600]).toEqual([from, until]);
 });
 
-it('what a run file wishes holds, unless an option says otherwise', () => {
+it("options override the run file's market section", () => {
   const market = { maxPrice: 0.02, maxCarbon: 50, prefer: 'carbon' } as const;
   const wishes = withWishes({ market }, { maxCarbon: 100 });
   expect(wishes.prefer).toBe('carbon');
@@ -76,7 +76,7 @@ it('what a run file wishes holds, unless an option says otherwise', () => {
   });
 });
 
-it('a run asks for machines that have room for it, and are done by its deadline', () => {
+it('a run requires enough memory for its model and enough throughput for its deadline', () => {
   const job = (more: object) => resolveJob(parseRunFile(JSON.stringify({ data: 'x.txt', ...more }), 'x.yaml'), 'x');
   const nowMs = Date.parse('2027-01-01T00:00:00Z');
   expect(needsOf(job({}), 2, 1e9, BEGINNING, nowMs)).toEqual({ memoryGB: 50 });
@@ -87,13 +87,13 @@ it('a run asks for machines that have room for it, and are done by its deadline'
   });
   // Half of it is trained, and two islands of its own are at work.
   expect(needsOf(job(plan), 2, 1e9, { done: 0.5, others: 2 }, nowMs).tokensPerS).toBe(250);
-  // An SDL that asks for less memory than the model takes is no reason to rent what is too small.
+  // An SDL cannot lower the memory requirement below the model's need.
   const machines = { islands: 1, memoryGB: 2 };
   expect(wantsFor(job({}), 1, 1e9, { machines }).memoryGB).toBe(50);
   expect(() => requireRentable(job({ data: { paths: 'x.txt', private: true } }))).toThrow('rented islands have none');
 });
 
-it('a home is offered again after each start of its machine', () => {
+it('the service restarts the market offer with the same options', () => {
   const { files } = serviceFor({
     platform: 'linux',
     program: ['/usr/bin/node', 'main.js'],
@@ -116,7 +116,7 @@ it('a home is offered again after each start of its machine', () => {
   expect(text).toContain("HELIOTROPE_MARKET='https://market:7440/#fingerprint=ab'");
 });
 
-it('says what a day would bring, by the sun and by how much is rented', () => {
+it('estimates daily earnings from the solar windows and utilization', () => {
   const window = { islands: 1, chance: 0.5, perHourMicro: 100_000, gPerKWh: 41 };
   const sunny = { ...OFFER, perHourMicro: 100_000, windows: [{ ...window, fromS: 0, untilS: 8 * 3_600 }] };
   expect(earnings(sunny, { offered: 3, rented: 2 })).toBe(

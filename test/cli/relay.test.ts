@@ -7,16 +7,16 @@ import { newIdentity } from '../../src/protocol/identity.ts';
 import { signInvitation, writeLink } from '../../src/protocol/invitation.ts';
 import { hosted, RUN } from '../coordinator/hosted.ts';
 
-it('is one process at a time: two would take the connection from each other for ever', () => {
+it('a relay can run in only one process at a time', () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'relay-lock-'));
   const unlock = lockRelay(folder, 'lisbon');
-  expect(() => lockRelay(folder, 'lisbon')).toThrow(/is the relay lisbon of this run already.*another --name/s);
+  expect(() => lockRelay(folder, 'lisbon')).toThrow(/relay lisbon of this run is already running.*another --name/s);
   unlock();
   lockRelay(folder, 'lisbon')();
   rmSync(folder, { recursive: true });
 });
 
-it('needs the link of a run, and says so to whoever gives it a code', async () => {
+it('rejects a join code and asks for an invitation link', async () => {
   const options = { dataCache: 1, patience: 1, merges: 1 };
   const context = { json: false, runs: '', environment: {} };
   await expect(relay('navy-tern-81', options, context)).rejects.toThrow(/is a join code.*needs an invitation link/);

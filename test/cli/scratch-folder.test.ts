@@ -32,7 +32,7 @@ it.each([
   expect(leftBy(newParent(), ending)).toEqual([]);
 });
 
-it('what one that was killed has left is deleted by the next, and nobody else’s', () => {
+it('deletes the folders of killed processes, and no others', () => {
   const parent = newParent();
   const others = [
     `eval-${HOST}-${process.pid}-abc`,

@@ -4,7 +4,7 @@ import { availableMicro } from '../../src/market/core/ledger/ledger.ts';
 import { reliabilityOf } from '../../src/market/core/matching/reputation.ts';
 import { BEGIN_S, bidTerms, islandKey, keyOf, OFFER, receiptOf, World } from './world.ts';
 
-/** People who keep to the form and lie, and people who have no luck. */
+/** Participants that send well-formed but dishonest commands, or hit unlucky timing. */
 
 const begun = (more: Parameters<World['deploy']>[1] = {}, wants: Parameters<World['deploy']>[2] = {}) => {
   const world = new World();
@@ -16,7 +16,7 @@ const endOf = (row: { readonly life: object } | undefined) => (row!.life as { en
 const READY = { price: { perMTokensMicro: 0, perHourMicro: 36_000 } };
 
 describe('a provider', () => {
-  it('is paid once for work of an island that comes back in another lease of the run', () => {
+  it('is paid once when its island rejoins the run under another lease', () => {
     const { world, order } = begun({}, { islands: 2 });
     const first = world.lease('T', 'P', order);
     world.pass(1_000);
@@ -47,7 +47,7 @@ describe('a provider', () => {
     expect(Math.sign(reliabilityOf(world.market, keyOf('P')) - before)).toBe(thought === 'worse' ? -1 : 1);
   });
 
-  it('cannot stop the clock of the market with debts that no account can hold', () => {
+  it("cannot stall the market's clock with debts that overflow an account", () => {
     const { world, order } = begun({}, { flopPerToken: 1, islands: 2 });
     const absurd = { price: { perMTokensMicro: 1e12, perHourMicro: 0 }, tokensPerS: 1e12 };
     const leases = [1, 2].map(() => world.lease('T', 'P', order, absurd));
@@ -61,7 +61,7 @@ describe('a provider', () => {
     expect(world.market.payments.of('pending')).toEqual([]);
   });
 
-  it('who owes as a tenant pays from what he earns, before he is paid out', () => {
+  it('repays its debts as a tenant from its earnings before a payout', () => {
     const { world, order } = begun();
     world.fund('P', 1);
     world.do('R', { kind: 'offer', offer: OFFER });
@@ -76,7 +76,7 @@ describe('a provider', () => {
     expect(() => world.do('P', { kind: 'payout', amountMicro: 1, to: 'bank' })).toThrow('have 0 available');
   });
 
-  it('is not blamed for a tenant who has no credits, and is waited for when there are some', () => {
+  it('is not penalized while its tenant is overdrawn, and gets a new join timeout afterwards', () => {
     const { world, deployment, order } = begun({ depositMicro: 1_000 }, { islands: 2 });
     const late = world.do('P', { kind: 'bid', bid: bidTerms(order) });
     world.do('T', { kind: 'accept', bid: late, islands: 1, invitation: 'x' });
@@ -93,7 +93,7 @@ describe('a provider', () => {
     expect(world.market.reputations.get(keyOf('P'))!.broken).toBe(0);
   });
 
-  it('whom the operator believes about five payments has kept one lease', () => {
+  it('is credited with one fulfilled lease after winning five disputes on it', () => {
     const { world, order } = begun();
     const lease = world.lease('T', 'P', order);
     world.pass(600);
@@ -110,7 +110,7 @@ describe('a provider', () => {
     expect(world.market.reputations.get(keyOf('T'))!.wronged).toBe(2);
   });
 
-  it('is sent a payout once, also where his message comes again after it was sent', () => {
+  it('gets a payout once, even if the request is repeated after completion', () => {
     const world = new World();
     world.fund('P', 3);
     const payout = { kind: 'payout', amountMicro: 1e6, to: 'bank' } as const;
@@ -121,7 +121,7 @@ describe('a provider', () => {
   });
 });
 
-it('a tenant who leaves before the last work is handed in pays for it', () => {
+it('a tenant that closes before the last receipts arrive still pays for them', () => {
   const { world, deployment, order } = begun();
   const lease = world.lease('T', 'P', order);
   world.pass(600);
@@ -134,7 +134,7 @@ it('a tenant who leaves before the last work is handed in pays for it', () => {
   world.do('T', payout);
 });
 
-it('receipts in the wrong order count as those in the right one', () => {
+it('receipts count the same in any order', () => {
   const { world, order } = begun();
   const lease = world.lease('T', 'P', order);
   world.pass(600);
@@ -143,7 +143,7 @@ it('receipts in the wrong order count as those in the right one', () => {
   expect(world.market.leases.get(lease)!.tokens).toBe(3_000);
 });
 
-it('a tenant who sells islands does not get others in their place', () => {
+it('an order does not replace islands that its tenant has resold', () => {
   const hours = { fromS: BEGIN_S, untilS: BEGIN_S + 7_200 };
   const { world, order } = begun({}, { islands: 2, hours });
   const lease = world.lease('T', 'P', order);
@@ -157,7 +157,7 @@ it('a tenant who sells islands does not get others in their place', () => {
 });
 
 describe('a tenant without credits', () => {
-  it('owes the hours until his islands rest, and none of their rest', () => {
+  it('pays for the hours before the pause, and none during it', () => {
     const { world, deployment, order } = begun({ depositMicro: 1_000 });
     const lease = world.lease('T', 'P', order, READY);
     world.do('T', { kind: 'payout', amountMicro: 19_999_000, to: 'bank' });
@@ -172,7 +172,7 @@ describe('a tenant without credits', () => {
     expect([world.funds('P'), world.market.leases.get(lease)!.life.state]).toEqual([0.012, 'active']);
   });
 
-  it('cannot double his islands by resuming a group that rests', () => {
+  it('cannot double its islands by resuming an overdrawn group', () => {
     const { world, group, order } = begun({ depositMicro: 1_000 });
     const lease = world.lease('T', 'P', order);
     world.pass(600);
@@ -180,7 +180,7 @@ describe('a tenant without credits', () => {
     expect(() => world.do('T', { kind: 'resume-group', group })).toThrow('is paused because it has no credits');
   });
 
-  it('has no group without an order when its hours end meanwhile', () => {
+  it('has its group closed when the requested hours end during the pause', () => {
     const hours = { fromS: BEGIN_S, untilS: BEGIN_S + 1_200 };
     const { world, deployment, order } = begun({ depositMicro: 1_000 }, { hours });
     const lease = world.lease('T', 'P', order);
@@ -190,7 +190,7 @@ describe('a tenant without credits', () => {
     expect(endOf(world.market.deployments.get(deployment))).toBe('all-groups-closed');
   });
 
-  it('goes on with those that come back to him', () => {
+  it('resumes when a voided payment returns credits to escrow', () => {
     const { world, deployment, order } = begun({ depositMicro: 5_000 }, { islands: 2 });
     const [liar, honest] = [world.lease('T', 'P', order), world.lease('T', 'P', order)];
     world.pass(600);
@@ -215,7 +215,7 @@ describe('a lease is not taken over', () => {
     return { world, lease, takeOver: { kind: 'take-over', lease, group, invitation: 'y' } as const };
   };
 
-  it('when its provider has said that he stops', () => {
+  it('after its provider has given notice', () => {
     const { world, lease, takeOver } = forSale(1_000);
     world.do('P', { kind: 'reclaim', lease });
     expect(() => world.do('U', takeOver)).toThrow('not for sale');
@@ -229,7 +229,7 @@ describe('a lease is not taken over', () => {
     expect(() => world.do('U', { ...takeOver, group })).toThrow('no room');
   });
 
-  it('with credits that its seller has not, and nobody is told what he has', () => {
+  it('with a negative premium that the seller cannot cover, and the error hides the balance', () => {
     const { world, takeOver } = forSale(-1e9);
     expect(() => world.do('U', takeOver)).toThrow(
       /^The seller of the lease \w+ lacks the credits to pay the negative premium/,

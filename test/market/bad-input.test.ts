@@ -4,7 +4,7 @@ import { type Command, commandSchema } from '../../src/market/core/model/command
 import { TABLES } from '../../src/market/core/model/state.ts';
 import { BEGIN_S, bidTerms, HOST, islandKey, keyOf, OFFER, receiptOf, WANTS, World } from './world.ts';
 
-/** What cannot be is a clear error, and changes nothing. */
+/** Invalid commands get a clear error and change nothing. */
 
 function begun() {
   const world = new World();
@@ -53,7 +53,7 @@ describe('the market refuses', () => {
     refused(world, null, { ...topUp, reference: 'all' }, /more than an account can hold/);
   });
 
-  it('hours that are over, and orders without credits for them', () => {
+  it('hours in the past, and orders with insufficient funds', () => {
     const { world } = begun();
     const deploy = (hours: object, depositMicro: number): Command => ({
       kind: 'deploy',
@@ -68,7 +68,7 @@ describe('the market refuses', () => {
   });
 });
 
-it('a clock that is five minutes off costs nobody his pay; work from before a lease is none of it', () => {
+it('tolerates five minutes of clock skew, and ignores work from before the lease', () => {
   const { world, order } = begun();
   world.pass(20);
   const lease = world.lease('T', 'P', order);
@@ -83,7 +83,7 @@ it('a clock that is five minutes off costs nobody his pay; work from before a le
   expect(work(3, world.nowS + 299)).toBe(2_000);
 });
 
-it('attributes that nobody has exclude everybody, and are named', () => {
+it('names the attribute that excludes all offers', () => {
   const { world } = begun();
   const wants = { ...WANTS, attributes: { cooling: 'sea-water' } };
   const screening = screenAll(world.market, wants, BEGIN_S);
@@ -91,7 +91,7 @@ it('attributes that nobody has exclude everybody, and are named', () => {
   expect(screeningSentences(screening, wants).at(-1)).toBe('2 lack cooling sea-water; 2 would fit without that.');
 });
 
-describe('a message is refused that has', () => {
+describe('the command schema rejects', () => {
   const offer = (more: object) => ({ kind: 'offer', offer: { ...OFFER, ...more } });
   const bid = (more: object) => ({ kind: 'bid', bid: { ...bidTerms('o'), ...more } });
   it.each([

@@ -17,8 +17,8 @@ function working() {
   return { world, deployment, lease, paymentsOf };
 }
 
-describe('work that was found false', () => {
-  it('is not paid, nor is what its provider hands in later, when nobody looks any more', () => {
+describe('work that fails verification', () => {
+  it('is not paid, nor is work that its provider submits later', () => {
     const { world, deployment, lease, paymentsOf } = working();
     world.do('T', { ...REJECT, lease });
     expect(world.market.leases.get(lease)!.life).toMatchObject({ state: 'closed', end: 'false-work' });
@@ -27,13 +27,13 @@ describe('work that was found false', () => {
     expect(paymentsOf().length).toBe(2);
     for (const { life, objection } of paymentsOf())
       expect([life.state, objection]).toEqual(['objected', { check: REJECT.check, evidence: REJECT.evidence }]);
-    // Nobody disputes it: the tenant has his credits back.
+    // Without a dispute, the tenant is refunded.
     world.pass(90_000);
     expect([world.funds('P'), world.funds('T')]).toEqual([0, 10]);
     expect(imbalanceOf(world.market)).toBeUndefined();
   });
 
-  it('that is found when the run is over counts against its provider all the same', () => {
+  it('counts against its provider even if it is found after the run', () => {
     const [before, after] = [working(), working()];
     before.world.do('T', { ...REJECT, lease: before.lease });
     after.world.do('T', { kind: 'close-deployment', deployment: after.deployment, because: 'run-is-over' });
@@ -44,7 +44,7 @@ describe('work that was found false', () => {
     expect(found).toBeLessThan(NEWCOMER);
   });
 
-  it('that was none, as the operator says, is paid, and so is the rest of its lease', () => {
+  it('is paid, with the rest of its lease, if the operator overrules the objection', () => {
     const { world, lease, paymentsOf } = working();
     world.do('T', { ...REJECT, lease });
     const [payment] = paymentsOf();
@@ -55,13 +55,13 @@ describe('work that was found false', () => {
     expect(paymentsOf().map(({ life }) => (life as { end?: string }).end)).toEqual(['paid', 'paid']);
   });
 
-  it('is the word of the tenant alone', () => {
+  it('can be rejected only by the tenant', () => {
     const { world, lease } = working();
     expect(() => world.do('U', { ...REJECT, lease })).toThrowError(expect.objectContaining({ code: 'HELIO-7005' }));
   });
 });
 
-it('who is new is looked at often, who kept his leases seldom, and nobody never', () => {
+it('verifies new providers often, reliable ones rarely, and every provider sometimes', () => {
   const chances = [0.3, NEWCOMER, 0.9, 0.95, 1].map(chanceOfCheck);
   expect(chances).toEqual(chances.toSorted((a, b) => b - a));
   expect(chances[1]).toBeCloseTo(0.133, 3);

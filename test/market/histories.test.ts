@@ -5,7 +5,7 @@ import { imbalanceOf } from '../../src/market/core/ledger/ledger.ts';
 import { checkMarket, moves, play, WHAT } from './histories.ts';
 import { World } from './world.ts';
 
-it('whatever people do in whatever order: the books add up, nothing is billed without a receipt, and nothing is without a reason', () => {
+it('for any command sequence, the ledger balances, all billing has receipts, and every status has a reason', () => {
   const done = new Set<(typeof WHAT)[number]>();
   fc.assert(
     fc.property(moves(150), (history) => {
@@ -26,6 +26,6 @@ it('whatever people do in whatever order: the books add up, nothing is billed wi
     }),
     { numRuns: 400 },
   );
-  // The histories get nearly everywhere; some of what is rare may be missing.
+  // The random histories reach most commands; rare ones may be missing.
   expect(done.size).toBeGreaterThan(0.7 * new Set(WHAT).size);
 });

@@ -19,7 +19,7 @@ import { standingSchema } from '../../src/protocol/standing.ts';
 import { HelioError } from '../../src/util/errors.ts';
 import { bidTerms, HOST, islandKey, keyOf, OFFER, receiptOf, WANTS, type World } from './world.ts';
 
-/** One thing that somebody does, or that time does. Numbers pick among what is there. */
+/** One random action of a participant or the clock. The numbers select among existing objects. */
 export interface Move {
   readonly what: Command['kind'] | 'pass' | 'silent';
   readonly by: number;
@@ -28,7 +28,7 @@ export interface Move {
 }
 const PEOPLE = ['A', 'B', 'C', 'D'];
 
-/** What leads on to something more often. */
+/** Actions that make progress get a higher weight. */
 const OFTEN = ['bid', 'accept', 'islands', 'work', 'pass'] as const;
 export const WHAT: readonly Move['what'][] = [
   ...OFTEN,
@@ -80,7 +80,7 @@ export const moves = (most: number): fc.Arbitrary<readonly Move[]> =>
     { maxLength: most, size: 'max' },
   );
 
-/** Carries a move out as far as it can be. @returns whether it was refused */
+/** Attempts a move. Returns whether the market rejected it. */
 export function play(world: World, { what, by, at, size }: Move): boolean {
   const { market } = world;
   const person = PEOPLE[by]!;
@@ -88,7 +88,7 @@ export function play(world: World, { what, by, at, size }: Move): boolean {
     const ids = [...table.entries()].map(([id]) => id);
     return ids[at % Math.max(1, ids.length)] ?? 'none';
   };
-  // Mostly whoever it belongs to, so that histories get somewhere.
+  // Usually act as the owner, so that histories make progress.
   const owner = (key: string | undefined): string =>
     size === 0 ? person : (PEOPLE.find((each) => keyOf(each) === key) ?? person);
   const among = <Row>(rows: readonly Row[]): Row | undefined => rows[at % Math.max(1, rows.length)];
@@ -235,20 +235,20 @@ export function play(world: World, { what, by, at, size }: Move): boolean {
     world.do(who, command, receipts);
     return false;
   } catch (error) {
-    // Whatever else is thrown is an error of ours.
+    // Any other error is a bug.
     if (error instanceof HelioError && error.code.startsWith('HELIO-7')) return true;
     throw error;
   }
 }
 
-/** What holds at every instant, whatever anybody does. */
+/** Asserts the market's invariants. */
 export function checkMarket({ market, nowS }: World): void {
   expect(imbalanceOf(market)).toBeUndefined();
   for (const [, deployment] of market.deployments.entries()) {
     standingSchema.parse(deploymentStanding(market, deployment, nowS));
     const { escrow, life, id } = deployment;
     expect(escrow.state === 'closed').toBe(life.state === 'closed');
-    // Credits lie idle nowhere: what is over gives them back, and whoever has some does not rest for want of them.
+    // Closed and overdrawn escrow accounts have no available credits.
     if (escrow.state !== 'open') expect(availableMicro(market, escrowOf(id))).toBe(0);
   }
   for (const [, group] of market.groups.entries()) {
@@ -271,7 +271,7 @@ export function checkMarket({ market, nowS }: World): void {
   for (const [id, lease] of market.leases.entries()) {
     standingSchema.parse(leaseStanding(lease, nowS));
     if (lease.life.state !== 'closed') expect(market.orders.get(lease.order)!.life.state).not.toBe('closed');
-    // What was billed is for tokens that receipts prove, at the price that was agreed.
+    // The billed amount equals the proven tokens at the agreed price.
     expect(lease.billedMicro).toBe(Math.floor((lease.tokens * lease.price.perMTokensMicro) / 1e6));
     const payments = market.payments.of(id);
     if (payments.length === lease.payments)
@@ -279,7 +279,7 @@ export function checkMarket({ market, nowS }: World): void {
   }
   for (const [, payment] of market.payments.entries()) standingSchema.parse(paymentStanding(payment));
   for (const key of PEOPLE.map(keyOf)) {
-    // Whoever owes has nothing to spend.
+    // A participant with debts has no available funds.
     if (market.payments.of(owedBy(key)).length > 0) expect(availableMicro(market, fundsOf(key))).toBe(0);
     const { kept = 0, broken = 0 } = market.reputations.get(key) ?? {};
     expect(Math.min(kept, broken)).toBeGreaterThanOrEqual(0);

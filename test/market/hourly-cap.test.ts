@@ -82,7 +82,7 @@ it.each([
   expect(sustainedTokensPerS({ ...OFFER, speeds: SPEEDS }, { flopPerToken }) * flopPerToken).toBeCloseTo(flopPerS, 0);
 });
 
-it('the estimate covers whole rounds; that of an offer with one measurement stays as it was', () => {
+it('the estimate covers whole rounds, and is unchanged for an offer with one measurement', () => {
   // 0.1 s of computing, 0.1 s for two merges, and 0.2 s for 1 MB at 40 Mbit/s.
   const workload = { flopPerToken: 4e6, tokensPerRound: 1_000, blockingMerges: 2, blockingBytes: 1e6 };
   expect(sustainedTokensPerS({ ...OFFER, speeds: SPEEDS }, { flopPerToken: 1e6, workload })).toBeCloseTo(2_500);

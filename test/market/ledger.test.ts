@@ -66,7 +66,7 @@ describe('a ledger', () => {
     expect(() => enter(ledger, pay('in', 'outside', 'a', 101), 3)).toThrow('A different transfer');
   });
 
-  it('forgets transfers that ended, but none that is pending and none from outside', () => {
+  it('prunes completed transfers, but keeps pending ones and top-ups', () => {
     const ledger = newLedger();
     enter(ledger, pay('in', 'outside', 'a', 100), 0);
     enter(ledger, pay('x', 'a', 'b', 10), 0);
@@ -95,7 +95,7 @@ describe('a ledger', () => {
     fc.record({ kind: fc.constant('void' as const), id }),
   );
 
-  it('sums to zero after whatever is asked, moves nothing twice, and is the same when it is replayed', () => {
+  it('always sums to zero, is idempotent, and replays to the same state', () => {
     fc.assert(
       fc.property(fc.array(entry, { maxLength: 60 }), (asked) => {
         const ledger = newLedger();
@@ -124,7 +124,7 @@ describe('a ledger', () => {
 });
 
 describe('a journal', () => {
-  /** What follows a record, with hashes that are right. */
+  /** Builds a following record with valid hashes. */
   const withText = ({ number, hash }: KeptJournalRecord, text: string): KeptJournalRecord => {
     const sha256 = (of: string) => createHash('sha256').update(of).digest('hex');
     return { number: number + 1, text, contentHash: sha256(text), hash: sha256(`${hash}\n${sha256(text)}`) };
@@ -145,12 +145,12 @@ describe('a journal', () => {
     return check;
   };
 
-  it('that is whole gives the balances', () => {
+  it('reproduces the balances when it is complete', () => {
     const { ledger, isWhole } = checked(journal());
     expect([isWhole, accountOf(ledger, 'a').balanceMicro, accountOf(ledger, 'b').balanceMicro]).toEqual([true, 80, 20]);
   });
 
-  it('can be checked by somebody who may read only some of it', () => {
+  it('can be verified by a reader who sees only some contents', () => {
     const some = journal().map((each) => (each.number === 2 ? { ...each, text: null } : each));
     const { isWhole, head } = checked(some);
     expect([isWhole, head.hash]).toEqual([false, journal()[2]!.hash]);
@@ -200,7 +200,7 @@ describe('a journal', () => {
   });
 });
 
-it('a statement has each movement with its balance, and no formula for a spreadsheet', () => {
+it('a statement lists each transfer with its balance, and escapes spreadsheet formulas', () => {
   const entries = [
     { kind: 'pay', id: 'in', from: 'outside', to: 'a', amountMicro: 1_500_000, what: '=HYPERLINK("http://x")' },
     { kind: 'pend', id: 'p', from: 'a', to: 'b', amountMicro: 500_000, what: 'work' },

@@ -17,7 +17,7 @@ const begun = (more = {}, wants = {}, stands = false) => {
 const endOf = (row: { readonly life: object } | undefined) => (row!.life as { end?: string }).end;
 
 describe('an order', () => {
-  it('asks those whose offers fit, is filled by the bid that is accepted, and frees the others at once', () => {
+  it('invites matching providers, is filled by the accepted bid, and releases the other bids', () => {
     const { world, order } = begun();
     expect(world.market.orders.get(order)!.asked).toEqual([keyOf('P'), keyOf('Q')]);
     const other = world.do('Q', { kind: 'bid', bid: bidTerms(order, { islands: 2 }) });
@@ -29,7 +29,7 @@ describe('an order', () => {
     expect(() => world.do('Q', { kind: 'bid', bid: bidTerms(order) })).toThrow('takes no bids: it is active');
   });
 
-  it('is cancelled when nobody bids in time, and its credits come back', () => {
+  it('is cancelled and refunded without a bid in time', () => {
     const { world, order, deployment } = begun();
     expect(world.funds('T')).toBe(19);
     world.pass(31);
@@ -40,7 +40,7 @@ describe('an order', () => {
     expect(world.funds('T')).toBe(20);
   });
 
-  it('that stands is offered to whoever comes later', () => {
+  it('with `stands` invites providers that appear later', () => {
     const { world, order } = begun({}, { regions: ['no'] }, true);
     expect(orderStanding(world.market, world.market.orders.get(order)!, world.nowS).reason).toBe('nobody-fits');
     world.pass(86_400);
@@ -49,7 +49,7 @@ describe('an order', () => {
     world.lease('T', 'R', order);
   });
 
-  it('is filled by several, each for hours of its own', () => {
+  it('is filled by several leases with different hours', () => {
     const hours = (from: number, until: number) => ({ fromS: BEGIN_S + 3_600 * from, untilS: BEGIN_S + 3_600 * until });
     const { world, order } = begun({}, { islands: 2, hours: hours(2, 10) }, true);
     world.lease('T', 'P', order, { islands: 2, hours: hours(2, 6) });
@@ -61,7 +61,7 @@ describe('an order', () => {
     expect(() => world.do('T', { ...part, hours: hours(6, 11) })).toThrow('is for other hours');
     world.do('T', { ...part, hours: hours(6, 10) });
     expect(world.market.orders.get(order)!.life.state).toBe('active');
-    // The hour that nobody needs of it is free again.
+    // The unused hour of the bid is free again.
     expect(freeIslandsOf(world, keyOf('Q'), hours(5, 6))).toBe(2);
   });
 });
@@ -101,7 +101,7 @@ describe('a lease', () => {
     expect(() => world.do('Q', { kind: 'work', lease, receipts: [] }, [])).toThrow('You have no lease');
   });
 
-  it('pays an island that claims a hundred times its speed for twice of it', () => {
+  it('caps billing at twice the promised throughput', () => {
     const { world, order } = begun();
     const lease = world.lease('T', 'P', order);
     world.pass(940);
@@ -109,7 +109,7 @@ describe('a lease', () => {
     expect(world.market.leases.get(lease)!.tokens).toBe(2_000_000);
   });
 
-  it('whose credits are used up rests, is told so, goes on when there are more, and pays what it owes', () => {
+  it('pauses when escrow runs out, resumes after a deposit, and pays its debt', () => {
     const { world, order, deployment } = begun({ depositMicro: 5_000 });
     const lease = world.lease('T', 'P', order);
     const standing = () => deploymentStanding(world.market, world.market.deployments.get(deployment)!, world.nowS);
@@ -126,7 +126,7 @@ describe('a lease', () => {
     expect(imbalanceOf(world.market)).toBeUndefined();
   });
 
-  it('leaves a debt on the books when its tenant has nothing, and pays it from his next credits', () => {
+  it('records a debt when its tenant has no funds, and pays it from the next top-up', () => {
     const world = new World();
     world.fund('T', 1);
     const { order, deployment } = world.deploy('T', { whenOverdrawn: 'close' }, {});
@@ -147,7 +147,7 @@ describe('a lease', () => {
     expect(world.market.accounts.get(`debt:${keyOf('T')}`)!.balanceMicro).toBe(0);
   });
 
-  it('of a provider who needs his machine goes on until the notice has passed, and somebody else is sought', () => {
+  it("continues until a reclaim's notice has passed, and then reopens the order", () => {
     const { world, order } = begun();
     const lease = world.lease('T', 'P', order);
     world.pass(60);
@@ -176,7 +176,7 @@ describe('a lease', () => {
     expect(world.market.reputations.get(keyOf('P'))!.broken).toBe(1);
   });
 
-  it('is replaced by whoever came while the order was full', () => {
+  it('can be replaced by a provider that appeared while the order was full', () => {
     const { world, order } = begun();
     const lease = world.lease('T', 'P', order);
     world.do('R', { kind: 'offer', offer: OFFER });
@@ -184,7 +184,7 @@ describe('a lease', () => {
     expect(world.market.orders.get(order)!.asked).toContain(keyOf('R'));
   });
 
-  it('does not count against its provider where nobody reaches the run', () => {
+  it('does not count against its provider if no island can reach the run', () => {
     const { world, order } = begun();
     const bid = world.do('P', { kind: 'bid', bid: bidTerms(order) });
     world.do('T', { kind: 'accept', bid, islands: 1, invitation: 'x' });
@@ -193,7 +193,7 @@ describe('a lease', () => {
     expect(world.market.reputations.get(keyOf('P'))!.broken).toBe(0);
   });
 
-  it('ends when its tenant is silent for a quarter of an hour, and what he had set aside is his again', () => {
+  it('ends and refunds escrow after a tenant timeout of 15 minutes', () => {
     const { world, order } = begun();
     const lease = world.lease('T', 'P', order);
     world.silent.add(keyOf('T'));
@@ -204,7 +204,7 @@ describe('a lease', () => {
     expect(world.funds('T')).toBe(20);
   });
 
-  it('is not paid for work that was found to be false; a dispute is for the operator', () => {
+  it('is not paid for rejected work until the operator decides the dispute', () => {
     const { world, order } = begun();
     const lease = world.lease('T', 'P', order);
     world.pass(300);
@@ -221,7 +221,7 @@ describe('a lease', () => {
     expect(() => world.do(null, { kind: 'decide', payment: `${lease}.2`, paid: true })).toThrow('no dispute');
   });
 
-  it('is measured again by its tenant, for others who trust him', () => {
+  it('can be audited by its tenant for other tenants', () => {
     const { world, order } = begun();
     const lease = world.lease('T', 'P', order);
     const { market } = world;
@@ -234,12 +234,12 @@ describe('a lease', () => {
     expect(() => world.do('Q', audit)).toThrow('You have no lease');
     world.do('T', audit);
     expect(whoFits(market, wants, world.nowS)).toEqual([keyOf('P')]);
-    // He claims twice of it now.
+    // The provider now claims twice the audited speed.
     world.do('P', { kind: 'offer', offer: { ...OFFER, flopPerS: 2 * OFFER.flopPerS } });
     expect(whoFits(market, wants, world.nowS)).toEqual([]);
   });
 
-  it('can be sold on: the provider keeps his price, and the seller gets the premium', () => {
+  it('can be resold: the provider keeps its price, and the seller gets the premium', () => {
     const { world, order } = begun();
     const lease = world.lease('T', 'P', order);
     world.fund('U', 5);
@@ -260,7 +260,7 @@ describe('a lease', () => {
     ]);
   });
 
-  it('sells a part of its hours, and keeps those before', () => {
+  it('can be resold in part, keeping the earlier hours', () => {
     const { world } = begun();
     const hours = { fromS: BEGIN_S, untilS: BEGIN_S + 7_200 };
     const half = BEGIN_S + 3_600;
@@ -281,7 +281,7 @@ describe('a lease', () => {
     expect(world.market.leases.get(next)).toMatchObject({ hours: { fromS: half, untilS: hours.untilS }, beganS: half });
   });
 
-  it('has in its receipt what its islands used, as its tenant last said', () => {
+  it('keeps the energy that its tenant last reported', () => {
     const { world, order } = begun();
     const lease = world.lease('T', 'P', order);
     const energy = { computeWh: { pv: 30, battery: 0, grid: 10, unallocated: 0 }, gCO2e: 4 };
@@ -291,7 +291,7 @@ describe('a lease', () => {
     expect(() => world.do('P', { kind: 'confirm', lease, tokens: 0, energy })).toThrow();
   });
 
-  it('pays for hours in which it was kept ready, and not for those in which nobody was there', () => {
+  it('bills the hourly price only while its provider is present', () => {
     const { world, order } = begun();
     const lease = world.lease('T', 'P', order, { price: { perMTokensMicro: 0, perHourMicro: 36_000 } });
     world.pass(600);
@@ -301,7 +301,7 @@ describe('a lease', () => {
   });
 });
 
-it('a command that cannot be changes nothing, and one that is sent again makes nothing twice', () => {
+it('a rejected command changes nothing, and a repeated one is idempotent', () => {
   const { world } = begun();
   const before = JSON.stringify([...world.market.accounts.entries()]);
   const deploy: Command = {
@@ -318,7 +318,7 @@ it('a command that cannot be changes nothing, and one that is sent again makes n
   expect(world.funds('T')).toBe(4);
 });
 
-it('a payout is held until the operator has sent it, or given back', () => {
+it('a payout is held until the operator pays or refuses it', () => {
   const world = new World();
   world.fund('P', 3);
   const [first, second] = [1e6, 2e6].map((amountMicro) =>

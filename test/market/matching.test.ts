@@ -15,7 +15,7 @@ const RULES = { noticeS: 60, validS: 120 };
 const order = { id: 'o', wants: WANTS, room: 3 };
 
 describe('a provider bids', () => {
-  it('so that the tokens of an hour bring what he asks for an hour', () => {
+  it('a token price that earns its hourly price', () => {
     const bid = bidsOn(order, OFFER, [], RULES, BEGIN_S)[0]!;
     // 0.036 credits for an hour of 1,000 tokens a second.
     expect(bid).toMatchObject({ islands: 2, tokensPerS: 1_000, price: { perMTokensMicro: 10_000, perHourMicro: 0 } });
@@ -23,7 +23,7 @@ describe('a provider bids', () => {
     expect(bidsOn(order, OFFER, [{ islands: 2, hours: undefined }], RULES, BEGIN_S)).toEqual([]);
   });
 
-  it('until the sun sets, and not for the minutes before', () => {
+  it('until sunset, but not for its last minutes', () => {
     const window = { islands: 1, chance: 0.8, perHourMicro: 18_000, gPerKWh: 41 };
     const sunny = { ...OFFER, windows: [{ ...window, fromS: BEGIN_S - 3_600, untilS: BEGIN_S + 7_200 }] };
     expect(bidsOn(order, sunny, [], RULES, BEGIN_S)[0]).toMatchObject({
@@ -50,7 +50,7 @@ const bid = (id: string, perMTokensMicro: number, more: Partial<Choosable> = {})
 });
 
 describe('a tenant takes', () => {
-  it('the cheapest bids that he needs, and looks at who keeps his word', () => {
+  it('the cheapest bids, adjusted for reliability', () => {
     const bids = [bid('dear', 30), bid('cheap', 10, { islands: 2 }), bid('breaks', 9, { reliability: 0.2 })];
     expect(choose(bids, 3, [])).toEqual([
       { bid: 'cheap', islands: 2, hours: null },
@@ -59,33 +59,33 @@ describe('a tenant takes', () => {
     expect(choose(bids, 3, [{ islands: 2, hours: null }])).toEqual([{ bid: 'cheap', islands: 1, hours: null }]);
   });
 
-  it('what he prefers, and of two that are alike the cheaper one', () => {
+  it('bids by its preference, with ties broken by price', () => {
     const dirty = bid('dirty', 10, { gPerKWh: 500, tokensPerS: 2_000 });
     const bids = [dirty, bid('dear', 30, { gPerKWh: 40 }), bid('clean', 20, { gPerKWh: 40, reliability: 0.5 })];
     const first = (prefer: Preference) => choose(bids, 1, [], prefer).map((each) => each.bid);
     expect(PREFERENCES.map(first)).toEqual([['dirty'], ['dear'], ['dirty'], ['dirty']]);
   });
 
-  it('one sun after the other', () => {
+  it('consecutive solar windows', () => {
     const day = { fromS: BEGIN_S, untilS: BEGIN_S + 3_600 };
     const next = { fromS: BEGIN_S + 3_600, untilS: BEGIN_S + 7_200 };
     const bids = [bid('here', 10, { hours: day }), bid('same', 11, { hours: day }), bid('there', 12, { hours: next })];
     expect(choose(bids, 1, []).map((each) => each.bid)).toEqual(['here', 'there']);
   });
 
-  it('of suns that overlap, the hours that the cheaper one leaves', () => {
+  it('only the missing hours of overlapping windows', () => {
     const hours = (from: number, until: number) => ({ fromS: BEGIN_S + 3_600 * from, untilS: BEGIN_S + 3_600 * until });
     const bids = [bid('east', 10, { hours: hours(0, 6) }), bid('west', 11, { hours: hours(4, 10), islands: 3 })];
     expect(choose(bids, 1, [])).toEqual([
       { bid: 'east', islands: 1, hours: hours(0, 6) },
       { bid: 'west', islands: 1, hours: hours(6, 10) },
     ]);
-    // Two more from the beginning are worth more than three for the end.
+    // Two more islands for the whole window beat three for its end.
     expect(choose(bids, 3, [])[1]).toEqual({ bid: 'west', islands: 2, hours: hours(4, 10) });
   });
 });
 
-it('the hours to come show what is free then, with the sun that is expected', () => {
+it('future hours show free and expected capacity', () => {
   const world = new World();
   const noon = {
     fromS: BEGIN_S + 3_600,
@@ -110,7 +110,7 @@ it('the hours to come show what is free then, with the sun that is expected', ()
   );
 });
 
-it('a quote says whom an order would have tonight, what it costs, and what the next island would', () => {
+it('a quote lists the offers that an order would accept, their cost, and the market depth', () => {
   const world = new World();
   const tonight = { fromS: BEGIN_S + 36_000, untilS: BEGIN_S + 64_800 };
   const west = { fromS: BEGIN_S, untilS: BEGIN_S + 50_400, islands: 1, chance: 0.5, perHourMicro: 18_000, gPerKWh: 41 };
@@ -123,7 +123,8 @@ it('a quote says whom an order would have tonight, what it costs, and what the n
     ['sun', 1, 1, 5_000],
     ['grid', 2, 2, 10_000],
   ]);
-  // Half of the sun's four hours are expected; the grid has one island for all eight, and another after sunset.
+  // The solar window of four hours has probability 0.5. The grid offer supplies one island for all eight hours, and
+  // another after sunset.
   expect([tokens, costMicro]).toEqual([50.4e6, 7.2e6 * 0.005 + 43.2e6 * 0.01]);
   expect(quoteFor(world.market, { ...wants, maxPerMTokensMicro: 1 }, BEGIN_S)).toMatchObject({ filled: 0, depth: [] });
 });
@@ -132,12 +133,12 @@ describe('an order does not exclude', () => {
   const world = new World();
   world.do('P', { kind: 'offer', offer: OFFER });
 
-  it('whoever is new where it asks for 0.67, as new ones have', () => {
+  it('a new provider when it requires a reliability of 0.67', () => {
     expect(whoFits(world.market, { ...WANTS, minReliability: 0.67 }, BEGIN_S)).toEqual([keyOf('P')]);
     expect(whoFits(world.market, { ...WANTS, minReliability: 0.68 }, BEGIN_S)).toEqual([]);
   });
 
-  it('whoever kept his leases, where two hundred new ones seem cheaper', () => {
+  it('a reliable provider when hundreds of new ones are cheaper', () => {
     const crowd = new World();
     const names = Array.from({ length: 300 }, (_, i) => String.fromCharCode(0x1000 + i));
     for (const name of names) crowd.do(name, { kind: 'offer', offer: { ...OFFER, perHourMicro: 1 } });
@@ -148,14 +149,14 @@ describe('an order does not exclude', () => {
     expect(whoFits(crowd.market, WANTS, BEGIN_S)).toContain(keyOf('P'));
   });
 
-  it('whose islands had to wait in other runs: a token costs no more for that', () => {
+  it('a provider on price because its islands had to wait in other runs', () => {
     const waited = { kept: 2, broken: 0, tokens: 500, promisedTokens: 1_000, wronged: 0, atS: BEGIN_S };
     const market = { ...world.market, reputations: new Map([[keyOf('P'), waited]]) as never };
     expect(whoFits(market, { ...WANTS, maxPerMTokensMicro: 10_000 }, BEGIN_S)).toEqual([keyOf('P')]);
     expect(whoFits(market, { ...WANTS, tokensPerS: 501 }, BEGIN_S)).toEqual([]);
   });
 
-  it('a sun that shines on one of its two days', () => {
+  it('an offer that is clean on only one of its two days', () => {
     const day = { untilS: BEGIN_S + 3_600, islands: 1, chance: 1, perHourMicro: 3_600 };
     const windows = [
       { ...day, fromS: BEGIN_S, gPerKWh: 400 },
@@ -172,7 +173,7 @@ describe('an order does not exclude', () => {
   });
 });
 
-it('a home that works for an hour of the night bids for the rest of it', () => {
+it('a provider that is leased for one hour bids for the other hours', () => {
   const hours = { fromS: BEGIN_S, untilS: BEGIN_S + 28_800 };
   const taken = [{ islands: 1, hours: { fromS: BEGIN_S + 7_200, untilS: BEGIN_S + 10_800 } }];
   const bids = bidsOn({ ...order, wants: { ...WANTS, hours } }, { ...OFFER, islands: 1 }, taken, RULES, BEGIN_S);
@@ -182,8 +183,8 @@ it('a home that works for an hour of the night bids for the rest of it', () => {
   ]);
 });
 
-describe('a quote is what an order then gets', () => {
-  /** All who are asked bid, the tenant chooses, and those who have islands left bid again. */
+describe('a quote matches the outcome of the order', () => {
+  /** Runs bidding rounds: all invited providers bid with their free islands, and the tenant chooses. */
   function ordered(world: World, wants: Wants, prefer: Preference) {
     const { market } = world;
     const { order } = world.deploy('T', {}, wants, true);
@@ -217,7 +218,7 @@ describe('a quote is what an order then gets', () => {
     return { islandS, cost };
   }
 
-  it('whatever is offered when, at whatever price', () => {
+  it('for any offers, windows and prices', () => {
     const hour = (from: number, until: number) => ({ fromS: BEGIN_S + 3_600 * from, untilS: BEGIN_S + 3_600 * until });
     const window = fc
       .record({

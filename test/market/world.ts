@@ -6,7 +6,7 @@ import type { Command, CommandOf } from '../../src/market/core/model/commands.ts
 import { type GenuineReceipt, type MarketRules, newMarket, USUAL_RULES } from '../../src/market/core/model/state.ts';
 import type { BidTerms, OfferTerms, Wants } from '../../src/market/core/model/terms.ts';
 
-/** A market with a clock that a test turns, and people who are called by one letter. */
+/** A market with a manual clock, and participants named by one letter. */
 export const keyOf = (name: string): string => name.padEnd(43, name);
 export const BEGIN_S = 1_800_000_000;
 export const HOST = keyOf('H');
@@ -51,7 +51,7 @@ export class World {
     this.market = newMarket({ ...USUAL_RULES, objectionS: 600, ...rules });
   }
 
-  /** @param by a letter; null: the operator */
+  /** @param by a participant's letter; null for the operator */
   do(
     by: string | null,
     command: Command,

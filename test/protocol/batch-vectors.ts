@@ -13,14 +13,14 @@ import { seedOf } from '../../src/island/trainer/local-trainer.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { seededRandom } from '../../src/util/random.ts';
 
-/** In which order an island trains on its data, for islands in another language that want to see the same batches. */
+/** Test vectors for the order of an island's batches, for implementations in other languages. */
 
 const range = (length: number): readonly number[] => Array.from({ length }, (_, i) => i);
 
 /** Token i of a small text. Every fifth is not trained on. */
 const TOKENS = Uint32Array.from(range(61), (i) => ((7 * i) % 50) + (i % 5 === 0 ? MASKED : 0));
 const STARTS = Float64Array.of(0, 9, 11, 30, 44);
-/** Of a long text only the places are worked out: a chapter has 16 · 2²⁰ tokens. */
+/** For a long text, only the positions are computed. A chapter has 16 · 2²⁰ tokens. */
 const LONG = 40_000_000;
 
 const shown = ({ input, targets, weights }: Batch) => ({

@@ -4,14 +4,14 @@ import { askingToken, crypted, offerHash, piecePath, sumCodecOf } from '../../sr
 import { contentHash } from '../../src/protocol/hash.ts';
 import { identityFromPem, updateText } from '../../src/protocol/identity.ts';
 
-/** Two islands that exchange directly: what they offer, how a piece travels, and the sum of a chunk. */
+/** Test vectors for an all-reduce of two islands: their offers, an encrypted piece, and a reduced chunk. */
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex');
 const ELEMENTS = 600;
 const RUN = 'demo-00000000';
 const KEY = Buffer.from(Uint8Array.from({ length: 32 }, (_, i) => i)).toString('base64url');
 
-/** Sixteenths, which every machine computes alike. */
+/** Multiples of 1/16, which are exact on every machine. */
 const numbers = (seed: number): Float32Array =>
   Float32Array.from({ length: ELEMENTS }, (_, i) => (((seed * i) % 37) - 18) / 16);
 

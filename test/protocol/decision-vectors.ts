@@ -4,13 +4,13 @@ import { seededRandom } from '../../src/util/random.ts';
 import { validJob, worldOf } from '../coordinator/random-worlds.ts';
 
 /**
- * What islands decide: one island's life in each of some seeded worlds, in which connections break, owners stop their islands, and the coordinator is killed.
- * Outer settings are any that a run file may have.
+ * Test vectors for the island's state machine: its events and effects in seeded simulations with disconnects, owner
+ * pauses and coordinator crashes, under random outer settings.
  */
 const WORLDS = 12;
 const CHANCES = { cut: 0.003, stall: 0.002, duplicate: 0.01, kill: 0.001, rest: 0.003 };
 
-/** Steps in a row of which nothing follows are one line. */
+/** Consecutive steps without effects are collapsed into one line. */
 interface Turn {
   readonly event: Readonly<Record<string, unknown>>;
   times?: number;
@@ -42,7 +42,7 @@ function lifeIn(seed: number) {
   world.asked = (island, atMs, until) => {
     if (island !== watched) return;
     const untilMs = until === Number.POSITIVE_INFINITY ? 'ever' : until;
-    // It asks all the time: only what is another answer, or is remembered, is news.
+    // The island is polled constantly, so record only changed answers or state.
     const news = JSON.stringify([untilMs, world.islands[0]!.state.clocks.map(({ heldSinceMs }) => heldSinceMs)]);
     if (news !== before) add({ event: { kind: 'asked', atMs, untilMs }, effects: [] });
     before = news;
@@ -51,7 +51,7 @@ function lifeIn(seed: number) {
   return { outer, turns };
 }
 
-/** Of a welcome only what decides. */
+/** Keeps only the fields of `welcome` that affect decisions. */
 function eventOf(event: IslandEvent): Turn['event'] {
   if (event.kind === 'opened') return { kind: 'opened', content: fragmentOf(event.content) };
   if (event.kind !== 'told' || event.message.kind !== 'welcome') return event;
@@ -69,7 +69,7 @@ const fragmentOf = ({ fragment, version, runStep, stepsUntilDue, round }: Omit<M
 
 const clockOf = ({ version, round, steps, tokens }: FragmentClock) => ({ version, round, steps, tokens });
 
-/** Without what is only passed on. */
+/** Omits fields that are only passed through. */
 function effectOf(effect: IslandEffect): unknown {
   switch (effect.kind) {
     case 'prepare':

@@ -7,7 +7,10 @@ import type { CodecName } from '../../src/protocol/codec-names.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';
 import type { Manifest } from '../../src/protocol/manifest.ts';
 
-/** What an island's side of the exchange does, call by call. Arrays are told by a seed, and results by their SHA-256: so the file stays small. */
+/**
+ * Test vectors for an island's fragment exchange, call by call. Inputs are given by seed and results by SHA-256, to
+ * keep the file small.
+ */
 
 const MANIFEST: Manifest = {
   tensors: [
@@ -19,7 +22,7 @@ const MANIFEST: Manifest = {
 };
 const FRAGMENTS = fragmentsIn(MANIFEST);
 const CALLS = 24;
-/** What is called, by lot. */
+/** The methods that are called at random. */
 const CALLED = [
   'contribute',
   'contribute',
@@ -45,7 +48,7 @@ const hashOf = (bytes: Uint8Array | Float32Array): string =>
     .update(new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength))
     .digest('hex');
 
-/** How a sender finds the factors of matrices is its own affair; what a reader makes of them is not. */
+/** Only the decoding of low-rank factors is specified; senders may compute them in any way. */
 export function factored() {
   const codec = codecFor('low-rank-3+int4', FRAGMENTS[0]!);
   const { payload } = encoded(codec.name, 0, 5);

@@ -7,7 +7,7 @@ const NOW = 1_800_000_000;
 const invitation: Invitation = { run: 'r-1', role: 'island', id: 'abc', expiresAt: NOW + 60, uses: 3 };
 
 describe('an identity', () => {
-  it('signs what others can check, and is the same after it was kept in a file', async () => {
+  it('produces verifiable signatures, and survives a round trip through PEM', async () => {
     const signature = await host.sign('hello');
     const kept = await identityFromPem(host.pem);
     expect(await isSignedBy(host.publicKey, 'hello', signature)).toBe(true);
@@ -26,7 +26,7 @@ describe('an identity', () => {
     );
   });
 
-  it('does not vouch for another text, by another key, or with a mangled signature', async () => {
+  it('rejects another text, another key, or a corrupt signature', async () => {
     const signature = await host.sign('hello');
     expect(await isSignedBy(host.publicKey, 'hello!', signature)).toBe(false);
     expect(await isSignedBy((await newIdentity()).publicKey, 'hello', signature)).toBe(false);
@@ -36,7 +36,7 @@ describe('an identity', () => {
       expect(await isSignedBy(bad, 'hello', signature)).toBe(false);
   });
 
-  it('refuses what is no such key', async () => {
+  it('rejects invalid PEM', async () => {
     for (const bad of [
       '',
       'x',
@@ -46,7 +46,7 @@ describe('an identity', () => {
       await expect(identityFromPem(bad)).rejects.toThrow();
   });
 
-  it('binds an update to everything about it', () => {
+  it("binds an update's signature to every field", () => {
     const update = { fragment: 1, version: 2, round: 3, steps: 4, tokens: 5, form: 'update', codec: 'int4' };
     const text = updateText('r', update, 'aa');
     const others = [
@@ -63,7 +63,7 @@ describe('an invitation', async () => {
   const text = await signInvitation(invitation, host);
   const read = (t: string, run = 'r-1', nowS = NOW) => readInvitation(t, host.publicKey, run, nowS);
 
-  it('is read by its own run, until it expires', async () => {
+  it('is accepted only by its own run, until it expires', async () => {
     expect(await read(text)).toEqual(invitation);
     await expect(read(text, 'r-1', NOW + 60)).rejects.toThrow(/expired at 2027-01-15 08:01 UTC/);
     await expect(read(text, 'r-2')).rejects.toThrow(/for run r-1, but this is run r-2/);
@@ -94,7 +94,7 @@ describe('an invitation', async () => {
     expect(readLink(written)).toEqual(link);
     expect(new URL(written).pathname + new URL(written).search).toBe('/join');
     expect(readLink(writeLink({ ...link, addresses: ['example.org:443'] })).addresses).toEqual(['example.org:443']);
-    // Of a relay: its islands find the coordinator as well.
+    // A relay's link also has the coordinator's addresses.
     const beyond = { addresses: ['1.2.3.4:7420', '[::1]:7420'], secure: true, fingerprint: 'cd'.repeat(32) };
     const relayed = writeLink({ ...link, beyond });
     expect(readLink(relayed)).toEqual({ ...link, beyond });
@@ -118,7 +118,7 @@ describe('an invitation', async () => {
     const link = { ...each, addresses: ['10.0.0.7:7420', '[fd00::7]:7420'] };
     const written = writeLink(link);
     expect(readLink(written)).toEqual(link);
-    // A link without anything behind the # is one: whoever has it asks the host.
+    // A link without a fragment is valid: the island asks the host for approval.
     const isWhole = (part: string): boolean =>
       part.endsWith('/join') || part.endsWith('#') || (link.invitation === null && part === written);
     for (let length = 0; length < written.length; length++) {
@@ -126,7 +126,7 @@ describe('an invitation', async () => {
       if (isWhole(part)) expect(readLink(part).invitation).toBeNull();
       else expect(() => readLink(part), part).toThrow(expect.objectContaining({ code: 'HELIO-1006' }));
     }
-    // What lets people in is shown to nobody who looks over their shoulder.
+    // Error messages redact the secret fragment.
     expect(() => readLink(written.slice(0, -1).replace('/join', '/jion'))).toThrow(/^[^#]*#… is not an invitation/);
   });
 });

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it, onTestFinished } from 'vitest';
 import { InOrder } from '../../src/protocol/in-order.ts';
 
-it('an item that fails while an earlier one is still awaited is told in its turn, and does not end the process', async () => {
+it('an item that rejects before its turn is reported in order, without an unhandled rejection', async () => {
   const told: string[] = [];
   const uncaught: unknown[] = [];
   const note = (error: unknown): void => void uncaught.push(error);

@@ -4,7 +4,7 @@ import { LinkShare, ON_WIRE } from '../../src/protocol/link-share.ts';
 
 const MINUTES_US = 60_000_000n;
 
-/** Senders that always have more to send, each waiting for its turn; timers are as late as `lateMs` says. @returns bytes that each has sent */
+/** Simulates saturating senders whose timers are `lateMs` late. Returns the bytes sent by each. */
 function send(share: LinkShare, senders: number, untilUs: bigint, lateMs: () => number = () => 0): readonly number[] {
   const sent = Array.from({ length: senders }, () => 0);
   const turns = sent.map((_, sender) => ({ sender, atUs: 0n, bytes: 0 }));
@@ -27,14 +27,14 @@ it.each([0.05, 1, 5, 100, 2_500])('a cap of %s Mbit/s holds over ten minutes to 
   expect(onLineMbitPerS / mbitPerS).toBeLessThan(1.02);
 });
 
-it('timers that run late, as beside training, cost nothing of it', () => {
+it('late timers do not reduce throughput', () => {
   const share = new LinkShare();
   share.bitsPerS = 20e6;
   const [sent] = send(share, 1, MINUTES_US, () => 60);
   expect((8 * ON_WIRE * sent!) / 60 / 20e6).toBeGreaterThan(0.98);
 });
 
-it('in no second more leaves than the cap, a piece, and what was missed in a quarter of a second', () => {
+it('no one-second window exceeds the cap plus one piece and 0.25 s of catch-up', () => {
   fc.assert(
     fc.property(
       fc.integer({ min: 50_000, max: 1e9 }),
@@ -44,7 +44,7 @@ it('in no second more leaves than the cap, a piece, and what was missed in a qua
         share.bitsPerS = bitsPerS;
         const sent: { readonly atMs: number; readonly bytes: number }[] = [];
         let atMs = 10_000;
-        // Whoever pauses has saved up nothing beyond that.
+        // Idle time earns no further credit.
         for (const pauseMs of pausesMs) {
           atMs += pauseMs;
           for (let i = 0; i < 20; i++) {
@@ -64,18 +64,18 @@ it('in no second more leaves than the cap, a piece, and what was missed in a qua
   );
 });
 
-it('is shared evenly by all who have something to send, also from another thread', () => {
+it('is shared evenly between senders, also across threads', () => {
   const share = new LinkShare();
   share.bitsPerS = 10e6;
   const elsewhere = new LinkShare(share.memory);
   expect(elsewhere.bitsPerS).toBe(10e6);
   const sent = send(elsewhere, 7, MINUTES_US);
   expect(Math.max(...sent) - Math.min(...sent)).toBeLessThanOrEqual(2 * share.pieceBytes);
-  // What was taken there is taken here.
+  // Reservations are visible to the other instance.
   expect(share.take(1, MINUTES_US)).toBeGreaterThan(0);
 });
 
-it('without a cap nobody waits, and one that is set later holds from then on', () => {
+it('there is no delay without a cap, and a new cap applies to later sends', () => {
   const share = new LinkShare();
   expect(share.take(1e12, 0n)).toBe(0);
   share.bitsPerS = 8e6 * ON_WIRE;

@@ -25,7 +25,7 @@ const hello = async (place: unknown) => {
   return parseMessage(islandMessageSchema, JSON.stringify(said));
 };
 
-it('a home is told as a region: to a whole degree, and how exact that is', () => {
+it('a location is rounded to whole degrees, with its precision', () => {
   expect(regionOf({ latitudeDeg: 47.9959, longitudeDeg: 7.8522 })).toEqual({
     latitudeDeg: 48,
     longitudeDeg: 8,
@@ -34,7 +34,7 @@ it('a home is told as a region: to a whole degree, and how exact that is', () =>
 });
 
 it.each([[{ latitudeDeg: 900, longitudeDeg: 0, withinKm: 1 }], ['here'], [null]])(
-  'an island whose place makes no sense comes in without one: %j',
+  'an invalid location is dropped from hello: %j',
   async (place) => {
     expect(await hello(place)).toMatchObject({ island: 'attic' });
     expect(await hello(place)).not.toMatchObject({ place: expect.anything() });

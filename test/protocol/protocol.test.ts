@@ -48,7 +48,7 @@ describe('frames', () => {
     }
   });
 
-  it('of what is not kept are passed over without a place for them, and what comes behind is whole', async () => {
+  it('of an unwanted transfer are discarded without allocation, and the next transfer is intact', async () => {
     const [late, wanted] = [new Uint8Array(2.5 * PIECE_BYTES), Uint8Array.of(1, 2, 3, 4)];
     const places: number[] = [];
     const assembler = new FrameAssembler({
@@ -62,14 +62,14 @@ describe('frames', () => {
     const passed = await framesOf(late);
     expect(await through(passed.slice(0, 2), assembler)).toBeUndefined();
     expect(assembler.beginnings).toEqual([]);
-    // In order it has to be all the same.
+    // They must still arrive in order.
     expect(() => assembler.accept(passed[1]!)).toThrow(/expected offset/);
     expect(await through(passed.slice(2), assembler)).toBeUndefined();
     expect(await through(await framesOf(wanted, MERGED), assembler)).toMatchObject({ payload: wanted });
     expect(places).toEqual([4]);
   });
 
-  it('are of what the first of them says, which is what was decided on', async () => {
+  it('keep the content declared by the first frame', async () => {
     const payload = new Uint8Array(1.5 * PIECE_BYTES);
     const [first] = await framesOf(payload);
     const [, last] = await framesOf(payload, { ...contribution, fragment: 5 } as Content);
@@ -81,7 +81,7 @@ describe('frames', () => {
     expect(await framesOf(payload)).toEqual(await framesOf(payload.slice()));
   });
 
-  it('go on on the next connection with what came on the one before', async () => {
+  it('resume a partial transfer on the next connection', async () => {
     const payload = Uint8Array.from({ length: 2.5 * PIECE_BYTES }, (_, i) => i * 7);
     const content: Content = { kind: 'base' };
     const sent = (from: number): Promise<Uint8Array[]> => framesOf(payload, content, from);
@@ -101,22 +101,22 @@ describe('frames', () => {
     const rest = await sent(PIECE_BYTES);
     expect(rest).toHaveLength(2);
     expect(await through(rest, after)).toMatchObject({ content, payload });
-    // Of a base that is whole nothing has to come again, until joining is over.
+    // Complete base weights are not sent again until the join has finished.
     const whole = again(after.beginnings);
     expect(await through(await sent(payload.length), whole)).toMatchObject({ content, payload });
     await through(await framesOf(Uint8Array.of(1), { ...MERGED }), whole);
     expect(whole.beginnings).toEqual([]);
-    // Whoever goes on from elsewhere, or with something else, is refused; and a damaged beginning is found out.
+    // A wrong offset or unknown payload is rejected, and a corrupt prefix is detected.
     const late = (await sent(2 * PIECE_BYTES))[0]!;
     expect(() => again().accept(late)).toThrow(/expected offset 0/);
     expect(() => new FrameAssembler({ most: 1e8 }).accept(rest[0]!)).toThrow(/expected offset 0/);
     const damaged = again([{ ...before.beginnings[0]!, payload: payload.with(3, 0) }]);
     await expect(through(rest, damaged)).rejects.toThrow(/hash/);
-    // It may also come from its beginning.
+    // The transfer may also restart from offset 0.
     expect(await through(await sent(0), again())).toMatchObject({ payload });
   });
 
-  it('of a thin link are in short pieces, of which whole ones are gone on with', async () => {
+  it('use short pieces on a slow link, and resume at whole pieces', async () => {
     const payload = Uint8Array.from({ length: 2.3 * PIECE_BYTES }, (_, i) => i * 7);
     const packed = { content: MERGED, payload, hash: await contentHash(payload) };
     // Caps change while it is sent.
@@ -132,7 +132,7 @@ describe('frames', () => {
     expect(await through([...encodeFrames(packed, PIECE_BYTES, most)].map(joined), after)).toMatchObject({ payload });
   });
 
-  it('are never so short that reading them costs more than sending them', async () => {
+  it('reject pieces below the minimum size', async () => {
     const payload = new Uint8Array(3 * SHORT_PIECE_BYTES);
     const packed = { content: MERGED, payload, hash: await contentHash(payload) };
     for (const length of [0, 1, SHORT_PIECE_BYTES - 1, SHORT_PIECE_BYTES + 1]) {
@@ -142,7 +142,7 @@ describe('frames', () => {
     }
   });
 
-  it('that are damaged are not gone on with, lest it comes never whole', async () => {
+  it('of a corrupt transfer are not kept for resumption', async () => {
     const payload = Uint8Array.from({ length: 1.5 * PIECE_BYTES }, (_, i) => i * 7);
     const [first, second] = await framesOf(payload, { kind: 'base' });
     const assembler = new FrameAssembler({ most: 1e8 });
@@ -150,7 +150,7 @@ describe('frames', () => {
     expect(assembler.beginnings).toEqual([]);
   });
 
-  it('that broke off are no more than a message can name: on a link that always breaks, each payload is another', async () => {
+  it('keep at most as many partial transfers as a message can list', async () => {
     let assembler = new FrameAssembler({ most: 1e8 });
     for (let i = 0; i < 12; i++) {
       const payload = new Uint8Array(1.5 * PIECE_BYTES).fill(i);
@@ -188,14 +188,14 @@ describe('frames', () => {
     );
   });
 
-  it('do not let a peer announce more than is expected of it', async () => {
+  it('reject a declared size above the limit', async () => {
     const list = await framesOf(new Uint8Array(101));
     await expect(through(list, new FrameAssembler({ most: 100 }))).rejects.toThrow(
       /declares 101 bytes, and the limit is 100/,
     );
   });
 
-  it('that announce more than there is memory for are refused like others', async () => {
+  it('reject a declared size that does not fit in memory', async () => {
     const [frame] = await framesOf(new Uint8Array(64));
     const text = Buffer.from(frame!).toString('latin1');
     const header = text.slice(12, -64).replace('"totalBytes":64', `"totalBytes":${2 ** 43}`);
@@ -206,7 +206,7 @@ describe('frames', () => {
     );
   });
 
-  it('never fail otherwise than with their own error on foreign bytes', async () => {
+  it('throw only HELIO-4004 on corrupt bytes', async () => {
     const [valid] = await framesOf(new Uint8Array(64));
     await fc.assert(
       fc.asyncProperty(fc.nat(valid!.length - 1), fc.nat(255), fc.nat(valid!.length), async (at, byte, cut) => {
@@ -242,13 +242,13 @@ describe('messages', () => {
     expect(() => parseMessage(islandMessageSchema, data)).toThrow(message);
   });
 
-  it('leave out what a newer version says beside, and pass over what it alone says', () => {
+  it('ignore unknown fields and unknown kinds', () => {
     expect(parseMessage(islandMessageSchema, '{"kind":"alive","extra":1}')).toEqual({ kind: 'alive' });
     expect(parseMessage(islandMessageSchema, '{"kind":"handshake-of-2030","x":{}}')).toBeUndefined();
     expect(parseMessage(coordinatorMessageSchema, '{"kind":"mask","share":"…"}')).toBeUndefined();
   });
 
-  it('never fail otherwise than with their own error', () => {
+  it('throw only HELIO-4004 on arbitrary JSON', () => {
     fc.assert(
       fc.property(fc.json(), (data) => {
         for (const schema of [islandMessageSchema, coordinatorMessageSchema]) {
@@ -288,7 +288,7 @@ describe('channel', () => {
     expect(island.sentBytes).toBeGreaterThan(1000);
   });
 
-  it('reads no more while hashing lies behind, and then goes on', async () => {
+  it('pauses reading while hashing lags, then resumes', async () => {
     const did: string[] = [];
     const channel = new Channel<typeof coordinatorMessageSchema, unknown>(
       { ...silent, pause: () => void did.push('pause'), resume: () => void did.push('resume') },
@@ -305,7 +305,7 @@ describe('channel', () => {
     await expect.poll(() => did.at(-1)).toBe('resume');
   });
 
-  it('sends in order, and no further ahead than a reader takes; only what waits for nothing goes past', async () => {
+  it('sends in order with backpressure; only `sendAtOnce` bypasses the queue', async () => {
     const wire: string[] = [];
     const taken: (() => void)[] = [];
     const channel = new Channel<typeof islandMessageSchema, unknown>(

@@ -51,7 +51,7 @@ const ENERGY: EnergyTotals = {
 };
 const PROGRESS: Progress = { ...NO_PROGRESS, step: 5, tokens: 50, loss: 3, gradNorm: 1, tokensPerS: 50, computeS: 1 };
 
-/** An island with the test's key at a real coordinator: every word of both is written down. */
+/** A test island connected to a real coordinator. All messages in both directions are recorded. */
 class RecordedIsland {
   readonly lines: SessionLine[] = [];
   readonly identity: Identity;
@@ -66,9 +66,10 @@ class RecordedIsland {
   }
 
   /**
-   * One connection, until either side ends it.
+   * Runs one connection until either side closes it.
    *
-   * @param answer what the island does when it is told something @param received and when a frame has come
+   * @param answer handles each control message
+   * @param received called for each frame
    */
   connect(answer: (message: CoordinatorMessage) => unknown, received: () => unknown = () => {}): Promise<void> {
     if (this.lines.length > 0) this.lines.push({ cut: true });
@@ -95,7 +96,7 @@ class RecordedIsland {
         resolve();
       });
       this.#socket.on('message', (data: Buffer, isBinary) => {
-        // What was under way when this side ended the connection is on no line.
+        // Messages in flight when this side closed are not recorded.
         if (this.#socket.readyState !== WebSocket.OPEN) return;
         if (isBinary) {
           this.#write('coordinator', data);
@@ -178,7 +179,7 @@ async function record(
 
 const LEAVING = { kind: 'leaving', reason: 'stopped by its owner' } as const;
 
-/** Joins, hands in energy, measures the model, is merged once, is signed for, and leaves. */
+/** Joins, reports energy, validates, is merged once, gets a receipt, and leaves. */
 const joins = async (island: RecordedIsland, run: Hosted): Promise<void> => {
   const invitation = await run.invite();
   await island.connect(async (message) => {
@@ -198,7 +199,7 @@ const joins = async (island: RecordedIsland, run: Hosted): Promise<void> => {
 /** Of a payload of two pieces. */
 const LONG_ELEMENTS = PIECE_BYTES / 4 + 1_000;
 
-/** The connection breaks while the island is sent a fragment, and again while it hands one in: both go on where they broke off. */
+/** The connection breaks during a download and again during an upload; both resume. */
 const resumes = async (island: RecordedIsland, run: Hosted): Promise<void> => {
   const invitation = await run.invite();
   const packed = await island.contribution(new Float32Array(LONG_ELEMENTS));
@@ -232,7 +233,7 @@ const resumes = async (island: RecordedIsland, run: Hosted): Promise<void> => {
   });
 };
 
-/** Its owner's rules stop it: it hands in what it has, sleeps, and comes back. */
+/** The owner's policy pauses the island: it uploads its work, sleeps, and reconnects. */
 const rests = async (island: RecordedIsland, run: Hosted): Promise<void> => {
   const invitation = await run.invite();
   const numbers = Float32Array.of(1, 2, 3, 4, 5, 6);

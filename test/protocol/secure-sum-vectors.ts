@@ -6,7 +6,9 @@ import { maskingOf, sharesOf } from '../../src/privacy/secure-sum/site.ts';
 import { unmask } from '../../src/privacy/secure-sum/unmask.ts';
 import { maskingKeyText, sumText, unmaskText } from '../../src/protocol/secure-sum.ts';
 
-/** A secure sum of four sites, of which the last does not hand in, with bytes that are no random ones. */
+/**
+ * Test vectors for secure aggregation with four sites, the last of which drops out. Randomness is replaced by counters.
+ */
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex');
 const RUN = 'demo-00000000';

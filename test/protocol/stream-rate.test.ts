@@ -6,7 +6,7 @@ const transfer = (rate: StreamRate, fromMs: number, bytes: number, chunks: numbe
   for (let i = 0; i <= chunks; i++) rate.came(bytes, fromMs + 10 * i);
 };
 
-it('a link is known by its transfers, without the silence between them', () => {
+it('estimates bandwidth from transfers, excluding the gaps between them', () => {
   const rate = new StreamRate();
   transfer(rate, 0, 10_000, 50);
   expect(rate.bitsPerS).toBeCloseTo(8e6);
@@ -14,32 +14,32 @@ it('a link is known by its transfers, without the silence between them', () => {
   expect(rate.bitsPerS).toBeCloseTo(8e6);
 });
 
-it('heartbeats, and what arrives at once, say nothing of it', () => {
+it('ignores heartbeats and instantaneous transfers', () => {
   const rate = new StreamRate();
   for (let atMs = 0; atMs < 60_000; atMs += 500) rate.came(20, atMs);
   rate.came(1e6, 100_000);
   expect(rate.bitsPerS).toBeNull();
-  // Nor do they slow a transfer down that came before.
+  // Heartbeats also do not lower the estimate of an earlier transfer.
   transfer(rate, 200_000, 10_000, 50);
   for (let atMs = 200_500; atMs < 210_000; atMs += 500) rate.came(20, atMs);
   expect(rate.bitsPerS).toBeCloseTo(8e6);
 });
 
-it('where it has become slower, that is known soon', () => {
+it('follows a drop in bandwidth quickly', () => {
   const rate = new StreamRate();
   for (let i = 0; i < 20; i++) transfer(rate, 10_000 * i, 10_000, 50);
   for (let i = 20; i < 25; i++) transfer(rate, 10_000 * i, 2_000, 50);
   expect(rate.bitsPerS).toBeCloseTo(1.6e6);
 });
 
-it('where it has become so fast that updates arrive at once, it is slow no more', () => {
+it('discards a low estimate once updates arrive instantly', () => {
   const rate = new StreamRate();
   transfer(rate, 0, 2_000, 50);
   for (const atMs of [10_000, 20_000]) transfer(rate, atMs, 50_000, 1);
   expect(rate.bitsPerS).toBeNull();
 });
 
-it('does not take the pauses between small transfers for slowness', () => {
+it('counts pauses between small transfers as idle time', () => {
   const rate = new StreamRate();
   for (let transfer = 0; transfer < 20; transfer++) {
     for (let ms = 0; ms < 10; ms++) rate.came(1_250, 300 * transfer + ms);

@@ -41,7 +41,7 @@ describe('the vectors', async () => {
 
 type Word = IslandMessage | CoordinatorMessage;
 
-/** A recorded session, read as both sides read it: what was said, and in which order; `cut` where a connection ended. */
+/** Parses a recorded session into its ordered messages; `cut` marks the end of a connection. */
 async function sessionOf(name: string) {
   const lines = readFileSync(path.join(folder, `${name}.jsonl`), 'utf8')
     .trim()
@@ -97,10 +97,10 @@ const MERGED = ['coordinator pull', 'island contribution', 'coordinator merged',
 describe('the recorded session', async () => {
   const { order, transfers, said } = await sessionOf('session');
 
-  it('goes as docs/protocol.md says', () => {
+  it('follows docs/protocol.md', () => {
     const joined = ['coordinator preparation', 'coordinator global', 'coordinator start'];
     expectWithin(order, [...JOINING, ...joined, 'island energy', 'island due', ...MERGED, 'island leaving']);
-    // What is this island's alone comes before the frames that are the same for all.
+    // The island-specific message precedes the shared frames.
     for (const kind of ['coordinator global', 'coordinator merged'])
       expect(order[order.indexOf(kind) - 1]).toBe('coordinator place');
   });
@@ -122,7 +122,7 @@ describe('the recorded session', async () => {
 });
 
 describe('in another recorded session', () => {
-  it('transfers that broke off go on where they were, in both directions', async () => {
+  it('interrupted transfers resume, in both directions', async () => {
     const { order, said } = await sessionOf('session-resumed');
     expectWithin(order, [
       ...JOINING,
@@ -141,7 +141,7 @@ describe('in another recorded session', () => {
     expect(said('welcome').map(({ beginnings }) => beginnings)).toEqual([[], [], beginning]);
   });
 
-  it('an island whose owner stops it is merged first, and comes back', async () => {
+  it('an island paused by its owner is merged first, and reconnects', async () => {
     const { order, said } = await sessionOf('session-away');
     expectWithin(order, [...JOINING, 'island standing', ...MERGED, 'cut', ...JOINING, 'coordinator start']);
     expect(said('standing')).toMatchObject([{ state: 'away', due: [{ fragment: 0, version: 0 }] }]);
@@ -149,7 +149,7 @@ describe('in another recorded session', () => {
     expect(said('welcome').map(({ fragments }) => fragments)).toEqual([[0], []]);
   });
 
-  it('an invitation of another host is refused for good', async () => {
+  it('an invitation of another host is refused permanently', async () => {
     const { order, said } = await sessionOf('session-refused');
     expect(order).toEqual(['coordinator challenge', 'island hello', 'coordinator refused']);
     expect(said('refused')).toEqual([expect.not.objectContaining({ retryAfterS: expect.anything() })]);

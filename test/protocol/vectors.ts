@@ -23,7 +23,7 @@ import { decisions } from './decision-vectors.ts';
 import { exchange, factored } from './exchange-vectors.ts';
 import { secureSum } from './secure-sum-vectors.ts';
 
-/** What an island in another language is tested against, as this implementation has it. Bytes are in hexadecimal digits. */
+/** Generates the test vectors for islands in other languages. Bytes are in hexadecimal. */
 
 /** The secret key of RFC 8032, section 7.1, test 1, in PKCS #8. */
 export const TEST_KEY = `-----BEGIN PRIVATE KEY-----
@@ -310,7 +310,7 @@ async function frames() {
   };
 }
 
-/** Frames of which a receiver takes none, one after the other on a connection of their own. */
+/** Invalid frame sequences, each for a new connection. */
 async function refusedFrames(payload: Uint8Array, hash: string) {
   const good = { content: { kind: 'preparation' }, totalBytes: payload.length, offset: 0, hash };
   const frame = (header: unknown, piece = payload, prefix = '48454c4902000000'): Buffer => {

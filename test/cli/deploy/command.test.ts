@@ -8,7 +8,7 @@ const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-deploy-command-'));
 const out = path.join(folder, "it's.yaml");
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-/** @returns what the person at the keyboard is told */
+/** @returns the command's stderr */
 function run(kind: DeployKind, words: readonly string[], options: Partial<DeployOptions> = {}): string {
   const told = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
   try {
@@ -20,7 +20,7 @@ function run(kind: DeployKind, words: readonly string[], options: Partial<Deploy
 }
 
 describe('heliotrope deploy', () => {
-  it('writes the file, and tells how to hand the invitation over and to start it', () => {
+  it('writes the file, and prints how to supply the invitation and start it', () => {
     const told = run('kubernetes', [], { image: 'a:1', namespace: 'ml', out });
     expect(readFileSync(out, 'utf8')).toContain('kind: Job');
     expect(told).toContain('secret generic attic-invitation --from-file=link=/dev/stdin --namespace ml');

@@ -28,7 +28,7 @@ describe('a script for a host', () => {
     expect(words).toEqual(['--nnodes=1', '--nproc-per-node=2', '--max-restarts=5', '--standalone', 'train.py']);
   });
 
-  it('starts our own loop where no script is named, on processors where there is no GPU', () => {
+  it('starts the built-in loop without a script, on the CPU without GPUs', () => {
     const { name, words } = started(['sh', '-c', hostScript({ ...one, script: undefined, gpus: 0 })], invited);
     expect(words).toContain('--nproc-per-node=1');
     expect(words.slice(4)).toEqual([
@@ -44,7 +44,7 @@ describe('a script for a host', () => {
     ]);
   });
 
-  it('is the same island each time, and another on another machine', () => {
+  it("keeps the island's name across restarts, and uses another on another machine", () => {
     const start = (HOME: string) => started(['sh', '-c', hostScript(one)], { ...invited, HOME }).name;
     const here = home();
     const first = start(here);
@@ -72,7 +72,7 @@ describe('a script for Slurm', () => {
   const run = (environment: Readonly<Record<string, string>> = {}) =>
     started(['bash', '-c', slurmScript(ISLAND)], { ...invited, ...environment });
 
-  it('lets the nodes meet on the first of them', () => {
+  it('uses the first node for the rendezvous', () => {
     expect(run()).toMatchObject({
       status: 0,
       words: [
@@ -98,7 +98,7 @@ describe('a script for Slurm', () => {
     );
   });
 
-  it('leaves the run when its time is nearly over, and queues the job again unless the run was over, too', () => {
+  it('leaves the run before the time limit, and requeues the job unless the run has ended', () => {
     const queued = 'scontrol requeue 40123';
     expect(run({ TIME_IS_OVER: 'yes', STATUS: '1' }).words.at(-1)).toBe(queued);
     expect(run({ TIME_IS_OVER: 'yes', STATUS: '0' })).toMatchObject({

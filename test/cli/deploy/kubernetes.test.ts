@@ -31,7 +31,7 @@ type Read = Readonly<Record<string, unknown>> & { readonly kind: string };
 const read = (manifests: readonly Manifest[]): readonly Read[] =>
   parseAllDocuments(asYaml(manifests)).map((each) => each.toJS() as Read);
 
-/** What it would say of a manifest; '' when it takes it. */
+/** The schema errors of a manifest; '' if it is valid. */
 function objection(manifest: Read): string {
   const accepts = ajv.getSchema(`kubernetes#/$defs/${manifest.kind}`)!;
   return accepts(manifest) ? '' : ajv.errorsText(accepts.errors);
@@ -65,7 +65,7 @@ function run(manifest: Read, index: number) {
 }
 
 describe.each(KINDS)('a %s', (kind, made) => {
-  it('is one that a cluster takes, whatever the options', () => {
+  it('is valid for any options', () => {
     fc.assert(
       fc.property(islands, places, (island, place) => {
         expect(read(made(island, place)).map(objection).join('')).toBe('');
@@ -84,7 +84,7 @@ describe.each(KINDS)('a %s', (kind, made) => {
     );
   });
 
-  it('lets the nodes meet in its first pod', () => {
+  it('uses its first pod for the rendezvous', () => {
     const manifest = read(made(ISLAND, PLACE)).at(-1)!;
     const first = kind === 'Job' ? 'attic-0.attic' : 'attic-node-0-0.attic';
     expect(run(manifest, 0).words).toEqual(

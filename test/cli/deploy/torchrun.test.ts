@@ -13,7 +13,7 @@ const python = [process.env.HELIOTROPE_PYTHON, OWN].find(
   (p) => p !== undefined && spawnSync(p, ['-c', 'import torch'], { stdio: 'ignore' }).status === 0,
 );
 
-/** Rank 1 dies in its first life. In their second all wait to be stopped. */
+/** Rank 1 crashes on the first attempt. On the second, all ranks wait to be stopped. */
 const SCRIPT = `
 import os, signal, sys, time
 import torch.distributed as dist
@@ -78,7 +78,7 @@ describe.skipIf(python === undefined)('torchrun', () => {
     }
   });
 
-  it('trains in a run with our own loop, and leaves it in good order at SIGTERM', { timeout: 180_000 }, async () => {
+  it('trains with the built-in loop, and leaves the run cleanly at SIGTERM', { timeout: 180_000 }, async () => {
     const folder = scratch();
     const host = start(
       ['serve', tinyRun(folder, 'our', { islands: 1, stop: { steps: 50_000 } }), '--port', '0'],

@@ -39,7 +39,7 @@ function written(text: string): string {
   return file;
 }
 
-it('a deployment for Akash is an order: machines, place and price; what is asked for beside goes before', () => {
+it('converts an SDL to an order, and explicit options take precedence', () => {
   const { islands, ...options } = withSdl({ sdl: written(SDL), region: ['de'] });
   expect(islands).toBe(3);
   expect(wantsOf(islands!, 1e6, options)).toEqual({
@@ -111,7 +111,7 @@ it.each([
   expect(groupOf(SDL.replace('16Gi', size)).wants.memoryGB).toBe(memoryGB);
 });
 
-it('what is written for Akash is read again', () => {
+it('parses the SDL that `deploy akash` writes', () => {
   const island = { name: 'attic', nodes: 1, gpus: 2, cpus: 8, memoryGiB: 32, script: undefined, arguments: [] };
   const { machines } = withSdl({ sdl: written(akashSdl(island, 'registry.example.org/me/island:1', 2.95)) });
   expect(machines).toEqual({

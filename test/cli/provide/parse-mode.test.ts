@@ -13,7 +13,7 @@ it.each([
   ['sun-and-battery', 'sun-and-battery'],
 ])('the mode %s', (text, mode) => expect(parseMode('--mode', text)).toBe(mode));
 
-it.each(['green', '', 'toString', 'sun only'])('%j is no mode, and the four are named', (text) =>
+it.each(['green', '', 'toString', 'sun only'])('rejects %j and lists the four modes', (text) =>
   expect(() => parseMode('--mode', text)).toThrow(
     /is not a valid mode\. Use one of: off, sun, sun-and-battery, always\./,
   ),

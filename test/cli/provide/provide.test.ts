@@ -78,10 +78,10 @@ describe('quantities as people write them', () => {
     () => parseFacing('--facing', 'constructor'),
     () => parseHours('--quiet', '25-30'),
     () => parseHours('--quiet', 'at night'),
-  ])('what cannot be read says how to give it (%#)', (read) => expect(read).toThrow(/cannot be read.*Give it like/s));
+  ])('an invalid value gets an example (%#)', (read) => expect(read).toThrow(/cannot be read.*Use a \w+ such as/s));
 });
 
-it('whatever is answered is a site file that is right, and can be lived', async () => {
+it('any answers give a valid site file that can be simulated', async () => {
   await fc.assert(
     fc.asyncProperty(
       fc.record({
@@ -118,7 +118,7 @@ it('whatever is answered is a site file that is right, and can be lived', async 
   );
 }, 60_000);
 
-it('asks what is not given, takes the usual answer for an empty line, and asks again for what cannot be read', async () => {
+it('prompts for missing options, uses the default for an empty line, and repeats after an invalid answer', async () => {
   const asked: string[] = [];
   const says = ['', 'huge', '8 kW', '', '', '10 kWh', '', '', '', ''];
   const answers = await askAll({ timeZone: 'Europe/Berlin' }, async (question) => {
@@ -135,7 +135,7 @@ it('asks what is not given, takes the usual answer for an empty line, and asks a
   expect(asked.filter((question) => question.includes('Peak power of the solar panels'))).toHaveLength(2);
 });
 
-it('a day as a terminal shows it: 48 columns, sun and training where they are, and now', () => {
+it('the day chart has 48 columns and marks solar power, training and the current time', () => {
   const site = parseSite(
     'location: { latitudeDeg: 48, longitudeDeg: 8, timeZone: Europe/Berlin }\nsolar: { arrays: [{ peakW: 8000, tiltDeg: 30, azimuthDeg: 180 }] }',
     's',
@@ -189,7 +189,7 @@ describe('the service', () => {
     expect(service.files.map(({ content }) => content).join('\n')).toMatch(/join.*--name.*home.*--site/s);
   });
 
-  it('is installed and taken away Uninstalled completely', async () => {
+  it('is installed and uninstalled completely', async () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-provide-'));
     const bin = path.join(folder, 'bin');
     const calls = path.join(folder, 'calls');
@@ -233,7 +233,7 @@ describe('the service', () => {
     expect(readdirSync(path.join(folder, 'user/.config/systemd/user'))).toEqual([]);
   }, 60_000);
 
-  it('takes nothing of other islands with it, nor the key that they need', async () => {
+  it("keeps other islands' data and the key that they need on uninstall", async () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-provide-'));
     const env = { HOME: folder, HELIOTROPE_HOME: path.join(folder, 'state') };
     const islands = path.join(folder, 'state/islands');
@@ -255,7 +255,7 @@ describe('the service', () => {
     ]);
     expect(readdirSync(islands).toSorted()).toEqual(others.toSorted());
     expect(existsSync(key)).toBe(true);
-    // A second time there is no site file that would say whose anything is.
+    // On the second call there is no site file that names the island.
     const again = await run(['provide', '--uninstall'], folder, env);
     expect([again.status, readdirSync(islands).length, existsSync(key)]).toEqual([0, 3, true]);
   }, 60_000);
@@ -264,7 +264,7 @@ describe('the service', () => {
 it.each([
   [['--roof', '8kW'], /--lat is missing/],
   [['--lat', '100', '--lon', '1'], /--lat 100 cannot be read/],
-  [['--lat', '1', '--lon', '1', '--roof', '8kW', '--mode', 'green'], /--mode green is no mode/],
+  [['--lat', '1', '--lon', '1', '--roof', '8kW', '--mode', 'green'], /--mode green is not a valid mode/],
   [['--home-assistant', 'ha.local:8123', '--lat', '1', '--lon', '1'], /long-lived access token/],
   [['not-a-link', '--lat', '1', '--lon', '1'], /invitation|link/i],
 ])(
@@ -279,7 +279,7 @@ it.each([
   30_000,
 );
 
-it('with evcc no question about the home is left, and its cars come first', { timeout: 60_000 }, async () => {
+it('with evcc, skips the questions about the home and gives cars priority', { timeout: 60_000 }, async () => {
   const state = {
     grid: { power: -300 },
     pvPower: 2_000,

@@ -21,7 +21,7 @@ import { hostOptions } from '../host-options.ts';
 
 const OPERATOR = { kind: 'token', name: 'a test', role: 'operator', run: null, island: null } as const;
 
-/** A market at a port, and a run that is no run: its islands hand in a contribution of 20 tokens every 50 ms. */
+/** A market on a local port, and a fake run whose islands get a receipt for 20 tokens every 50 ms. */
 async function opened() {
   const runs = newRuns();
   const market = await RunHost.open(hostOptions(runs, { isLasting: false, hasMarket: true }));
@@ -112,7 +112,7 @@ async function merged(host: Identity, island: Identity, name: string, number: nu
 
 const leaseOf = ({ leases }: Mine) => leases[0];
 
-it('a provider who leaves says so, is paid, and is replaced while the run goes on', async () => {
+it('a provider that leaves gives notice, is paid, and is replaced during the run', async () => {
   const { provide, rent, over, client } = await opened();
   const first = await provide('first');
   const rented = rent(1);
@@ -131,7 +131,7 @@ it('a provider who leaves says so, is paid, and is replaced while the run goes o
   expect((await client.mine()).funds.availableMicro).toBe(5e6 - billedMicro);
 }, 90_000);
 
-it('an island that the coordinator has banned is not paid for what is pending, and its place is free', async () => {
+it("a banned island's pending work is not paid, and its order reopens", async () => {
   const { provide, rent, over, banned, client } = await opened();
   const liar = await provide('liar');
   const rented = rent(1);
@@ -147,7 +147,7 @@ it('an island that the coordinator has banned is not paid for what is pending, a
   await rented;
 }, 90_000);
 
-it('a home that lives by the sun is rented until its sun sets', async () => {
+it('a solar home is rented until sunset', async () => {
   const { provide, rent, over } = await opened();
   const nowS = Math.floor(Date.now() / 1000);
   const window = { islands: 1, chance: 0.9, perHourMicro: 10_000, gPerKWh: 41 };
@@ -159,7 +159,7 @@ it('a home that lives by the sun is rented until its sun sets', async () => {
   await rented;
 }, 90_000);
 
-it('a home that is rented for tomorrow bids on what there is today', async () => {
+it('a home that is rented for tomorrow still bids for today', async () => {
   const { provide, client } = await opened();
   await provide('home');
   const nowS = Math.floor(Date.now() / 1000);
@@ -180,7 +180,7 @@ it('a home that is rented for tomorrow bids on what there is today', async () =>
   await bidOf(nowS);
 }, 90_000);
 
-it('a provider whose process broke goes on with its lease and its key; a tenant ends when his last lease is closed', async () => {
+it('a crashed provider resumes its lease with the same key; the tenant exits when its last lease closes', async () => {
   const { provide, rent, client } = await opened();
   const identity = await newIdentity();
   const first = await provide('home', {}, identity);
@@ -198,7 +198,7 @@ it('a provider whose process broke goes on with its lease and its key; a tenant 
   expect((await rented).leases).toMatchObject([{ id: before.id, standing: { reason: 'closed-by-tenant' } }]);
 }, 90_000);
 
-it('a provider who leaves while the market is away trains on for his notice, and ends', async () => {
+it('a provider that leaves during a market outage trains for its notice period, then exits', async () => {
   const { provide, rent, over, client } = await opened();
   const home = await provide('home');
   const rented = rent(1);

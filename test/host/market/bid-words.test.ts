@@ -1,12 +1,12 @@
 import { expect, it } from 'vitest';
 import { isAffordable, isPaidByWork, takenHow } from '../../../src/market/agents/bid-text.ts';
 
-it('a bid that uses up the budget within five minutes is none to take', () => {
+it('a bid that would exhaust the budget within five minutes is not affordable', () => {
   const bid = { islands: 2, perMTokensMicro: 1e6, tokensPerS: 1_000 };
   expect([isAffordable(bid, 600_000), isAffordable(bid, 599_999)]).toEqual([true, false]);
 });
 
-it('a bid that is paid by the hour, whatever it does, is taken by hand alone', () => {
+it('a bid with a fixed hourly price is only accepted manually', () => {
   const bid = { id: 'b', price: { perMTokensMicro: 0, perHourMicro: 2_000_000 } };
   expect(isPaidByWork(bid)).toBe(false);
   expect(takenHow(bid, true, false)).toBe(

@@ -9,7 +9,7 @@ import { type Receipt, receiptText } from '../../../src/protocol/receipts.ts';
 import { BEGIN_S, bidTerms, OFFER, receiptOf, WANTS } from '../../market/world.ts';
 import { apiOver, newRuns } from '../api/fixtures.ts';
 
-/** A market behind the API of its host, with a clock that the test turns. */
+/** A market behind its host's API, with a manual clock. */
 async function opened(runs = newRuns()) {
   let nowS = BEGIN_S;
   const faults: unknown[] = [];
@@ -68,7 +68,7 @@ const deploy = (host: string): Command => ({
   groups: [{ wants: { ...WANTS, maxPerMTokensMicro: 20_000 }, biddingS: 600, stands: true }],
 });
 
-/** What a host signs when it has merged what an island trained. */
+/** The receipt that a host signs for a merged update. */
 async function merged(host: Identity, island: Identity, number: number, tokens: number) {
   const claimed = { steps: 10, tokens, form: 'full', codec: 'f32' };
   const plain: Receipt = { ...receiptOf('a-run', island.publicKey, number, tokens, BEGIN_S), claimed };
@@ -78,13 +78,13 @@ async function merged(host: Identity, island: Identity, number: number, tokens: 
   return { receipt: whole, signature: await host.sign(receiptText(whole)) };
 }
 
-it('carries an order to a lease and its pay, by signed messages alone', async () => {
+it('takes an order through lease and payment with signed messages', async () => {
   const { send, mine, fund, ask } = await opened();
   const [tenant, provider, host, island] = await Promise.all([1, 2, 3, 4].map(newIdentity));
   await fund(tenant!, 20);
   await send(provider!, { kind: 'offer', offer: OFFER });
   const before = await mine(provider!);
-  // Whoever waits for news hears of the order at once.
+  // A pending long poll sees the order immediately.
   const news = mine(provider!, `?after=${before.version}`);
   await send(tenant!, deploy(host!.publicKey));
   const [asked] = (await news).asked;
@@ -105,7 +105,7 @@ it('carries an order to a lease and its pay, by signed messages alone', async ()
   expect(offers).toMatchObject([{ freeIslands: 1, tokensPerS: 1_000, perMTokensMicro: 10_000 }]);
 });
 
-it('takes no work that the host of the run has not signed, and no island that does not say whose it is', async () => {
+it("ignores receipts without the host's signature, and islands without a signed registration", async () => {
   const { send, mine, fund } = await opened();
   const [tenant, provider, host, island] = await Promise.all([1, 2, 3, 4].map(newIdentity));
   await fund(tenant!, 20);
@@ -121,7 +121,7 @@ it('takes no work that the host of the run has not signed, and no island that do
   expect((await mine(provider!)).leases).toMatchObject([{ tokens: 0, billedMicro: 0 }]);
 });
 
-it('refuses what is forged, stale, meant for another market or for operators, and does nothing twice', async () => {
+it('rejects forged, expired, misaddressed and operator-only messages, and is idempotent', async () => {
   const { post, sign, mine, fund, pass, market } = await opened();
   const [tenant, other] = await Promise.all([1, 2].map(newIdentity));
   await fund(tenant!, 20);
@@ -145,7 +145,7 @@ it('refuses what is forged, stale, meant for another market or for operators, an
   expect(await market.look(({ deployments }) => deployments.size)).toBe(1);
 });
 
-it('shows strangers the chain, participants what is theirs, and operators all of it', async () => {
+it('shows the hash chain to everyone, own records to participants, and all records to operators', async () => {
   const { ask, fund, post, operator, market, runs } = await opened();
   const [tenant, other] = await Promise.all([1, 2].map(newIdentity));
   await fund(tenant!, 20);
@@ -168,7 +168,7 @@ it('shows strangers the chain, participants what is theirs, and operators all of
   expect((await ask('/v1/market/mine', { headers: operator })).status).toBe(403);
 });
 
-it('goes on after a restart with the same key and the same credits', async () => {
+it('keeps its key and balances across a restart', async () => {
   const first = await opened();
   const tenant = await newIdentity();
   await first.fund(tenant, 20);

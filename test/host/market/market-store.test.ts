@@ -30,7 +30,9 @@ async function load(store: MarketStore): Promise<Market> {
   return market;
 }
 
-/** A database whose process dies at some query: of that transaction nothing is there, or all of it when only the answer was lost. */
+/**
+ * A database that crashes at a given query. That transaction is lost or, if only the reply was lost, fully committed.
+ */
 function dying(database: Database, queries: number, isAnswerLost: boolean): Database {
   let left = queries;
   return {
@@ -52,7 +54,7 @@ function dying(database: Database, queries: number, isAnswerLost: boolean): Data
 }
 
 describe.each(here)('a market in %s', (_, newPlace) => {
-  it('is after a restart what it was, and its journal gives every statement', async () => {
+  it('is unchanged after a restart, and its journal reproduces every statement', async () => {
     const place = newPlace();
     const store = await MarketStore.open(await place.open(), place.run);
     const world = new World();
@@ -77,7 +79,7 @@ describe.each(here)('a market in %s', (_, newPlace) => {
     await again.close();
   });
 
-  it('loses nothing that was acknowledged and has nothing by halves, wherever its process is killed', async () => {
+  it('keeps every acknowledged command and no partial one, at any crash point', async () => {
     const death = fc.record({ queries: fc.nat(60), isAnswerLost: fc.boolean() });
     await fc.assert(
       fc.asyncProperty(moves(120), fc.array(death, { minLength: 1, maxLength: 5 }), async (history, deaths) => {
@@ -114,7 +116,7 @@ describe.each(here)('a market in %s', (_, newPlace) => {
           const reader = await MarketStore.open(await place.open(), place.run);
           const kept = await load(reader);
           expect(imbalanceOf(kept)).toBeUndefined();
-          // What was written before somebody died may never have been acknowledged; the other way round never.
+          // A committed command may be unacknowledged, but never the reverse.
           expect(kept.head.number).toBeGreaterThanOrEqual(acknowledged);
           const check = new JournalCheck();
           for (const record of await reader.journal(0, 100_000)) check.take(record);
@@ -129,7 +131,7 @@ describe.each(here)('a market in %s', (_, newPlace) => {
     );
   });
 
-  it('writes nothing after what could not be written, until it is loaded again', async () => {
+  it('rejects all writes after a failed one, until it is reloaded', async () => {
     const place = newPlace();
     const database = await place.open();
     let isFull = false;

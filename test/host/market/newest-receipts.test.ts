@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { newestOf } from '../../../src/market/agents/tenant/merged-tokens.ts';
 import { receiptOf } from '../../market/world.ts';
 
-it('what an island missed is handed in from where the market is, the oldest first', () => {
+it('selects the receipts that the market lacks, oldest first', () => {
   const signed = (key: string, merged: number, fragment = 0) => ({
     receipt: receiptOf('run', key, merged, 100, 0, fragment),
     signature: 's',

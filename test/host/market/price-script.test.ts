@@ -4,14 +4,14 @@ import path from 'node:path';
 import { expect, it } from 'vitest';
 import { scriptPriceMicro } from '../../../src/market/agents/provider/price-script.ts';
 
-/** A program of a provider's, in JavaScript as everybody here has it. */
+/** Writes an executable price script in JavaScript. */
 function script(body: string): string {
   const file = path.join(mkdtempSync(path.join(tmpdir(), 'heliotrope-price-')), 'price');
   writeFileSync(file, `#!${process.execPath}\n${body}\n`, { mode: 0o755 });
   return file;
 }
 
-it('a program decides by the order that it reads', async () => {
+it('a price script decides from the order on its stdin', async () => {
   const file = script(`let text = '';
 process.stdin.on('data', (part) => { text += part; }).on('end', () => {
   const { order } = JSON.parse(text);

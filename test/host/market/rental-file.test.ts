@@ -3,7 +3,7 @@ import type { Rental } from '../../../src/market/server/schema.ts';
 import { apiOver, newRuns, writeRun } from '../api/fixtures.ts';
 import { rentFor } from './rented-run.ts';
 
-it('the page of a run shows its operator whom it rents from, and nobody how to get in', async () => {
+it('the rental view is shown only to operators, and omits invitations', async () => {
   const runs = newRuns();
   await writeRun(runs, 'sun', { stored: true, summary: false });
   const { as } = apiOver(runs);

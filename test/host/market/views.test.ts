@@ -3,7 +3,7 @@ import { MOST_SHOWN } from '../../../src/market/server/schema.ts';
 import { mineOf } from '../../../src/market/server/views.ts';
 import { keyOf, OFFER, World } from '../../market/world.ts';
 
-it('a participant sees the lease that he has, however many newer ones are over', () => {
+it('a participant sees its active lease, however many newer ones are closed', () => {
   const world = new World();
   world.fund('T', 20);
   const lease = world.lease('T', 'P', world.deploy('T').order);
@@ -17,7 +17,7 @@ it('a participant sees the lease that he has, however many newer ones are over',
   expect(mineOf(world.market, keyOf('P'), world.nowS).leases[0]!.id).toBe(lease);
 });
 
-it('a provider sees the order that can pay, however many newer ones cannot', () => {
+it('a provider sees a funded order, however many newer ones are unfunded', () => {
   const world = new World();
   world.fund('T', 20);
   world.do('P', { kind: 'offer', offer: OFFER });

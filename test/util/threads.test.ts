@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect, it, onTestFinished } from 'vitest';
-import { ThreadClient } from '../src/util/threads.ts';
+import { ThreadClient } from '../../src/util/threads.ts';
 
 it('a dead thread rejects later calls too, with the cause', async () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'threads-'));

@@ -3,10 +3,10 @@ import { existsSync, lstatSync, mkdtempSync, readFileSync, symlinkSync, writeFil
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { makeFolder, writeWhole } from '../src/util/files.ts';
+import { makeFolder, writeWhole } from '../../src/util/files.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-files-'));
-const FILES = path.resolve(import.meta.dirname, '../src/util/files.ts');
+const FILES = path.resolve(import.meta.dirname, '../../src/util/files.ts');
 
 describe.skipIf(process.platform === 'win32')('writing a file', () => {
   it('does not replace a pipe, or a link such as /dev/stdout', () => {

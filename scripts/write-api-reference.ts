@@ -12,9 +12,9 @@ const OUTPUT = path.resolve(import.meta.dirname, '../docs/reference/typescript.m
 /** Exported types that the page links to, instead of listing their members. */
 const LINKED = ['Codec', 'CodecName', 'ErrorCode', 'Quantity', 'RunRecord', 'RunSummary'];
 
-const COMMENT = String.raw`\/\*\*((?:(?!\*\/)[^])*)\*\/\n`;
+const COMMENT = String.raw`\/\*\*((?:(?!\*\/)[\s\S])*)\*\/\n`;
 const DECLARATION = new RegExp(
-  String.raw`^(?:${COMMENT})?export (?:async )?(function|interface|type) (\w+)([^]*?)(?=\n\n(?:\/\*\*|export|\w)|\n$(?![^]))`,
+  String.raw`^(?:${COMMENT})?export (?:async )?(function|interface|type) (\w+)([\s\S]*?)(?=\n\n(?:\/\*\*|export|\w)|\n$(?![\s\S]))`,
   'gm',
 );
 const MEMBER = new RegExp(String.raw`^(?:  ${COMMENT})?  (?:readonly )?(\w+\??)(?:: )?(.*);$`, 'gm');
@@ -55,7 +55,7 @@ const withPublicNames = (code: string): string =>
   );
 
 function functionSection({ name, comment, rest }: Declaration): string {
-  const [, description, throws, example] = /^([^]*?)@throws ([^]*?)@example\n([^]*)$/.exec(comment) ?? [];
+  const [, description, throws, example] = /^([\s\S]*?)@throws ([\s\S]*?)@example\n([\s\S]*)$/.exec(comment) ?? [];
   if (example === undefined) throw new Error(`The TSDoc of ${name} needs @throws and @example.`);
   const signature = withPublicNames(`function ${name}${rest.slice(0, rest.indexOf(' {\n'))}`);
   return [`### ${name}`, fenced(signature), description!.trim(), `Rejects with ${oneLine(throws!)}.`, example].join(

@@ -4,7 +4,7 @@ import { LinkTurns } from '../net/bandwidth-limiter.ts';
 import type { Served } from '../run/network/addresses.ts';
 import type { TlsOptions } from '../run/network/tls.ts';
 
-/** What `serve` is told of the stores that hosts share. */
+/** Options of `serve` for the stores that several hosts share. */
 export interface SharedStores {
   readonly store?: string;
   readonly blobs?: string;
@@ -36,10 +36,10 @@ export interface ServeOptions extends TlsOptions, SharedStores {
   readonly parent?: boolean;
 }
 
-/** What a host of one run and one of many are told alike. */
+/** Converts the options of `serve` to those that single-run and multi-run hosts have in common. */
 export const hostOptions = (
   options: ServeOptions,
-  { host, port, ...at }: Place,
+  { host, port, ...at }: ListenAddress,
   { runs, environment }: { readonly runs: string; readonly environment: NodeJS.ProcessEnv },
 ) => ({
   runs,
@@ -53,30 +53,30 @@ export const hostOptions = (
   gatherS: options.wait,
   leaseS: options.lease,
   storePatienceS: options.storePatience,
-  up: cappedAt(options.maxUp),
+  up: bandwidthLimiter(options.maxUp),
   store: options.store,
   blobs: options.blobs,
 });
 
-function cappedAt(bitsPerS: number | undefined): LinkTurns | undefined {
+function bandwidthLimiter(bitsPerS: number | undefined): LinkTurns | undefined {
   if (bitsPerS === undefined) return undefined;
-  const turns = new LinkTurns();
-  turns.share.bitsPerS = bitsPerS;
-  return turns;
+  const limiter = new LinkTurns();
+  limiter.share.bitsPerS = bitsPerS;
+  return limiter;
 }
 
-interface Place {
+interface ListenAddress {
   readonly host: string;
   readonly port: number;
   readonly tls?: string | undefined;
   readonly tlsCert?: string | undefined;
 }
 
-/** Where to listen, and whether encrypted: as it is told, or where a run that goes on was before, as its islands look for it there. */
+/** The listen address and TLS mode. A resumed run defaults to its previous ones, where its islands reconnect. */
 export function placeOf(
   { host, port, tls, tlsCert }: Pick<ServeOptions, 'host' | 'port' | 'tls' | 'tlsCert'>,
   before: Pick<Served, 'listens' | 'secure'> | undefined,
-): Place {
+): ListenAddress {
   const asBefore = before !== undefined && host === undefined && tls === undefined && tlsCert === undefined;
   return {
     host: host ?? before?.listens.host ?? '127.0.0.1',
@@ -86,8 +86,8 @@ export function placeOf(
   };
 }
 
-/** Beyond loopback, connections are encrypted unless the host says otherwise: a proxy may do it. */
-export function tlsChoice({ tls, tlsCert, host }: Omit<Place, 'port'>): 'self-signed' | undefined {
+/** TLS is on for every address except loopback, unless it is turned off for a proxy. */
+export function tlsChoice({ tls, tlsCert, host }: Omit<ListenAddress, 'port'>): 'self-signed' | undefined {
   if (tls === 'none' || tlsCert !== undefined) return undefined;
   return tls === 'self-signed' || !isLoopback(host) ? 'self-signed' : undefined;
 }

@@ -43,7 +43,7 @@ export interface JoinOptions extends LinkOptions {
   readonly device: Provider;
   readonly state?: string;
   readonly data?: readonly string[];
-  /** Of questions about them: what all answers may say about any one row. */
+  /** Total differential privacy budget for federated queries on `data`. */
   readonly epsilon?: number;
   readonly dataCache: number;
   /** The folder of a run that is hosted on this machine; `train` sets it. */
@@ -51,19 +51,19 @@ export interface JoinOptions extends LinkOptions {
   readonly at?: readonly string[];
   readonly patience: number;
   readonly evaluate: boolean;
-  /** False: the result of a federation is not downloaded at its end. */
+  /** False: do not download the result when a federated run ends. */
   readonly fetch?: boolean;
   readonly parent?: boolean;
   readonly quiet?: boolean;
   readonly trace?: string;
   readonly streams?: number;
   readonly uplink?: readonly string[];
-  /** A port; false: none. */
+  /** Port for butterfly peers; false opens none. */
   readonly listen?: number | false;
   readonly site?: string;
-  /** What this site has approved. */
+  /** Path of the contract that this site has signed. */
   readonly contract?: string;
-  /** FILE#NAME of a simulated home, and the clock that it lives by; `train --homes` sets them. */
+  /** FILE#NAME of a simulated home, and its simulated clock. `train --homes` sets both. */
   readonly simulatedHome?: string;
   readonly siteClock?: string;
 }
@@ -106,28 +106,28 @@ export async function joinRun(
   // Also aborted when the contract is revoked.
   const signal = AbortSignal.any([context.signal, revoked.signal]);
   const link = CODE_PATTERN.test(where)
-    ? await byCode(where.toLowerCase(), options.at ?? [], log, signal)
+    ? await redeemCode(where.toLowerCase(), options.at ?? [], log, signal)
     : readLink(where);
   if (link === undefined) return undefined;
   const { addresses, invitation } = link;
   log(`joining ${addresses[0]}`);
   const access = accessOf(options, answeredIn(options.state ?? stateFolder(context.environment)));
-  if (access.kind === 'own') log('it works on all of its own data, which stay here');
+  if (access.kind === 'own') log('training on local data, which stays on this machine');
   const approved = options.contract === undefined ? undefined : await approvedTerms(options.contract, identity, log);
   if (options.contract !== undefined)
     onRevoked(options.contract, identity, () => {
-      log('its approval was taken back: it leaves, and hands nothing in any more');
+      log('the approval was revoked: leaving the run without further uploads');
       revoked.abort();
     });
   const islandFolder = (run: string): string =>
     options.state ?? path.join(stateFolder(context.environment), 'islands', `${run}-${name}`);
-  // A site file that is wrong is told before anything is connected.
+  // Report an invalid site file before connecting.
   const opening = openHome(options, log, context);
   await Promise.race([opening, signal.aborted || once(signal, 'abort')]);
   if (signal.aborted) {
-    // Meters that do not answer keep nobody here: what opens late is closed again.
+    // Do not wait for unresponsive meters. If they open later, close them.
     opening.then((late) => late?.close()).catch(() => {});
-    if (!revoked.signal.aborted) log('stopped; the same command joins again');
+    if (!revoked.signal.aborted) log('stopped; run the same command to rejoin');
     return undefined;
   }
   const home = await opening;
@@ -141,7 +141,7 @@ export async function joinRun(
     const onRequest = (at: string, authorization: string): void =>
       audit?.add({ kind: 'get-result', path: at }, at.length + authorization.length);
     const from = { routes, run, name: link.run ?? nameIn(run), identity, down: ownLink.down };
-    result = await saveResult({ ...from, out, signal: signal, onRequest }, log);
+    result = await saveResult({ ...from, out, signal, onRequest }, log);
   };
   const ending = await runIsland({
     link: ownLink,
@@ -164,7 +164,7 @@ export async function joinRun(
     log,
     traceFile: options.trace,
     listen: options.listen === false ? undefined : (options.listen ?? 0),
-    signal: signal,
+    signal,
     fetchResult: access.kind === 'own' && options.fetch !== false ? fetchResult : undefined,
     contract: approved,
     over: (connection) => audit?.over(connection) ?? connection,
@@ -174,21 +174,25 @@ export async function joinRun(
   });
   const isStopped = ending === 'interrupted' && signal.aborted;
   const stopped = revoked.signal.aborted
-    ? 'stopped, as its approval was taken back'
-    : 'stopped; the same command joins again';
+    ? 'stopped because the approval was revoked'
+    : 'stopped; run the same command to rejoin';
   log(isStopped ? stopped : `the run is over for this island: ${ending}`);
   return { island: name, ending, ...(result === null ? {} : { result }), isStopped };
 }
 
-async function approvedTerms(file: string, { publicKey }: Identity, say: (sentence: string) => void): Promise<Terms> {
+async function approvedTerms(
+  file: string,
+  { publicKey }: Identity,
+  notify: (sentence: string) => void,
+): Promise<Terms> {
   const terms = await requireApproved(readContract(file), publicKey);
-  say(`it takes part as approved in ${file}, and in nothing else`);
+  notify(`accepting only the terms approved in ${file}`);
   return terms;
 }
 
-const LOOK_MS = 1_000;
+const CONTRACT_POLL_MS = 1_000;
 
-/** Whoever has approved a contract can take that back while his site takes part. */
+/** Polls the contract file, because its approval can be revoked during the run. */
 function onRevoked(file: string, { publicKey }: Identity, leave: () => void): void {
   const timer = setInterval(async () => {
     try {
@@ -197,20 +201,20 @@ function onRevoked(file: string, { publicKey }: Identity, leave: () => void): vo
       clearInterval(timer);
       leave();
     }
-  }, LOOK_MS);
+  }, CONTRACT_POLL_MS);
   timer.unref();
 }
 
-/** Who has approved what leaves the house can also see what did. */
-function openAudit(file: string, say: (sentence: string) => void): AuditFile {
+/** With a contract, everything that the island sends is recorded in an audit log. */
+function openAudit(file: string, notify: (sentence: string) => void): AuditFile {
   const audit = new AuditFile(file, () => Date.now() / 1000);
-  say(`all that it sends is written down: heliotrope site audit ${file}`);
+  notify(`all uploads are logged; to review them: heliotrope site audit ${file}`);
   return audit;
 }
 
 async function openHome(
   { site, simulatedHome, siteClock, state }: JoinOptions,
-  say: (sentence: string) => void,
+  notify: (sentence: string) => void,
   { environment }: Pick<OperationContext, 'environment'>,
 ): Promise<
   | (Pick<OpenSite, 'governor' | 'close'> &
@@ -219,10 +223,10 @@ async function openHome(
 > {
   if (simulatedHome !== undefined)
     return openSimulatedHome(simulatedHome, readClock(siteClock ?? ''), state ?? siteFolder(environment));
-  return site === undefined ? undefined : openHomeOf(site, environment, say);
+  return site === undefined ? undefined : openHomeOf(site, environment, notify);
 }
 
-/** His own files where the owner named some; otherwise what the coordinator delivers. */
+/** The data source: local files if given, else the run folder of a local run, else downloads from the coordinator. */
 function accessOf({ data, epsilon, runFolder }: JoinOptions, answered: string): DataAccess {
   if (data !== undefined)
     return {
@@ -237,15 +241,15 @@ function accessOf({ data, epsilon, runFolder }: JoinOptions, answered: string): 
 
 export const SEARCH_S = 4;
 
-/** The link that the host of a code's run gives whoever knows the code; undefined when it was stopped meanwhile. */
-async function byCode(
+/** Exchanges a join code for an invitation link. Returns undefined if `signal` aborts first. */
+async function redeemCode(
   code: string,
   at: readonly string[],
-  say: (sentence: string) => void,
+  notify: (sentence: string) => void,
   signal: AbortSignal,
 ): Promise<InvitationLink | undefined> {
   const candidates: Search['candidates'] = async (found, ended) => {
-    for (const address of at) found({ name: 'what was named', addresses: [address], secure: undefined });
+    for (const address of at) found({ name: 'the given address', addresses: [address], secure: undefined });
     if (at.length > 0) return;
     await findRuns(
       SEARCH_S,
@@ -254,9 +258,9 @@ async function byCode(
     );
   };
   try {
-    const link = await linkByCode({ code, candidates, say, signal });
+    const link = await linkByCode({ code, candidates, say: notify, signal });
     if (!link.secure)
-      say('the host serves without TLS: anybody in between can read the model, and change what the host sends');
+      notify("the host does not use TLS: anyone on the network path can read the model and alter the host's messages");
     return link;
   } catch (error) {
     if (signal.aborted) return undefined;
@@ -264,7 +268,7 @@ async function byCode(
   }
 }
 
-/** The machine's name, and a few letters that tell two processes on it apart. */
+/** The hostname, with a suffix that distinguishes processes on one machine. */
 function defaultName(): string {
   const host =
     hostname()

@@ -26,7 +26,7 @@ import type { OperationContext } from './context.ts';
 import type { PlanResult } from './types.ts';
 
 export interface PlanOptions {
-  /** A number, or a file. */
+  /** A number of islands, or the path of an islands file. */
   readonly islands: string;
   readonly device?: DescribedIslands['device'];
   readonly devices?: number;
@@ -65,8 +65,8 @@ export function planTraining(model: string, options: PlanInput, notify: Operatio
   if (options.loss !== undefined && options.tokens !== undefined)
     throw new HelioError(
       'HELIO-1006',
-      '--loss and --tokens both say when training ends.',
-      'Give one of them: how long a loss takes is what `plan` answers.',
+      '--loss and --tokens both set when training ends.',
+      'Give only one. With --loss, `plan` computes the tokens that are needed.',
     );
   const size = sizeOf(model);
   if (options.loss !== undefined && isTooSmallForLaw(size.parameters))
@@ -77,7 +77,7 @@ export function planTraining(model: string, options: PlanInput, notify: Operatio
     );
   const question: Question = {
     model: size,
-    // 20 tokens a parameter: the most that a given amount of computing teaches (Chinchilla, arXiv 2203.15556).
+    // 20 tokens per parameter is compute-optimal (Chinchilla, arXiv 2203.15556).
     until: options.loss === undefined ? { tokens: options.tokens ?? 20 * size.parameters } : { loss: options.loss },
     groups: groupsOf(options, notify),
     host: { bitsPerS: 1e6 * options.hostLink, numbersPerS: options.hostSpeed * MEASURED_NUMBERS_PER_S },
@@ -88,8 +88,8 @@ export function planTraining(model: string, options: PlanInput, notify: Operatio
   if (found === undefined)
     throw new HelioError(
       'HELIO-1006',
-      `--loss ${options.loss}: by the scaling law no amount of text brings a model of this size there.`,
-      'Ask for a higher loss, or take a larger model.',
+      `--loss ${options.loss}: the scaling law predicts that a model of this size never reaches this loss.`,
+      'Choose a higher loss or a larger model.',
     );
   return { question, plan: found, verdict: judge(question, found) };
 }
@@ -102,9 +102,9 @@ export function planResultOf({ question, ...answer }: Planned): PlanResult {
   return { question, ...shown, lossEstimate: { range, warning: lossWarning(range) ?? null } };
 }
 
-/** `--islands 20`, or a file that describes them. Options hold for all that the file does not say. */
+/** Island groups from a count, a file or a list. Options supply the values that a group omits. */
 function groupsOf({ islands, ...options }: PlanInput, notify: OperationContext['notify']): Question['groups'] {
-  const otherwise: DescribedIslands = {
+  const defaults: DescribedIslands = {
     device: options.device,
     devices: options.devices,
     tokensPerS: options.tokensPerS,
@@ -116,13 +116,17 @@ function groupsOf({ islands, ...options }: PlanInput, notify: OperationContext['
     rentPerHour: options.rent,
     hoursPerDay: options.hours,
   };
-  if (typeof islands !== 'string') return islands.map((described, i) => groupOf(described, otherwise, i));
-  // Also 1e9 and -3 are numbers, and no names of files.
+  if (typeof islands !== 'string') return islands.map((described, i) => groupOf(described, defaults, i));
+  // Treat 1e9 and -3 as invalid counts, not as file names.
   const count = islands.trim() === '' ? Number.NaN : Number(islands);
   if (!Number.isNaN(count)) {
     if (Number.isInteger(count) && count >= 1 && count <= 1e6)
-      return [groupOf({ name: 'each island', count }, otherwise, 0)];
-    throw new HelioError('HELIO-1006', `--islands ${islands}: there may be 1 to 1,000,000.`, 'Give another number.');
+      return [groupOf({ name: 'each island', count }, defaults, 0)];
+    throw new HelioError(
+      'HELIO-1006',
+      `--islands ${islands} is out of range.`,
+      'Give a whole number from 1 to 1,000,000.',
+    );
   }
   const source = readSource(islands, {
     code: 'HELIO-1011',
@@ -130,34 +134,34 @@ function groupsOf({ islands, ...options }: PlanInput, notify: OperationContext['
     where: 'Give a number of islands, or a file such as examples/islands.yaml.',
   });
   const groups = parseIslands(source, islands);
-  for (const [key, value] of Object.entries(otherwise))
+  for (const [key, value] of Object.entries(defaults))
     if (value !== undefined && groups.every((group) => Object.hasOwn(group, key)))
-      notify(`${islands} gives ${key} for all of its islands, so the option for it changes nothing`);
-  return groups.map((described, i) => groupOf(described, otherwise, i));
+      notify(`${islands} sets ${key} for all of its islands, so the corresponding option is ignored`);
+  return groups.map((described, i) => groupOf(described, defaults, i));
 }
 
-/** `107B`, or the `config.json` of a model, or its folder. */
+/** The model's size, from text such as `107B`, a config.json, or a folder with one. */
 function sizeOf(model: string): ModelSize {
   if (!existsSync(model)) {
     if (parseAmount(model) > 0) return { parameters: parseAmount(model) };
     throw new HelioError(
       'HELIO-1006',
-      `${model} is no size of a model, and no file.`,
-      'Give its parameters, as 350M or 107B, or its config.json.',
+      `${model} is neither a model size nor a file.`,
+      'Give a parameter count, such as 350M or 107B, or the path of a config.json.',
     );
   }
   const file = statSync(model).isDirectory() ? path.join(model, 'config.json') : model;
   const source = readSource(file, {
     code: 'HELIO-1006',
     what: "model's configuration",
-    where: 'Name a folder that has a config.json, or give parameters, as 350M or 107B.',
+    where: 'Give a folder with a config.json, or a parameter count such as 350M or 107B.',
   });
   const config = readModelConfig(configReader(source, file));
   if (!isLanguage(config))
     throw new HelioError(
       'HELIO-1006',
-      `${file} is of a model for tables or images, and the scaling laws of a plan are those of language models.`,
-      'See how long it takes by a trial: heliotrope train RUN.yaml --dry-run; or with many islands: heliotrope simulate RUN.yaml.',
+      `${file} describes a model for tables or images, but \`plan\` has scaling laws only for language models.`,
+      'Measure it with `heliotrope train RUN.yaml --dry-run`, or for many islands with `heliotrope simulate RUN.yaml`.',
     );
   const parameters = parametersOf(config).reduce((sum, { shape }) => sum + shape.reduce((a, b) => a * b, 1), 0);
   const { layers, width, contextLength: context, vocabularySize } = config;

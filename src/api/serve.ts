@@ -51,11 +51,11 @@ export function runOriginOf(
   if (file === undefined) return { kind: 'resume', folder: findRun(runs, options.resume!) };
   const { job } = readRunFile(file);
   const folder = path.join(runs, job.name);
-  // Whoever takes another's place never begins anew.
-  const goesOn = options.continue === true || options.standby === true;
-  if (!goesOn || !existsSync(path.join(folder, 'run.yaml'))) return { kind: 'file', file, runs };
+  // A standby always resumes an existing run.
+  const resumes = options.continue === true || options.standby === true;
+  if (!resumes || !existsSync(path.join(folder, 'run.yaml'))) return { kind: 'file', file, runs };
   if (readJson<Summary>(path.join(folder, 'summary.json'))?.status !== 'finished') {
-    tellOfChanges(file, folder, options.islands === undefined ? job.islands : undefined, notify);
+    warnOfChanges(file, folder, options.islands === undefined ? job.islands : undefined, notify);
     return { kind: 'resume', folder };
   }
   notify(`${folder} is finished; nothing to do`);
@@ -63,27 +63,28 @@ export function runOriginOf(
 }
 
 /**
- * What a run goes on with is in its folder, whatever has become of the file that it began with.
+ * Warns if the run file differs from the resumed run, which keeps the settings stored in its folder.
  *
- * @param asked the file's number of islands, unless the command line says another
+ * @param asked the file's number of islands, or undefined if an option overrides it
  */
-function tellOfChanges(
+function warnOfChanges(
   file: string,
   folder: string,
   asked: number | undefined,
   notify: (message: string) => void,
 ): void {
-  const kept = path.join(folder, 'run.yaml');
-  const { job: before } = readRunFile(kept);
-  // Defaults follow the number of islands: another number alone is not to look like another `outer`.
+  const stored = path.join(folder, 'run.yaml');
+  const { job: before } = readRunFile(stored);
+  // Defaults depend on the number of islands. Resolve with the stored number, so that `outer` does not differ for that
+  // reason alone.
   const job = { ...readRunFile(file, before.islands).job, islands: asked ?? before.islands };
   const changed = (['islands', 'outer', 'inner', 'batch', 'context', 'stop', 'seed'] as const).filter(
     (key) => !isDeepStrictEqual(job[key], before[key]),
   );
   if (changed.length === 0) return;
-  const what = `${file}, with today's defaults, has other ${severalOf(changed)} than the run that goes on, which keeps its own`;
-  const islands = changed.includes('islands') ? '; --islands N says for how many it waits' : '';
-  notify(`${what}: see ${kept}${islands}`);
+  const what = `${file} (with current defaults) differs from the resumed run in ${severalOf(changed)}; the run keeps its stored settings`;
+  const islands = changed.includes('islands') ? '; --islands N sets how many islands it waits for' : '';
+  notify(`${what}: see ${stored}${islands}`);
 }
 
 /** The result of the finished run that has the name in `file`. */

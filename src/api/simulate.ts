@@ -42,7 +42,7 @@ export const readWorldSource = (file: string): string =>
   readSource(file, {
     code: 'HELIO-1011',
     what: 'world file',
-    where: 'Give one such as examples/worlds/street.yaml, or a run file.',
+    where: 'Give a world file, such as examples/worlds/street.yaml, or a run file.',
   });
 
 /**
@@ -57,8 +57,8 @@ export async function simulateSource(source: string, file: string, options: Simu
   if (speed !== undefined && 'train' in world)
     throw new HelioError(
       'HELIO-1006',
-      `--speed: ${file} trains a model, as fast as this machine can.`,
-      'Leave --speed out.',
+      `--speed does not apply to ${file}, which trains a model as fast as this machine can.`,
+      'Remove --speed.',
     );
   const { out } = options;
   const startedMs = performance.now();
@@ -69,32 +69,36 @@ export async function simulateSource(source: string, file: string, options: Simu
     const outcome = await trainInWorld(world, file, out, hooks);
     return { world, outcome, seconds: elapsedS(), report: undefined };
   }
-  const shown = out === undefined ? undefined : shownIn(out, world, file);
-  const paced = speed === undefined ? undefined : hooks.pace?.(speed, shown);
-  const outcome = judged(
+  const replay = out === undefined ? undefined : shownIn(out, world, file);
+  const paced = speed === undefined ? undefined : hooks.pace?.(speed, replay);
+  const outcome = simulateWithEffectiveTokens(
     describe(world, file),
-    paced === undefined ? { onWay: hooks.onProgress, witness: shown } : { witness: paced },
+    paced === undefined ? { onWay: hooks.onProgress, witness: replay } : { witness: paced },
   );
   const seconds = elapsedS();
   if (out === undefined) return { world, outcome, seconds, report: undefined };
-  shown?.conclude(outcome);
+  replay?.conclude(outcome);
   await byProduct('the report', hooks.notify, () => writeReport(out));
   const report = path.join(out, 'report.html');
   return { world, outcome, seconds, report: existsSync(report) ? report : undefined };
 }
 
-/** Islands that the dashboard shows one by one. */
-const MOST_SHOWN = 1_000;
+/** Maximum number of islands in a replay. */
+const MAX_REPLAY_ISLANDS = 1_000;
 
-/** @throws HelioError HELIO-1006 for a world that cannot be shown, HELIO-1005 for a folder that is not empty */
+/**
+ * Creates the run folder for a replay.
+ *
+ * @throws HelioError HELIO-1006 for too many islands, HELIO-1005 for a folder that is not empty
+ */
 export function shownIn(folder: string, world: WorldFile, file: string): WorldFolder {
   const { run, islands, from } = world;
   const count = countOf(islands);
-  if (count > MOST_SHOWN)
+  if (count > MAX_REPLAY_ISLANDS)
     throw new HelioError(
       'HELIO-1006',
-      `--out ${folder}: ${file} has ${integer(count)} islands; ${integer(MOST_SHOWN)} can be shown.`,
-      'Leave --out out.',
+      `--out ${folder}: ${file} has ${integer(count)} islands, but a replay can show at most ${integer(MAX_REPLAY_ISLANDS)}.`,
+      'Remove --out.',
     );
   const others = new Map(
     islands.flatMap((group) =>
@@ -113,17 +117,17 @@ export function shownIn(folder: string, world: WorldFile, file: string): WorldFo
   });
 }
 
-/** With what its tokens are worth. */
-function judged(description: WorldDescription, attending: Attending): WorldOutcome {
+/** Simulates the world, and adds the number of tokens that synchronous training would need for the same loss. */
+function simulateWithEffectiveTokens(description: WorldDescription, attending: Attending): WorldOutcome {
   const { run, islands } = description;
   const outcome = simulateWorld(description, attending);
   const { sampling } = run.outer;
   const together = sampling === undefined ? islands.length : wantedOf(sampling, islands.length);
-  const worth = effectiveTokens(run.parameters, outcome.mergedTokens, { ...run, islands: together });
-  return { ...outcome, ...(worth === undefined ? {} : { effectiveTokens: worth }) };
+  const effective = effectiveTokens(run.parameters, outcome.mergedTokens, { ...run, islands: together });
+  return { ...outcome, ...(effective === undefined ? {} : { effectiveTokens: effective }) };
 }
 
-/** A run file has a model or data at its top, and a world has neither. */
+/** A run file has a top-level `model` or `data` key. A world file has neither. */
 export function isRunFile(source: string): boolean {
   const top: unknown = parseDocument(source).toJS({ maxAliasCount: 50 });
   return typeof top === 'object' && top !== null && ('data' in top || 'model' in top);
@@ -131,10 +135,10 @@ export function isRunFile(source: string): boolean {
 
 const islandsIn = (source: string, file: string): number => parseRunFile(source, file).islands;
 
-/** A world file as the simulator takes it. */
+/** Converts a world file to the simulator's input. */
 export function describe(world: WorldFile, file: string): WorldDescription {
   const { steps, days, parameters, tokensPerStep, leaseS } = world.run;
-  // Masks change nothing of a sum.
+  // Secure aggregation does not change the sum, so it is not simulated.
   const { secureAggregation: _, ...outer } = jobOf(world.run, countOf(world.islands), file).outer;
   const more = { seed: world.seed, stop: days === undefined ? {} : { minutes: days * 24 * 60 } };
   const run = { outer, steps, parameters, tokensPerStep, leaseMs: 1_000 * leaseS, more };
@@ -144,13 +148,13 @@ export function describe(world: WorldFile, file: string): WorldDescription {
 
 const countOf = (islands: WorldFile['islands']): number => islands.reduce((sum, { count }) => sum + count, 0);
 
-/** Its settings depend no more on how many islands there are. */
-const MOST_OF_A_RUN_FILE = 10_000;
+/** Default settings are the same for any larger number of islands. */
+const MAX_RUN_FILE_ISLANDS = 10_000;
 
-/** Every choice that is left open is made as for a real run, and what a real host refuses is refused. */
+/** Fills in defaults and validates the outer settings exactly as a real host does. */
 function jobOf({ outer, steps }: WorldFile['run'], islands: number, file: string): Job {
-  const job = { data: 'none', islands: Math.min(islands, MOST_OF_A_RUN_FILE), stop: { steps }, outer };
-  // Two bits suit some models, and of a world's only the size is known.
+  const job = { data: 'none', islands: Math.min(islands, MAX_RUN_FILE_ISLANDS), stop: { steps }, outer };
+  // The 2-bit default depends on the architecture, and a world gives only the model's size.
   const resolved = resolveJob(parseRunFile(JSON.stringify(job), `${file}, run`), 'simulated', { twoBits: false });
   checkOuter(resolved);
   return resolved;

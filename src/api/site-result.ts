@@ -1,11 +1,14 @@
 import { type FetchResultOptions, fetchResult } from '../island/node/federation/fetch-result.ts';
 import { HelioError } from '../util/errors.ts';
 
-/** The host writes the model after it has told islands that the run is over, which takes minutes for a large one. */
-const SAVING_S = 900;
+/**
+ * Download timeout. The host writes the model after it announces the end of the run, which takes minutes for a large
+ * model.
+ */
+const RESULT_TIMEOUT_S = 900;
 
 /**
- * Downloads the result at the end of `join`. A failure is reported and does not fail the site: its work is done.
+ * Downloads the result at the end of `join`. A failed download is reported but is not an error: training is complete.
  *
  * @returns the folder of the result, or null
  */
@@ -15,7 +18,7 @@ export async function saveResult(
 ): Promise<string | null> {
   const { out, signal } = options;
   try {
-    const files = await fetchResult({ ...options, patienceS: SAVING_S });
+    const files = await fetchResult({ ...options, patienceS: RESULT_TIMEOUT_S });
     if (files.includes('answer.json')) say(`the answer is in ${out}`);
     else say(`the trained model is downloaded; to evaluate it: heliotrope eval ${out} --data YOUR_DATA`);
     if (files.includes('preparation.json')) say(`to use it: heliotrope predict ${out} --data NEW_DATA`);

@@ -43,34 +43,38 @@ export function requireTrainable(file: string | undefined, options: LocalTrainin
     );
   }
   const runFile = file ?? path.join(findRun(runs, options.resume!), 'run.yaml');
-  requireOwnIslands(runFile);
+  requireBuiltInModel(runFile);
   return runFile;
 }
 
-/** @throws HelioError HELIO-1006 for a model that the islands of this machine do not know */
-function requireOwnIslands(file: string): void {
+/** @throws HelioError HELIO-1006 for a federated query or an external PyTorch model */
+function requireBuiltInModel(file: string): void {
   if (!existsSync(file)) return;
   const { job } = readRunFile(file);
   if (isQuestion(job))
     throw new HelioError(
       'HELIO-1006',
-      `${file} asks a question about tables of several sites, and \`train\` starts islands that have none of their own.`,
-      `Ask it with \`heliotrope serve ${path.basename(file)}\`, and let each site join with --data.`,
+      `${file} is a federated query over the tables of several sites, but the islands that \`train\` starts have no data of their own.`,
+      `Host it with \`heliotrope serve ${path.basename(file)}\`, and let each site join with --data.`,
     );
   if (!isExternal(job)) return;
   throw new HelioError(
     'HELIO-1006',
-    `${file} trains a model that only PyTorch knows, and \`train\` starts islands that do not know it.`,
-    `Host the run, and join it from your PyTorch loops: \`heliotrope serve ${path.basename(file)}\`; docs/pytorch.md.`,
+    `${file} trains an external PyTorch model, which the islands that \`train\` starts cannot build.`,
+    `Host the run with \`heliotrope serve ${path.basename(file)}\`, and join it from your PyTorch training loop (docs/pytorch.md).`,
   );
 }
 
 /** @throws HelioError HELIO-1006 for conflicting options, HELIO-2003 if the run cannot fit in this machine's memory */
 export function checkLocalTraining(file: string, options: LocalTraining): void {
   if (options.speed !== undefined && options.homes === undefined)
-    throw new HelioError('HELIO-1006', '--speed is given without --homes.', 'It is the speed of the clock of homes.');
+    throw new HelioError('HELIO-1006', '--speed is given without --homes.', 'Add --homes FILE, or remove --speed.');
   if (options.torch !== undefined && options.homes !== undefined)
-    throw new HelioError('HELIO-1006', '--torch is given with --homes.', 'Simulated homes have islands in Node.');
+    throw new HelioError(
+      'HELIO-1006',
+      '--torch is given with --homes.',
+      'Remove one of them: simulated homes cannot run PyTorch islands.',
+    );
   if (!existsSync(file)) return;
   const { islands, dryRun, homes, torch = 0 } = options;
   const { job, folder } = readRunFile(file, islands);
@@ -99,7 +103,7 @@ export async function trainRun(
     throw new HelioError(
       'HELIO-1001',
       `The run file ${file} does not exist.`,
-      'Check its name; examples/ holds some to start from.',
+      'Check the path. examples/ has run files to start from.',
     );
   }
   const islands = homes?.islands ?? options.islands;

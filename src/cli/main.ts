@@ -7,5 +7,5 @@ process.stdout.on('error', (error: NodeJS.ErrnoException) => {
   process.exit(0);
 });
 process.exitCode = await runCommand(process.argv);
-// Handles of a parent's pipe or of signals must not keep a finished command alive.
+// Exit explicitly: a parent's pipe or a signal handler could keep the process alive.
 process.stdout.write('', () => process.exit());

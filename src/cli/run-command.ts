@@ -7,7 +7,7 @@ import { loadPlugins } from '../util/plugins.ts';
 import { json, plain } from '../util/terminal-text.ts';
 import { loadCommands, programWith } from './load-program.ts';
 
-/** Says an error once, in three parts, and returns the exit status that goes with it. */
+/** Prints an error's code, cause and remedy, and returns its exit status. */
 function explain(error: unknown, argv: readonly string[]): number {
   // Commander has printed its own errors, but not one that a command's action threw.
   if (error instanceof CommanderError && !(error instanceof InvalidArgumentError)) return error.exitCode === 0 ? 0 : 2;

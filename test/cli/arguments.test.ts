@@ -27,5 +27,5 @@ it('the cap of a link says bits, and is enough for something to arrive', () => {
 it('the rate of a link is read as its cap is, and may be lower', () => {
   expect(['50kbit/s', '5mbit', '1Gbit/s', '10kbit/s'].map(rate)).toEqual([0.05, 5, 1_000, 0.01]);
   expect(() => rate('5MB/s')).toThrow('40Mbit/s');
-  for (const bad of ['0', '0Mbit/s']) expect(() => rate(bad), bad).toThrow('more than nothing');
+  for (const bad of ['0', '0Mbit/s']) expect(() => rate(bad), bad).toThrow('greater than zero');
 });

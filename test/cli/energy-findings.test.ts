@@ -32,8 +32,8 @@ const findings = async (yaml: string | undefined, nowMs = Date.now()) => {
 
 it('without a home it says what the machine has, and finds no fault', async () => {
   const of = await findings(undefined);
-  expect([of('Processor’s power'), of('Site file')]).toEqual([
-    { name: 'Processor’s power', ok: true, found: expect.stringContaining('modelled from CPU load') },
+  expect([of('CPU power'), of('Site file')]).toEqual([
+    { name: 'CPU power', ok: true, found: expect.stringContaining('modelled from CPU load') },
     undefined,
   ]);
 });
@@ -42,7 +42,7 @@ it('a clock before the software itself is wrong', async () => {
   const of = await findings(undefined, Date.parse('1970-01-02T00:00:00Z'));
   expect(of('Clock')).toMatchObject({
     ok: false,
-    found: expect.stringMatching(/^1970-01-02T.*before this software/),
+    found: expect.stringMatching(/^1970-01-02T.*earlier than the build date of this software/),
     fix: expect.stringContaining('set-ntp'),
   });
 });
@@ -97,8 +97,8 @@ gridOperator: { kind: openadr-3, baseUrl: "${vtn.baseUrl}", program: ${program},
     found: expect.stringContaining('127.0.0.1:9'),
     fix: expect.any(String),
   });
-  expect(of('evcc')).toEqual({ name: 'evcc', ok: true, found: 'no car waits for sun' });
-  expect(of('Grid operator')).toEqual({ name: 'Grid operator', ok: true, found: 'program Flex is heard' });
+  expect(of('evcc')).toEqual({ name: 'evcc', ok: true, found: 'no car is waiting for solar power' });
+  expect(of('Grid operator')).toEqual({ name: 'Grid operator', ok: true, found: 'connected to program Flex' });
   const wrong = await findings(site('Summer'));
   expect(wrong('Grid operator')).toMatchObject({ ok: false, found: expect.stringContaining('has no program Summer') });
 });

@@ -57,6 +57,6 @@ describe('the live display of a run with many islands', () => {
     expect(lines).toHaveLength(65);
     expect(lines[0]).toContain('examples/s');
     expect(written).not.toContain('tokens');
-    expect(lines.at(-1)).toContain('and 936 more; 1,000 of 1,000 train');
+    expect(lines.at(-1)).toContain('and 936 more; 1,000 of 1,000 are training');
   });
 });

@@ -54,7 +54,10 @@ islands: 1
 checkpoints: { everyMerges: 2 }\n`,
   );
   const trained = await run(['train', file], folder);
-  expect([trained.status, trained.stderr]).toEqual([2, expect.stringMatching(/only PyTorch knows.*serve ours\.yaml/s)]);
+  expect([trained.status, trained.stderr]).toEqual([
+    2,
+    expect.stringMatching(/external PyTorch model.*serve ours\.yaml/s),
+  ]);
 
   const serve = start(['serve', file, '--port', '0'], folder);
   const identity = await newIdentity();
@@ -116,7 +119,7 @@ it('a run without weights says what it waits for', { timeout: 60_000 }, async ()
   const folder = scratch();
   writeFileSync(path.join(folder, 'open.yaml'), 'model: { architecture: external }\n');
   const serve = start(['serve', 'open.yaml', '--port', '0'], folder);
-  await serve.said(/waiting for the first island, which gives the model/);
+  await serve.said(/waiting for the first island, which uploads the model/);
   const { stdout } = await run(['status', 'open'], folder);
   expect(stdout).toMatch(/^open: preparing · The run starts automatically once the first island uploads the model\./);
   serve.child.kill('SIGTERM');

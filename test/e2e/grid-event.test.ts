@@ -87,7 +87,7 @@ gridOperator:
   await expect
     .poll(async () => (await run(['status'], folder)).stdout, soon)
     .toMatch(
-      /^home: away · grid-signal\n.*allows 0 W until.*\n {2}the grid operator is not heard: .* returned HTTP 503/,
+      /^home: away · grid-signal\n.*allows 0 W until.*\n {2}no signal from the grid operator: .* returned HTTP 503/,
     );
 
   // It takes the event back.

@@ -80,7 +80,7 @@ it('follows its owner’s mode at once, says where it stands, and computes at th
   await serving.said('attic is ready');
   await expect
     .poll(async () => (await status()).stdout, soon)
-    .toMatch(/^home: training · 200 W at most · resumed-by-owner\n {2}Resumed by you until/);
+    .toMatch(/^home: training · 200 W limit · resumed-by-owner\n {2}Resumed by you until/);
   if (existsSync('/proc/self/task')) {
     await expect.poll(() => busyThreads(home.child.pid!).length, soon).toBeGreaterThan(0);
     expect(new Set(busyThreads(home.child.pid!))).toEqual(new Set([19]));

@@ -26,7 +26,7 @@ describe('a coordinator as a service', { timeout: 300_000 }, () => {
     const changed = tinyRun(folder, 'fewer', { islands: 4, batch: 2 });
     const said = await waits(changed, '--continue', '--islands', '3');
     expect(said).toContain('waiting for 3 islands');
-    expect(said).toContain('has other batch than the run that goes on, which keeps its own');
+    expect(said).toContain('differs from the resumed run in batch; the run keeps its stored settings');
     // Its data are cut into as many parts as before.
     expect(await waits('--resume', 'fewer')).toContain('waiting for 4 islands');
   });

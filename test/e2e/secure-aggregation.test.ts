@@ -191,7 +191,7 @@ it('a site leaves when its approval is taken back, and can show what it sent', {
   await expect.poll(() => readFileSync(metrics, 'utf8'), { timeout: 90_000 }).toContain('"kind":"merge"');
   expect((await run(['site', 'revoke', 'contract.json'], folder)).status).toBe(0);
   const { status, stderr } = await site.done;
-  expect([status, /its approval was taken back/.test(stderr)]).toEqual([130, true]);
+  expect([status, /the approval was revoked/.test(stderr)]).toEqual([130, true]);
   const [, audit] = /heliotrope site audit (\S+)/.exec(stderr)!;
   expect((await run(['site', 'audit', audit!, '--html', 'audit.html'], folder)).status).toBe(0);
   const page = readFileSync(path.join(folder, 'audit.html'), 'utf8');

@@ -186,7 +186,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     training.child.kill('SIGINT');
     const { status, stderr } = await training.done;
     expect(status).toBe(130);
-    expect(stderr).toContain('island-2 crashed (signal SIGKILL); the run goes on without it; starting it again');
+    expect(stderr).toContain('island-2 crashed (signal SIGKILL); restarting it while the run continues');
     expect(summaryIn(path.join(folder, 'runs/crash')).islandDetails.find((d) => d.island === 'island-2')?.joins).toBe(
       2,
     );
@@ -203,7 +203,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
       await training.said(step);
       const [coordinator] = processesWith('serve', folder, 'killed');
       process.kill(coordinator!, 'SIGKILL');
-      await training.said(new RegExp(`(starting it again[^]*){${times + 1}}`));
+      await training.said(new RegExp(`(restarting it[^]*){${times + 1}}`));
     }
     const { status, stderr } = await training.done;
     expect([status, stderr]).toEqual([0, expect.stringContaining('the coordinator ended (signal SIGKILL)')]);
@@ -340,7 +340,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     const second = start(['join', url, '--name', 'lab', '--threads', '1', '--data', own, '--json'], folder);
     const outcome = await second.done;
     expect(outcome.stdout).toContain('"ending": "finished"');
-    expect(outcome.stderr).toContain('it works on all of its own data, which stay here');
+    expect(outcome.stderr).toContain('training on local data, which stays on this machine');
     expect((await attic.done).status).toBe(0);
     const { status, stdout } = await serving.done;
     expect(status).toBe(0);

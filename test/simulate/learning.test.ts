@@ -92,7 +92,7 @@ describe('heliotrope simulate, of a run file', () => {
     const world = path.join(PACKAGE_FOLDER, 'examples/worlds/clients.yaml');
     const { status, stdout, stderr } = await run(['simulate', world], folder);
     expect(status, stderr).toBe(0);
-    expect(stdout).toMatch(/merge +40 {3}loss [\d.]+ {3}[89]\d\.\d\d % right/);
+    expect(stdout).toMatch(/merge +40 {3}loss [\d.]+ {3}accuracy [89]\d\.\d\d %/);
     expect(stdout).toMatch(/^finished: 100 islands merged 32,000 examples in /m);
   }, 60_000);
 });

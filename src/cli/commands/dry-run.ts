@@ -18,16 +18,16 @@ export interface DryRunOptions extends AtRun {
   readonly threads?: number;
 }
 
-/** Trains this site's first round and writes down what would be handed in, to be opened by whoever has to approve it. Nothing is sent. */
+/** `site dry-run`: trains the site's first round and saves the update for review instead of uploading it. */
 export async function dryRun(options: DryRunOptions, context: CommandContext): Promise<number> {
-  const host = await introduced(options, context);
-  const offer = await readModel(host, reaching(options, host.say), stopSignal());
+  const identity = await introduced(options, context);
+  const offer = await readModel(identity, reaching(options, identity.say), stopSignal());
   if (offer === undefined) return 130;
   if (isQuestion(offer.job))
     throw new HelioError(
       'HELIO-1006',
-      'This run asks a question, and trains nothing.',
-      'See the very numbers that this site would hand in: heliotrope site review LINK --data FILE',
+      'This run is a federated query and trains no model.',
+      'To see the exact values that this site would upload: heliotrope site review LINK --data FILE',
     );
   const files = options.data.map((file) => path.resolve(file));
   const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-dry-run-'));
@@ -60,8 +60,8 @@ function linesOf({ steps, loss, sent }: FirstRound, folder: string): readonly st
     `Trained ${count(steps, 'step')} on your data here: the loss went from ${loss[0].toFixed(4)} to ${loss[1].toFixed(4)}. Nothing was sent.`,
     '',
     `In ${folder}:`,
-    `  update*.bin         what would be handed in after each round, to the byte: ${bytes(size)}${isMasked ? ', hidden by masks' : ''}`,
-    '  messages.json       what would be said beside it',
-    `  moved.safetensors   how far each parameter has moved: ${isMasked ? 'what the masks hide. It never leaves' : 'WHAT THE HOST CAN READ in update.bin'}`,
+    `  update*.bin         the exact upload of one round: ${bytes(size)}${isMasked ? ', hidden by masks' : ''}`,
+    '  messages.json       the metadata that would be sent with it',
+    `  moved.safetensors   the change of each parameter: ${isMasked ? 'hidden by the masks, and never uploaded' : 'WHAT THE HOST CAN READ in update.bin'}`,
   ];
 }

@@ -75,7 +75,7 @@ export function registerJoin({ command, finish, context }: Registrar): void {
     .action(async (link: string | undefined, options: JoinOptions) => finish(await join(link, options, context())));
 }
 
-/** Takes part in a run as one island, until the run is over. */
+/** Trains as one island until the run ends. Without an invitation, lists the runs on the local network. */
 export async function join(
   argument: string | undefined,
   options: JoinOptions,
@@ -99,7 +99,7 @@ export async function join(
   return result.ending === 'failed' ? 1 : isStopped ? 130 : 0;
 }
 
-/** Says what runs say of themselves on this network. */
+/** Lists the runs that announce themselves on the local network. */
 async function listRuns(context: CommandContext): Promise<number> {
   const found: FoundRun[] = [];
   await findRuns(SEARCH_S, (run) => found.push(run));
@@ -110,7 +110,7 @@ async function listRuns(context: CommandContext): Promise<number> {
   else {
     for (const { run, ...reached } of runs)
       print(
-        `${run.padEnd(32)} to ask the host: heliotrope join '${writeLink({ ...reached, run: undefined, invitation: null })}'`,
+        `${run.padEnd(32)} to request access: heliotrope join '${writeLink({ ...reached, run: undefined, invitation: null })}'`,
       );
     print('With a code from the host: heliotrope join CODE');
   }

@@ -50,7 +50,7 @@ export function registerPlan({ command, finish, context }: Registrar): void {
     .action(async (model: string, options: PlanOptions) => finish(await plan(model, options, context())));
 }
 
-/** Says what training a model on such islands would take. Nothing is trained, and nothing is asked of a network. */
+/** Prints an estimate for training a model on the given islands. It trains nothing and uses no network. */
 export async function plan(model: string, options: PlanOptions, context: CommandContext): Promise<number> {
   const planned = planTraining(model, options, tell);
   if (context.json) printJson(planResultOf(planned));

@@ -33,7 +33,10 @@ const BASELINES = [
   { file: 'quickstart-alone.yaml', title: 'one island alone' },
   { file: 'quickstart-synchronous.yaml', title: 'synchronous data-parallel' },
 ];
-/** The baselines train a quarter and all of the quickstart's tokens, on one process that scales less well. */
+/**
+ * Total time with `--compare`, relative to the quickstart alone. The baselines train a quarter and all of its tokens,
+ * in one process, which scales less well.
+ */
 const COMPARE_TIME_FACTOR = 2.5;
 /** Of the five homes of examples/homes.yaml, about three have power at a time. */
 const HOMES_TRAINING = 3;
@@ -116,7 +119,7 @@ export function exampleWithSteps(file: string, steps: number): string {
   return copy;
 }
 
-/** Times a few training steps, and tells the user the length that follows from them. */
+/** Times a few training steps, then chooses and prints the run's length. */
 async function stepsForThisMachine({ islands, stop }: Example, { sun, compare }: QuickstartOptions): Promise<number> {
   requireProvider('cpu');
   const cores = availableParallelism();

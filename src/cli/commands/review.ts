@@ -23,25 +23,25 @@ export interface ReviewOptions extends AtRun {
   readonly out: string;
 }
 
-/** Shows what a run wants of a site, and writes it into a file that can be approved. Nothing is trained or handed in. */
+/** `site review`: prints a run's terms and saves them as a contract to approve. It trains and uploads nothing. */
 export async function review(options: ReviewOptions, context: CommandContext): Promise<number> {
-  const host = await introduced(options, context);
-  const offer = await readTerms(host, reaching(options, host.say), stopSignal());
+  const identity = await introduced(options, context);
+  const offer = await readTerms(identity, reaching(options, identity.say), stopSignal());
   if (offer === undefined) return 130;
   const contract: Contract = { terms: offer.terms, approval: null };
   writeWhole(options.out, `${JSON.stringify(contract, null, 2)}\n`);
   if (!context.json) for (const line of contractLines(offer.terms)) print(line);
-  const more = options.data === undefined ? {} : await lookAt(offer, options, context);
+  const more = options.data === undefined ? {} : await checkOwnData(offer, options, context);
   if (context.json) printJson({ ...contract, ...more });
-  else print(`\nAll of it is in ${options.out}. If this site agrees: heliotrope site approve ${options.out}`);
+  else print(`\nThe full terms are in ${options.out}. If this site agrees: heliotrope site approve ${options.out}`);
   return 0;
 }
 
-/** What the site's own data are to this run. */
-async function lookAt(offer: Offer, { data, state }: ReviewOptions, context: CommandContext): Promise<object> {
+/** Checks the site's data against the run, and prints the findings. */
+async function checkOwnData(offer: Offer, { data, state }: ReviewOptions, context: CommandContext): Promise<object> {
   const files = data!.map((file) => path.resolve(file));
   const { job } = offer;
-  if (isQuestion(job)) return wouldAnswer(job, files, answeredIn(state ?? stateFolder(context.environment)), context);
+  if (isQuestion(job)) return previewAnswer(job, files, answeredIn(state ?? stateFolder(context.environment)), context);
   const preparation = JSON.parse(offer.preparation) as Preparation;
   // Text has no columns.
   if (preparation.kind === 'text') return {};
@@ -50,15 +50,15 @@ async function lookAt(offer: Offer, { data, state }: ReviewOptions, context: Com
     columns = await reportTable(files, preparation.layout, preparation.scaling);
     if (!context.json) for (const line of columnLines(columns)) print(sanitized(line));
   }
-  // Whatever keeps these data from being trained on is told as `join` would.
+  // Fails with the same errors as `join` if the data cannot be trained on.
   const { rows, notices = [] } = await openOwnExamples(withOwnData(job, files), preparation, files);
-  const form = preparation.kind === 'table' ? 'in the columns' : 'in the size and classes';
+  const form = preparation.kind === 'table' ? 'with the columns' : 'with the size and classes';
   if (!context.json) print(`${'your data'.padEnd(14)} ${count(rows.length, 'example')}, ${form} that the run reads`);
   if (!context.json) for (const notice of notices) print(sanitized(notice));
   return { examples: rows.length, columns, notices };
 }
 
-async function wouldAnswer(
+async function previewAnswer(
   { question }: Asking,
   files: readonly string[],
   answered: string,
@@ -66,10 +66,8 @@ async function wouldAnswer(
 ): Promise<object> {
   const own = await ownNumbers(question, files, () => {});
   if (asJson) return { numbers: [...own.numbers] };
-  print(
-    `\nWhat ${count(own.rows, 'row')} of your data add up to, before noise and masks. This alone would be handed in:`,
-  );
+  print(`\nSums over ${count(own.rows, 'row')} of your data, before noise and masking. Only these would be uploaded:`);
   for (const line of [...numberLines(question, own.numbers), ...own.notes]) print(sanitized(line));
-  print(`\nEarlier questions: ${answeredWords(readAnswered(answered))}.`);
+  print(`\nEarlier queries: ${answeredWords(readAnswered(answered))}.`);
   return {};
 }

@@ -90,7 +90,7 @@ export function registerServe({ command, finish, context }: Registrar): void {
     .action(async (file: string | undefined, options: ServeOptions) => finish(await serve(file, options, context())));
 }
 
-/** Hosts a run: prints the invitation that islands join with, and shows the run as it goes. Without a run, it is a host that takes some. */
+/** Hosts one run, printing its invitation and progress. Without a run, starts a multi-run host. */
 export async function serve(file: string | undefined, options: ServeOptions, context: CommandContext): Promise<number> {
   if (file !== undefined && options.resume !== undefined) {
     throw new HelioError(
@@ -102,37 +102,37 @@ export async function serve(file: string | undefined, options: ServeOptions, con
   if (options.dataRoot !== undefined && (file ?? options.resume) !== undefined) {
     throw new HelioError(
       'HELIO-1006',
-      '--data-root is given with a run, which reads what its own run file names.',
-      'Leave it out; or host runs that others submit: `heliotrope serve --data-root FOLDER`.',
+      '--data-root applies only to a multi-run host, but a run is given.',
+      'Remove --data-root, or host submitted runs: `heliotrope serve --data-root FOLDER`.',
     );
   }
   if (options.standby === true && (file ?? options.resume) === undefined) {
     throw new HelioError(
       'HELIO-1006',
       '--standby is given without a run to take over.',
-      'Name it: `heliotrope serve RUN.yaml --standby`.',
+      'Give the run: `heliotrope serve RUN.yaml --standby`.',
     );
   }
   if (options.withMarket === true && (file ?? options.resume) !== undefined) {
     throw new HelioError(
       'HELIO-1006',
-      '--with-market is given with a run, and a market outlasts every run.',
-      'Host one beside it: `heliotrope market serve`; or leave the run file out, and submit the run.',
+      '--with-market applies only to a multi-run host, but a run is given.',
+      'Host the market separately with `heliotrope market serve`, or omit the run file and submit the run.',
     );
   }
-  // Whoever has started its islands as well ends them with it.
+  // With --parent, the supervisor that started the islands also stops them.
   const parentGone = new AbortController();
   if (options.parent === true) onParentGone(() => parentGone.abort());
   const interrupt = stopSignal(['SIGINT', 'SIGHUP']);
   const handOver = stopSignal(['SIGTERM']);
-  const anyEnd = AbortSignal.any([parentGone.signal, interrupt, handOver]);
-  if (file === undefined && options.resume === undefined) return serveMany(options, context, anyEnd);
-  const stoodBy = options.standby === true ? await standBy(file, options, context, anyEnd) : undefined;
-  if (stoodBy?.kind === 'stopped') return handOver.aborted ? 0 : 130;
-  if (stoodBy?.kind === 'over') return 0;
-  const source = stoodBy?.source ?? runOriginOf(file, options, { ...context, notify: tell });
+  const anyStop = AbortSignal.any([parentGone.signal, interrupt, handOver]);
+  if (file === undefined && options.resume === undefined) return serveMany(options, context, anyStop);
+  const standby = options.standby === true ? await standBy(file, options, context, anyStop) : undefined;
+  if (standby?.kind === 'stopped') return handOver.aborted ? 0 : 130;
+  if (standby?.kind === 'over') return 0;
+  const source = standby?.source ?? runOriginOf(file, options, { ...context, notify: tell });
   if (source === 'finished') {
-    await stoodBy?.cluster?.end();
+    await standby?.cluster?.end();
     return 0;
   }
   const at = listenAddressOf(source, options);
@@ -151,12 +151,12 @@ export async function serve(file: string | undefined, options: ServeOptions, con
         print(line);
   };
   const summary = await serveRun(source, options, context, {
-    cluster: stoodBy?.cluster,
+    cluster: standby?.cluster,
     emit,
     onSummary,
     stop: parentGone.signal,
     interrupt,
-    // Another one takes its place: it does not wait for a report.
+    // A standby will take over, so Ctrl-C hands the run over without writing a report.
     handOver: options.standby === true ? AbortSignal.any([handOver, interrupt]) : handOver,
   });
   if (summary === undefined) {
@@ -164,27 +164,28 @@ export async function serve(file: string | undefined, options: ServeOptions, con
     return 0;
   }
   if (interrupt.aborted && summary.status === 'interrupted')
-    tell(`its islands wait for it. To go on: ${resumeCommand(path.join(context.runs, summary.name))}`);
+    tell(`the islands are waiting for the host. To resume: ${resumeCommand(path.join(context.runs, summary.name))}`);
   return exitStatusOf(summary);
 }
 
-const INTERRUPTED = 'saving the run; its islands train on and wait until it is resumed (Ctrl-C again: end at once)';
+const INTERRUPTED =
+  'saving the run; the islands keep training and wait until it is resumed (Ctrl-C again: exit immediately)';
 
-/** A database that is away is waited for. */
-const STILL_ENDING_MS = 4_000;
-const STILL_ENDING =
-  'still saving its runs (Ctrl-C again: end at once; they go on from their last merge that is stored)';
+/** Shutdown can take long while an unreachable database is retried. */
+const SLOW_SHUTDOWN_MS = 4_000;
+const SLOW_SHUTDOWN =
+  'still saving the runs (Ctrl-C again: exit immediately; they resume from their last stored merge)';
 
-/** A host until it is told to end: its runs go on when it begins anew. */
+/** Hosts submitted runs until `signal` aborts. The runs resume when the host is restarted. */
 async function serveMany(options: ServeOptions, context: CommandContext, signal: AbortSignal): Promise<number> {
-  const dataRoots = (options.dataRoot ?? []).map(openedFolder);
+  const dataRoots = (options.dataRoot ?? []).map(requireDataRoot);
   const at = placeOf(options, readHostAddress(hostFolder(context.runs)));
   const log = options.log === 'json' ? jsonLog() : undefined;
   const cluster = await joinCluster(options, context);
   const host = await RunHost.open({
     ...hostOptions(options, at, context),
     cluster,
-    // A code names no run: it is for hosts of one.
+    // A join code does not identify a run, so only single-run hosts offer one.
     lan: false,
     folder: hostFolder(context.runs),
     dataRoots,
@@ -199,40 +200,40 @@ async function serveMany(options: ServeOptions, context: CommandContext, signal:
       }
     },
   });
-  // Who reads that it hosts finds it.
+  // Start resuming before announcing the host, so that clients find its runs.
   const resumed = host.resumeAll();
   tell('to watch its runs in a browser:');
   print(host.dashboard);
   tell(`hosting the runs of ${path.relative('', context.runs) || '.'} on ${at.host}:${host.address.listens.port}`);
   tell(
     options.dataRoot === undefined
-      ? 'it takes no runs yet: start it with --data-root FOLDER, in which runs may read their data'
+      ? 'submissions are disabled: restart with --data-root FOLDER, from which runs may read their data'
       : 'submit one: heliotrope run submit RUN.yaml',
   );
   if (options.withMarket === true) openForBusiness(host, context);
   await resumed;
   await untilAborted(signal);
-  tell('ending; the runs go on when `heliotrope serve` begins anew');
-  const late = setTimeout(() => tell(STILL_ENDING), STILL_ENDING_MS);
+  tell('shutting down; the runs resume when `heliotrope serve` is started again');
+  const late = setTimeout(() => tell(SLOW_SHUTDOWN), SLOW_SHUTDOWN_MS);
   await host.close();
   clearTimeout(late);
   return 0;
 }
 
-/** A folder in which submitted runs may read. @throws HelioError where there is none: each of them would be refused */
-function openedFolder(folder: string): string {
+/** Resolves a --data-root. @throws HelioError if it is not a folder, since every submission would be refused */
+function requireDataRoot(folder: string): string {
   const opened = path.resolve(folder);
   if (statSync(opened, { throwIfNoEntry: false })?.isDirectory() === true) return opened;
-  throw new HelioError('HELIO-1006', `--data-root ${folder} is no folder.`, 'Check its name, or make it.');
+  throw new HelioError('HELIO-1006', `--data-root ${folder} is not a folder.`, 'Check the path, or create the folder.');
 }
 
-/** What the operator of many runs reads of each; the page shows the rest. */
+/** The events that a multi-run host prints. The dashboard shows the rest. */
 function describeLine(line: ServeLine): string | undefined {
   switch (line.kind) {
     case 'serving':
-      return `waiting for ${count(line.islands, 'island')}. To join: ${toJoin(line.isExternal, line.invitation)}`;
+      return `waiting for ${count(line.islands, 'island')}. To join: ${joinCommand(line.isExternal, line.invitation)}`;
     case 'awaits-model':
-      return `waiting for its first island, which gives the model. To join: ${toJoin(true, line.invitation)}`;
+      return `waiting for the first island, which uploads the model. To join: ${joinCommand(true, line.invitation)}`;
     case 'record':
       return line.record.kind === 'phase' || line.record.kind === 'offence' ? describeRecord(line.record) : undefined;
     case 'join-request':
@@ -242,15 +243,15 @@ function describeLine(line: ServeLine): string | undefined {
     case 'fault':
       return `an internal error (${line.place}): ${line.what}`;
     case 'error':
-      return `${line.what} ${line.remedy} The other runs go on.`;
+      return `${line.what} ${line.remedy} The other runs continue.`;
     case 'code':
     case 'result':
       return undefined;
   }
 }
 
-/** An island of this package is a command; one of PyTorch is its owner's own program. */
-const toJoin = (isExternal: boolean, invitation: string): string =>
+/** The command for joining: `heliotrope join`, or the user's own script for an external PyTorch model. */
+const joinCommand = (isExternal: boolean, invitation: string): string =>
   isExternal ? `HELIOTROPE_INVITATION='${invitation}' python train.py` : `heliotrope join '${invitation}'`;
 
 function writeLine(line: ServeLine): void {
@@ -268,7 +269,7 @@ function show(
   return (line) => {
     if (line.kind === 'record') display.take(line.record);
     if (line.kind === 'join-request')
-      display.say(`${describeJoinRequest(line)}. Let it in: heliotrope admit ${run} ${line.island}`);
+      display.say(`${describeJoinRequest(line)}. To accept it: heliotrope admit ${run} ${line.island}`);
     if (line.kind === 'notice') display.say(line.sentence);
     if (line.kind === 'fault') display.say(`closed a connection after an internal error (${line.place}): ${line.what}`);
     if (line.kind === 'code') display.say(describeCode(line));
@@ -278,38 +279,38 @@ function show(
     run = path.basename(line.folder);
     if (hasAwaited && line.kind === 'serving') {
       display.say(
-        `the model is there: ${integer(line.parameters)} parameters; waiting for ${count(line.islands, 'island')}`,
+        `model received: ${integer(line.parameters)} parameters; waiting for ${count(line.islands, 'island')}`,
       );
       for (const notice of line.notices) display.say(notice);
       return;
     }
     if (line.keptAs !== null)
       display.say(
-        `this run is new; the earlier one of its name is kept in ${path.relative('', line.keptAs)} (to resume instead: --continue)`,
+        `starting a new run; the earlier one with this name is kept in ${path.relative('', line.keptAs)} (to resume instead: --continue)`,
       );
     display.say(`listening on ${options.host}:${line.port}${(options.tls ?? options.tlsCert) ? ', encrypted' : ''}`);
     const isExternal = line.kind === 'awaits-model' || line.isExternal;
-    const whom =
+    const awaited =
       line.kind === 'awaits-model'
-        ? 'the first island, which gives the model'
+        ? 'the first island, which uploads the model'
         : line.fromStep > 0
           ? 'its islands'
           : count(line.islands, 'island');
-    display.say(`folder ${path.relative('', line.folder) || '.'}; waiting for ${whom}. To join:`);
-    display.say(toJoin(isExternal, line.invitation));
+    display.say(`folder ${path.relative('', line.folder) || '.'}; waiting for ${awaited}. To join:`);
+    display.say(joinCommand(isExternal, line.invitation));
     if (isLoopback(options.host) && options.announce === undefined)
       display.say('only this machine can use this link: to invite others, serve the run with --host 0.0.0.0');
     if (line.dashboard !== null) display.say(`to see it in a browser: ${line.dashboard}`);
     display.say(
       isExternal
-        ? 'only PyTorch knows the model: an island is a training loop of yours, with data of its own; see docs/pytorch.md'
+        ? 'this run has an external PyTorch model: each island is your own training loop with its own data; see docs/pytorch.md'
         : line.isPrivate
-          ? 'the data of this run stay with their owners: add --data FILES, which each site keeps to itself'
-          : 'it is sent its share of the data; with --data FILES it trains on files of its own instead',
+          ? 'this run trains on private data: each site adds --data FILES, which stay on its machine'
+          : 'an island downloads its shard of the data; with --data FILES it trains on local files instead',
     );
     if (line.kind === 'serving') {
       if (line.code !== null && !isExternal)
-        display.say(`or, on this network, by the code: heliotrope join ${line.code}`);
+        display.say(`or, on this network, with the join code: heliotrope join ${line.code}`);
       for (const notice of line.notices) display.say(notice);
     }
     if (!isLoopback(options.host) && options.tls === undefined && options.tlsCert === undefined)

@@ -15,7 +15,7 @@ import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder, readJson, writeWhole } from '../../util/files.ts';
 import { type CommandContext, print, printJson, stopSignal } from '../common/context.ts';
 
-/** The two ways in which a run's result reaches others: the host writes it into a folder, or a site downloads it. */
+/** Two ways to distribute a run's result: the host copies it into a folder, or a site downloads it. */
 
 export interface ShareOptions {
   readonly out?: string;
@@ -26,11 +26,11 @@ export interface FetchOptions extends ShareOptions {
   readonly patience: number;
 }
 
-/** `runs share`: writes a folder with a run's model, and without keys, logs or the scores of sites. */
+/** `runs share`: writes a folder with a run's model, without keys, logs or per-site scores. */
 export async function shareRun(run: string, options: ShareOptions, context: CommandContext): Promise<number> {
   const folder = findRun(context.runs, run);
   const files = resultFiles(folder);
-  // A run that was resumed still has its earlier model.
+  // A resumed run still holds the model of its previous session.
   refuseIfHosted(folder);
   const out = newFolder(options.out ?? `${keptJobOf(folder).name}-result`);
   // A link to an empty folder, such as one on another drive, is filled and not replaced.
@@ -50,7 +50,7 @@ export async function shareRun(run: string, options: ShareOptions, context: Comm
   const names = files.map(({ name }) => name);
   report(out, names, context);
   if (context.json) return 0;
-  print('It holds no keys and no scores of sites.');
+  print('It contains no keys and no per-site scores.');
   const columns = categoryColumns(folder);
   if (columns.length > 0)
     print(
@@ -89,12 +89,12 @@ export async function fetchRun(link: string, options: FetchOptions, context: Com
   }
 }
 
-/** Files that are there already would be overwritten, or sent along by mistake. */
+/** Requires an empty folder: existing files would be overwritten or shared by mistake. */
 function newFolder(out: string): string {
   const found = statSync(out, { throwIfNoEntry: false });
   const isFree = found === undefined || (found.isDirectory() && readdirSync(out).length === 0);
   if (isFree && path.resolve(out) !== process.cwd()) return out;
-  throw new HelioError('HELIO-1006', `${out} exists already.`, 'Remove it, or name a new folder with --out.');
+  throw new HelioError('HELIO-1006', `${out} already exists.`, 'Remove it, or name a new folder with --out.');
 }
 
 function report(out: string, files: readonly string[], context: CommandContext): void {

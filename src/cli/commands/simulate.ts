@@ -20,12 +20,12 @@ export function registerSimulate({ command, finish, context }: Registrar): void 
     .action(async (file: string, options: SimulateOptions) => finish(await simulate(file, options, context())));
 }
 
-/** Lets a described run happen with the real coordinator's and islands' decisions, and says what became of it. */
+/** Simulates a world file or a run file, and prints the outcome. */
 export async function simulate(file: string, options: SimulateOptions, context: CommandContext): Promise<number> {
   const source = readWorldSource(file);
   const { world, outcome, seconds, report } = await simulateSource(source, file, options, {
     notify: tell,
-    onProgress: onWay(performance.now()),
+    onProgress: progressPrinter(performance.now()),
     onEvaluation: context.json ? undefined : (point) => print(evaluationLine(point)),
     signal: stopSignal,
     pace: paced,
@@ -34,32 +34,35 @@ export async function simulate(file: string, options: SimulateOptions, context: 
   else {
     for (const line of worldLines(world, outcome)) print(line);
     const { events, islands } = outcome;
-    const each = islands.length < MANY ? '' : `, ${bytes(process.memoryUsage().rss / islands.length)} an island`;
+    const each =
+      islands.length < MIN_ISLANDS_FOR_MEMORY
+        ? ''
+        : `, ${bytes(process.memoryUsage().rss / islands.length)} per island`;
     if (report !== undefined) tell(`to replay the simulated run, open ${report} in a browser`);
-    tell(`simulated in ${seconds.toFixed(1)} s: ${integer(events / seconds)} events a second${each}`);
+    tell(`simulated in ${seconds.toFixed(1)} s: ${integer(events / seconds)} events per second${each}`);
   }
   return outcome.status === 'finished' ? 0 : 1;
 }
 
-const TELL_EVERY_MS = 5_000;
+const PROGRESS_INTERVAL_MS = 5_000;
 
-/** Worlds of many islands or long times take minutes: how far they are is told meanwhile. */
-function onWay(startedMs: number): (way: Way) => void {
-  let toldMs = startedMs;
+/** Prints progress at intervals, because large or long simulations take minutes. */
+function progressPrinter(startedMs: number): (way: Way) => void {
+  let printedMs = startedMs;
   return ({ atMs, share }) => {
     const nowMs = performance.now();
-    if (nowMs - toldMs < TELL_EVERY_MS) return;
-    toldMs = nowMs;
+    if (nowMs - printedMs < PROGRESS_INTERVAL_MS) return;
+    printedMs = nowMs;
     const leftS = ((nowMs - startedMs) / 1_000) * (1 / share - 1);
     const left = share === 0 ? '' : `; about ${leftS < 60 ? `${Math.ceil(leftS)} s` : roughly(leftS)} left`;
     tell(`simulated ${duration(atMs / 1_000)} so far, ${percent(share)} of the run${left}`);
   };
 }
 
-/** Of fewer, what they take is lost in what the program takes. */
-const MANY = 1_000;
+/** Below this number of islands, the program's own memory dominates the memory per island. */
+const MIN_ISLANDS_FOR_MEMORY = 1_000;
 
 export function evaluationLine({ merges, loss, accuracy }: CurvePoint): string {
-  const right = accuracy === undefined ? '' : `   ${(100 * accuracy).toFixed(2)} % right`;
-  return `merge ${String(merges).padStart(5)}   loss ${loss.toFixed(4)}${right}`;
+  const accuracyText = accuracy === undefined ? '' : `   accuracy ${(100 * accuracy).toFixed(2)} %`;
+  return `merge ${String(merges).padStart(5)}   loss ${loss.toFixed(4)}${accuracyText}`;
 }

@@ -59,7 +59,7 @@ export function registerTrain({ command, finish, context }: Registrar): void {
   withAddress(withConditions(training), 7_420);
 }
 
-/** Trains a run file on this machine, or goes on with an interrupted run. @returns the exit status */
+/** Trains a run file or resumes an interrupted run. @returns the exit status */
 export async function train(file: string | undefined, options: TrainOptions, context: CommandContext): Promise<number> {
   const runFile = requireTrainable(file, options, context.runs);
   if (options.on === 'market') return trainOnMarket(file, options, context);
@@ -67,7 +67,7 @@ export async function train(file: string | undefined, options: TrainOptions, con
     throw new HelioError(
       'HELIO-1006',
       '--budget is given without --on market.',
-      'Islands of this machine cost nothing.',
+      'Add --on market, or remove --budget: local islands cost nothing.',
     );
   checkLocalTraining(runFile, options);
   if (options.dryRun === true && file !== undefined) return dryRun(file, options, context);
@@ -117,7 +117,7 @@ export async function trainLocally(
 async function dryRun(file: string, { islands, device }: TrainOptions, context: CommandContext): Promise<number> {
   requireProvider(device ?? 'cpu');
   const { environment } = context;
-  tell('the dry run trains a few steps to measure them; with a large model that takes minutes');
+  tell('the dry run times a few training steps; with a large model this takes minutes');
   const plan = await withStages(tell, (onStage) =>
     planRun(file, islands, { device: device ?? 'cpu', environment, signal: stopSignal(), onStage }),
   );

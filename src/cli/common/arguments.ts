@@ -5,7 +5,7 @@ import { PREFERENCES } from '../../protocol/run-file/market.ts';
 import { MOST_STREAMS } from '../../protocol/streams.ts';
 import { parseAmount } from '../../util/format.ts';
 
-/** How arguments of commands are read. What cannot be is told with the option that it was given for. */
+/** Argument parsers and shared options. Commander prefixes a parser's error with the option and its value. */
 
 export const whole =
   (low: number, high: number) =>
@@ -31,13 +31,13 @@ export const like =
     if (!pattern.test(text)) throw new InvalidArgumentError(rule);
     return text;
   };
-/** 350M, 107B, 2T. */
+/** Parses a number such as 350M, 107B or 2T. */
 export const amount = (text: string): number => {
   const result = parseAmount(text);
   if (!(result > 0)) throw new InvalidArgumentError('It must be like 350M, 107B or 2T.');
   return result;
 };
-/** 5mbit, 5Mbit/s, 800kbit: in bit/s. */
+/** Parses 5mbit, 5Mbit/s or 800kbit into bit/s. */
 const bitRate = (text: string): number => {
   const [, value, prefix = '', unit = ''] =
     /^(\d+(?:\.\d+)?)\s*([kmg]?)(bit|b|bytes?)?(?:\/s|ps)?$/i.exec(text.trim()) ?? [];
@@ -52,22 +52,22 @@ const bitRate = (text: string): number => {
   }
   return bitsPerS;
 };
-/** How fast a link is, in Mbit/s. */
+/** Parses a bandwidth into Mbit/s. */
 export const rate = (text: string): number => {
   const bitsPerS = bitRate(text);
-  if (bitsPerS < 1) throw new InvalidArgumentError('It must be more than nothing, like 5Mbit/s or 800kbit/s.');
+  if (bitsPerS < 1) throw new InvalidArgumentError('It must be greater than zero, like 5Mbit/s or 800kbit/s.');
   return bitsPerS / 1e6;
 };
-/** Below it a piece takes longer than most connections stay open. */
-const LEAST_CAP_BITS_PER_S = 50_000;
-/** What may be used of a link, in bit/s. */
+/** Below this bandwidth, sending one chunk takes longer than most connections stay open. */
+const MIN_LIMIT_BITS_PER_S = 50_000;
+/** Parses a bandwidth limit into bit/s. */
 export const linkCap = (text: string): number => {
   const bitsPerS = bitRate(text);
-  if (bitsPerS < LEAST_CAP_BITS_PER_S)
-    throw new InvalidArgumentError('It must be 50kbit/s or more: with less, nothing of a model arrives.');
+  if (bitsPerS < MIN_LIMIT_BITS_PER_S)
+    throw new InvalidArgumentError('It must be 50kbit/s or more: at lower rates, transfers time out.');
   return bitsPerS;
 };
-/** Seconds. */
+/** Parses a duration such as 30m into seconds. */
 export const duration = (text: string): number => {
   const [, value, unit] = /^(\d+(?:\.\d+)?)\s*([smhd])$/.exec(text) ?? [];
   const seconds = Number(value) * { s: 1, m: 60, h: 3_600, d: 86_400 }[unit as 's' | 'm' | 'h' | 'd'];
@@ -86,7 +86,7 @@ const collectLike =
 export const collectAddress = collectLike(HOST_AND_PORT, 'It must be like my.name.example:7420, without https://.');
 export const collectOrigin = collectLike(WEB_ORIGIN, 'It must be like https://example.org, without a path.');
 
-/** `tier=gold`, again and again. */
+/** Collects repeated `name=value` arguments. */
 export const pairs = (
   text: string,
   before: Readonly<Record<string, string>> | undefined,
@@ -96,7 +96,7 @@ export const pairs = (
   return { ...before, [name]: value! };
 };
 
-/** `48.0,7.85`: degrees north and east. */
+/** Parses `48.0,7.85` as degrees north and east. */
 export const coordinates = (text: string): { readonly latitudeDeg: number; readonly longitudeDeg: number } => {
   const [latitudeDeg, longitudeDeg, ...more] = text
     .split(',')

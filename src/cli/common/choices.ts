@@ -1,8 +1,8 @@
-/** What help says of options before the command that has them is loaded. */
+/** Option values that a command and its helper modules share. */
 
 export const EXPORT_FORMATS = ['transformers', 'onnx', 'gguf', 'peft'] as const;
 export const MARKET_PORT = 7_440;
 
-/** What `init --kind` takes. */
+/** The values of `init --kind`. */
 export const DATA_KINDS = ['text', 'conversations', 'table', 'images'] as const;
 export type DataKind = (typeof DATA_KINDS)[number];

@@ -6,18 +6,18 @@ import { booleanOf } from '../../formats/yaml-values.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 
 /**
- * Options of a command that were not given on the command line: from the environment (`HELIOTROPE_PORT` for `--port`), and then from the file that
- * `--config` names, a YAML mapping by the options' names.
+ * Fills in the options that the command line omits: first from the environment (`HELIOTROPE_PORT` for `--port`), then
+ * from the YAML file in `--config`, whose keys are option names.
  *
- * @throws HelioError HELIO-1006 naming the place, the value and what is allowed
+ * @throws HelioError HELIO-1006 with the source, the value and the allowed values
  */
 export function configure(command: Command, environment: NodeJS.ProcessEnv): void {
-  const open = command.options.filter((option) =>
+  const unset = command.options.filter((option) =>
     ['default', undefined].includes(command.getOptionValueSource(option.attributeName())),
   );
   const file = command.opts<{ config?: string }>().config ?? environment.HELIOTROPE_CONFIG;
   const settings = file === undefined ? {} : readSettings(file, command);
-  for (const option of open) {
+  for (const option of unset) {
     const variable = `HELIOTROPE_${option.name().replaceAll('-', '_').toUpperCase()}`;
     const fromEnvironment = environment[variable];
     const fromFile = settings[option.name()];
@@ -36,13 +36,13 @@ function readSettings(file: string, command: Command): Readonly<Record<string, u
     throw new HelioError(
       'HELIO-1006',
       `${file} is not YAML: ${String(error)}`,
-      'Mend it and run the same command again.',
+      'Fix the file and run the command again.',
     );
   }
   const known = command.options.map((option) => option.name());
   if (settings === null || typeof settings !== 'object' || Array.isArray(settings)) {
-    const remedy = `Write one option a line, for example \`port: 7420\`.`;
-    throw new HelioError('HELIO-1006', `${file} is no mapping of options.`, remedy);
+    const remedy = 'Write one option per line, for example `port: 7420`.';
+    throw new HelioError('HELIO-1006', `${file} is not a mapping of options.`, remedy);
   }
   const unknown = Object.keys(settings).find((key) => !known.includes(key));
   if (unknown === undefined) return settings as Readonly<Record<string, unknown>>;
@@ -64,14 +64,14 @@ function set(command: Command, option: Option, given: unknown, place: string): v
     throw new HelioError(
       'HELIO-1006',
       `${place} is ${JSON.stringify(given)}. ${why}`,
-      `It is what --${option.name()} takes.`,
+      `This value sets --${option.name()}.`,
     );
   }
 }
 
-/** As commander does with what stands on the command line. */
+/** Parses a value as Commander would on the command line. */
 function parsed(option: Option, given: unknown, before: unknown): unknown {
-  // Commander calls only those boolean that do not begin with no.
+  // Commander's `isBoolean` is false for --no-… options.
   if (option.isBoolean() || option.negate) {
     const yes = booleanOf(String(given));
     if (yes === undefined) throw new Error('It must be true or false.');

@@ -3,10 +3,10 @@ import type { Command } from 'commander';
 import { asTyped } from '../../util/command-prefix.ts';
 import { coloured, json, plain } from '../../util/terminal-text.ts';
 
-/** What every command is given. */
+/** The global options and the environment, passed to every command. */
 export interface CommandContext {
   readonly json: boolean;
-  /** Folder of runs. */
+  /** Absolute path of the folder that stores runs. */
   readonly runs: string;
   readonly environment: NodeJS.ProcessEnv;
 }
@@ -27,17 +27,17 @@ export interface Registrar extends Around {
   readonly command: (name: string, description: string, examples: string) => Command;
 }
 
-/** One JSON object on stdout. */
+/** Prints one JSON object on stdout. */
 export function printJson(value: unknown): void {
   process.stdout.write(`${json(value, 2)}\n`);
 }
 
-/** What a command prints; see `terminal-text.ts` for what of it may reach a terminal. */
+/** Prints a line of the result on stdout, without control sequences other than colors (`terminal-text.ts`). */
 export const print = (line: string): void => {
   process.stdout.write(`${coloured(asTyped(line))}\n`);
 };
 
-/** A sentence for the person at the keyboard, beside what the command prints. */
+/** Prints a message for the user on stderr. */
 export const tell = (sentence: string): void => {
   process.stderr.write(`${plain(asTyped(sentence))}\n`);
 };
@@ -47,10 +47,12 @@ export const colorful = (environment: NodeJS.ProcessEnv): boolean =>
 
 export const ENDING = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 
-/** A signal reaches a process twice when it is sent to its whole group and passed on by its parent as well (npm does): that is one request. */
+/**
+ * Signals within this interval count as one: a process group signal may also be forwarded by the parent, as npm does.
+ */
 const SAME_REQUEST_MS = 500;
 
-/** Aborts at Ctrl-C or a request to end; a second one ends at once. */
+/** An AbortSignal for Ctrl-C and termination signals. A second signal exits immediately. */
 export function stopSignal(signals: readonly (typeof ENDING)[number][] = ENDING): AbortSignal {
   const controller = new AbortController();
   let sinceMs = 0;
@@ -64,12 +66,12 @@ export function stopSignal(signals: readonly (typeof ENDING)[number][] = ENDING)
   return controller.signal;
 }
 
-/** Resolves when it is aborted, or was. */
+/** Resolves once `signal` is aborted. */
 export async function untilAborted(signal: AbortSignal): Promise<void> {
   if (!signal.aborted) await once(signal, 'abort');
 }
 
-/** Calls back when stdin ends: for processes whose parent holds the other end. */
+/** Calls `callback` when stdin ends, which means that the parent process has closed it or exited. */
 export function onParentGone(callback: () => void): void {
   process.stdin.on('end', callback).on('error', callback).resume();
 }

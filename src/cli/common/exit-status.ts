@@ -2,9 +2,9 @@ import path from 'node:path';
 import type { Summary } from '../../report/summary.ts';
 import { tell } from './context.ts';
 
-/** What a command that trains says to a script. */
+/** Exit statuses of the commands that train. */
 
-/** It was paused when it was stopped: there is nothing new to report. */
+/** For a run that was stopped while paused, and therefore has no new report. */
 export function leftPaused(folder: string): number {
   tell(`Stopped while it was paused. To resume: heliotrope train --resume ${path.basename(folder)}`);
   return INTERRUPTED;

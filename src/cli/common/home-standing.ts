@@ -6,25 +6,25 @@ import { duration } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson } from './context.ts';
 
-/** Says where the home stands. */
+/** Prints a provider's status. Returns 1 if its island is not running. */
 export function showHome(shown: HomeStanding, folder: string, { json }: CommandContext): number {
   const nowMs = Date.now();
   const agoS = Math.max(0, (nowMs - shown.atMs) / 1000);
-  const runs = isRunning(shown, nowMs) && shown.hasEnded !== true;
+  const isActive = isRunning(shown, nowMs) && shown.hasEnded !== true;
   const { standing, powerW, site, gridOperator } = shown;
   if (json) {
-    printJson({ ...shown, isRunning: runs, override: readOverride(folder) });
-    return runs ? 0 : 1;
+    printJson({ ...shown, isRunning: isActive, override: readOverride(folder) });
+    return isActive ? 0 : 1;
   }
-  if (!runs) print(`${site}: not running. Its last state, ${duration(agoS)} ago:`);
-  const power = standing.state === 'training' ? ` · ${Math.round(powerW)} W at most` : '';
-  print(`${runs ? `${site}: ` : '  '}${sanitized(standing.state)}${power} · ${standing.reason}`);
+  if (!isActive) print(`${site}: not running. Its last state, ${duration(agoS)} ago:`);
+  const power = standing.state === 'training' ? ` · ${Math.round(powerW)} W limit` : '';
+  print(`${isActive ? `${site}: ` : '  '}${sanitized(standing.state)}${power} · ${standing.reason}`);
   if (standing.next !== null) print(`  ${sanitized(standing.next.what, 300)}`);
   if (gridOperator !== undefined && !gridOperator.isHeard)
-    print(`  the grid operator is not heard: ${sanitized(gridOperator.problem ?? 'not yet', 300)}`);
-  const fix = runs ? standing.fix : `heliotrope join LINK --site ${path.join(folder, 'site.yaml')}`;
+    print(`  no signal from the grid operator: ${sanitized(gridOperator.problem ?? 'none received yet', 300)}`);
+  const fix = isActive ? standing.fix : `heliotrope join LINK --site ${path.join(folder, 'site.yaml')}`;
   if (fix !== null) print(`  ${sanitized(fix, 500)}`);
-  return runs ? 0 : 1;
+  return isActive ? 0 : 1;
 }
 
 /** The status of a home that is set up, but whose island has never run. */

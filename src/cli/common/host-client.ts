@@ -1,3 +1,5 @@
+/** The CLI's client for the HTTP API of a host. For a local host it creates a short-lived token in the runs folder. */
+
 import { randomUUID } from 'node:crypto';
 import path from 'node:path';
 import type { SiteQuality } from '../../coordinator/core/site-quality.ts';
@@ -14,59 +16,69 @@ import { type HostAddress, hostFolder, readHostAddress } from '../../run/network
 import { HelioError } from '../../util/errors.ts';
 import type { CommandContext } from './context.ts';
 
-/** Whom to ask, and as whom. */
+/** A host's address and the token for it. */
 interface Target extends Address {
   readonly token: string;
-  /** What starts it, where it does not answer. */
+  /** Advice for the error message if the host does not respond. */
   readonly remedy: string;
 }
 
 type Method = Question['method'];
 
-/** A host answers a submission when the run is prepared: its tokenizer is trained before. */
-const PREPARED_MS = 3_600_000;
-const withinMs = (method: Method): number | undefined => (method === 'GET' ? undefined : PREPARED_MS);
-const TOKEN_S = 3_600;
+/**
+ * Timeout for requests other than GET. A submission is answered only after the run is prepared, which includes training
+ * its tokenizer.
+ */
+const WRITE_TIMEOUT_MS = 3_600_000;
+const withinMs = (method: Method): number | undefined => (method === 'GET' ? undefined : WRITE_TIMEOUT_MS);
+const TOKEN_LIFETIME_S = 3_600;
 
 /**
- * Asks the coordinator that serves a run on this machine, as its host.
+ * Sends a request to the coordinator of a local run, with the run's admin token.
  *
- * @throws HelioError HELIO-4002 when it does not answer, HELIO-1005 when it was never served or says no
+ * @throws HelioError HELIO-4002 if it does not respond, HELIO-1005 if the run was never served or the request is
+ * refused
  */
 export async function askCoordinator<T>(folder: string, method: Method, at: string, body?: unknown): Promise<T> {
   const served = readServed(folder);
   const token = tokenOf(folder);
   const remedy = `Start it: \`heliotrope serve --resume ${path.basename(folder)}\`.`;
   const own = served.name === undefined ? at : at.replace(/^\/v1/, `/v1/runs/${served.name}/coordinator`);
-  return ask<T>({ ...here(served), token, remedy }, method, own, body);
+  return ask<T>({ ...localTarget(served), token, remedy }, method, own, body);
 }
 
-/** What its host says of a run on this machine, also of one that has no coordinator yet. @throws HelioError as {@link askCoordinator} */
+/**
+ * Fetches the status of a local run from its host, even if it has no coordinator yet. @throws HelioError as {@link
+ * askCoordinator}
+ */
 export async function askAboutRun<T>(folder: string): Promise<T> {
   const served = readServed(folder);
   const token = tokenOf(folder);
-  return ask<T>({ ...here(served), token, remedy: '' }, 'GET', `/v1/runs/${path.basename(folder)}`, undefined);
+  return ask<T>({ ...localTarget(served), token, remedy: '' }, 'GET', `/v1/runs/${path.basename(folder)}`, undefined);
 }
 
-/** @throws HelioError HELIO-4002 for a folder that came without its secrets: no coordinator here can be serving it */
+/**
+ * @throws HelioError HELIO-4002 if the folder was copied without its secrets, so that no local coordinator can be
+ * serving it
+ */
 function tokenOf(folder: string): string {
   if (findSecrets(folder) !== undefined) return readAdminToken(folder);
   const { what, remedy } = missingSecrets(folder);
   throw new HelioError('HELIO-4002', what, remedy);
 }
 
-/** Who hosts a run of this folder: the process that served it last, or the host of many. */
+/** The address of a run's host: the process that last served the run, or else the multi-run host. */
 async function hostOf(runs: string, run: string | undefined): Promise<HostAddress | undefined> {
   const own = run === undefined ? undefined : lastServed(path.join(runs, run));
   return own !== undefined && (await showsRuns(own, runs)) ? own : readHostAddress(hostFolder(runs));
 }
 
 /**
- * Asks a host of runs: the one of this folder of runs, or one that is named.
+ * Sends a request to the host of the runs folder, or to a remote host.
  *
- * @param run what is asked is about this one
- * @param named https://HOST:PORT, with #fingerprint=… where no authority vouches for its certificate
- * @throws HelioError HELIO-4002 when it does not answer, or what it refuses for
+ * @param named a remote host as https://HOST:PORT, with #fingerprint=… for a self-signed certificate
+ * @param run the run that the request is about
+ * @throws HelioError HELIO-4002 if the host does not respond, or the error with which it refuses
  */
 export async function askHost<T>(
   named: string | undefined,
@@ -76,19 +88,19 @@ export async function askHost<T>(
   body?: unknown,
   run?: string,
 ): Promise<T> {
-  if (named !== undefined) return ask<T>(await elsewhere(named, environment), method, at, body, withinMs(method));
+  if (named !== undefined) return ask<T>(await remoteTarget(named, environment), method, at, body, withinMs(method));
   const address = await hostOf(runs, run);
   const remedy =
-    'Start it: `heliotrope serve`. Or name another: --runs FOLDER, as it was started with; on another machine --host URL. `heliotrope runs` lists runs that were served one by one.';
+    'Start it: `heliotrope serve`. To reach another host, give its --runs FOLDER, or --host URL for another machine. `heliotrope runs` lists runs that were served individually.';
   if (address === undefined) throw new HelioError('HELIO-4002', `No host has served the runs in ${runs}.`, remedy);
-  return askAsOperator<T>({ ...here(address), remedy }, runs, method, at, body);
+  return askAsOperator<T>({ ...localTarget(address), remedy }, runs, method, at, body);
 }
 
 /**
- * Asks about a run that is not in this folder: hosts of one database answer for each other.
+ * Requests a run that is not in the runs folder. Hosts that share a database forward such requests.
  *
- * @param missing what is wrong where there is no host, or no run of that name
- * @throws missing, or what the host that has it refuses for
+ * @param missing the error to throw if there is no host or no such run
+ * @throws `missing`, or the error with which the run's host refuses
  */
 export async function askOtherHost<T>(
   missing: unknown,
@@ -102,7 +114,10 @@ export async function askOtherHost<T>(
   });
 }
 
-/** Asks the host of this folder's market, as its operator. @throws HelioError HELIO-4002 when it does not answer, or what it refuses for */
+/**
+ * Sends a request to the local market as its operator. @throws HelioError HELIO-4002 if it does not respond, or the
+ * error with which it refuses
+ */
 export async function askMarketHost<T>(
   { runs }: CommandContext,
   method: Method,
@@ -111,11 +126,11 @@ export async function askMarketHost<T>(
 ): Promise<T> {
   const address = readHostAddress(marketFolder(runs));
   const remedy = 'Start it on this machine: `heliotrope market serve`.';
-  if (address === undefined) throw new HelioError('HELIO-4002', `There was never a market in ${runs}.`, remedy);
-  return askAsOperator<T>({ ...here(address), remedy }, runs, method, at, body);
+  if (address === undefined) throw new HelioError('HELIO-4002', `No market has been hosted in ${runs}.`, remedy);
+  return askAsOperator<T>({ ...localTarget(address), remedy }, runs, method, at, body);
 }
 
-/** Whoever may write into the folder of runs is their operator. */
+/** Write access to the runs folder grants the operator role. */
 async function askAsOperator<T>(
   target: Omit<Target, 'token'>,
   runs: string,
@@ -125,7 +140,7 @@ async function askAsOperator<T>(
 ): Promise<T> {
   const grants = new Grants(runs);
   const terms = { kind: 'token', name: 'a command', role: 'operator', run: null, island: null } as const;
-  const { secret: token, grant } = grants.make({ ...terms, forS: TOKEN_S });
+  const { secret: token, grant } = grants.make({ ...terms, forS: TOKEN_LIFETIME_S });
   try {
     return await ask<T>({ ...target, token }, method, at, body, withinMs(method));
   } finally {
@@ -133,21 +148,22 @@ async function askAsOperator<T>(
   }
 }
 
-/** The beginning of a host's links, as seen from this machine. */
+/** The base URL of a host, as reached from this machine. */
 export function pageOf(address: HostAddress): string {
-  const { host, port, secure } = here(address);
+  const { host, port, secure } = localTarget(address);
   return `${secure ? 'https' : 'http'}://${host.includes(':') ? `[${host}]` : host}:${port}`;
 }
 
 /**
- * Whether a host shows the runs of this folder: it knows what was just written there, and only its owner can read. Others must not be given a link.
+ * Whether the process at `address` serves this runs folder: it must recognize a token that was just written there. Any
+ * other process must not be sent a sign-in link.
  */
 export async function showsRuns(address: HostAddress, runs: string): Promise<boolean> {
   const grants = new Grants(runs);
   const terms = { kind: 'token', name: randomUUID(), role: 'viewer', run: null, island: null } as const;
   const { secret: token, grant } = grants.make({ ...terms, forS: 10 });
   try {
-    const target = { ...here(address), token, remedy: '' };
+    const target = { ...localTarget(address), token, remedy: '' };
     const session = await ask<{ readonly name?: unknown }>(target, 'GET', '/v1/session', undefined, 2_000);
     return session.name === terms.name;
   } catch {
@@ -157,20 +173,20 @@ export async function showsRuns(address: HostAddress, runs: string): Promise<boo
   }
 }
 
-function here({ listens, secure, certificate }: HostAddress): Omit<Target, 'token' | 'remedy'> {
+function localTarget({ listens, secure, certificate }: HostAddress): Omit<Target, 'token' | 'remedy'> {
   const host = listens.host === '0.0.0.0' ? '127.0.0.1' : listens.host === '::' ? '::1' : listens.host;
   return { host, port: listens.port, secure, certificate: certificate ?? undefined };
 }
 
-async function elsewhere(named: string, { HELIOTROPE_TOKEN: token }: NodeJS.ProcessEnv): Promise<Target> {
+async function remoteTarget(named: string, { HELIOTROPE_TOKEN: token }: NodeJS.ProcessEnv): Promise<Target> {
   if (token === undefined)
     throw new HelioError(
       'HELIO-1006',
-      `HELIOTROPE_TOKEN is not set, and ${named.slice(0, 100)} asks who you are.`,
-      'Make one there: `heliotrope token make --role operator`.',
+      `HELIOTROPE_TOKEN is not set, and ${named.slice(0, 100)} requires a token.`,
+      'Create one on that host: `heliotrope token make --role operator`.',
     );
   const address = await addressOfUrl(named, '--host');
-  return { ...address, token, remedy: 'Look whether it runs, and whether a firewall is between.' };
+  return { ...address, token, remedy: 'Check that the host is running and that no firewall blocks it.' };
 }
 
 const ask = <T>(
@@ -198,7 +214,7 @@ export interface Status {
   readonly validationLoss: number | null;
   readonly checkpoint: string | null;
   readonly checkpointMissing: readonly string[];
-  /** Coordinators of earlier versions do not say. */
+  /** Absent for coordinators of earlier versions. */
   readonly energy?: RunEnergy;
   readonly relays?: readonly { readonly relay: string; readonly islands: number }[];
   readonly islands: readonly {

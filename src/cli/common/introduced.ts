@@ -9,7 +9,7 @@ import { VERSION } from '../../util/package.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, tell } from './context.ts';
 
-/** A site that looks at a run before it takes part. */
+/** Options of the commands with which a site inspects a run before joining. */
 export interface AtRun {
   readonly link: string;
   readonly name: string;
@@ -17,7 +17,7 @@ export interface AtRun {
   readonly patience: number;
 }
 
-/** The site as it would be in the run: with the same name and key. */
+/** The identity that the site presents to the host, with the same name and key as for `join`. */
 export async function introduced({ link, name, state }: AtRun, { environment }: CommandContext) {
   return {
     name,

@@ -8,7 +8,7 @@ import { lastServed } from '../../run/network/addresses.ts';
 import { HelioError } from '../../util/errors.ts';
 import { askCoordinator } from './host-client.ts';
 
-/** What the host of a run on this machine has signed, the newest first: asked of it, or read where nobody serves it now. */
+/** The signed receipts of a local run, newest first, from its host or from its store. */
 export async function receiptsOf(folder: string, island?: string): Promise<readonly ReceiptOfFile[]> {
   const host = await runPublicKeyOf(folder);
   const query = island === undefined ? '' : `?island=${encodeURIComponent(island)}`;
@@ -20,7 +20,7 @@ export async function receiptsOf(folder: string, island?: string): Promise<reado
       if (!(error instanceof HelioError) || error.code !== 'HELIO-4002') throw error;
     }
   }
-  // Nobody serves it now: its store is read.
+  // The run is not being served, so its store can be opened.
   const run = runIdentity(keptJobOf(folder).name, folder);
   const { store } = await openStores({ store: undefined, blobs: undefined }, folder, run);
   try {

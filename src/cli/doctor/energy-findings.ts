@@ -19,15 +19,18 @@ import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import type { Finding } from './finding.ts';
 
-/** What a home has for its energy, as `heliotrope doctor` says it: clock, counters of the processor, site file, and every device and service that the site names. */
+/**
+ * The energy checks of `heliotrope doctor`: the clock, the CPU's energy counters, the site file, and each device and
+ * service in it.
+ */
 export async function energyFindings(options: {
-  /** The site file; one that is not there is no fault. */
+  /** Path of the site file. It need not exist. */
   readonly siteFile: string;
   readonly nowMs: number;
-  /** Of this software: a clock that is before it is wrong. */
+  /** Build time of this software. A clock that is earlier is wrong. */
   readonly builtMs: number;
   readonly environment: NodeJS.ProcessEnv;
-  /** Where /sys is. */
+  /** The folder that contains /sys. */
   readonly root?: string;
 }): Promise<readonly Finding[]> {
   const { siteFile } = options;
@@ -35,9 +38,9 @@ export async function energyFindings(options: {
   const rapl = raplFinding(options.root ?? '/');
   return [
     await clock(options.nowMs, options.builtMs),
-    // Without a home its power counts for nobody: then it is advice.
+    // Without a site file, missing CPU power readings are only a hint and not a failure.
     {
-      name: 'Processor’s power',
+      name: 'CPU power',
       ok: rapl.fix === undefined || site === undefined,
       found: rapl.found,
       ...(rapl.fix === undefined ? {} : { fix: rapl.fix }),
@@ -57,22 +60,23 @@ function siteOf(file: string): { readonly site?: Site; readonly findings: readon
   }
 }
 
-/** Quiet hours, tariffs and events go by the clock. */
+/** Quiet hours, tariffs and grid events depend on the clock. */
 async function clock(nowMs: number, builtMs: number): Promise<Finding> {
   const name = 'Clock';
   const found = new Date(nowMs).toISOString();
-  const fix = 'Set it by the network: sudo timedatectl set-ntp true';
-  if (nowMs < builtMs - DAY_MS) return { name, ok: false, found: `${found}: before this software was written`, fix };
+  const fix = 'Enable NTP: sudo timedatectl set-ntp true';
+  if (nowMs < builtMs - DAY_MS)
+    return { name, ok: false, found: `${found}: earlier than the build date of this software`, fix };
   const synchronized = await isSynchronized();
   if (synchronized === undefined) return { name, ok: true, found };
   return synchronized
-    ? { name, ok: true, found: `${found}, set by the network` }
-    : { name, ok: true, found: `${found}, not set by the network`, fix };
+    ? { name, ok: true, found: `${found}, synchronized by NTP` }
+    : { name, ok: true, found: `${found}, not synchronized by NTP`, fix };
 }
 
 const DAY_MS = 86_400_000;
 
-/** What systemd says; undefined where there is none. */
+/** Asks systemd whether NTP has synchronized the clock. Undefined without systemd. */
 const isSynchronized = (): Promise<boolean | undefined> =>
   new Promise((resolve) => {
     execFile('timedatectl', ['show', '--property=NTPSynchronized', '--value'], { timeout: 3_000 }, (error, stdout) => {
@@ -82,27 +86,27 @@ const isSynchronized = (): Promise<boolean | undefined> =>
   });
 
 async function devices(site: Site, environment: NodeJS.ProcessEnv): Promise<readonly Finding[]> {
-  const said: string[] = [];
+  const messages: string[] = [];
   const deps: SourceDeps = {
     nowMs: Date.now,
     random: Math.random,
     env: environment,
-    say: (sentence) => said.push(sentence),
+    say: (sentence) => messages.push(sentence),
   };
   const meters = metersOf(site).map(meterFinding);
   const { evcc, gridOperator } = site;
   const cars = async (): Promise<Finding> => {
-    const asked = new Evcc(evcc!, deps);
-    await asked.poll();
-    const state = asked.state(Date.now());
+    const client = new Evcc(evcc!, deps);
+    await client.poll();
+    const state = client.state(Date.now());
     const waiting = (state?.vehicles ?? []).map(({ name }) => name).join(', ');
     return state === undefined
-      ? { name: 'evcc', ok: false, found: sanitized(asked.problem ?? 'nothing', 300) }
+      ? { name: 'evcc', ok: false, found: sanitized(client.problem ?? 'nothing', 300) }
       : {
           name: 'evcc',
           ok: true,
           found: [
-            waiting === '' ? 'no car waits for sun' : `${sanitized(waiting)} would take more sun`,
+            waiting === '' ? 'no car is waiting for solar power' : `${sanitized(waiting)} could use more solar power`,
             ...(state.warnings ?? []),
           ].join('; '),
         };
@@ -110,13 +114,13 @@ async function devices(site: Site, environment: NodeJS.ProcessEnv): Promise<read
   const operator = async (): Promise<Finding> => {
     const name = 'Grid operator';
     try {
-      const asked = new GridOperator(gridOperator!, deps);
-      await asked.poll();
-      const { isHeard, problem } = asked.standing;
+      const client = new GridOperator(gridOperator!, deps);
+      await client.poll();
+      const { isHeard, problem } = client.standing;
       return {
         name,
         ok: isHeard,
-        found: isHeard ? `program ${gridOperator!.program} is heard` : sanitized(problem ?? '', 300),
+        found: isHeard ? `connected to program ${gridOperator!.program}` : sanitized(problem ?? '', 300),
       };
     } catch (error) {
       return failed(name, error);
@@ -148,7 +152,7 @@ function ofOutcomes(name: string, template: string, outcomes: readonly Outcome[]
   const values = outcomes.flatMap((each) =>
     each.ok ? [`${each.quantity} ${Math.round(each.reading.value)} ${each.reading.unit}`] : [],
   );
-  // A part that is not installed is no fault, unless the device has no part at all.
+  // An absent component is not a failure, unless the device reports no value at all.
   const failures = outcomes.flatMap((each) => (each.ok || (each.absent === true && values.length > 0) ? [] : [each]));
   const blocking = failures.find(({ quantity }) => NEEDED_QUANTITIES.includes(quantity));
   const problem = (blocking ?? failures[0])?.problem;
@@ -158,7 +162,7 @@ function ofOutcomes(name: string, template: string, outcomes: readonly Outcome[]
     return {
       name,
       ok: blocking === undefined,
-      found: `${found}; not: ${sanitized(problem.what, 200)}`,
+      found: `${found}; failed: ${sanitized(problem.what, 200)}`,
       ...(blocking === undefined ? {} : { fix: problem.remedy }),
     };
   return {

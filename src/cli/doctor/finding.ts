@@ -3,6 +3,6 @@ export interface Finding {
   readonly name: string;
   readonly ok: boolean;
   readonly found: string;
-  /** What to do, where something is missing. */
+  /** How to fix the problem. */
   readonly fix?: string;
 }

@@ -8,15 +8,15 @@ import type { HomesFile, SimulatedSite } from '../../simulate/homes-file.ts';
 import { type SiteClock, siteMs } from '../../simulate/site-clock.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 
-/** The homes of a run as lines for the live display: where it is day, and what each home does and why. */
+/** The simulated homes in the progress display: a day and night strip, and each home's state with its reason. */
 export class HomesView {
   readonly #file: HomesFile;
   readonly #clock: SiteClock;
   readonly #folder: () => string | undefined;
   readonly #colors: ReturnType<typeof pc.createColors>;
-  readonly #said = new Map<string, string>();
+  readonly #lastStates = new Map<string, string>();
 
-  /** @param folder the run's, once it is known */
+  /** @param folder returns the run folder once it is known */
   constructor(file: HomesFile, clock: SiteClock, folder: () => string | undefined, colorful: boolean) {
     this.#file = file;
     this.#clock = clock;
@@ -36,26 +36,26 @@ export class HomesView {
     ];
   }
 
-  /** What changed since the last call, as sentences: for a display that does not redraw. */
+  /** State changes since the last call, for output that is not redrawn. */
   news(): readonly string[] {
     const nowMs = siteMs(this.#clock, Date.now());
     return this.#file.homes.flatMap((home) => {
       const now = this.#read(home.name);
       if (now === undefined) return [];
       const is = now.state === 'training' ? 'trains' : `does not train (${now.reason})`;
-      if (this.#said.get(home.name) === is) return [];
-      this.#said.set(home.name, is);
+      if (this.#lastStates.get(home.name) === is) return [];
+      this.#lastStates.set(home.name, is);
       return [`${home.name} (simulated), ${clockTime(nowMs, home.location.timeZone)}: ${is}. ${now.what}`];
     });
   }
 
-  /** A strip from 180° W to 180° E at the equator: day and night, and where the homes are. */
+  /** Day and night along the equator from 180° W to 180° E, with a mark for each home. */
   #globe(nowMs: number): string {
     const { yellow, blue, green, bold } = this.#colors;
-    return Array.from({ length: GLOBE }, (_, i) => {
-      const longitudeDeg = -180 + (360 * (i + 0.5)) / GLOBE;
+    return Array.from({ length: GLOBE_COLUMNS }, (_, i) => {
+      const longitudeDeg = -180 + (360 * (i + 0.5)) / GLOBE_COLUMNS;
       const home = this.#file.homes.find(
-        (each) => Math.floor(((each.location.longitudeDeg + 180) / 360) * GLOBE) === i,
+        (each) => Math.floor(((each.location.longitudeDeg + 180) / 360) * GLOBE_COLUMNS) === i,
       );
       if (home !== undefined) return this.#read(home.name)?.state === 'training' ? green(bold('●')) : '○';
       const elevationDeg = 90 - sunPosition({ latitudeDeg: 0, longitudeDeg, altitudeM: 0 }, nowMs).apparentZenithDeg;
@@ -92,6 +92,6 @@ export class HomesView {
   }
 }
 
-const GLOBE = 72;
+const GLOBE_COLUMNS = 72;
 const LEVELS = '▁▂▃▄▅▆▇█';
 const kilowatts = (powerW: number): string => `${(powerW / 1_000).toFixed(1)} kW`;

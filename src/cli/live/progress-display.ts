@@ -10,32 +10,34 @@ import { asTyped } from '../../util/command-prefix.ts';
 import { byName, bytes, duration, integer, percent, roughly } from '../../util/format.ts';
 import { plain } from '../../util/terminal-text.ts';
 
-/** How far a run is to go, as its host says. */
-type Way = Pick<ServeLine & { readonly kind: 'serving' }, 'steps' | 'fromStep' | 'unit'>;
-/** Before its host has said so. */
-export const NOTHING_YET: Way = { steps: 1, fromStep: 0, unit: 'tokens' };
+/** The run's length, from the host's `serving` event. */
+type RunLength = Pick<ServeLine & { readonly kind: 'serving' }, 'steps' | 'fromStep' | 'unit'>;
+/** Placeholder until the `serving` event arrives. */
+export const NOTHING_YET: RunLength = { steps: 1, fromStep: 0, unit: 'tokens' };
 
-/** Shows a run as it goes: a table that redraws itself on a terminal, plain lines elsewhere. */
+/**
+ * Shows a run's progress: a table that is redrawn on a terminal, or plain lines for pipes, CI, `NO_COLOR` and dumb
+ * terminals.
+ */
 export class ProgressDisplay {
   readonly #out: NodeJS.WriteStream;
   readonly #unit: Unit;
-  readonly #beside: Beside | undefined;
+  readonly #panel: Beside | undefined;
   readonly #live: boolean;
   readonly #colors: ReturnType<typeof pc.createColors>;
   readonly #startMs = performance.now();
   #view: View;
   #drawnLines = 0;
   #drawnAtMs = 0;
-  #saidStep = -1;
+  #printedStep = -1;
 
-  /** @param live redraw in place; off for pipes, CI and `NO_COLOR` with a dumb terminal */
   constructor(
     out: NodeJS.WriteStream,
-    { steps, fromStep, unit }: Way,
+    { steps, fromStep, unit }: RunLength,
     environment: NodeJS.ProcessEnv,
-    beside?: Beside,
+    panel?: Beside,
   ) {
-    this.#beside = beside;
+    this.#panel = panel;
     this.#out = out;
     this.#unit = unit;
     const colorful = !environment.NO_COLOR && (out.isTTY === true || Boolean(environment.FORCE_COLOR));
@@ -47,14 +49,14 @@ export class ProgressDisplay {
   take(record: LiveRecord): void {
     this.#view = fold(this.#view, record);
     if (!this.#live) return this.#printLine(record);
-    // What comes and goes with the sun is in the lines beside the table.
-    const said = record.kind === 'phase' || (record.kind === 'island' && this.#beside === undefined);
-    const sentence = said ? describeRecord(record) : undefined;
+    // The extra panel already shows simulated homes joining and leaving.
+    const isShown = record.kind === 'phase' || (record.kind === 'island' && this.#panel === undefined);
+    const sentence = isShown ? describeRecord(record) : undefined;
     if (sentence !== undefined) this.say(sentence);
     else if (performance.now() - this.#drawnAtMs >= REDRAW_MS) this.#draw();
   }
 
-  /** A sentence that stays above the table. */
+  /** Prints a message above the table. */
   say(sentence: string): void {
     this.#erase();
     this.#out.write(
@@ -63,21 +65,21 @@ export class ProgressDisplay {
     if (this.#live) this.#draw();
   }
 
-  /** Leaves the last table as it is. */
+  /** Draws the table a last time and leaves it on the screen. */
   finish(): void {
     if (this.#live) this.#draw();
     this.#drawnLines = 0;
   }
 
   #printLine(record: LiveRecord): void {
-    for (const sentence of this.#beside?.news() ?? []) this.say(sentence);
-    if (record.kind === 'phase' || (record.kind === 'island' && this.#beside === undefined))
+    for (const sentence of this.#panel?.news() ?? []) this.say(sentence);
+    if (record.kind === 'phase' || (record.kind === 'island' && this.#panel === undefined))
       this.say(describeRecord(record)!);
     if (record.kind === 'evaluation') this.say(this.#headline());
     const { totalSteps } = this.#view;
-    const between = isEndless(totalSteps) ? ENDLESS_BETWEEN : totalSteps / 20;
-    if (record.kind === 'merge' && record.runStep - this.#saidStep >= between) {
-      this.#saidStep = record.runStep;
+    const between = isEndless(totalSteps) ? ENDLESS_TABLE_STEPS : totalSteps / 20;
+    if (record.kind === 'merge' && record.runStep - this.#printedStep >= between) {
+      this.#printedStep = record.runStep;
       for (const line of this.#rows()) this.#out.write(`${' '.repeat(14)}${line}\n`);
     }
   }
@@ -100,7 +102,7 @@ export class ProgressDisplay {
 
   #rows(): readonly string[] {
     const { islands, training } = this.#view;
-    const rows = entriesOf(islands, MOST_ROWS)
+    const rows = entriesOf(islands, MAX_ROWS)
       .toSorted(([a], [b]) => byName(a, b))
       .map(([name, row]) =>
         [
@@ -115,7 +117,7 @@ export class ProgressDisplay {
     const more = islands.size - rows.length;
     return more === 0
       ? rows
-      : [...rows, `and ${integer(more)} more; ${integer(training.islands)} of ${integer(islands.size)} train`];
+      : [...rows, `and ${integer(more)} more; ${integer(training.islands)} of ${integer(islands.size)} are training`];
   }
 
   #draw(): void {
@@ -132,9 +134,9 @@ export class ProgressDisplay {
       this.#headline(),
       dim(sparkline(this.#view)),
     ];
-    const lines = [...head, ...rows, ...(this.#beside?.lines() ?? [])];
+    const lines = [...head, ...rows, ...(this.#panel?.lines() ?? [])];
     this.#out.write(`${lines.join('\n')}\n`);
-    // A line that is wider than the terminal takes several rows of it.
+    // A line that is wider than the terminal wraps into several rows.
     const columns = Math.max(20, this.#out.columns ?? 80);
     const rowsOf = (line: string): number => Math.max(1, Math.ceil(stripVTControlCharacters(line).length / columns));
     this.#drawnLines = lines.reduce((sum, line) => sum + rowsOf(line), 0);
@@ -147,7 +149,7 @@ export class ProgressDisplay {
   }
 }
 
-/** Something that goes on beside the run: lines for a display that redraws, sentences for one that does not. */
+/** An extra panel: `lines` for a display that is redrawn, `news` for plain output. */
 export interface Beside {
   lines(): readonly string[];
   news(): readonly string[];
@@ -156,10 +158,10 @@ export interface Beside {
 const speedText = (perS: number | null): string => (perS === null ? '–' : integer(perS));
 
 const REDRAW_MS = 200;
-/** Islands with a row of their own: a terminal has no room for thousands, and the coordinator no time. */
-const MOST_ROWS = 64;
-/** Steps from one table to the next, where there is no end that they could be a part of. */
-const ENDLESS_BETWEEN = 100;
+/** Maximum rows in the table. Thousands would not fit, and would slow the coordinator down. */
+const MAX_ROWS = 64;
+/** Steps between two tables in plain output, for an endless run. */
+const ENDLESS_TABLE_STEPS = 100;
 const LEVELS = '▁▂▃▄▅▆▇█';
 
 /** Validation losses so far as a row of bars, newest right. */

@@ -2,7 +2,10 @@ import type { SharedStores } from '../../api/host-options.ts';
 import { Cluster } from '../../host/failover/cluster.ts';
 import { type CommandContext, tell } from '../common/context.ts';
 
-/** Several hosts that name the same database and the same blobs share their runs. Undefined where this one keeps some of them in its own folder. */
+/**
+ * Joins the cluster of hosts that share a PostgreSQL database and a blob store. Returns undefined if either store is
+ * local.
+ */
 export async function joinCluster(
   { store, blobs, mostRuns = 1_000, reachedAt = [] }: SharedStores,
   { runs }: CommandContext,

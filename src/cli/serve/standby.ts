@@ -10,16 +10,19 @@ import type { RunOrigin } from '../../run/lifecycle/open-run.ts';
 import { type CommandContext, tell } from '../common/context.ts';
 import { joinCluster } from './cluster.ts';
 
-const LOOK_MS = 500;
+const POLL_MS = 500;
 
 export interface StoodBy {
   readonly kind: 'free' | 'over' | 'stopped';
-  /** Undefined: what the folder of runs has. */
+  /** Undefined: start or resume from the local runs folder. */
   readonly source?: RunOrigin;
   readonly cluster?: Cluster;
 }
 
-/** Waits while another process hosts the run, to take its place: with `--store` and `--blobs` also one of another machine. */
+/**
+ * Waits until the process that hosts the run is gone. With `--store` and `--blobs`, that process may be on another
+ * machine.
+ */
 export async function standBy(
   file: string | undefined,
   options: SharedStores & { readonly resume?: string },
@@ -27,21 +30,21 @@ export async function standBy(
   signal: AbortSignal,
 ): Promise<StoodBy> {
   const { runs } = context;
-  // It takes no other run, whatever becomes of this one.
+  // A standby takes over no other run.
   const cluster = await joinCluster({ ...options, mostRuns: 0 }, context);
   const name = file === undefined ? path.basename(options.resume!) : readRunFile(file).job.name;
   if (cluster === undefined) {
     const folder = file === undefined ? findRun(runs, options.resume!) : path.join(runs, name);
-    if (isHosted(folder)) tell(`another process hosts ${name}; this one takes its place when it is gone`);
-    while (!signal.aborted && isHosted(folder)) await wait(LOOK_MS, undefined, { signal }).catch(() => {});
+    if (isHosted(folder)) tell(`another process hosts ${name}; standing by to take over`);
+    while (!signal.aborted && isHosted(folder)) await wait(POLL_MS, undefined, { signal }).catch(() => {});
     return { kind: signal.aborted ? 'stopped' : 'free' };
   }
-  const came = await standByRun(cluster, name, signal, (host) =>
-    tell(`${host} hosts ${name}; this one takes its place when it is gone`),
+  const outcome = await standByRun(cluster, name, signal, (host) =>
+    tell(`${host} hosts ${name}; standing by to take over`),
   );
-  if (came === 'taken') return { kind: 'free', source: { kind: 'resume', folder: path.join(runs, name) }, cluster };
-  if (came === 'new') return { kind: 'free', cluster };
+  if (outcome === 'taken') return { kind: 'free', source: { kind: 'resume', folder: path.join(runs, name) }, cluster };
+  if (outcome === 'new') return { kind: 'free', cluster };
   await cluster.end();
-  if (came === 'over') tell(`${name} is over; nothing to do`);
-  return { kind: came === 'over' ? 'over' : 'stopped' };
+  if (outcome === 'over') tell(`${name} is over; nothing to do`);
+  return { kind: outcome === 'over' ? 'over' : 'stopped' };
 }

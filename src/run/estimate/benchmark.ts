@@ -7,7 +7,7 @@ import { Trainer, type TrainerOptions } from '../../ml/training/trainer.ts';
 import { targetShapeOf } from '../../ml/training/training-graph.ts';
 import { seededRandom } from '../../util/random.ts';
 
-/** A batch of random tokens, or of random numbers and classes, from a fixed seed. */
+/** A seeded batch of random tokens, or of random features and class labels. */
 export function randomBatch(model: ModelConfig, batchSize: number): Batch {
   const random = seededRandom(1);
   const shape = inputShapeOf(model, batchSize);
@@ -26,7 +26,7 @@ export function randomBatch(model: ModelConfig, batchSize: number): Batch {
   };
 }
 
-/** A trainer with fresh parameters from a fixed seed. */
+/** A trainer with seeded initial parameters. */
 export function benchmarkTrainer(
   model: ModelConfig,
   optimizer: InnerOptimizer,
@@ -42,7 +42,7 @@ export function benchmarkTrainer(
   );
 }
 
-/** Trains a few steps on random data. @returns tokens, or examples, a second in the median step */
+/** Trains a few steps on random data. @returns the median throughput, in tokens or examples per second */
 export async function measureSpeed(
   training: Omit<TrainerOptions, 'runtime' | 'threads'>,
   threads: number,
@@ -64,7 +64,7 @@ export async function measureSpeed(
   return batch.count / seconds.toSorted((a, b) => a - b)[Math.floor(steps / 2)]!;
 }
 
-/** The model by which machines are compared. */
+/** The reference model for comparing machines. */
 const BENCHMARK = {
   architecture: 'gpt2',
   vocabularySize: 1024,
@@ -83,7 +83,7 @@ export const BENCHMARK_TRAINING = {
   clipNorm: 1,
 } as const;
 
-/** @returns tokens a second in training {@link BENCHMARK_PARAMETERS} */
+/** @returns training throughput on the reference model, in tokens per second */
 export function measureMachine(threads: number): Promise<number> {
   return measureSpeed(BENCHMARK_TRAINING, threads);
 }

@@ -18,31 +18,34 @@ import { readRunFileAndBase } from '../folder/find-model.ts';
 import { type OwnRun, prepareRun } from '../prepare/prepare-run.ts';
 import { type RehearsalOptions, rehearse } from './trial-run.ts';
 
-/** What a run would do, need and cost, before it is begun. */
+/** The estimate that `train --dry-run` prints. */
 export interface Plan {
   readonly name: string;
   readonly islands: number;
   readonly parameters: number;
   readonly trainedParameters: number;
   readonly vocabularySize: number | null;
-  /** Of a table: how each column was read. */
+  /** For a table: how each column was parsed. */
   readonly columns?: readonly ColumnReading[] | undefined;
-  /** Targets of the loss in the whole run, and in the training data: prompts and padding are none. */
+  /** Tokens that count toward the loss, in the whole run and in one epoch. Prompts and padding are excluded. */
   readonly tokens: number;
   readonly trainingTextTokens: number;
-  /** Measured now: the most that the process of an island had in a few steps, merges and a checkpoint. */
+  /** Peak memory of an island's process, measured over a few steps, merges and a checkpoint. */
   readonly memoryPerIslandBytes: number;
-  /** The same of the coordinator's process, and for each further island the contribution that waits to be merged. */
+  /** Measured peak memory of the coordinator, plus one buffered update for each additional island. */
   readonly coordinatorMemoryBytes: number;
-  /** Checkpoints of all islands on this machine, those of the coordinator, and the model. */
+  /** Checkpoints of the coordinator and of all islands, plus the model. */
   readonly diskBytes: number;
   readonly merges: number;
   readonly bytesPerMerge: number;
   readonly bytesPerIsland: number;
-  /** The model, which an island is sent when it joins: of adapters with their base. */
+  /** Size of the model that an island downloads when it joins, including the base model of an adapter. */
   readonly bytesToBegin: number;
   readonly bytesPerIslandDataParallel: number;
-  /** Measured now, one island on its share of the threads, alone: the others' share of memory and caches is not missed. */
+  /**
+   * Throughput of one island on its share of the threads. It is measured alone, without contention for memory and
+   * caches.
+   */
   readonly tokensPerS: number;
   readonly threadsPerIsland: number;
   readonly timeS: number;
@@ -53,14 +56,14 @@ export interface Plan {
 }
 
 /**
- * Steps that a run is planned with: until the first of its rules ends it, and where it has none, those of an hour.
+ * The number of steps until the first stop condition is met. An endless run is estimated for one hour.
  *
- * @param timeOf seconds that so many steps take with their merges and validations; it rises with them
+ * @param timeOf seconds for a number of steps, including merges and validation; must be increasing
  */
 export function plannedSteps(stop: Job['stop'], tokensPerStep: number, timeOf: (steps: number) => number): number {
-  const most = Math.min(stop.steps, Math.ceil((stop.tokens ?? Number.POSITIVE_INFINITY) / tokensPerStep));
-  const minutes = stop.minutes ?? (isEndless(most) ? 60 : Number.POSITIVE_INFINITY);
-  let [fits, tooMany] = [1, most + 1];
+  const limit = Math.min(stop.steps, Math.ceil((stop.tokens ?? Number.POSITIVE_INFINITY) / tokensPerStep));
+  const minutes = stop.minutes ?? (isEndless(limit) ? 60 : Number.POSITIVE_INFINITY);
+  let [fits, tooMany] = [1, limit + 1];
   while (tooMany - fits > 1) {
     const between = Math.floor((fits + tooMany) / 2);
     if (timeOf(between) <= 60 * minutes) fits = between;
@@ -69,7 +72,7 @@ export function plannedSteps(stop: Job['stop'], tokensPerStep: number, timeOf: (
   return fits;
 }
 
-/** @returns undefined when it was stopped */
+/** @returns undefined if `options.signal` aborts */
 export async function planRun(
   file: string,
   islands: number | undefined,
@@ -83,7 +86,7 @@ export async function planRun(
   const threadsPerIsland = Math.max(1, Math.floor(cores / job.islands));
   const measured = await rehearse(prepared, { ...options, threads: threadsPerIsland });
   if (measured === undefined) return undefined;
-  const atOnce = Math.min(job.islands, Math.max(1, Math.floor(cores / threadsPerIsland)));
+  const concurrency = Math.min(job.islands, Math.max(1, Math.floor(cores / threadsPerIsland)));
   const tokensPerStep = targets.perStep * job.islands;
   const share = Math.min(1, targets.perEpoch / prepared.trainingTokens);
   const validated = share * Math.min(prepared.heldOutTokens, job.evaluation.tokens);
@@ -91,7 +94,7 @@ export async function planRun(
     const rounds = roundsIn(steps, job.outer);
     const validations = 1 + Math.ceil(rounds / job.evaluation.everyMerges);
     const computingS = (steps * tokensPerStep) / measured.tokensPerS + measured.validationS * validated * validations;
-    return computingS / atOnce + mergingS(job, mergesIn(rounds, job), measured.mergeS);
+    return computingS / concurrency + mergingS(job, mergesIn(rounds, job), measured.mergeS);
   };
   const steps = plannedSteps(job.stop, tokensPerStep, timeOf);
   const tokens = Math.round(steps * tokensPerStep);
@@ -108,7 +111,7 @@ export async function planRun(
   const timeS = timeOf(steps);
   const waiting =
     (job.islands - 1) *
-    prepared.fragments.reduce((most, fragment) => Math.max(most, codecFor(upCodec, fragment).mostBytes), 0);
+    prepared.fragments.reduce((limit, fragment) => Math.max(limit, codecFor(upCodec, fragment).mostBytes), 0);
   const memoryPerIslandBytes = measured.islandMemoryBytes;
   const coordinatorMemoryBytes = measured.coordinatorMemoryBytes + waiting;
   const energy = estimateEnergy(
@@ -148,7 +151,7 @@ export async function planRun(
 
 const mergesIn = (rounds: number, { outer }: Job): number => rounds * outer.fragments + momentumMergesIn(rounds, outer);
 
-/** What merges take of an island's time; what is trained on during them costs none. */
+/** Time that an island waits for merges. It is zero if communication overlaps with training. */
 const mergingS = ({ outer }: Job, merges: number, mergeS: number): number =>
   outer.overlapSteps > 0 || outer.oneStepDelay ? 0 : merges * mergeS;
 
@@ -158,22 +161,22 @@ function warningsOf(
   memoryBytes: number,
   cores: number,
 ): readonly string[] {
-  const { steps, minutes, tokens: mostTokens } = job.stop;
+  const { steps, minutes, tokens: maxTokens } = job.stop;
   const epochs = tokens / targets.perEpoch;
   const when = (condition: boolean, sentence: string): readonly string[] => (condition ? [sentence] : []);
   return [
     ...when(
-      isEndless(steps) && minutes === undefined && mostTokens === undefined,
-      'Nobody knows when this run ends: these are the figures of its first hour.',
+      isEndless(steps) && minutes === undefined && maxTokens === undefined,
+      'This run has no stop condition: these figures cover its first hour.',
     ),
     ...notices,
     ...outerNotices(job),
     ...privacyNotices(job, trainedCount),
     ...examplePrivacyNotices(job),
     ...energyPlanNotices(job, Date.now()),
-    ...when(job.islands > 8, `${job.islands} islands: beyond 8, each further one adds less.`),
+    ...when(job.islands > 8, `${job.islands} islands: beyond 8, additional islands have diminishing returns.`),
     ...when(job.islands > cores, `${job.islands} islands share ${cores} cores: they take turns.`),
-    ...when(epochs > 4, `The data are read ${epochs.toFixed(1)} times over: expect overfitting.`),
+    ...when(epochs > 4, `The run makes ${epochs.toFixed(1)} passes over the data: expect overfitting.`),
     ...when(
       memoryBytes > 0.8 * totalmem(),
       `Islands and coordinator need about ${bytes(memoryBytes)}; this machine has ${bytes(totalmem())}.`,
@@ -184,7 +187,7 @@ function warningsOf(
     ),
     ...when(
       job.inner.warmUpSteps >= steps,
-      `inner.warmUpSteps ${job.inner.warmUpSteps} is no less than stop.steps ${steps}: the rate never reaches its maximum.`,
+      `inner.warmUpSteps ${job.inner.warmUpSteps} is at least stop.steps ${steps}: the learning rate never reaches its peak.`,
     ),
   ];
 }
@@ -196,26 +199,26 @@ export function planLines(plan: Plan, duration: (seconds: number) => string): re
     `${plan.name}: estimate, nothing is trained`,
     fact(
       'model',
-      `${integer(plan.parameters)} parameters${plan.trainedParameters < plan.parameters ? `, ${integer(plan.trainedParameters)} of them trained together` : ''}${plan.vocabularySize === null ? '' : `, vocabulary ${integer(plan.vocabularySize)}`}`,
+      `${integer(plan.parameters)} parameters${plan.trainedParameters < plan.parameters ? `, ${integer(plan.trainedParameters)} of them trainable and shared` : ''}${plan.vocabularySize === null ? '' : `, vocabulary ${integer(plan.vocabularySize)}`}`,
     ),
     fact(
       'training',
-      `${integer(plan.tokens)} ${unit} on ${count(plan.islands, 'island')}; the data have about ${integer(plan.trainingTextTokens)} ${unit}`,
+      `${integer(plan.tokens)} ${unit} on ${count(plan.islands, 'island')}; one epoch has about ${integer(plan.trainingTextTokens)} ${unit}`,
     ),
     fact(
       'memory',
-      `${bytes(plan.memoryPerIslandBytes)} an island (measured), ${bytes(plan.coordinatorMemoryBytes)} the coordinator`,
+      `${bytes(plan.memoryPerIslandBytes)} per island (measured), ${bytes(plan.coordinatorMemoryBytes)} for the coordinator`,
     ),
     fact('disk', `${bytes(plan.diskBytes)}, if all islands are on this machine: checkpoints and the model`),
     fact(
       'exchange',
-      `${count(plan.merges, 'merge')} of ${bytes(plan.bytesPerMerge)} an island, up and down: ${bytes(plan.bytesPerIsland)} in all`,
+      `${count(plan.merges, 'merge')} of ${bytes(plan.bytesPerMerge)} per island, upload plus download: ${bytes(plan.bytesPerIsland)} in total`,
     ),
-    fact('', `the model, once, when an island joins: ${bytes(plan.bytesToBegin)}`),
+    fact('', `initial model download per island: ${bytes(plan.bytesToBegin)}`),
     fact('', `per-step data-parallel in float32: ${bytes(plan.bytesPerIslandDataParallel)}`),
     fact(
       'speed',
-      `${integer(plan.tokensPerS)} ${unit}/s an island on ${count(plan.threadsPerIsland, 'thread')} (measured)`,
+      `${integer(plan.tokensPerS)} ${unit}/s per island on ${count(plan.threadsPerIsland, 'thread')} (measured)`,
     ),
     fact('time', `about ${duration(plan.timeS)}`),
     fact('energy', `about ${watthours(plan.energyWh)}, ${gramsCO2e(plan.gCO2e)} (${plan.energyMethod})`),

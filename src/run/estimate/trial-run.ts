@@ -17,15 +17,15 @@ import { scratchFolder } from '../../util/scratch-folder.ts';
 import { runLocally } from '../local/local-run.ts';
 import type { OwnRun } from '../prepare/prepare-run.ts';
 
-/** What one island of a run, and its coordinator, really took in a few steps of it. */
+/** Resources that one island and its coordinator used in a trial run of a few steps. */
 export interface Rehearsed {
   readonly tokensPerS: number;
   readonly islandMemoryBytes: number;
   readonly coordinatorMemoryBytes: number;
-  /** Seconds that an island waits for a merge and takes it, and of validating a token. */
+  /** Seconds per merge (waiting and transfer), and seconds per validation token. */
   readonly mergeS: number;
   readonly validationS: number;
-  /** On the disk at the end: a checkpoint of the island's own, and of the coordinator's. */
+  /** Sizes on disk after the trial run. */
   readonly islandCheckpointBytes: number;
   readonly coordinatorCheckpointBytes: number;
   readonly modelBytes: number;
@@ -40,21 +40,21 @@ export interface RehearsalOptions {
   readonly onStage?: (stage: string) => void;
 }
 
-/** So often every fragment is merged: memory grows over the first few merges, until what they let go is used again. */
+/** Merges per fragment. Memory grows over the first few merges, until freed buffers are reused. */
 const MERGES = { quick: 5, slow: 3 } as const;
-/** Inner steps between two merges, where a step takes no time. */
+/** Inner steps between merges if steps are cheap. */
 const QUICK_STEPS = 5;
-/** Floating-point operations of a step below which it takes no time. */
+/** A step with fewer floating-point operations counts as cheap. */
 const QUICK_OPERATIONS = 1e11;
-/** What a long text is represented by; up to so much is kept in an island's memory, and is taken as it is. */
+/** A corpus up to this size fits in an island's memory and is used whole. A larger one is sampled. */
 const LONG_TEXT_BYTES = 64 * 2 ** 20;
 const SAMPLE_BYTES = 4 * 2 ** 20;
 
 /**
- * Runs a few steps of a run with one island, in processes like those that it will have, in a folder of its own that is deleted afterwards. Memory
- * is told by what happens, and not by a formula: training, merges, validation and checkpoints each hold more than parameters.
+ * Runs a few steps with one island, in real processes and a temporary folder. Memory is measured instead of computed,
+ * because training, merges, validation and checkpoints all need more than the parameters.
  *
- * @returns undefined when it was stopped
+ * @returns undefined if `options.signal` aborts
  */
 export async function rehearse(prepared: OwnRun, options: RehearsalOptions): Promise<Rehearsed | undefined> {
   const folder = scratchFolder(stateFolder(options.environment), 'rehearsal');
@@ -62,13 +62,13 @@ export async function rehearse(prepared: OwnRun, options: RehearsalOptions): Pro
     const job = await shortened(prepared, folder);
     const file = path.join(folder, 'run.yaml');
     writeWhole(file, writeRunFile(job));
-    return await play(file, job, options);
+    return await measure(file, job, options);
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
 }
 
-async function play(file: string, job: Job, options: RehearsalOptions): Promise<Rehearsed | undefined> {
+async function measure(file: string, job: Job, options: RehearsalOptions): Promise<Rehearsed | undefined> {
   const rates: number[] = [];
   let validated = 0;
   const { onStage = () => {} } = options;
@@ -92,13 +92,13 @@ async function play(file: string, job: Job, options: RehearsalOptions): Promise<
   if (summary?.status !== 'finished' || island === undefined) {
     throw new HelioError(
       'HELIO-5002',
-      `A rehearsal of ${job.stop.steps} steps did not come to its end${summary === undefined ? '' : `: ${summary.reason}`}.`,
-      'Start it again; if that does not help, train with fewer steps and look at events.log in the folder of the run.',
+      `The trial run of ${job.stop.steps} steps did not finish${summary === undefined ? '' : `: ${summary.reason}`}.`,
+      'Try again. If it fails again, train with fewer steps and check events.log in the run folder.',
     );
   }
   const { waitS, exchangeS, evaluateS, peakMemoryBytes } = island;
   return {
-    tokensPerS: middle(rates) ?? island.tokens / island.computeS,
+    tokensPerS: medianRate(rates) ?? island.tokens / island.computeS,
     islandMemoryBytes: peakMemoryBytes,
     coordinatorMemoryBytes: summary.coordinatorMemoryBytes ?? 0,
     mergeS: (waitS + exchangeS) / summary.merges,
@@ -120,20 +120,20 @@ function stageAfter(record: LiveRecord, steps: number): string | undefined {
   return stages[record.phase];
 }
 
-/** The first step is slower: the engine makes its plans. */
-function middle(rates: readonly number[]): number | undefined {
+/** The median, without the first step, which includes the engine's warm-up. */
+function medianRate(rates: readonly number[]): number | undefined {
   const sorted = rates.slice(rates.length > 2 ? 1 : 0).toSorted((a, b) => a - b);
   return sorted[Math.floor(sorted.length / 2)];
 }
 
-/** One island, few steps; what they hold in memory is as in the whole run. */
+/** The job reduced to one island and a few steps, with the same memory use per island. */
 async function shortened(prepared: OwnRun, folder: string): Promise<Job> {
   const { job, model, preparation, dataFolder, parameterCount } = prepared;
   const operations = 6 * parameterCount * job.batch * (isLanguage(model) ? job.context : 1);
   const { fragments, overlapSteps, quorum } = job.outer;
-  const fewest = Math.max(fragments, overlapSteps > 0 ? 2 : 1);
+  const minSteps = Math.max(fragments, overlapSteps > 0 ? 2 : 1);
   const pace = operations < QUICK_OPERATIONS ? 'quick' : 'slow';
-  const innerSteps = Math.min(job.outer.innerSteps, pace === 'quick' ? Math.max(fewest, QUICK_STEPS) : fewest);
+  const innerSteps = Math.min(job.outer.innerSteps, pace === 'quick' ? Math.max(minSteps, QUICK_STEPS) : minSteps);
   const place = (named: string): string => (isRemoteData(named) ? named : path.resolve(dataFolder, named));
   const { base } = job.model;
   if (preparation.kind === 'text' && base === undefined)
@@ -158,7 +158,7 @@ async function shortened(prepared: OwnRun, folder: string): Promise<Job> {
   };
 }
 
-/** A text that islands tokenize into files is represented by its beginning. */
+/** Replaces a large corpus, which islands would tokenize to disk, with its first few megabytes. */
 async function sampledData({ job, dataFolder }: OwnRun, folder: string): Promise<Partial<Job>> {
   if (!('paths' in job.data)) return {};
   const { training } = await corpusOf(job, trustedFiles(job, dataFolder));

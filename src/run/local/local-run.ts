@@ -1,3 +1,8 @@
+/**
+ * The process supervisor behind `train`: starts one `serve` process and one `join` process per island on this machine,
+ * and restarts them after a crash.
+ */
+
 import { type ChildProcess, spawn } from 'node:child_process';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
@@ -14,47 +19,46 @@ import { secretFile } from '../folder/run-secrets.ts';
 
 type Serving = ServeLine & { readonly kind: 'serving' };
 
-/** `serve` and N × `join` as processes of this machine, watched over: what `train` is. */
 export interface LocalRunOptions {
   /** Arguments of `serve`: a run file, or `--resume RUN`. */
   readonly serveArguments: readonly string[];
-  /** Where islands compute. */
+  /** The device that islands train on. */
   readonly device: string;
-  /** Names of the islands, and what each is started with beside; island-1, island-2 … when left out. */
+  /** Name and extra `join` arguments of each island. Default: island-1, island-2 and so on. */
   readonly homes?: readonly { readonly name: string; readonly joinArguments: readonly string[] }[];
-  /** The last `islands` of them train with PyTorch, in this Python. */
+  /** The last `islands` islands train with PyTorch, using this interpreter. */
   readonly torch?: { readonly islands: number; readonly python: string };
-  /** Of each island; left out, its share of this machine's. */
+  /** Threads per island. Default: an equal share of the CPU cores. */
   readonly threads?: number;
   readonly onServing: (line: Serving) => void;
   readonly onRecord: (record: LiveRecord) => void;
-  /** Something that the user should know, as a sentence. */
+  /** Receives messages for the user. */
   readonly onNotice: (sentence: string) => void;
   readonly signal: AbortSignal;
 }
 
-/** Error codes after which a restart would not help: any explained error but one of the engine or the connection. */
-const HOPELESS = /error HELIO-(?!0000|2001|4002|4004|5001)/;
+/** Errors that a restart would not fix: all except unexpected, engine, connection and timeout errors. */
+const FATAL_ERROR = /error HELIO-(?!0000|2001|4002|4004|5001)/;
 const DISK_FULL = /error HELIO-3002 (.+)/;
 const MAX_RESTARTS = 20;
-/** Of one file of what an island says; there are three at most. */
+/** Maximum size of an island's log file. Rotation keeps at most three files. */
 const ISLAND_LOG_BYTES = 4 * 2 ** 20;
-/** Times that an island may end with the same explained error: a restart does not mend that either. */
-const MAX_SAME_WORDS = 3;
+/** An island that exits with the same error this many times in a row is not restarted. */
+const MAX_SAME_ERRORS = 3;
 const RESTART_MS = 500;
-/** How long islands may take to end after the run is over. */
+/** How long islands may take to exit after the run ends, before they are killed. */
 const SHUTDOWN_MS = 10_000;
 
 export interface LocalRun {
-  /** Undefined where it was stopped while it was paused: it goes on when it is resumed. */
+  /** Undefined if the run was stopped while paused. */
   readonly summary: Summary | undefined;
   readonly folder: string;
 }
 
-/** @throws HelioError what `serve` ended with, or HELIO-5002 when an island or the coordinator cannot be kept running */
+/** @throws HelioError the error of `serve`, or HELIO-5002 if an island or the coordinator keeps failing */
 export async function runLocally(options: LocalRunOptions): Promise<LocalRun> {
-  const islands = new IslandKeeper(options);
-  const coordinator = new CoordinatorKeeper(options, islands);
+  const islands = new IslandSupervisor(options);
+  const coordinator = new CoordinatorSupervisor(options, islands);
   const onStop = (): void => {
     islands.noMoreRestarts();
     coordinator.stop();
@@ -81,36 +85,36 @@ export async function runLocally(options: LocalRunOptions): Promise<LocalRun> {
   return result;
 }
 
-/** Starts the coordinator, and starts it again where it was killed: its run goes on from what it has committed. */
-class CoordinatorKeeper {
+/** Starts the coordinator, and restarts it from its committed state if it is killed. */
+class CoordinatorSupervisor {
   readonly #options: LocalRunOptions;
-  readonly #islands: IslandKeeper;
+  readonly #islands: IslandSupervisor;
   #serve: ChildProcess | undefined;
   #served: Serving | undefined;
   #stopping = false;
 
-  constructor(options: LocalRunOptions, islands: IslandKeeper) {
+  constructor(options: LocalRunOptions, islands: IslandSupervisor) {
     this.#options = options;
     this.#islands = islands;
   }
 
   async run(): Promise<LocalRun> {
     for (let restarts = 0; ; restarts++) {
-      const { summary, failure, how, killed, isInOrder } = await this.#once();
+      const { summary, failure, how, killed, isInOrder: isCleanExit } = await this.#once();
       const folder = this.#served?.folder;
       if (failure !== undefined)
         throw failure.code === 'HELIO-3002' && folder !== undefined ? diskFull(failure.what, folder) : failure;
-      if (summary !== undefined || (folder !== undefined && this.#stopping && isInOrder))
+      if (summary !== undefined || (folder !== undefined && this.#stopping && isCleanExit))
         return { summary, folder: folder! };
       const again = killed && folder !== undefined && !this.#stopping && restarts < MAX_RESTARTS;
       if (!again) throw ended(how, folder);
-      this.#options.onNotice(`the coordinator ended (${how}); the islands train on; starting it again`);
+      this.#options.onNotice(`the coordinator ended (${how}); restarting it while the islands keep training`);
     }
   }
 
   stop(): void {
     this.#stopping = true;
-    // Unlike a signal it waits until the process listens.
+    // Closing stdin, unlike a signal, also works before the process has installed its handlers.
     this.#serve?.stdin?.end();
   }
 
@@ -125,12 +129,12 @@ class CoordinatorKeeper {
 
   #arguments(): readonly string[] {
     if (this.#served === undefined) return [...this.#options.serveArguments, '--host', '127.0.0.1', '--port', '0'];
-    // Under the same address: the islands look for it there.
+    // Restart on the same port, where the islands reconnect.
     const { folder, port } = this.#served;
     return ['--resume', folder, '--host', '127.0.0.1', '--port', String(port)];
   }
 
-  /** The coordinator's life until it ends. */
+  /** Runs one coordinator process until it exits. */
   async #once() {
     const serve = spawnSelf(['serve', ...this.#arguments(), '--jsonl', '--parent'], 'inherit');
     this.#serve = serve;
@@ -173,7 +177,7 @@ class CoordinatorKeeper {
   }
 }
 
-/** A coordinator that is killed may leave half a line. */
+/** A killed coordinator may leave a partial line. */
 function parseLine(text: string): ServeLine | undefined {
   try {
     return JSON.parse(text) as ServeLine;
@@ -182,7 +186,7 @@ function parseLine(text: string): ServeLine | undefined {
   }
 }
 
-/** A run that has begun is gone on with: the command that began it would begin another. */
+/** The remedy is to resume: repeating the original command would start a new run. */
 const diskFull = (what: string, folder: string): HelioError =>
   new HelioError('HELIO-3002', what, `Free some space, then \`heliotrope train --resume ${path.basename(folder)}\`.`);
 
@@ -192,20 +196,20 @@ const ended = (how: string, folder: string | undefined): HelioError =>
     `The coordinator ended unexpectedly (${how}).`,
     folder === undefined
       ? 'Run `heliotrope doctor`.'
-      : `Go on from what it has committed: \`heliotrope train --resume ${path.basename(folder)}\`.`,
+      : `Resume from its last committed state: \`heliotrope train --resume ${path.basename(folder)}\`.`,
   );
 
-/** Starts islands, and starts them again when they crash. */
-class IslandKeeper {
+/** Starts the islands, and restarts them when they crash. */
+class IslandSupervisor {
   readonly #device: string;
   readonly #threads: number | undefined;
   readonly #homes: LocalRunOptions['homes'];
   readonly #torch: LocalRunOptions['torch'];
   readonly #notice: (sentence: string) => void;
   readonly #running = new Map<string, ChildProcess>();
-  readonly #hopeless = Promise.withResolvers<HelioError>();
+  readonly #fatalError = Promise.withResolvers<HelioError>();
   #restarts = 0;
-  readonly #lastWords = new Map<string, { readonly words: string; readonly times: number }>();
+  readonly #lastErrors = new Map<string, { readonly words: string; readonly times: number }>();
   #restarting = true;
 
   constructor({ device, threads, homes, torch, onNotice }: LocalRunOptions) {
@@ -216,9 +220,9 @@ class IslandKeeper {
     this.#notice = onNotice;
   }
 
-  /** Resolves when an island ended with something that a restart does not mend. */
+  /** Resolves when an island exits with an error that a restart cannot fix. */
   get hopeless(): Promise<HelioError> {
-    return this.#hopeless.promise;
+    return this.#fatalError.promise;
   }
 
   start(serving: Serving): void {
@@ -248,39 +252,49 @@ class IslandKeeper {
     clearTimeout(timer);
   }
 
-  /** @param more arguments of `join`; undefined: it trains with PyTorch */
-  #launch(name: string, serving: Serving, threads: number, more: readonly string[] | undefined): void {
+  /** @param extraArguments extra arguments of `join`, or undefined for a PyTorch island */
+  #launch(name: string, serving: Serving, threads: number, extraArguments: readonly string[] | undefined): void {
     const { invitation, folder } = serving;
     const state = path.join(folder, 'islands', name);
     makeFolder(state);
-    const everywhere = ['join', '--name', name, '--threads', String(threads), '--state', state, '--parent', '--quiet'];
+    const commonArguments = [
+      'join',
+      '--name',
+      name,
+      '--threads',
+      String(threads),
+      '--state',
+      state,
+      '--parent',
+      '--quiet',
+    ];
     const secret = {
       HELIOTROPE_INVITATION: invitation,
       HELIOTROPE_KEY_FILE: secretFile(folder, `islands/${name}/island.key`),
     };
     const child =
-      more === undefined
-        ? spawnApart([this.#torch!.python, '-m', 'heliotrope', ...everywhere], 'pipe', secret)
+      extraArguments === undefined
+        ? spawnDetached([this.#torch!.python, '-m', 'heliotrope', ...commonArguments], 'pipe', secret)
         : spawnSelf(
             [
-              ...everywhere,
+              ...commonArguments,
               '--device',
               this.#device,
               '--trace',
               path.join(state, 'trace.json'),
-              // The run file is this machine's own: its islands read what it names.
+              // The run file is local and trusted, so islands read its data files directly.
               '--run-folder',
               folder,
-              ...more,
+              ...extraArguments,
             ],
             'pipe',
             secret,
           );
     this.#running.set(name, child);
     const log = new LogFile(state, 'island.log', ISLAND_LOG_BYTES, (sentence) => this.#notice(sentence));
-    let lastWords = '';
+    let stderrTail = '';
     child.stderr!.on('data', (data: Buffer) => {
-      lastWords = (lastWords + data.toString()).slice(-4_000);
+      stderrTail = (stderrTail + data.toString()).slice(-4_000);
       log.append(data.toString().trimEnd());
     });
     child.stdout!.resume();
@@ -288,29 +302,30 @@ class IslandKeeper {
       this.#running.delete(name);
       if (!this.#restarting || code === 0) return;
       const how = signal === null ? `exit status ${code}` : `signal ${signal}`;
-      const giveUp = (why: string): void => this.#giveUp(name, `${why}: ${lastWords.trim()}`, folder);
-      const full = DISK_FULL.exec(lastWords)?.[1];
-      if (full !== undefined) return this.#hopeless.resolve(diskFull(`${name} cannot run: ${full}`, folder));
-      if (HOPELESS.test(lastWords)) return giveUp(`${how})`);
-      if (this.#repeated(name, lastWords.trim()) >= MAX_SAME_WORDS) return giveUp(`${how}, ${MAX_SAME_WORDS} times)`);
+      const giveUp = (why: string): void => this.#giveUp(name, `${why}: ${stderrTail.trim()}`, folder);
+      const full = DISK_FULL.exec(stderrTail)?.[1];
+      if (full !== undefined) return this.#fatalError.resolve(diskFull(`${name} cannot run: ${full}`, folder));
+      if (FATAL_ERROR.test(stderrTail)) return giveUp(`${how})`);
+      if (this.#repeated(name, stderrTail.trim()) >= MAX_SAME_ERRORS)
+        return giveUp(`${how}, ${MAX_SAME_ERRORS} times)`);
       if (++this.#restarts > MAX_RESTARTS) return giveUp(`${how}) after ${MAX_RESTARTS} restarts`);
-      this.#notice(`${name} crashed (${how}); the run goes on without it; starting it again`);
+      this.#notice(`${name} crashed (${how}); restarting it while the run continues`);
       setTimeout(() => {
-        if (this.#restarting) this.#launch(name, serving, threads, more);
+        if (this.#restarting) this.#launch(name, serving, threads, extraArguments);
       }, RESTART_MS);
     });
   }
 
-  /** How often in a row an island has ended with these words; 0 where it explained nothing, as one that was killed. */
+  /** Counts an island's consecutive exits with the same error. Returns 0 if it printed none, as when it was killed. */
   #repeated(name: string, words: string): number {
-    const before = this.#lastWords.get(name);
+    const before = this.#lastErrors.get(name);
     const times = !words.includes('error HELIO-') ? 0 : before?.words === words ? before.times + 1 : 1;
-    this.#lastWords.set(name, { words, times });
+    this.#lastErrors.set(name, { words, times });
     return times;
   }
 
   #giveUp(name: string, how: string, folder: string): void {
-    this.#hopeless.resolve(
+    this.#fatalError.resolve(
       new HelioError(
         'HELIO-5002',
         `${name} cannot run (${how}`,
@@ -320,15 +335,15 @@ class IslandKeeper {
   }
 }
 
-/** Starts this same program. */
+/** Starts the Heliotrope CLI as a child process. */
 export const spawnSelf = (
   args: readonly string[],
   stderr: 'inherit' | 'pipe',
   environment?: NodeJS.ProcessEnv,
-): ChildProcess => spawnApart([process.execPath, ...process.execArgv, ENTRY, ...args], stderr, environment);
+): ChildProcess => spawnDetached([process.execPath, ...process.execArgv, ENTRY, ...args], stderr, environment);
 
-/** In a process group of its own, so that Ctrl-C reaches it only through us. */
-function spawnApart(
+/** Starts a process in its own group, so that Ctrl-C reaches only the supervisor. */
+function spawnDetached(
   [program, ...args]: readonly string[],
   stderr: 'inherit' | 'pipe',
   environment: NodeJS.ProcessEnv = {},

@@ -17,15 +17,15 @@ import type { OwnRun } from '../prepare/prepare-run.ts';
 
 export interface SimulatedData {
   readonly dataOf: Lessons['dataOf'];
-  /** What is held out, so many at once; undefined of text, whose batches are large enough. */
+  /** Held-out data in batches of a given size. Undefined for text, whose batches are already large. */
   readonly heldOut?: (batch: number) => BatchList;
 }
 
 /**
- * What each simulated client trains on. The data are in memory once, however many clients there are.
+ * Partitions the training data among simulated clients, which share one copy in memory.
  *
- * @param dealing undefined: as a real run cuts its data into shards
- * @throws HelioError HELIO-1011 where they cannot be dealt out so
+ * @param dealing the partitioning scheme; undefined shards the data as a real run does
+ * @throws HelioError HELIO-1011 if the scheme does not fit the data
  */
 export async function clientData(
   { job, preparation }: OwnRun,
@@ -35,7 +35,7 @@ export async function clientData(
   const count = job.islands;
   if (preparation.kind === 'text') {
     if (dealing !== undefined && dealing.kind !== 'iid')
-      throw cannotDeal(`${dealing.kind} needs a table or images, and the run trains on text`, 'Leave deal out.');
+      throw partitionError(`${dealing.kind} needs a table or images, and the run trains on text`, 'Remove `deal`.');
     const cache = path.join(tmpdir(), 'heliotrope-simulated-tokens');
     const text = await openRunText(job, preparation, files, { cache, onProgress: () => {} });
     const heldOut = heldOutBatches(job, text.heldOut(), job.evaluation.tokens);
@@ -52,15 +52,15 @@ export async function clientData(
   const heldOut = (batch: number): BatchList =>
     exampleEvaluationBatches(rowsOfSet(set), held, batch, job.evaluation.tokens);
   const own = heldOut(job.batch / job.inner.microBatches);
-  const dealt = dealing === undefined ? undefined : await dealOut(dealing, { job, preparation }, files, set);
+  const partitions = dealing === undefined ? undefined : await partitionRows(dealing, { job, preparation }, files, set);
   const dataOf: Lessons['dataOf'] = (index, seed) => {
-    const some = dealt === undefined ? examples.training({ index, count }) : { set, rows: dealt[index]! };
+    const some = partitions === undefined ? examples.training({ index, count }) : { set, rows: partitions[index]! };
     return { ...exampleBatches(job, some, seed), heldOut: own };
   };
   return { dataOf, heldOut };
 }
 
-async function dealOut(
+async function partitionRows(
   dealing: Dealing,
   run: Pick<OwnRun, 'job' | 'preparation'>,
   files: readonly string[],
@@ -75,19 +75,22 @@ async function dealOut(
 function labelsOf({ kind }: Dealing, { targets }: ExampleSet): (row: number) => number {
   if (targets instanceof BigInt64Array) return (row) => Number(targets[row]);
   if (kind === 'iid') return () => 0;
-  throw cannotDeal(`${kind} goes by labels, and the run predicts numbers`, 'Deal them out iid, or by a column.');
+  throw partitionError(
+    `${kind} partitions by class label, but the run is a regression`,
+    'Partition iid or by a column.',
+  );
 }
 
 async function valuesOf(column: string, preparation: OwnRun['preparation'], files: readonly string[]) {
   if (preparation.kind !== 'table')
-    throw cannotDeal(`there is no column ${column}, as the run trains on images`, 'Use shards.');
+    throw partitionError(`there is no column ${column}, as the run trains on images`, 'Use shards.');
   const { layout } = preparation;
   const parts = await openTable(
     files,
     layout.targets.map(({ name }) => name),
   );
   if (parts[0]!.column(column) === undefined)
-    throw cannotDeal(`there is no column ${column}`, `Name one of ${listed(parts[0]!.header, 20)}.`);
+    throw partitionError(`there is no column ${column}`, `Name one of ${listed(parts[0]!.header, 20)}.`);
   const cells = parts.flatMap((part) => requireColumn(part, column));
   const numbers = new Map<string, number>();
   const groups = encodeTargets(parts, layout).rows.map((row) => {
@@ -98,5 +101,5 @@ async function valuesOf(column: string, preparation: OwnRun['preparation'], file
   return (row: number): number => groups[row]!;
 }
 
-const cannotDeal = (what: string, remedy: string): HelioError =>
-  new HelioError('HELIO-1011', `Data cannot be dealt out: ${what}.`, remedy);
+const partitionError = (what: string, remedy: string): HelioError =>
+  new HelioError('HELIO-1011', `The data cannot be partitioned: ${what}.`, remedy);

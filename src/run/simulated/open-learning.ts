@@ -23,7 +23,7 @@ import { frozenFile, initialParameters } from '../prepare/parameters.ts';
 import { type OwnRun, prepareRun } from '../prepare/prepare-run.ts';
 import { clientData } from './client-data.ts';
 
-/** Contributions that wait for their merge in memory; the others do on the disk. */
+/** Memory for updates that wait to be merged. The rest spills to disk. */
 const WAITING_BYTES = 2 ** 30;
 
 const HOST_DATA_NOTICE =
@@ -37,12 +37,12 @@ export interface OpenedLearning {
 }
 
 /**
- * Prepares a run whose islands are simulated, and learn: its data, model and trainer are those of a real one.
+ * Prepares a run whose simulated islands train a real model, with the data and trainer of a real run.
  *
- * @param names of its islands
- * @param dealing undefined: as a real run cuts its data into shards
- * @param leaseMs the longest that a merge waits for an update
- * @throws HelioError HELIO-1001 and the like, as {@link prepareRun}; HELIO-1011 where data cannot be dealt out so
+ * @param names the islands' names
+ * @param dealing the partitioning scheme; undefined shards the data as a real run does
+ * @param leaseMs how long a merge waits for an update
+ * @throws HelioError as {@link prepareRun}; HELIO-1011 if the scheme does not fit the data
  */
 export async function openLearning(
   read: Job,
@@ -62,7 +62,7 @@ export async function openLearning(
   const seeds = new Map(await Promise.all(names.map(async (name) => [name, await seedOf(job, name)] as const)));
   const initial = initialParameters(prepared);
   const trainer = new SharedTrainer(await trainerOf(prepared, dataOf));
-  const examiner = heldOut === undefined ? trainer : await examinerOf(prepared, dataOf(0, 0), heldOut);
+  const examiner = heldOut === undefined ? trainer : await evaluatorOf(prepared, dataOf(0, 0), heldOut);
   const begun = await trainer.inTurn((own) => own.leave());
   const fresh = { trainer: { ...begun.trainer, parameters: new Map() } };
   const lessons: Lessons = { job, fragments, trainer, examiner, fresh, seeds, dataOf };
@@ -76,7 +76,7 @@ export async function openLearning(
       parameters: prepared.trainedCount,
       tokensPerStep: tokensPerStep!,
       leaseMs,
-      // All islands would measure the same: it is done once.
+      // All islands would compute the same validation loss, so it is computed once.
       more: { stop, evaluation: { ...evaluation, parts: 1 }, seed: seed! },
     },
     close: async () => {
@@ -86,34 +86,40 @@ export async function openLearning(
   };
 }
 
-/** Clients often have small batches, in which thousands of examples would take longer to measure than a round to train. */
-async function examinerOf(
+/**
+ * A trainer with large batches for validation. With the clients' small batches it would take longer than a training
+ * round.
+ */
+async function evaluatorOf(
   { job, ...prepared }: OwnRun,
   data: ClientData,
   heldOut: (batch: number) => BatchList,
 ): Promise<SharedTrainer> {
-  const batch = Math.max(EXAMINED_AT_ONCE, job.batch);
+  const batch = Math.max(VALIDATION_BATCH, job.batch);
   const large = { ...prepared, job: { ...job, batch, inner: { ...job.inner, microBatches: 1 } } };
   return new SharedTrainer(await trainerOf(large, () => ({ ...data, heldOut: heldOut(batch) })));
 }
-const EXAMINED_AT_ONCE = 250;
+const VALIDATION_BATCH = 250;
 
-/** Masks change nothing of a sum, and private data are dealt out like others: the run holds out a part of them for all. */
+/**
+ * Adapts a job for simulation. Secure aggregation is dropped because it does not change the sum. Private data is
+ * partitioned like other data, with one common held-out set.
+ */
 function simulated(job: Job, islands: number): Job {
   const { secureAggregation: _, differentialPrivacy, ...outer } = job.outer;
   const refuse = (what: string, remedy: string): never => {
     throw new HelioError('HELIO-1011', `The run cannot be simulated: ${what}.`, remedy);
   };
-  if (isExternal(job)) refuse('its model and data are known to its islands alone', 'Simulate a model of ours.');
-  if (isQuestion(job)) refuse('it asks a question, and trains nothing', 'Ask it: heliotrope serve FILE.');
+  if (isExternal(job)) refuse('it trains an external PyTorch model', 'Simulate a built-in architecture.');
+  if (isQuestion(job)) refuse('it is a federated query and trains no model', 'Host it: heliotrope serve FILE.');
   if (job.model.personal !== undefined)
-    refuse('each of its islands ends with a model of its own (model.personal)', 'Leave model.personal out.');
+    refuse('each island keeps a personalized model (model.personal)', 'Remove model.personal.');
   if (differentialPrivacy !== undefined || job.inner.differentialPrivacy !== undefined)
-    refuse('noise (differentialPrivacy) is not', 'Leave it out to see what would be learned without noise.');
+    refuse('the simulator does not support differentialPrivacy', 'Remove it to simulate training without noise.');
   return { ...job, islands, data: { ...job.data, private: false } as Job['data'], outer };
 }
 
-/** Of a real island, with as many threads as one that `heliotrope train` starts: so both come to the same numbers. */
+/** A real island's trainer with the thread count that `heliotrope train` uses, so that both give identical results. */
 async function trainerOf(prepared: OwnRun, dataOf: Lessons['dataOf']): Promise<LocalTrainer> {
   const { job, fragments, preparation } = prepared;
   const initial = initialParameters(prepared);

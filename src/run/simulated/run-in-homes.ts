@@ -42,7 +42,7 @@ export function runInHomes(options: { readonly homes?: string; readonly speed?: 
       folder = of;
       keepHomes(of, clock, homes);
     },
-    /** Adds the homes to the run's summary and report. */
+    /** Adds the homes' energy and emissions to the run's summary and report. */
     async summarized(summary: Summary, of: string, warn: (sentence: string) => void): Promise<Summary> {
       const totals = totalsOfHomes(of, homes);
       const sum = (of: (home: HomeTotals) => number): number => totals.reduce((total, each) => total + of(each), 0);
@@ -55,7 +55,7 @@ export function runInHomes(options: { readonly homes?: string; readonly speed?: 
         simulation: simulatedHomes(clock.speed),
         homes: totals,
         energyWh: wh,
-        energyMethod: `simulated homes: ${watthours(wh)} in ${((siteMs(clock, Date.now()) - clock.siteStartMs) / 3_600_000).toFixed(0)} hours of their clock; this machine itself: ${summary.energyMethod}`,
+        energyMethod: `simulated homes: ${watthours(wh)} in ${((siteMs(clock, Date.now()) - clock.siteStartMs) / 3_600_000).toFixed(0)} simulated hours; this machine itself: ${summary.energyMethod}`,
         energyQuality: 'assumed',
         gCO2e: sum(({ attributionalG }) => attributionalG),
         carbonMethod: `each watt-hour by its source, in simulated homes; counterfactual ${sum(({ counterfactualG }) => counterfactualG).toFixed(0)} g${still} (docs/guides/follow-the-sun.md)`,

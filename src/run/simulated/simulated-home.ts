@@ -11,10 +11,10 @@ import { type SiteClock, siteMs } from '../../simulate/site-clock.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeWhole } from '../../util/files.ts';
 
-/** How often a simulated home moves and decides, real time. */
+/** Real-time interval at which the home's simulation advances and its policy decides. */
 const TICK_MS = 100;
 
-/** What a home shows of itself, in `home.json`. */
+/** The home's current state, as written to `home.json`. */
 export interface HomeNow {
   readonly atMs: number;
   readonly pvW: number;
@@ -26,8 +26,8 @@ export interface HomeNow {
 }
 
 /**
- * An island's home that is simulated: its governor decides for a real island, on the homes' clock. Its day goes to `day.jsonl`, what it used and emitted to
- * `energy.jsonl`, and where it stands to `home.json`.
+ * A simulated home whose energy policy controls a real island, on the simulated clock. It writes its timeline to
+ * `day.jsonl`, its energy and emissions to `energy.jsonl`, and its current state to `home.json`.
  */
 export function openSimulatedHome(
   argument: string,
@@ -46,7 +46,7 @@ export function openSimulatedHome(
   const recorder = new HomeRecorder((record) =>
     appendFileSync(path.join(folder, 'day.jsonl'), `${JSON.stringify(record)}\n`),
   );
-  // It has powers from the first moment on.
+  // Advance once, so that power readings exist for the first decision.
   booked.advance(startMs + 1, 0);
   const governor = new Governor({
     view: home,
@@ -55,10 +55,10 @@ export function openSimulatedHome(
     nowMs: () => home.nowMs,
     speed: clock.speed,
   });
-  /** Trained since the last stretch of time. */
+  /** Tokens trained since the last recorded interval. */
   let tokens = 0;
-  /** It draws nothing for a run that has not begun with it: a model that is on its way takes hours of its clock. */
-  let isAtWork = false;
+  /** The machine draws no power before its first step, because downloading the model takes hours of simulated time. */
+  let hasTrained = false;
   let drawsW = 0;
   const tick = (): void => {
     const nowMs = siteMs(clock, Date.now());
@@ -67,7 +67,7 @@ export function openSimulatedHome(
     const spans = booked.advance(nowMs, powerW, tokens);
     if (spans.length > 0) tokens = 0;
     governor.tick();
-    drawsW = isAtWork ? governor.decision.powerW : 0;
+    drawsW = hasTrained ? governor.decision.powerW : 0;
     const started = powerW === 0 && drawsW > 0;
     for (const [i, span] of spans.entries())
       recorder.add(span, {
@@ -91,13 +91,13 @@ export function openSimulatedHome(
   const timer = setInterval(tick, TICK_MS);
   return {
     governor,
-    // Nobody lives there.
+    // The exact location can be shown, because the home is fictional.
     place: { latitudeDeg: site.location.latitudeDeg, longitudeDeg: site.location.longitudeDeg, withinKm: 0 },
-    // An hour of a simulated home is no hour of the run: what it used is in its report, and not handed in.
+    // Simulated hours differ from the run's hours, so energy goes into the home's report and not to the coordinator.
     books: {
       begin() {},
       trained: (more) => {
-        isAtWork = true;
+        hasTrained = true;
         tokens += more;
       },
       handIn: undefined,

@@ -14,10 +14,10 @@ import { withTrained } from '../prepare/parameters.ts';
 import { openLearning } from './open-learning.ts';
 import { surroundingsOf } from './world-surroundings.ts';
 
-/** As a real run's host waits. */
+/** The default heartbeat timeout of a real host. */
 const LEASE_MS = 15_000;
 
-/** Trains the model of a run file in a described world. @param out folder for the trained model */
+/** Trains a real model with simulated islands and links. @param out folder for the trained model */
 export async function trainInWorld(
   world: LearningWorld,
   file: string,
@@ -41,7 +41,9 @@ export async function trainInWorld(
   for (const notice of prepared.notices) notify(notice);
   const { dealing } = world;
   if (dealing?.kind === 'by')
-    notify(`rows are dealt out by ${dealing.column}, which the model sees here, too: real sites may not have it`);
+    notify(
+      `rows are partitioned by ${dealing.column}, which is also a model input here; real sites may not have this column`,
+    );
   try {
     const description = { ...around, run, islands: islands(run.tokensPerStep) };
     const outcome = await trainWorld(description, learning, {
@@ -59,13 +61,20 @@ export async function trainInWorld(
   }
 }
 
-/** What stands in a run file, with as many islands as the world has. Its relative paths start where it is. */
+/**
+ * Resolves the world's `train` entry with the world's number of islands. Relative paths start at the file that has
+ * them.
+ */
 function jobOf(train: LearningWorld['train'], file: string, islands: number): { job: Job; folder: string } {
   const place = typeof train === 'string' ? path.resolve(path.dirname(file), train) : path.resolve(file);
   const folder = path.dirname(place);
   if (typeof train !== 'string')
     return { job: resolveRunFile(JSON.stringify({ ...train, islands }), `${file}, train`, folder), folder };
-  const source = readSource(place, { code: 'HELIO-1001', what: 'run file', where: 'Correct train in the world file.' });
+  const source = readSource(place, {
+    code: 'HELIO-1001',
+    what: 'run file',
+    where: 'Check the `train` path in the world file.',
+  });
   const job = resolveRunFile(source, place, folder);
   if (job.islands === islands) return { job, folder };
   const own = parseDocument(source).toJS({ maxAliasCount: 50 }) as object;

@@ -19,36 +19,43 @@ import { makeFolder, writeWhole } from '../../util/files.ts';
 import { keepHomes } from '../folder/stored-homes.ts';
 import { energyOf } from '../views/with-homes.ts';
 
-/** Of lines that are not written yet. */
-const MOST_WAITING = 2 ** 22;
-/** An island's progress is written down this many times in all, roughly, however long the run is. Of few islands more often: between two looks the pages show them waiting. */
-const looksOf = (islands: number): number => Math.max(200, 20_000 / islands);
+/** Maximum characters to buffer before writing. */
+const MAX_BUFFERED_CHARACTERS = 2 ** 22;
+/**
+ * Approximate number of progress records to keep per island. Few islands get more, because the dashboard shows an
+ * island as waiting between records.
+ */
+const progressRecordsPerIsland = (islands: number): number => Math.max(200, 20_000 / islands);
 
-interface Described {
+interface WorldInfo {
   readonly job: Job;
   readonly parameters: number;
   readonly tokensPerStep: number;
-  /** Its clock begins. */
+  /** Start of the simulated clock, as Unix time. */
   readonly startMs: number;
   readonly homes: readonly SimulatedSite[];
   /** Islands without a home, by name. */
   readonly others: ReadonlyMap<string, Pick<WorldGroup, 'location' | 'powerW' | 'gCO2ePerKWh'>>;
 }
 
-/** A simulated run as the folder of a run: the dashboard shows it like any other, on the clock of its world. */
+/** Writes a simulated run as a run folder, so that the dashboard can replay it on the simulated clock. */
 export class WorldFolder implements Witness {
   readonly #folder: string;
-  readonly #world: Described;
-  readonly #waiting = new Map<string, string[]>();
+  readonly #world: WorldInfo;
+  readonly #buffered = new Map<string, string[]>();
   #characters = 0;
-  /** When an island's progress was written down last. */
+  /** Time of each island's last stored progress record. */
   readonly #progressMs = new Map<string, number>();
   #runStep = 0;
 
-  /** @throws HelioError HELIO-1005 where something is in the folder */
-  constructor(folder: string, world: Described) {
+  /** @throws HelioError HELIO-1005 if the folder is not empty */
+  constructor(folder: string, world: WorldInfo) {
     if (existsSync(folder) && readdirSync(folder).length > 0)
-      throw new HelioError('HELIO-1005', `The folder ${folder} is not empty.`, 'Name another, or delete it.');
+      throw new HelioError(
+        'HELIO-1005',
+        `The folder ${folder} is not empty.`,
+        'Choose another folder, or delete this one.',
+      );
     this.#folder = folder;
     this.#world = world;
     const { job, startMs, homes, others } = world;
@@ -67,11 +74,11 @@ export class WorldFolder implements Witness {
   }
 
   recorded(record: RunRecord, atMs: number, bytes: Parameters<Witness['recorded']>[2]): void {
-    // Nothing is learned, so there is nothing to measure and to keep.
+    // No model is trained, so evaluations and checkpoints carry no information.
     if (record.kind === 'evaluation' || record.kind === 'checkpoint') return;
     if (record.kind === 'progress') {
       const lastMs = this.#progressMs.get(record.island) ?? Number.NEGATIVE_INFINITY;
-      if (atMs - lastMs < atMs / looksOf(this.#world.job.islands)) return;
+      if (atMs - lastMs < atMs / progressRecordsPerIsland(this.#world.job.islands)) return;
       this.#progressMs.set(record.island, atMs);
     }
     if (record.kind === 'merge') this.#runStep = Math.max(this.#runStep, record.runStep);
@@ -88,24 +95,24 @@ export class WorldFolder implements Witness {
   }
 
   #append(file: string, line: string): void {
-    const lines = this.#waiting.get(file) ?? [];
-    this.#waiting.set(file, lines);
+    const lines = this.#buffered.get(file) ?? [];
+    this.#buffered.set(file, lines);
     lines.push(line);
     this.#characters += line.length;
-    if (this.#characters > MOST_WAITING) this.#write();
+    if (this.#characters > MAX_BUFFERED_CHARACTERS) this.#write();
   }
 
   #write(): void {
-    for (const [name, lines] of this.#waiting) {
+    for (const [name, lines] of this.#buffered) {
       const file = path.join(this.#folder, name);
       makeFolder(path.dirname(file));
       appendFileSync(file, lines.join(''));
     }
-    this.#waiting.clear();
+    this.#buffered.clear();
     this.#characters = 0;
   }
 
-  /** Writes what became of it. */
+  /** Flushes the logs and writes summary.json. */
   conclude(outcome: WorldOutcome): void {
     this.#write();
     const summary = summaryOf(path.basename(this.#folder), this.#world, outcome, this.#runStep);
@@ -115,7 +122,7 @@ export class WorldFolder implements Witness {
 
 function summaryOf(
   name: string,
-  { job, parameters, tokensPerStep, startMs, others }: Described,
+  { job, parameters, tokensPerStep, startMs, others }: WorldInfo,
   { status, reason, islands, merges, endedMs }: WorldOutcome,
   steps: number,
 ): Summary {
@@ -167,7 +174,7 @@ function summaryOf(
     skippedSteps: 0,
     bytesPerIsland: Math.round(sum(({ sentBytes, receivedBytes }) => sentBytes + receivedBytes) / islands.length),
     bytesPerIslandDataParallel: Math.round(2 * 4 * parameters * steps),
-    bytesMethod: 'simulated; data-parallel: every float32 gradient up and every sum down at each step',
+    bytesMethod: 'simulated; the data-parallel baseline uploads and downloads all float32 gradients at each step',
     computeS,
     waitS,
     exchangeS: 0,
@@ -175,7 +182,8 @@ function summaryOf(
     computeShare: computeS / Math.max(1e-9, computeS + waitS),
     ...(used.totalWh === 0 ? {} : { energy: used }),
     energyWh: used.totalWh,
-    energyMethod: others.size === 0 ? 'simulated homes' : 'simulated: time in steps × powerW, or the books of a home',
+    energyMethod:
+      others.size === 0 ? 'simulated homes' : 'simulated: compute time × powerW, or the energy log of a home',
     energyQuality: others.size === 0 ? 'modelled' : 'assumed',
     gCO2e: used.attributionalG,
     carbonMethod: 'each watt-hour by its source, as the world describes it',

@@ -2,7 +2,7 @@ import { homeIn } from '../../simulate/seeded.ts';
 import type { SimulatedIsland, WorldDescription } from '../../simulate/world/description.ts';
 import { isReached, type LearningWorld, membersOf, type WorldFile } from '../../simulate/world-file.ts';
 
-/** A described world without its run. */
+/** The islands, links and clock of a world, without its run settings. */
 export interface Surroundings extends Omit<WorldDescription, 'run' | 'islands'> {
   islands(tokensPerStep: number): readonly SimulatedIsland[];
 }

@@ -170,26 +170,26 @@ export function applyRecord(
   const before = state.fragments[fragment];
   if (before?.version !== version - 1)
     throw inconsistent(fragment, version, `the previous version is ${before?.version}`);
-  const step = new Transition(MERGE_FEATURES, settings, state, nowMs);
+  const tx = new Transition(MERGE_FEATURES, settings, state, nowMs);
   const { contributions, ...steps } = what;
   for (const { island, key, round } of contributions) {
     // The record may name an island that this version would have rejected. Its round still counts as merged.
-    if (islandOf(step.state.islands, island) === undefined) {
-      admit(step, { kind: 'joined', island, key, invitation: null, holds: [] });
-      if (islandOf(step.state.islands, island) === undefined)
+    if (islandOf(tx.state.islands, island) === undefined) {
+      admit(tx, { kind: 'joined', island, key, invitation: null, holds: [] });
+      if (islandOf(tx.state.islands, island) === undefined)
         throw inconsistent(fragment, version, `this run has no room for ${island}`);
-      leave(step, island, 'known from the record of a merge', 'left');
+      leave(tx, island, 'known from the record of a merge', 'left');
     }
-    const { merged } = step.islandOf(island);
+    const { merged } = tx.islandOf(island);
     if (round <= merged[fragment]!)
       throw inconsistent(fragment, version, `round ${round} of ${island} was merged before`);
-    step.island(island, { key });
+    tx.island(island, { key });
   }
   const asked = 'asked' in before.stage ? keysOf(before.stage.asked) : contributions.map(({ island }) => island);
   const merged = contributions.map(({ key: _key, sha256: _sha256, ...contribution }) => contribution);
-  applyMerge(step, { fragment, contributions: merged, ...steps }, asked);
-  afterMerge(step);
-  return { state: step.state, effects: step.effects };
+  applyMerge(tx, { fragment, contributions: merged, ...steps }, asked);
+  afterMerge(tx);
+  return { state: tx.state, effects: tx.effects };
 }
 
 const inconsistent = (fragment: number, version: number, why: string): HelioError =>

@@ -41,97 +41,97 @@ export function react(
   nowMs: number,
   mayMerge = true,
 ): { readonly state: RunState; readonly effects: readonly Effect[] } {
-  const step = new Transition(MERGE_FEATURES, settings, state, nowMs, mayMerge);
-  if (event.kind === 'recovered') restart(step, event.trainedMs);
-  else if (event.kind === 'keys-forgotten') forgetKeys(step);
+  const tx = new Transition(MERGE_FEATURES, settings, state, nowMs, mayMerge);
+  if (event.kind === 'recovered') restart(tx, event.trainedMs);
+  else if (event.kind === 'keys-forgotten') forgetKeys(tx);
   // Final energy reports arrive after the run is over. They trigger no decision.
-  else if (event.kind === 'energy') accept(step, event);
+  else if (event.kind === 'energy') accept(tx, event);
   else if (!isOver(state.phase)) {
-    accept(step, event);
+    accept(tx, event);
     // Progress events are logged lazily, so they must not trigger decisions. Nor may link or status reports, unless the
     // status changes the run.
-    if (event.kind !== 'progress' && event.kind !== 'link' && !(event.kind === 'standing' && step.effects.length === 0))
-      advance(step);
+    if (event.kind !== 'progress' && event.kind !== 'link' && !(event.kind === 'standing' && tx.effects.length === 0))
+      advance(tx);
   }
-  return { state: step.state, effects: step.effects };
+  return { state: tx.state, effects: tx.effects };
 }
 
 /** Applies one event. `advance` then takes the decisions that the new state allows. */
-function accept(step: Transition, event: Exclude<Event, { readonly kind: 'recovered' | 'keys-forgotten' }>): void {
+function accept(tx: Transition, event: Exclude<Event, { readonly kind: 'recovered' | 'keys-forgotten' }>): void {
   if ('island' in event && event.kind !== 'joined') {
-    const island = islandOf(step.state.islands, event.island);
+    const island = islandOf(tx.state.islands, event.island);
     if (island === undefined || island.status === 'gone') return;
   }
   switch (event.kind) {
     // Merges
     case 'due':
-      return islandDue(step, event);
+      return islandDue(tx, event);
     case 'contributed':
-      return contributed(step, event);
+      return contributed(tx, event);
     case 'left-out':
-      return leftOut(step, event);
+      return leftOut(tx, event);
     case 'arriving':
-      return waitForArriving(step, event);
+      return waitForArriving(tx, event);
     // Membership
     case 'joined':
-      return admit(step, event);
+      return admit(tx, event);
     case 'ready':
-      return islandReady(step, event.island, event.restored);
+      return islandReady(tx, event.island, event.restored);
     case 'progress':
-      step.island(event.island, { progress: event.progress });
-      return step.record({ kind: 'progress', island: event.island, progress: event.progress });
+      tx.island(event.island, { progress: event.progress });
+      return tx.record({ kind: 'progress', island: event.island, progress: event.progress });
     case 'standing':
-      islandStands(step, event);
-      for (const work of event.due ?? []) islandDue(step, { kind: 'due', island: event.island, ...work, slackMs: 0 });
+      islandStands(tx, event);
+      for (const work of event.due ?? []) islandDue(tx, { kind: 'due', island: event.island, ...work, slackMs: 0 });
       return;
     case 'left':
-      return leave(step, event.island, event.reason, event.because ?? 'left');
+      return leave(tx, event.island, event.reason, event.because ?? 'left');
     case 'revoked':
-      return revoke(step, event.invitation, event.islands);
+      return revoke(tx, event.invitation, event.islands);
     case 'offended':
-      return offend(step, event.island, event.reason, event.bans);
+      return offend(tx, event.island, event.reason, event.bans);
     // Validation, checkpoints and stopping
     case 'evaluated':
-      return answerEvaluation(step, event);
+      return answerEvaluation(tx, event);
     case 'saved':
-      return islandSaved(step, event.island, event.checkpoint);
+      return islandSaved(tx, event.island, event.checkpoint);
     case 'validation-requested':
-      return step.state.phase === 'training' || step.state.phase === 'paused' ? validateBeforeStop(step) : undefined;
+      return tx.state.phase === 'training' || tx.state.phase === 'paused' ? validateBeforeStop(tx) : undefined;
     case 'stop-requested':
-      return step.update({ stopRequested: true });
+      return tx.update({ stopRequested: true });
     // features/relay
     case 'relay-came':
-      return rememberRelay(step, event.relay);
+      return rememberRelay(tx, event.relay);
     case 'summed':
-      return summed(step, event);
+      return summed(tx, event);
     // features/butterfly
     case 'reachable':
-      return reachable(step, event);
+      return reachable(tx, event);
     case 'reduced':
-      return reduced(step, event);
+      return reduced(tx, event);
     // features/secagg
     case 'masking':
-      return step.island(event.island, { masking: event.masking });
+      return tx.island(event.island, { masking: event.masking });
     case 'unmasked': {
-      const { merges } = step.state;
-      unmasked(step, event);
-      if (step.state.merges > merges) afterMerge(step);
+      const { merges } = tx.state;
+      unmasked(tx, event);
+      if (tx.state.merges > merges) afterMerge(tx);
       return;
     }
     case 'clip-measured':
-      return clipMeasured(step, event);
+      return clipMeasured(tx, event);
     // features/energy
     case 'energy':
-      return islandClaimsEnergy(step, event);
+      return islandClaimsEnergy(tx, event);
     // features/slow-links
     case 'link':
-      return linkMeasured(step, event);
+      return linkMeasured(tx, event);
     case 'relay-link':
-      return relayMeasured(step, event);
+      return relayMeasured(tx, event);
     case 'downlink':
-      return downlinkIs(step, event);
+      return downlinkIs(tx, event);
     case 'tick':
-      return mayBeSlow(step.settings.outer) ? endRests(step) : undefined;
+      return mayBeSlow(tx.settings.outer) ? endRests(tx) : undefined;
   }
 }
 
@@ -139,11 +139,11 @@ function accept(step: Transition, event: Exclude<Event, { readonly kind: 'recove
  * Resets the state after a coordinator restart. Islands restore a checkpoint only if nothing was merged since, which
  * makes the run bit-identical. A finished run ends at once unless it was extended.
  */
-function restart(step: Transition, trainedMs: number): void {
-  const { settings, state } = step;
+function restart(tx: Transition, trainedMs: number): void {
+  const { settings, state } = tx;
   // A run that was still gathering, or was stopped cleanly, waits for all expected islands.
   const killed = state.phase === 'training' || state.phase === 'paused' || state.phase === 'concluding';
-  step.update({
+  tx.update({
     phase: 'gathering',
     returning: killed ? trainingNames(state.islands) : isOver(state.phase) ? [] : state.returning,
     aloneSinceMs: null,
@@ -152,7 +152,7 @@ function restart(step: Transition, trainedMs: number): void {
       merged: withoutOpened(state, island.name, island.merged),
       // An away island returns on its own schedule.
       status: island.status === 'away' ? 'away' : 'gone',
-      ...(island.status === 'away' ? { rest: asleepAfterRestart(step.nowMs), due: island.due.map(() => null) } : {}),
+      ...(island.status === 'away' ? { rest: asleepAfterRestart(tx.nowMs), due: island.due.map(() => null) } : {}),
       left: island.status === 'gone' ? (island.left ?? 'coordinator-restarted') : 'coordinator-restarted',
       // Timestamps from the previous process's monotonic clock are meaningless now.
       paces: island.paces.map(({ stepsPerMs }) => ({ ...UNKNOWN_PACE, stepsPerMs })),
@@ -172,7 +172,7 @@ function restart(step: Transition, trainedMs: number): void {
     stopRequested: false,
     restore: state.committed?.merges === state.merges ? state.committed.id : null,
   });
-  if (state.phase !== 'finished' || whyComplete(step) === null) return;
-  enter(step, 'finished', 'the run had already finished');
-  end(step, 'finished', 'the stop rule is met');
+  if (state.phase !== 'finished' || whyComplete(tx) === null) return;
+  enter(tx, 'finished', 'the run had already finished');
+  end(tx, 'finished', 'the stop rule is met');
 }

@@ -28,7 +28,7 @@ export interface Question {
 }
 
 const ANSWER_MS = 10_000;
-const MOST_ANSWER_CHARS = 64 * 2 ** 20;
+const MAX_ANSWER_CHARS = 64 * 2 ** 20;
 
 /**
  * Parses https://HOST:PORT, with #fingerprint=… for a self-signed certificate.
@@ -97,7 +97,7 @@ export async function ask<T>(
       let text = '';
       response.setEncoding('utf8').on('data', (data: string) => {
         text += data;
-        if (text.length > MOST_ANSWER_CHARS) response.destroy(new Error('the response is too large'));
+        if (text.length > MAX_ANSWER_CHARS) response.destroy(new Error('the response is too large'));
       });
       // The connection may break during the response.
       response.on('error', (error) => reject(unreachable(host, port, error, remedy)));

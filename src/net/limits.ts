@@ -107,7 +107,7 @@ export interface ConnectionLimits {
   readonly pressed: Rate;
 }
 
-const MOST_SOCKETS = 20_000;
+const MAX_SOCKETS = 20_000;
 /** File descriptors reserved for the stores and libraries. */
 const RESERVED_DESCRIPTORS = 64;
 /** The assumed descriptor limit if the system does not report one. */
@@ -115,7 +115,7 @@ const DEFAULT_DESCRIPTORS = 1_024;
 
 /** Derives the limits from the process's maximum and currently open file descriptors. */
 export function connectionLimits({ most, open } = descriptors()): ConnectionLimits {
-  const sockets = Math.max(16, Math.min(MOST_SOCKETS, most - open - RESERVED_DESCRIPTORS));
+  const sockets = Math.max(16, Math.min(MAX_SOCKETS, most - open - RESERVED_DESCRIPTORS));
   const strangers = Math.min(2_000, Math.ceil(sockets / 2));
   return {
     sockets,
@@ -136,7 +136,7 @@ export function connectionLimits({ most, open } = descriptors()): ConnectionLimi
 function descriptors(): { readonly most: number; readonly open: number } {
   try {
     const most = /^Max open files\s+(\d+|unlimited)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1];
-    return { most: most === 'unlimited' ? MOST_SOCKETS * 2 : Number(most), open: readdirSync('/proc/self/fd').length };
+    return { most: most === 'unlimited' ? MAX_SOCKETS * 2 : Number(most), open: readdirSync('/proc/self/fd').length };
   } catch {
     return { most: DEFAULT_DESCRIPTORS, open: 64 };
   }

@@ -40,8 +40,8 @@ const calls = {
     placed!.requireAll();
     placed = undefined;
   },
-  contribute: (fragment: number, island: string, encoded: EncodedFragment, mostLength: number): Measured =>
-    aggregation!.contribute(fragment, island, encoded, mostLength),
+  contribute: (fragment: number, island: string, encoded: EncodedFragment, maxNorm: number): Measured =>
+    aggregation!.contribute(fragment, island, encoded, maxNorm),
   merge: (...given: Parameters<Aggregation['merge']>): MergeResult => withHash(aggregation!.merge(...given)),
   contributeMasked: (fragment: number, session: string, island: string, payload: Uint8Array<ArrayBuffer>): void =>
     aggregation!.contributeMasked(fragment, session, island, payload),

@@ -50,7 +50,7 @@ export interface PayloadBuffer {
 }
 
 /** Maximum number of islands per merge for which cosine similarity is reported. */
-const MOST_SAMPLED = 64;
+const MAX_SAMPLED = 64;
 
 const memoryBuffer = (): PayloadBuffer => ({ put: (payload) => () => payload, clear: () => {} });
 
@@ -185,12 +185,7 @@ export class Aggregation {
    * @throws HelioError HELIO-4004 if it cannot be decoded, HELIO-4008 if it is not finite, HELIO-3002 to 3004 if it
    * cannot be stored
    */
-  contribute(
-    fragment: number,
-    island: string,
-    encoded: EncodedFragment,
-    mostLength = Number.POSITIVE_INFINITY,
-  ): Measured {
+  contribute(fragment: number, island: string, encoded: EncodedFragment, maxNorm = Number.POSITIVE_INFINITY): Measured {
     const { up, global } = this.#states[fragment]!;
     const codec = up.find(({ name }) => name === encoded.codec);
     if (codec === undefined)
@@ -199,7 +194,7 @@ export class Aggregation {
       );
     const gradient = openContribution(encoded, codec, global.parameters);
     const length = Math.sqrt(gradient.squares);
-    if (length > mostLength) return { length, kept: false };
+    if (length > maxNorm) return { length, kept: false };
     const payload = this.#buffers[fragment]!.put(encoded.payload);
     this.#pending[fragment]!.set(island, {
       form: encoded.form,
@@ -226,7 +221,7 @@ export class Aggregation {
     const contributions = weights.map(({ island, weight }) => {
       const { form, codec, payload, squares } = waiting.get(island)!;
       const addTo: PseudoGradient['addTo'] = (sum, scale) => {
-        const sample = samples.length < MOST_SAMPLED ? new Sample(state.layout.elements) : undefined;
+        const sample = samples.length < MAX_SAMPLED ? new Sample(state.layout.elements) : undefined;
         if (sample !== undefined) samples.push({ island, squares, sample });
         addContribution({ form, payload: payload() }, codec, state.global.parameters, sum, scale, sample);
       };
@@ -255,11 +250,11 @@ export class Aggregation {
    * @returns false if its norm exceeds the bound
    * @throws HelioError HELIO-4004 if its size is wrong
    */
-  takeChunk(fragment: number, { chunk, count, codec, payload, mostLength }: ChunkSum): boolean {
+  takeChunk(fragment: number, { chunk, count, codec, payload, mostLength: maxNorm }: ChunkSum): boolean {
     const { elements } = this.fragments[fragment]!;
     const { begin, end } = chunkBounds(elements, count, chunk);
     // The negated comparison also rejects NaN.
-    if (!(Math.sqrt(squaresIn(codec, end - begin, payload)) <= mostLength)) return false;
+    if (!(Math.sqrt(squaresIn(codec, end - begin, payload)) <= maxNorm)) return false;
     this.#reduced[fragment] ??= new Float32Array(elements);
     const place = this.#reduced[fragment].subarray(begin, end);
     place.fill(0);

@@ -3,10 +3,10 @@ import { MASK_CHUNK, type Mask } from '../../privacy/secure-sum/masks.ts';
 import { ThreadClient } from '../../util/threads.ts';
 
 /** Below this many keystream words (about four seconds of work), threads are not worth starting. */
-const LEAST_WORDS = 2 ** 30;
+const MIN_WORDS = 2 ** 30;
 
 /** Whether to sum the masks in threads. A large sum with dropouts has tens of thousands of masks. */
-export const areMany = (masks: readonly Mask[], words: number): boolean => masks.length * words >= LEAST_WORDS;
+export const areMany = (masks: readonly Mask[], words: number): boolean => masks.length * words >= MIN_WORDS;
 
 /** Sums masks on all CPU cores, with one slice of the words per thread. */
 export async function addUpMasks(masks: readonly Mask[], words: number): Promise<Uint32Array> {

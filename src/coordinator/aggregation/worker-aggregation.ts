@@ -72,8 +72,8 @@ export class WorkerAggregation {
   }
 
   /** @throws HelioError HELIO-4004 if it cannot be decoded. @see Aggregation.contribute */
-  contribute(fragment: number, island: string, encoded: EncodedFragment, mostLength: number): Promise<Measured> {
-    return this.#thread.call('contribute', [fragment, island, encoded, mostLength], [encoded.payload.buffer]);
+  contribute(fragment: number, island: string, encoded: EncodedFragment, maxNorm: number): Promise<Measured> {
+    return this.#thread.call('contribute', [fragment, island, encoded, maxNorm], [encoded.payload.buffer]);
   }
 
   merge(

@@ -22,62 +22,62 @@ const DEFAULT_ABSENCE_MS = 3 * 24 * 3_600_000;
 const MAX_ABSENCE_MS = 14 * 24 * 3_600_000;
 
 /** Handles an island's status report. Only a change to or from `away` affects the run. */
-export function islandStands(step: Transition, event: Event & { readonly kind: 'standing' }): void {
+export function islandStands(tx: Transition, event: Event & { readonly kind: 'standing' }): void {
   const { island: name, standing, atS } = event;
-  const island = step.islandOf(name);
+  const island = tx.islandOf(name);
   // A pause ordered by the coordinator takes precedence. The island reports again when it reconnects.
   if (island.rest?.isOrdered) return;
-  step.island(name, { told: standing, ...(atS === undefined ? {} : { toldS: atS }) });
+  tx.island(name, { told: standing, ...(atS === undefined ? {} : { toldS: atS }) });
   const isAway = standing.state === 'away';
-  if (island.status === 'training' && isAway) goAway(step, name, event);
+  if (island.status === 'training' && isAway) goAway(tx, name, event);
   else if (island.status === 'away' && isAway)
-    step.island(name, { rest: { ...island.rest!, untilMs: expectedUntilMs(step.nowMs, event) } });
-  else if (island.status === 'away') comeBack(step, island);
+    tx.island(name, { rest: { ...island.rest!, untilMs: expectedUntilMs(tx.nowMs, event) } });
+  else if (island.status === 'away') comeBack(tx, island);
 }
 
 /** Marks an island as away. While it stays connected, it can still upload its unmerged work. */
-function goAway(step: Transition, name: string, event: Event & { readonly kind: 'standing' }): void {
-  const { nowMs } = step;
-  step.island(name, {
+function goAway(tx: Transition, name: string, event: Event & { readonly kind: 'standing' }): void {
+  const { nowMs } = tx;
+  tx.island(name, {
     status: 'away',
     rest: { sinceMs: nowMs, untilMs: expectedUntilMs(nowMs, event), connected: true },
     overdue: false,
   });
-  releaseEvaluation(step, name);
-  step.record({ kind: 'island', island: name, status: 'away', reason: describeAbsence(event.standing) });
+  releaseEvaluation(tx, name);
+  tx.record({ kind: 'island', island: name, status: 'away', reason: describeAbsence(event.standing) });
 }
 
 /**
  * Resumes an island that stayed connected and so has all merges. Like a new island, it is not awaited until its next
  * merge.
  */
-function comeBack(step: Transition, { name, paces, rest: _, ...island }: Island): void {
-  step.put({
+function comeBack(tx: Transition, { name, paces, rest: _, ...island }: Island): void {
+  tx.put({
     ...island,
     name,
     status: 'training',
-    paces: paces.map((pace) => startingAt(pace, step.nowMs)),
+    paces: paces.map((pace) => startingAt(pace, tx.nowMs)),
     expected: island.expected.map(() => false),
     due: island.due.map(() => null),
   });
-  step.update({ aloneSinceMs: null });
-  wakeEvaluation(step);
-  step.record({ kind: 'island', island: name, status: 'training', reason: "resumed by its owner's policy" });
-  if (step.state.phase !== 'training' && step.state.phase !== 'paused') return;
-  if (!isPicked(step, 0, name)) return waitForTurn(step, 0, name);
-  step.send(name, { kind: 'start' });
-  joinOpenPulls(step, name);
+  tx.update({ aloneSinceMs: null });
+  wakeEvaluation(tx);
+  tx.record({ kind: 'island', island: name, status: 'training', reason: "resumed by its owner's policy" });
+  if (tx.state.phase !== 'training' && tx.state.phase !== 'paused') return;
+  if (!isPicked(tx, 0, name)) return waitForTurn(tx, 0, name);
+  tx.send(name, { kind: 'start' });
+  joinOpenPulls(tx, name);
 }
 
 /** Adds a returning island to the pulls in progress; otherwise those merges would overwrite its new work. */
-function joinOpenPulls(step: Transition, name: string): void {
-  if (step.settings.outer.pull === 'due') return;
-  for (const [fragment, { stage, late }] of step.state.fragments.entries()) {
+function joinOpenPulls(tx: Transition, name: string): void {
+  if (tx.settings.outer.pull === 'due') return;
+  for (const [fragment, { stage, late }] of tx.state.fragments.entries()) {
     // An island cannot join a secure sum late: it shares no masks with the other participants.
     if (stage.kind !== 'pulling' || stage.sum !== undefined || has(stage.asked, name)) continue;
     if (late !== undefined && has(late, name)) continue;
-    step.fragment(fragment, { stage: { ...stage, asked: withEntry(stage.asked, name, true), open: stage.open + 1 } });
-    step.send(name, pullFor(step.state.fragments[fragment]!, fragment, step.islandOf(name))!);
+    tx.fragment(fragment, { stage: { ...stage, asked: withEntry(stage.asked, name, true), open: stage.open + 1 } });
+    tx.send(name, pullFor(tx.state.fragments[fragment]!, fragment, tx.islandOf(name))!);
   }
 }
 
@@ -87,9 +87,9 @@ const LOST: ReadonlySet<Reason> = new Set(['connection-lost', 'lease-expired', '
  * Handles a lost connection of an away island, which stays away and keeps its unmerged work. @returns whether it
  * applied
  */
-export function fallsAsleep(step: Transition, { name, status, rest, due }: Island, because: Reason): boolean {
+export function fallsAsleep(tx: Transition, { name, status, rest, due }: Island, because: Reason): boolean {
   if (status !== 'away' || rest === undefined || !LOST.has(because)) return false;
-  step.island(name, { rest: { ...rest, connected: false }, due: due.map(() => null) });
+  tx.island(name, { rest: { ...rest, connected: false }, due: due.map(() => null) });
   return true;
 }
 

@@ -32,21 +32,21 @@ export interface MergeDecision {
 }
 
 /** @param asked islands that were asked for an update */
-export function applyMerge(step: Transition, decision: MergeDecision, asked: readonly string[]): void {
+export function applyMerge(tx: Transition, decision: MergeDecision, asked: readonly string[]): void {
   const { fragment: index, contributions, runStep, progress, nextStep } = decision;
-  const { outer } = step.settings;
-  const version = step.state.fragments[index]!.version + 1;
+  const { outer } = tx.settings;
+  const version = tx.state.fragments[index]!.version + 1;
   const lengths = withVotes(
-    step.state.fragments[index]!.lengths,
+    tx.state.fragments[index]!.lengths,
     contributions.flatMap(({ island, length, steps }) =>
-      length === undefined || steps === 0 ? [] : [voteOf(step.islandOf(island), index, length, steps)],
+      length === undefined || steps === 0 ? [] : [voteOf(tx.islandOf(island), index, length, steps)],
     ),
   );
   const contributors = new Set(contributions.map(({ island }) => island));
-  settleLate(step, index, contributors);
-  for (const feature of step.features) feature.beforeMerge?.(step, index, asked, contributions);
-  const present = lengths.filter(({ island }) => step.islandOf(island).status === 'training');
-  step.fragment(index, {
+  settleLate(tx, index, contributors);
+  for (const feature of tx.features) feature.beforeMerge?.(tx, index, asked, contributions);
+  const present = lengths.filter(({ island }) => tx.islandOf(island).status === 'training');
+  tx.fragment(index, {
     version,
     runStep,
     progress,
@@ -56,40 +56,40 @@ export function applyMerge(step: Transition, decision: MergeDecision, asked: rea
     fastest: fastestSpeed(present),
     stage: { kind: 'open' },
   });
-  const late = lateOf(step.state.fragments[index]!);
-  const before = keysOf(step.state.fragments[index]!.round?.picked ?? emptyMap);
+  const late = lateOf(tx.state.fragments[index]!);
+  const before = keysOf(tx.state.fragments[index]!.round?.picked ?? emptyMap);
   const receivers = receiversOf(
-    step,
+    tx,
     index,
     asked.filter((name) => contributors.has(name)),
   );
   for (const name of receivers) {
-    const island = step.islandOf(name);
+    const island = tx.islandOf(name);
     const versions = { sent: island.sent.with(index, version), shown: island.shown.with(index, version) };
     if (island.status !== 'training') {
       // An away island has either uploaded or missed this merge.
-      step.island(name, { ...versions, due: island.due.with(index, null) });
+      tx.island(name, { ...versions, due: island.due.with(index, null) });
       continue;
     }
-    step.island(name, {
+    tx.island(name, {
       ...versions,
       expected: island.expected.with(index, !has(late, name)),
       due: island.due.with(index, null),
-      paces: island.paces.with(index, { ...island.paces[index]!, receivedMs: step.nowMs }),
+      paces: island.paces.with(index, { ...island.paces[index]!, receivedMs: tx.nowMs }),
     });
   }
   // Includes disconnected islands, so that a round they bring back is not merged twice.
   for (const { island, round, steps } of contributions) {
-    const { merged, fellBehind } = step.islandOf(island);
-    step.island(island, { merged: merged.with(index, round), ...(fellBehind && steps > 0 ? { fellBehind: 0 } : {}) });
+    const { merged, fellBehind } = tx.islandOf(island);
+    tx.island(island, { merged: merged.with(index, round), ...(fellBehind && steps > 0 ? { fellBehind: 0 } : {}) });
   }
   const tokens = contributions.reduce((sum, contribution) => sum + contribution.tokens, 0);
-  step.update({
-    merges: step.state.merges + 1,
-    mergedTokens: step.state.mergedTokens + (isMomentum(outer, index) ? 0 : tokens / outer.fragments),
-    mergedAtMs: step.trainedMs,
+  tx.update({
+    merges: tx.state.merges + 1,
+    mergedTokens: tx.state.mergedTokens + (isMomentum(outer, index) ? 0 : tokens / outer.fragments),
+    mergedAtMs: tx.trainedMs,
   });
-  step.effect({
+  tx.effect({
     kind: 'merge',
     fragment: index,
     version,
@@ -98,27 +98,27 @@ export function applyMerge(step: Transition, decision: MergeDecision, asked: rea
     receivers,
     ...(late.size === 0 ? {} : { waiting: keysOf(late) }),
   });
-  if (outer.sampling !== undefined) startNextRound(step, index, before, receivers);
+  if (outer.sampling !== undefined) startNextRound(tx, index, before, receivers);
   const missing = asked.filter((name) => !contributors.has(name));
-  const epsilon = spentEpsilon(outer, step.state);
+  const epsilon = spentEpsilon(outer, tx.state);
   const spent = epsilon === undefined ? {} : { epsilon };
-  step.record({ kind: 'merge', fragment: index, version, runStep, contributions, missing, ...spent });
+  tx.record({ kind: 'merge', fragment: index, version, runStep, contributions, missing, ...spent });
 }
 
 /** The islands that receive the merge result and continue training from it. */
-function receiversOf(step: Transition, index: number, merged: readonly string[]): readonly string[] {
-  const { pull: pullMode, sampling } = step.settings.outer;
-  if (sampling !== undefined) return pickRound(step, index);
-  const all = pullMode === 'due' ? merged : allIslands(step.state.islands).map(({ name }) => name);
+function receiversOf(tx: Transition, index: number, merged: readonly string[]): readonly string[] {
+  const { pull: pullMode, sampling } = tx.settings.outer;
+  if (sampling !== undefined) return pickRound(tx, index);
+  const all = pullMode === 'due' ? merged : allIslands(tx.state.islands).map(({ name }) => name);
   return all.filter((name) => {
-    const island = step.islandOf(name);
-    return isConnected(island) && step.features.every((feature) => feature.receivesResult?.(step, island) ?? true);
+    const island = tx.islandOf(name);
+    return isConnected(island) && tx.features.every((feature) => feature.receivesResult?.(tx, island) ?? true);
   });
 }
 
 /** With client sampling: starts the next round's islands and pauses the others. */
-function startNextRound(step: Transition, index: number, before: readonly string[], next: readonly string[]): void {
+function startNextRound(tx: Transition, index: number, before: readonly string[], next: readonly string[]): void {
   for (const name of before)
-    if (!isPicked(step, index, name) && isConnected(step.islandOf(name))) waitForTurn(step, index, name);
-  for (const name of next) step.send(name, { kind: 'start' });
+    if (!isPicked(tx, index, name) && isConnected(tx.islandOf(name))) waitForTurn(tx, index, name);
+  for (const name of next) tx.send(name, { kind: 'start' });
 }

@@ -8,50 +8,47 @@ import { NEVER_MS, type Transition } from './transition.ts';
 
 /** Handles an island's report that it has finished its inner steps for a fragment. */
 export function islandDue(
-  step: Transition,
+  tx: Transition,
   { island, fragment, version, slackMs }: Event & { readonly kind: 'due' },
 ): void {
-  const { settings, state, nowMs } = step;
+  const { settings, state, nowMs } = tx;
   const known = state.fragments[fragment];
-  if (known === undefined || !isAdmitted(settings, known, version) || !isPicked(step, fragment, island)) return;
-  const { paces, due, status, sent } = step.islandOf(island);
+  if (known === undefined || !isAdmitted(settings, known, version) || !isPicked(tx, fragment, island)) return;
+  const { paces, due, status, sent } = tx.islandOf(island);
   if (has(lateOf(known), island)) return;
-  if (status === 'away') return partlyDue(step, island, fragment);
+  if (status === 'away') return partlyDue(tx, island, fragment);
   // The report crossed a broadcast in flight. Counting it would pull a round that has only just begun.
   if (version < sent[fragment]! && mayBeLate(settings.outer)) return;
   const key = `${island} ${fragment}`;
   // Ignores duplicates, which would fill the event log.
   if (due[fragment] !== null || entryOf(state.early, key)?.version === known.version) return;
-  const fromMs = dueFromMs(settings, known, paces[fragment]!, plannedOf(step, island, fragment), nowMs);
+  const fromMs = dueFromMs(settings, known, paces[fragment]!, plannedOf(tx, island, fragment), nowMs);
   if (fromMs > nowMs) {
     const early = { island, fragment, version: known.version, fromMs, holdsMs: nowMs + slackMs };
-    return step.update({
+    return tx.update({
       early: withEntry(state.early, key, early),
       earlyFromMs: Math.min(state.earlyFromMs, nextCheckMs(fromMs)),
     });
   }
-  recordPace(step, island, fragment);
-  countDue(step, island, fragment, nowMs + slackMs);
+  recordPace(tx, island, fragment);
+  countDue(tx, island, fragment, nowMs + slackMs);
 }
 
-function recordPace(step: Transition, island: string, fragment: number): void {
-  const { paces } = step.islandOf(island);
-  const pace = measured(paces[fragment]!, plannedOf(step, island, fragment), step.nowMs);
-  step.island(island, { paces: paces.with(fragment, pace) });
+function recordPace(tx: Transition, island: string, fragment: number): void {
+  const { paces } = tx.islandOf(island);
+  const pace = measured(paces[fragment]!, plannedOf(tx, island, fragment), tx.nowMs);
+  tx.island(island, { paces: paces.with(fragment, pace) });
 }
 
 /**
  * Marks an away island as due with whatever it has trained, if it had time for at least one step. It has already
  * stopped, so it does not shorten the grace window.
  */
-function partlyDue(step: Transition, island: string, index: number): void {
-  const { paces, due } = step.islandOf(island);
-  if (
-    due[index] !== null ||
-    dueFromMs(step.settings, step.state.fragments[index]!, paces[index]!, 1, step.nowMs) > step.nowMs
-  )
+function partlyDue(tx: Transition, island: string, index: number): void {
+  const { paces, due } = tx.islandOf(island);
+  if (due[index] !== null || dueFromMs(tx.settings, tx.state.fragments[index]!, paces[index]!, 1, tx.nowMs) > tx.nowMs)
     return;
-  countDue(step, island, index, NEVER_MS);
+  countDue(tx, island, index, NEVER_MS);
 }
 
 /** Steps from applying a merge until the fragment is due. With exact overlap, the overlap steps are already done. */
@@ -65,31 +62,30 @@ function plannedOf({ settings, state }: Transition, island: string, fragment: nu
 const nextCheckMs = (fromMs: number): number => Math.min(NEVER_MS, Math.ceil(fromMs / EARLY_CHECK_MS) * EARLY_CHECK_MS);
 const EARLY_CHECK_MS = 250;
 
-function countDue(step: Transition, island: string, fragment: number, holdsMs: number): void {
-  if (step.features.some((feature) => feature.takeDue?.(step, fragment, island))) return;
-  const { stage } = step.state.fragments[fragment]!;
-  step.island(island, { due: step.islandOf(island).due.with(fragment, holdsMs), overdue: false });
-  if (stage.kind === 'grace')
-    step.fragment(fragment, { stage: { ...stage, holdsMs: Math.min(stage.holdsMs, holdsMs) } });
+function countDue(tx: Transition, island: string, fragment: number, holdsMs: number): void {
+  if (tx.features.some((feature) => feature.takeDue?.(tx, fragment, island))) return;
+  const { stage } = tx.state.fragments[fragment]!;
+  tx.island(island, { due: tx.islandOf(island).due.with(fragment, holdsMs), overdue: false });
+  if (stage.kind === 'grace') tx.fragment(fragment, { stage: { ...stage, holdsMs: Math.min(stage.holdsMs, holdsMs) } });
 }
 
 /** Counts the early reports whose time has come. Drops those that precede a merge, or whose island has left. */
-export function countEarly(step: Transition): void {
-  const { early, earlyFromMs, fragments } = step.state;
-  if (early.size === 0 || step.nowMs < earlyFromMs) return;
+export function countEarly(tx: Transition): void {
+  const { early, earlyFromMs, fragments } = tx.state;
+  if (early.size === 0 || tx.nowMs < earlyFromMs) return;
   const current = valuesOf(early).filter(
     ({ island, fragment, version }) =>
-      fragments[fragment]!.version === version && step.islandOf(island).status === 'training',
+      fragments[fragment]!.version === version && tx.islandOf(island).status === 'training',
   );
-  const waiting = current.filter(({ fromMs }) => fromMs > step.nowMs);
-  step.update({
+  const waiting = current.filter(({ fromMs }) => fromMs > tx.nowMs);
+  tx.update({
     early: mapFrom(waiting.map((one) => [`${one.island} ${one.fragment}`, one])),
     earlyFromMs: nextCheckMs(waiting.reduce((first, { fromMs }) => Math.min(first, fromMs), NEVER_MS)),
   });
   for (const { island, fragment, fromMs, holdsMs } of current) {
-    if (fromMs > step.nowMs) continue;
+    if (fromMs > tx.nowMs) continue;
     // If all islands have become faster, the median speed catches up a little each round.
-    recordPace(step, island, fragment);
-    countDue(step, island, fragment, holdsMs);
+    recordPace(tx, island, fragment);
+    countDue(tx, island, fragment, holdsMs);
   }
 }

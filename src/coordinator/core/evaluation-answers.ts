@@ -10,7 +10,7 @@ import type { EvaluationPart, LimitedLoss, PartAnswer } from './evaluation-state
  */
 
 /** Nats per token or example; no useful model has a higher loss. */
-const MOST_LOSS = 1_000;
+const MAX_LOSS = 1_000;
 /** Relative tolerance between two evaluations of one part, for different hardware and precision. */
 const TOLERANCE = 0.02;
 /** Factors from the median: beyond the first a part is evaluated again, and at the second it is clamped. */
@@ -24,7 +24,7 @@ export const isPlausible = ({ lossSum, tokens, correct }: PartAnswer): boolean =
   Number.isSafeInteger(tokens) &&
   tokens >= 0 &&
   lossSum >= 0 &&
-  lossSum <= MOST_LOSS * tokens &&
+  lossSum <= MAX_LOSS * tokens &&
   (correct ?? 0) <= tokens;
 
 /** Initial evaluators per part: two if a stop rule depends on the result, or if there are too few parts to compare. */

@@ -15,20 +15,20 @@ import type { Transition } from './transition.ts';
  * No island can block the run: after a timeout another is asked, and if none answers, the evaluation is skipped. Late
  * results still count. `evaluation-answers.ts` cross-checks the results.
  */
-export function beginEvaluation(step: Transition, label: Evaluation['label']): void {
-  const { settings, state } = step;
+export function beginEvaluation(tx: Transition, label: Evaluation['label']): void {
+  const { settings, state } = tx;
   // Federated analytics has no model to evaluate.
   if (settings.evaluation.parts === 0) return;
   const id = state.evaluations + 1;
   const runStep = Math.min(...state.fragments.flatMap((f) => (f.isMomentum ? [] : f.runStep)));
-  const able = evaluators(step).length;
+  const able = evaluators(tx).length;
   const { own = false } = settings.evaluation;
   const count = own ? Math.max(1, able) : settings.evaluation.parts;
   const wanted = own
     ? 1
     : wantedAtFirst(count, able, settings.stop.loss !== undefined || settings.stop.patience !== undefined);
   const part: EvaluationPart = { wanted, asked: [], answers: [], passed: [] };
-  step.update({
+  tx.update({
     evaluations: id,
     evaluation: {
       id,
@@ -36,11 +36,11 @@ export function beginEvaluation(step: Transition, label: Evaluation['label']): v
       merges: state.merges,
       runStep,
       parts: Array.from({ length: count }, () => part),
-      untilMs: step.nowMs + Math.max(settings.gatherMs, MIN_LEASES * settings.leaseMs),
+      untilMs: tx.nowMs + Math.max(settings.gatherMs, MIN_LEASES * settings.leaseMs),
       nextLookMs: 0,
     },
   });
-  advanceEvaluation(step);
+  advanceEvaluation(tx);
 }
 
 /** Minimum deadline of a whole evaluation, in heartbeat timeouts. */
@@ -56,33 +56,33 @@ const NO_SCORED_TOKENS =
   'the validation data have no tokens to score: the prompts, or the text before the answers, fill the whole context';
 
 /** The islands that can evaluate. Those still downloading a merge are skipped if others can replace them. */
-function evaluators(step: Transition): readonly Island[] {
-  const able = training(step.state).filter(({ evaluates }) => evaluates);
+function evaluators(tx: Transition): readonly Island[] {
+  const able = training(tx.state).filter(({ evaluates }) => evaluates);
   const prompt = able.filter(({ downlink }) => downlink?.is !== 'receiving');
-  return panelOf(step, prompt.length === 0 || step.settings.evaluation.own === true ? able : prompt);
+  return panelOf(tx, prompt.length === 0 || tx.settings.evaluation.own === true ? able : prompt);
 }
 
 /** Advances the evaluation as far as possible. For most events this returns in O(1). */
-export function advanceEvaluation(step: Transition): void {
-  const before = step.state.evaluation;
-  if (before === null || step.nowMs < before.nextLookMs) return;
-  if (step.nowMs >= before.untilMs) return giveUp(step, before, 'no island answered in time');
-  expireRequests(step);
+export function advanceEvaluation(tx: Transition): void {
+  const before = tx.state.evaluation;
+  if (before === null || tx.nowMs < before.nextLookMs) return;
+  if (tx.nowMs >= before.untilMs) return giveUp(tx, before, 'no island answered in time');
+  expireRequests(tx);
   // Avoids listing the evaluators, which is O(islands), while every part is assigned.
-  if (isUnderWay(step.state.evaluation!)) return scheduleCheck(step);
-  const able = evaluators(step);
-  if (before.isPast === true) return concludePast(step, able.length);
-  if (able.length === 0 && countTraining(step.state) > 0) return giveUp(step, before, NO_EVALUATOR);
-  ask(step, able);
-  const { parts } = step.state.evaluation!;
-  if (parts.some(isOpen)) return scheduleCheck(step);
-  const doubted = withRechecks(step, parts, able.length);
-  if (doubted.every((part, i) => part.wanted === parts[i]!.wanted)) return conclude(step);
-  setParts(step, doubted);
-  ask(step, able);
-  if (step.state.evaluation!.parts.some(isOpen)) return scheduleCheck(step);
+  if (isUnderWay(tx.state.evaluation!)) return scheduleCheck(tx);
+  const able = evaluators(tx);
+  if (before.isPast === true) return concludePast(tx, able.length);
+  if (able.length === 0 && countTraining(tx.state) > 0) return giveUp(tx, before, NO_EVALUATOR);
+  ask(tx, able);
+  const { parts } = tx.state.evaluation!;
+  if (parts.some(isOpen)) return scheduleCheck(tx);
+  const doubted = withRechecks(tx, parts, able.length);
+  if (doubted.every((part, i) => part.wanted === parts[i]!.wanted)) return conclude(tx);
+  setParts(tx, doubted);
+  ask(tx, able);
+  if (tx.state.evaluation!.parts.some(isOpen)) return scheduleCheck(tx);
   // No other island is available for a second opinion.
-  conclude(step);
+  conclude(tx);
 }
 
 /**
@@ -90,29 +90,25 @@ export function advanceEvaluation(step: Transition): void {
  * order, but no new request can. They must be allowed to finish: with streamed fragments, no gap between merges may be
  * long enough.
  */
-export function passEvaluation(step: Transition): void {
-  const { evaluation } = step.state;
-  if (evaluation !== null) step.update({ evaluation: isUnderWay(evaluation) ? { ...evaluation, isPast: true } : null });
+export function passEvaluation(tx: Transition): void {
+  const { evaluation } = tx.state;
+  if (evaluation !== null) tx.update({ evaluation: isUnderWay(evaluation) ? { ...evaluation, isPast: true } : null });
 }
 
 /** Finishes an evaluation that a merge has overtaken, or drops it if results are missing. */
-function concludePast(step: Transition, islands: number): void {
-  const { parts } = step.state.evaluation!;
+function concludePast(tx: Transition, islands: number): void {
+  const { parts } = tx.state.evaluation!;
   const isWhole =
-    !parts.some(isOpen) && withRechecks(step, parts, islands).every((part, i) => part.wanted === parts[i]!.wanted);
+    !parts.some(isOpen) && withRechecks(tx, parts, islands).every((part, i) => part.wanted === parts[i]!.wanted);
   // No island can evaluate another's private data, so a partial result is accepted.
-  const isGood = isWhole || (step.settings.evaluation.own === true && parts.some(({ answers }) => answers.length > 0));
-  if (isGood) conclude(step);
-  else step.update({ evaluation: null });
+  const isGood = isWhole || (tx.settings.evaluation.own === true && parts.some(({ answers }) => answers.length > 0));
+  if (isGood) conclude(tx);
+  else tx.update({ evaluation: null });
 }
 
 /** Requests second opinions, except on private data. */
-const withRechecks = (
-  step: Transition,
-  parts: readonly EvaluationPart[],
-  islands: number,
-): readonly EvaluationPart[] =>
-  step.settings.evaluation.own === true ? parts : doubting(parts, islands, tokensKnown(step));
+const withRechecks = (tx: Transition, parts: readonly EvaluationPart[], islands: number): readonly EvaluationPart[] =>
+  tx.settings.evaluation.own === true ? parts : doubting(parts, islands, tokensKnown(tx));
 
 const isOpen = ({ wanted, answers }: EvaluationPart): boolean => answers.length < wanted;
 /** Whether a part needs another evaluator. */
@@ -122,31 +118,31 @@ const isLacking = ({ wanted, answers, asked }: EvaluationPart): boolean => answe
 const isUnderWay = ({ parts }: Evaluation): boolean => parts.some(isOpen) && !parts.some(isLacking);
 
 /** Makes the next transition re-examine the evaluation. */
-export function wakeEvaluation(step: Transition): void {
-  const { evaluation } = step.state;
-  if (evaluation !== null && evaluation.nextLookMs > 0) step.update({ evaluation: { ...evaluation, nextLookMs: 0 } });
+export function wakeEvaluation(tx: Transition): void {
+  const { evaluation } = tx.state;
+  if (evaluation !== null && evaluation.nextLookMs > 0) tx.update({ evaluation: { ...evaluation, nextLookMs: 0 } });
 }
 
-function scheduleCheck(step: Transition): void {
-  const evaluation = step.state.evaluation!;
+function scheduleCheck(tx: Transition): void {
+  const evaluation = tx.state.evaluation!;
   const deadlines = evaluation.parts.flatMap(({ asked }) => asked.map(({ untilMs }) => untilMs));
-  step.update({ evaluation: { ...evaluation, nextLookMs: Math.min(evaluation.untilMs, ...deadlines) } });
+  tx.update({ evaluation: { ...evaluation, nextLookMs: Math.min(evaluation.untilMs, ...deadlines) } });
 }
 
-const setParts = (step: Transition, parts: readonly EvaluationPart[]): void =>
-  step.update({ evaluation: { ...step.state.evaluation!, parts } });
+const setParts = (tx: Transition, parts: readonly EvaluationPart[]): void =>
+  tx.update({ evaluation: { ...tx.state.evaluation!, parts } });
 
 /** Drops requests that have timed out. */
-function expireRequests(step: Transition): void {
+function expireRequests(tx: Transition): void {
   const late = new Set<string>();
-  const parts = step.state.evaluation!.parts.map((part) => {
-    const over = part.asked.filter(({ untilMs }) => untilMs <= step.nowMs).map(({ island }) => island);
+  const parts = tx.state.evaluation!.parts.map((part) => {
+    const over = part.asked.filter(({ untilMs }) => untilMs <= tx.nowMs).map(({ island }) => island);
     for (const island of over) late.add(island);
     return over.length === 0 ? part : withoutRequests(part, over);
   });
   if (late.size === 0) return;
-  setParts(step, parts);
-  for (const island of late) recordLapse(step, island, 'it did not answer in time');
+  setParts(tx, parts);
+  for (const island of late) recordLapse(tx, island, 'it did not answer in time');
 }
 
 const withoutRequests = (part: EvaluationPart, islands: readonly string[]): EvaluationPart => ({
@@ -155,23 +151,23 @@ const withoutRequests = (part: EvaluationPart, islands: readonly string[]): Eval
   passed: [...part.passed, ...islands],
 });
 
-function recordLapse(step: Transition, island: string, reason: string): void {
-  step.island(island, { lapses: step.islandOf(island).lapses + 1 });
-  step.record({ kind: 'doubted', island, reason });
+function recordLapse(tx: Transition, island: string, reason: string): void {
+  tx.island(island, { lapses: tx.islandOf(island).lapses + 1 });
+  tx.record({ kind: 'doubted', island, reason });
 }
 
 /**
  * Assigns open parts, preferring islands with the fewest failures and then the fewest parts. A part stays open if no
  * island is left.
  */
-function ask(step: Transition, able: readonly Island[]): void {
-  const evaluation = step.state.evaluation!;
+function ask(tx: Transition, able: readonly Island[]): void {
+  const evaluation = tx.state.evaluation!;
   if (!evaluation.parts.some(isLacking)) return;
   const load = new Map<string, number>(able.map(({ name }) => [name, 0]));
   for (const { island } of evaluation.parts.flatMap(({ asked }) => asked))
     load.set(island, (load.get(island) ?? 0) + 1);
   const assigned = new Map<string, number[]>();
-  const { own = false } = step.settings.evaluation;
+  const { own = false } = tx.settings.evaluation;
   const taken = new Set(own ? evaluation.parts.flatMap(islandsOf) : []);
   // With private data each island gets one part, so one sort replaces a search per part.
   const free = own ? able.filter(({ name }) => !taken.has(name)).toSorted((a, b) => a.lapses - b.lapses) : [];
@@ -182,21 +178,21 @@ function ask(step: Transition, able: readonly Island[]): void {
       const known = new Set(islandsOf({ ...part, asked }));
       const first = part.answers.length + asked.length === 0;
       // The choice of a second evaluator must not be predictable.
-      const turn = first ? 0 : Math.floor(step.nowMs * 997 + index * 61);
+      const turn = first ? 0 : Math.floor(tx.nowMs * 997 + index * 61);
       const island = own ? free[asking++]?.name : pickEvaluator(able, known, load, turn);
       if (island === undefined) break;
       load.set(island, load.get(island)! + 1);
       const mine = [...(assigned.get(island) ?? []), index];
       assigned.set(island, mine);
-      asked.push(requestOf(step, island, mine.length));
+      asked.push(requestOf(tx, island, mine.length));
     }
     const isExhausted = asked.length === 0 && (own || part.answers.length > 0) && part.answers.length < part.wanted;
     return { ...part, asked, wanted: isExhausted ? part.answers.length : part.wanted };
   });
-  setParts(step, parts);
+  setParts(tx, parts);
   for (const [island, mine] of assigned) {
-    sendLatest(step, island);
-    step.send(island, { kind: 'evaluate', evaluation: evaluation.id, parts: mine, of: parts.length });
+    sendLatest(tx, island);
+    tx.send(island, { kind: 'evaluate', evaluation: evaluation.id, parts: mine, of: parts.length });
   }
 }
 
@@ -207,13 +203,13 @@ const islandsOf = ({ asked, answers, passed }: EvaluationPart): readonly string[
 ];
 
 /** Sends an evaluator the fragments that it lacks. With asynchronous merges, most islands are behind. */
-function sendLatest(step: Transition, island: string): void {
-  const versions = step.state.fragments.map(({ version }) => version);
-  const { shown } = step.islandOf(island);
+function sendLatest(tx: Transition, island: string): void {
+  const versions = tx.state.fragments.map(({ version }) => version);
+  const { shown } = tx.islandOf(island);
   const fragments = versions.flatMap((version, index) => (shown[index] === version ? [] : [index]));
   if (fragments.length === 0) return;
-  step.island(island, { shown: versions });
-  step.effect({ kind: 'show', island, fragments, state: step.state });
+  tx.island(island, { shown: versions });
+  tx.effect({ kind: 'show', island, fragments, state: tx.state });
 }
 
 function pickEvaluator(
@@ -242,23 +238,23 @@ function requestOf({ nowMs, settings, state }: Transition, island: string, nth: 
 }
 
 /** Cancels the requests of an island that left, so that others are asked. It may be asked again if it returns. */
-export function releaseEvaluation(step: Transition, island: string): void {
-  const { evaluation } = step.state;
+export function releaseEvaluation(tx: Transition, island: string): void {
+  const { evaluation } = tx.state;
   if (evaluation === null) return;
   const concerns = ({ asked }: EvaluationPart): boolean => asked.some((request) => request.island === island);
   if (!evaluation.parts.some(concerns)) return;
   setParts(
-    step,
+    tx,
     evaluation.parts.map((part) =>
       concerns(part) ? { ...part, asked: part.asked.filter((request) => request.island !== island) } : part,
     ),
   );
-  wakeEvaluation(step);
+  wakeEvaluation(tx);
 }
 
 /** Accepts one result per part from each island that was asked for it. */
-export function answerEvaluation(step: Transition, event: Event & { readonly kind: 'evaluated' }): void {
-  const { evaluation } = step.state;
+export function answerEvaluation(tx: Transition, event: Event & { readonly kind: 'evaluated' }): void {
+  const { evaluation } = tx.state;
   const part = evaluation?.parts[event.part];
   if (evaluation === null || part === undefined || evaluation.id !== event.evaluation) return;
   const { island, lossSum, tokens, correct = null } = event;
@@ -268,37 +264,37 @@ export function answerEvaluation(step: Transition, event: Event & { readonly kin
   const asked = part.asked.filter((other) => other !== request);
   const answer = { island, lossSum, tokens, correct };
   if (isPlausible(answer)) {
-    if (request !== undefined) recordDuration(step, request);
+    if (request !== undefined) recordDuration(tx, request);
     const changed = { ...part, asked, answers: [...part.answers, answer] };
-    setParts(step, evaluation.parts.with(event.part, changed));
+    setParts(tx, evaluation.parts.with(event.part, changed));
   } else {
-    setParts(step, evaluation.parts.with(event.part, { ...part, asked, passed: [...part.passed, island] }));
-    recordLapse(step, island, `a loss of ${lossSum} over ${tokens} tokens is impossible`);
+    setParts(tx, evaluation.parts.with(event.part, { ...part, asked, passed: [...part.passed, island] }));
+    recordLapse(tx, island, `a loss of ${lossSum} over ${tokens} tokens is impossible`);
   }
-  wakeEvaluation(step);
+  wakeEvaluation(tx);
 }
 
 /** Updates the usual evaluation time. The estimate rises at once and decays slowly. */
-function recordDuration(step: Transition, { sinceMs, nth }: EvaluationRequest): void {
-  const tookMs = (step.nowMs - sinceMs) / nth;
-  const before = step.state.evaluateMs ?? 0;
-  step.update({ evaluateMs: Math.max(tookMs, 0.75 * before + 0.25 * tookMs) });
+function recordDuration(tx: Transition, { sinceMs, nth }: EvaluationRequest): void {
+  const tookMs = (tx.nowMs - sinceMs) / nth;
+  const before = tx.state.evaluateMs ?? 0;
+  tx.update({ evaluateMs: Math.max(tookMs, 0.75 * before + 0.25 * tookMs) });
 }
 
 /** The token count of each part in the previous evaluation. */
 const tokensKnown = ({ state, settings }: Transition): readonly number[] =>
   state.partTokens.length === settings.evaluation.parts ? state.partTokens : [];
 
-function conclude(step: Transition): void {
-  const { parts: all, label, runStep, merges } = step.state.evaluation!;
+function conclude(tx: Transition): void {
+  const { parts: all, label, runStep, merges } = tx.state.evaluation!;
   // A private part has no result if its island has left.
   const parts = all.filter(({ answers }) => answers.length > 0);
-  const result = overall(parts, step.settings.evaluation.own);
-  if (result === undefined) return giveUp(step, step.state.evaluation!, NO_SCORED_TOKENS);
+  const result = overall(parts, tx.settings.evaluation.own);
+  if (result === undefined) return giveUp(tx, tx.state.evaluation!, NO_SCORED_TOKENS);
   const { loss, tokens, accuracy, robustLoss, limited } = result;
   const apart = new Set(parts.flatMap(outliers).map(({ island }) => island));
-  for (const island of apart) recordLapse(step, island, 'its result differs from that of other islands');
-  step.update({
+  for (const island of apart) recordLapse(tx, island, 'its result differs from that of other islands');
+  tx.update({
     evaluation: null,
     partTokens: parts.map((part) => acceptedAnswer(part).tokens),
     lastLoss: loss,
@@ -307,11 +303,11 @@ function conclude(step: Transition): void {
     lastAccuracy: accuracy,
     lastLossMerges: merges,
     // The extra validation of an interrupted run does not count for early stopping: a resumed run ends at the same merge.
-    ...(step.state.checkpoint?.thenStop === true ? {} : { lowest: lowestAfter(step.state.lowest, robustLoss) }),
+    ...(tx.state.checkpoint?.thenStop === true ? {} : { lowest: lowestAfter(tx.state.lowest, robustLoss) }),
     ...(label === 'before' ? { firstLoss: loss, firstAccuracy: accuracy } : {}),
   });
-  const sites = noteSites(step, parts, label);
-  step.record({
+  const sites = noteSites(tx, parts, label);
+  tx.record({
     kind: 'evaluation',
     label,
     runStep,
@@ -328,9 +324,9 @@ const lowestAfter = (lowest: RunState['lowest'], loss: number): NonNullable<RunS
     ? { loss, validations: 0 }
     : { ...lowest, validations: lowest.validations + 1 };
 
-function giveUp(step: Transition, { label, runStep }: Evaluation, reason: string): void {
-  step.update({ evaluation: null });
-  step.record({ kind: 'evaluation-given-up', label, runStep, reason });
+function giveUp(tx: Transition, { label, runStep }: Evaluation, reason: string): void {
+  tx.update({ evaluation: null });
+  tx.record({ kind: 'evaluation-given-up', label, runStep, reason });
 }
 
 /**
@@ -340,11 +336,11 @@ function giveUp(step: Transition, { label, runStep }: Evaluation, reason: string
  * @returns the results for the evaluation record; empty if the data is shared or differentially private
  */
 export function noteSites(
-  step: Transition,
+  tx: Transition,
   parts: readonly EvaluationPart[],
   label: Evaluation['label'],
 ): readonly MeasuredSite[] {
-  const { evaluation, outer } = step.settings;
+  const { evaluation, outer } = tx.settings;
   if (evaluation.own !== true || outer.differentialPrivacy !== undefined) return [];
   const sites = parts
     .flatMap(({ answers }) => answers)
@@ -356,6 +352,6 @@ export function noteSites(
       accuracy: correct === null ? null : correct / tokens,
     }));
   for (const site of sites)
-    step.island(site.island, { measured: withMeasured(step.islandOf(site.island).measured, site, label) });
+    tx.island(site.island, { measured: withMeasured(tx.islandOf(site.island).measured, site, label) });
   return sites;
 }

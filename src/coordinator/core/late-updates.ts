@@ -61,49 +61,49 @@ export const isTooOld = ({ version }: LateUpdate, fragment: Pick<FragmentState, 
   fragment.version - version >= MOST_MERGES;
 
 /** Requests updates that the current merge will not wait for. @param thin overrides the upload plan for this request */
-export function askLate(step: Transition, index: number, names: readonly string[], thin?: ThinLink): void {
-  const fragment = step.state.fragments[index]!;
-  const asked = { sinceMs: step.nowMs, version: fragment.version };
-  step.fragment(index, { late: names.reduce((late, name) => withEntry(late, name, asked), lateOf(fragment)) });
+export function askLate(tx: Transition, index: number, names: readonly string[], thin?: ThinLink): void {
+  const fragment = tx.state.fragments[index]!;
+  const asked = { sinceMs: tx.nowMs, version: fragment.version };
+  tx.fragment(index, { late: names.reduce((late, name) => withEntry(late, name, asked), lateOf(fragment)) });
   for (const name of names) {
-    const island = step.islandOf(name);
-    step.island(name, { expected: island.expected.with(index, false), due: island.due.with(index, null) });
-    step.send(name, pullFor(step.state.fragments[index]!, index, { ...island, thin: thin ?? island.thin })!);
+    const island = tx.islandOf(name);
+    tx.island(name, { expected: island.expected.with(index, false), due: island.due.with(index, null) });
+    tx.send(name, pullFor(tx.state.fragments[index]!, index, { ...island, thin: thin ?? island.thin })!);
   }
 }
 
 export function lateArrives(
-  step: Transition,
+  tx: Transition,
   { island, fragment: index, version }: Event & { readonly kind: 'contributed' },
   arrived: Arrived,
 ): void {
-  const late = lateOf(step.state.fragments[index]!);
+  const late = lateOf(tx.state.fragments[index]!);
   const asked = entryOf(late, island)!;
   const entry = { ...asked, arrived: { ...arrived, base: version } };
-  step.fragment(index, {
+  tx.fragment(index, {
     late: asked.isWhole === true ? withoutEntry(late, island) : withEntry(late, island, entry),
   });
 }
 
 /** After a merge, drops the late updates that it included and those that are too stale. */
-export function settleLate(step: Transition, index: number, merged: ReadonlySet<string>): void {
-  const fragment = step.state.fragments[index]!;
+export function settleLate(tx: Transition, index: number, merged: ReadonlySet<string>): void {
+  const fragment = tx.state.fragments[index]!;
   const isOver = (name: string, one: LateUpdate): boolean =>
     merged.has(name) || (one.arrived !== undefined && isTooOld(one, fragment));
   const before = entriesOf(lateOf(fragment));
-  if (before.length > 0) step.fragment(index, { late: mapFrom(before.filter(([name, one]) => !isOver(name, one))) });
+  if (before.length > 0) tx.fragment(index, { late: mapFrom(before.filter(([name, one]) => !isOver(name, one))) });
 }
 
 /**
  * Drops failed late updates and marks their islands as due: an island reports that only once, possibly while it was
  * late.
  */
-export function reopenLate(step: Transition, index: number, names: readonly string[]): void {
+export function reopenLate(tx: Transition, index: number, names: readonly string[]): void {
   for (const name of names) {
-    const late = lateOf(step.state.fragments[index]!);
+    const late = lateOf(tx.state.fragments[index]!);
     if (entryOf(late, name) === undefined) continue;
-    step.fragment(index, { late: withoutEntry(late, name) });
-    step.island(name, { due: step.islandOf(name).due.with(index, step.nowMs) });
+    tx.fragment(index, { late: withoutEntry(late, name) });
+    tx.island(name, { due: tx.islandOf(name).due.with(index, tx.nowMs) });
   }
 }
 
@@ -111,10 +111,10 @@ export function reopenLate(step: Transition, index: number, names: readonly stri
  * Drops a disconnected island's late updates that were in flight or held by its relay, as one missing part would fail
  * the relay's sum.
  */
-export function forgetLate(step: Transition, name: string): void {
-  for (const [index, fragment] of step.state.fragments.entries()) {
+export function forgetLate(tx: Transition, name: string): void {
+  for (const [index, fragment] of tx.state.fragments.entries()) {
     const entry = entryOf(lateOf(fragment), name);
     if (entry !== undefined && (entry.arrived === undefined || entry.arrived.relay !== undefined))
-      step.fragment(index, { late: withoutEntry(lateOf(fragment), name) });
+      tx.fragment(index, { late: withoutEntry(lateOf(fragment), name) });
   }
 }

@@ -1,7 +1,7 @@
 import { ListeningClock } from '../../protocol/listening-clock.ts';
 
 /** A longer gap between ticks is a coordinator stall, and the excess does not count against islands. */
-const MOST_TICK_MS = 1_000;
+const MAX_TICK_MS = 1_000;
 /** Browsers run the timers of a hidden tab only once a minute. */
 const TAB_LEASE_MS = 90_000;
 /** After this share of the timeout without a complete message, any received bytes count as a heartbeat. */
@@ -33,7 +33,7 @@ export class Leases {
   }
 
   seen(island: string, nowMs: number, leaseMs?: number): void {
-    this.#clock ??= new ListeningClock(MOST_TICK_MS, nowMs);
+    this.#clock ??= new ListeningClock(MAX_TICK_MS, nowMs);
     const seenMs = this.#clock.at(nowMs);
     const lease = this.#leases.get(island);
     if (lease !== undefined && leaseMs === undefined) lease.seenMs = seenMs;
@@ -50,7 +50,7 @@ export class Leases {
    * @param isHeard whether bytes have arrived from an island, e.g. part of a large frame on a slow link
    */
   expire(nowMs: number, isHeard: (island: string) => boolean = () => false): readonly Silent[] {
-    this.#clock ??= new ListeningClock(MOST_TICK_MS, nowMs);
+    this.#clock ??= new ListeningClock(MAX_TICK_MS, nowMs);
     this.#clock.tick(nowMs);
     const atMs = this.#clock.at(nowMs);
     const silent: Silent[] = [];

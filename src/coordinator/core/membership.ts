@@ -93,31 +93,31 @@ export function objectionTo(
 }
 
 /** Admits a new or returning island. It replaces any open connection under the same name. */
-export function admit(step: Transition, event: Event & { readonly kind: 'joined' }): void {
+export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }): void {
   const { island: name, key, invitation, holds, evaluates, masking } = event;
-  const objection = objectionTo(step.state, event, Math.max(MAX_ISLANDS, step.settings.expectedIslands));
+  const objection = objectionTo(tx.state, event, Math.max(MAX_ISLANDS, tx.settings.expectedIslands));
   if (objection !== null) {
-    step.send(name, { kind: 'refused', ...objection });
-    return step.effect({ kind: 'disconnect', island: name });
+    tx.send(name, { kind: 'refused', ...objection });
+    return tx.effect({ kind: 'disconnect', island: name });
   }
-  const known = islandOf(step.state.islands, name);
-  const { fragments } = step.state;
+  const known = islandOf(tx.state.islands, name);
+  const { fragments } = tx.state;
   const merged = known?.merged ?? fragments.map(() => 0);
-  const kept = fragments.map((_, index) => canResume(step, index, holds[index], merged[index]!));
+  const kept = fragments.map((_, index) => canResume(tx, index, holds[index], merged[index]!));
   const island: Island = {
     name,
     status: 'joining',
     key,
-    invitation: isKnown(step.state, name) ? known!.invitation : (invitation?.id ?? null),
+    invitation: isKnown(tx.state, name) ? known!.invitation : (invitation?.id ?? null),
     offences: known?.offences ?? 0,
     evaluates: evaluates ?? true,
     lapses: known?.lapses ?? 0,
-    shard: known?.shard ?? takeShard(step, name),
+    shard: known?.shard ?? takeShard(tx, name),
     merged,
     // For a fragment that restarts from the global model, timing starts again.
     paces: fragments.map((_, index) => {
       const pace = known?.paces[index] ?? UNKNOWN_PACE;
-      return kept[index] ? pace : startingAt(pace, step.nowMs);
+      return kept[index] ? pace : startingAt(pace, tx.nowMs);
     }),
     answerMs: known?.answerMs ?? null,
     missed: known?.missed ?? 0,
@@ -138,15 +138,15 @@ export function admit(step: Transition, event: Event & { readonly kind: 'joined'
     ...(known?.measured === undefined ? {} : { measured: known.measured }),
     ...(masking === undefined ? {} : { masking }),
   };
-  step.put(island);
+  tx.put(island);
   const reason = known === undefined ? 'new' : holds.length > 0 ? 'connected again' : 'back';
-  step.record({ kind: 'island', island: name, status: 'joining', reason });
-  step.effect({
+  tx.record({ kind: 'island', island: name, status: 'joining', reason });
+  tx.effect({
     kind: 'send-state',
     island: name,
     fresh: holds.length === 0,
     fragments: fragments.flatMap((_, index) => (kept[index] ? [] : [index])),
-    state: step.state,
+    state: tx.state,
   });
 }
 
@@ -167,61 +167,61 @@ function canResume({ settings, state }: Transition, index: number, held: Held | 
 }
 
 /** Counts a protocol violation. The third bans the island's key; with `bans`, the first does. */
-export function offend(step: Transition, name: string, reason: string, bans = false): void {
-  const { key, offences: before } = step.islandOf(name);
+export function offend(tx: Transition, name: string, reason: string, bans = false): void {
+  const { key, offences: before } = tx.islandOf(name);
   const offences = before + 1;
   const banned = bans || offences >= MAX_OFFENCES;
-  step.island(name, { offences });
-  step.record({ kind: 'offence', island: name, reason, offences, banned });
+  tx.island(name, { offences });
+  tx.record({ kind: 'offence', island: name, reason, offences, banned });
   if (!banned) return;
-  step.update({ banned: withEntry(step.state.banned, key, reason) });
-  leave(step, name, `banned after ${offences} offence${offences === 1 ? '' : 's'}`, 'offences');
-  step.effect({ kind: 'disconnect', island: name });
+  tx.update({ banned: withEntry(tx.state.banned, key, reason) });
+  leave(tx, name, `banned after ${offences} offence${offences === 1 ? '' : 's'}`, 'offences');
+  tx.effect({ kind: 'disconnect', island: name });
 }
 
 /** Maximum relays remembered per run. A forgotten relay needs a valid invitation again. */
-const MOST_RELAYS = 1_000;
+const MAX_RELAYS = 1_000;
 
-export function rememberRelay(step: Transition, relay: KnownRelay): void {
-  const others = (step.state.relays ?? []).filter(({ name }) => name !== relay.name);
-  step.update({ relays: [...others, relay].slice(-MOST_RELAYS) });
+export function rememberRelay(tx: Transition, relay: KnownRelay): void {
+  const others = (tx.state.relays ?? []).filter(({ name }) => name !== relay.name);
+  tx.update({ relays: [...others, relay].slice(-MAX_RELAYS) });
 }
 
 /** Revokes an invitation. Islands that joined with it stay, unless `islands` is set. */
-export function revoke(step: Transition, invitation: string, islands: boolean): void {
-  step.update({ revoked: { ...step.state.revoked, [invitation]: true } });
+export function revoke(tx: Transition, invitation: string, islands: boolean): void {
+  tx.update({ revoked: { ...tx.state.revoked, [invitation]: true } });
   if (!islands) return;
-  const { relays } = step.state;
-  if (relays !== undefined) step.update({ relays: relays.filter((relay) => relay.invitation !== invitation) });
+  const { relays } = tx.state;
+  if (relays !== undefined) tx.update({ relays: relays.filter((relay) => relay.invitation !== invitation) });
   // The same machine may also have joined under another name and invitation; that membership is unaffected.
-  for (const { name, status } of allIslands(step.state.islands).filter((island) => island.invitation === invitation)) {
-    step.island(name, { sentAway: true, left: 'invitation-revoked' });
+  for (const { name, status } of allIslands(tx.state.islands).filter((island) => island.invitation === invitation)) {
+    tx.island(name, { sentAway: true, left: 'invitation-revoked' });
     if (status === 'gone') continue;
-    leave(step, name, 'the host revoked its invitation', 'invitation-revoked');
-    step.effect({ kind: 'disconnect', island: name });
+    leave(tx, name, 'the host revoked its invitation', 'invitation-revoked');
+    tx.effect({ kind: 'disconnect', island: name });
   }
 }
 
 /** Drops all island keys and invitations, for a run that moves to another host. */
-export function forgetKeys(step: Transition): void {
+export function forgetKeys(tx: Transition): void {
   const anonymous = { key: '', sentAway: false, invitation: null } as const;
-  const islands = mapIslands(step.state.islands, (island) => ({ ...island, ...anonymous }));
-  step.update({ islands: { ...islands, byInvitation: emptyMap }, revoked: {}, relays: [] });
+  const islands = mapIslands(tx.state.islands, (island) => ({ ...island, ...anonymous }));
+  tx.update({ islands: { ...islands, byInvitation: emptyMap }, revoked: {}, relays: [] });
 }
 
-export function leave(step: Transition, name: string, reason: string, because: Reason): void {
-  forgetLate(step, name);
-  if (fallsAsleep(step, step.islandOf(name), because)) return;
-  step.island(name, { status: 'gone', left: because });
-  releaseEvaluation(step, name);
-  step.record({ kind: 'island', island: name, status: 'gone', reason });
+export function leave(tx: Transition, name: string, reason: string, because: Reason): void {
+  forgetLate(tx, name);
+  if (fallsAsleep(tx, tx.islandOf(name), because)) return;
+  tx.island(name, { status: 'gone', left: because });
+  releaseEvaluation(tx, name);
+  tx.record({ kind: 'island', island: name, status: 'gone', reason });
 }
 
-function takeShard(step: Transition, name: string): number {
-  const { islands } = step.state;
-  const shards = step.settings.expectedIslands;
+function takeShard(tx: Transition, name: string): number {
+  const { islands } = tx.state;
+  const shards = tx.settings.expectedIslands;
   const { shard, nextShard } = freeShard(islands, shards, name);
-  step.update({ islands: { ...islands, nextShard } });
+  tx.update({ islands: { ...islands, nextShard } });
   const isUnused = nextShard.fewest === 0;
   const mayHaveLost = islands.all.size > islands.training.size + islands.away.size;
   if (isUnused || !mayHaveLost || islands.all.size > MAX_SCANNED_ISLANDS) return shard;

@@ -26,131 +26,131 @@ import { weighed } from './weights.ts';
  *
  * @returns whether a merge was decided
  */
-export function advanceFragments(step: Transition): boolean {
-  const { merges, fragments } = step.state;
-  countEarly(step);
+export function advanceFragments(tx: Transition): boolean {
+  const { merges, fragments } = tx.state;
+  countEarly(tx);
   for (const index of fragments.keys()) {
-    advanceFragment(step, index);
-    if (step.state.merges > merges) return true;
+    advanceFragment(tx, index);
+    if (tx.state.merges > merges) return true;
   }
   return false;
 }
 
 /** open → grace (a quorum is due) → pulling (all are due, or the window closed) → merged, and open again. */
-function advanceFragment(step: Transition, index: number): void {
-  const { stage, runStep } = step.state.fragments[index]!;
-  if (runStep >= step.settings.steps || step.state.checkpoint?.thenStop === true) return;
+function advanceFragment(tx: Transition, index: number): void {
+  const { stage, runStep } = tx.state.fragments[index]!;
+  if (runStep >= tx.settings.steps || tx.state.checkpoint?.thenStop === true) return;
   // A stop waits until no merge is in progress. With several fragments, that requires not starting new ones.
-  if (step.state.stopRequested && !('arrived' in stage) && isMerging(step)) {
-    if (stage.untilMs !== undefined) step.fragment(index, { stage: { kind: 'open' } });
+  if (tx.state.stopRequested && !('arrived' in stage) && isMerging(tx)) {
+    if (stage.untilMs !== undefined) tx.fragment(index, { stage: { kind: 'open' } });
     return;
   }
-  const { quorum, graceS, pull: pullMode } = step.settings.outer;
-  const { due: dueNow, lacking } = step.state.islands.tallies[index]!;
+  const { quorum, graceS, pull: pullMode } = tx.settings.outer;
+  const { due: dueNow, lacking } = tx.state.islands.tallies[index]!;
   const due = dueNow.size;
   const allDue = due > 0 && lacking === 0;
-  const enough = due > 0 && (quorum === 'all' || due >= quorumNow(step.state, quorum));
+  const enough = due > 0 && (quorum === 'all' || due >= quorumNow(tx.state, quorum));
   switch (stage.kind) {
     case 'open':
-      if (isBelowMinimum(step)) return;
+      if (isBelowMinimum(tx)) return;
       // All other islands have left, so only late updates remain to be merged.
-      if (due === 0 && lacking === 0 && hasArrivedLate(step.state.fragments[index]!))
-        return pull(step, index, training(step.state));
-      if (step.settings.outer.sampling !== undefined) return advanceRound(step, index, stage, allDue);
+      if (due === 0 && lacking === 0 && hasArrivedLate(tx.state.fragments[index]!))
+        return pull(tx, index, training(tx.state));
+      if (tx.settings.outer.sampling !== undefined) return advanceRound(tx, index, stage, allDue);
       if (pullMode === 'due') {
-        if (allDue || (enough && quorum !== 'all')) return pull(step, index, dueFor(step, index));
-        return waitForOthers(step, index, stage);
+        if (allDue || (enough && quorum !== 'all')) return pull(tx, index, dueFor(tx, index));
+        return waitForOthers(tx, index, stage);
       }
-      if (!enough) return waitForOthers(step, index, stage);
-      if (allDue) return pull(step, index, islandsWithWork(step, index));
-      return step.fragment(index, {
+      if (!enough) return waitForOthers(tx, index, stage);
+      if (allDue) return pull(tx, index, islandsWithWork(tx, index));
+      return tx.fragment(index, {
         stage: {
           kind: 'grace',
-          sinceMs: step.nowMs,
-          untilMs: step.nowMs + graceS * 1000,
-          holdsMs: dueFor(step, index).reduce((first, island) => Math.min(first, island.due[index]!), NEVER_MS),
+          sinceMs: tx.nowMs,
+          untilMs: tx.nowMs + graceS * 1000,
+          holdsMs: dueFor(tx, index).reduce((first, island) => Math.min(first, island.due[index]!), NEVER_MS),
         },
       });
     case 'grace':
-      if (allDue || step.nowMs >= closesMs(step.settings, stage)) pull(step, index, islandsWithWork(step, index));
+      if (allDue || tx.nowMs >= closesMs(tx.settings, stage)) pull(tx, index, islandsWithWork(tx, index));
       return;
     case 'pulling':
-      if ((stage.open <= 0 || step.nowMs >= stage.untilMs) && step.mayMerge) endPull(step, index, stage);
+      if ((stage.open <= 0 || tx.nowMs >= stage.untilMs) && tx.mayMerge) endPull(tx, index, stage);
       return;
     default:
-      for (const feature of step.features) feature.advance?.(step, index, stage);
+      for (const feature of tx.features) feature.advance?.(tx, index, stage);
   }
 }
 
 /** Requests updates from islands. */
-function pull(step: Transition, index: number, candidates: readonly Island[]): void {
-  const plan = step.features.reduce<PullPlan | undefined>(
-    (before, { planPull }) => (before === undefined || planPull === undefined ? before : planPull(step, index, before)),
+function pull(tx: Transition, index: number, candidates: readonly Island[]): void {
+  const plan = tx.features.reduce<PullPlan | undefined>(
+    (before, { planPull }) => (before === undefined || planPull === undefined ? before : planPull(tx, index, before)),
     { islands: candidates },
   );
   // No island is left to ask if all are already uploading late updates.
-  if (plan === undefined || (plan.islands.length === 0 && !hasArrivedLate(step.state.fragments[index]!)))
-    return step.fragment(index, { stage: { kind: 'open' } });
+  if (plan === undefined || (plan.islands.length === 0 && !hasArrivedLate(tx.state.fragments[index]!)))
+    return tx.fragment(index, { stage: { kind: 'open' } });
   const { islands, ...featureFields } = plan;
-  step.fragment(index, {
+  tx.fragment(index, {
     stage: {
       kind: 'pulling',
-      sinceMs: step.nowMs,
-      untilMs: step.nowMs + patienceMs(step, islands),
+      sinceMs: tx.nowMs,
+      untilMs: tx.nowMs + patienceMs(tx, islands),
       asked: mapFrom(islands.map(({ name }) => [name, true])),
       arrived: emptyMap,
       open: islands.length,
       ...featureFields,
     },
   });
-  for (const island of islands) step.send(island.name, pullFor(step.state.fragments[index]!, index, island)!);
+  for (const island of islands) tx.send(island.name, pullFor(tx.state.fragments[index]!, index, island)!);
 }
 
 /** Ends a pull, once all islands have answered or it has timed out. */
-function endPull(step: Transition, index: number, stage: Pulling): void {
-  const missing = unanswered(step, stage);
-  for (const name of missing) step.island(name, { missed: step.islandOf(name).missed + 1 });
-  const complete = { ...stage, arrived: withLate(step.state.fragments[index]!, stage.arrived) };
-  if (missing.length > 0) for (const feature of step.features) feature.pullTimedOut?.(step, index, complete, missing);
-  aggregateUpdates(step, index, complete);
+function endPull(tx: Transition, index: number, stage: Pulling): void {
+  const missing = unanswered(tx, stage);
+  for (const name of missing) tx.island(name, { missed: tx.islandOf(name).missed + 1 });
+  const complete = { ...stage, arrived: withLate(tx.state.fragments[index]!, stage.arrived) };
+  if (missing.length > 0) for (const feature of tx.features) feature.pullTimedOut?.(tx, index, complete, missing);
+  aggregateUpdates(tx, index, complete);
 }
 
 /** Merges the collected updates, unless a feature has to process them first. */
-export function aggregateUpdates(step: Transition, index: number, stage: Collecting): void {
-  if (!step.features.some((feature) => feature.aggregate?.(step, index, stage))) merge(step, index, stage);
+export function aggregateUpdates(tx: Transition, index: number, stage: Collecting): void {
+  if (!tx.features.some((feature) => feature.aggregate?.(tx, index, stage))) merge(tx, index, stage);
 }
 
 /** Decides the merge: the weight of each update, and the step that the run reaches. */
-export function merge(step: Transition, index: number, stage: Collecting): void {
-  const progress = (step.settings.outer.pull === 'due' ? partOfRound : wholeRound)(step, index, stage);
-  const contributions = weighed(step, stage.arrived);
+export function merge(tx: Transition, index: number, stage: Collecting): void {
+  const progress = (tx.settings.outer.pull === 'due' ? partOfRound : wholeRound)(tx, index, stage);
+  const contributions = weighed(tx, stage.arrived);
   if (!contributions.some(({ weight }) => weight > 0)) {
-    reopenLate(step, index, keysOf(stage.arrived));
-    return step.fragment(index, { stage: { kind: 'open' } });
+    reopenLate(tx, index, keysOf(stage.arrived));
+    return tx.fragment(index, { stage: { kind: 'open' } });
   }
   // The tolerance absorbs rounding errors, e.g. in a sum of thirds.
   const runStep = Math.floor(progress + 1e-6);
-  const nextStep = nextDue(step.settings, index, runStep);
-  applyMerge(step, { fragment: index, contributions, runStep, progress, nextStep }, keysOf(stage.asked));
+  const nextStep = nextDue(tx.settings, index, runStep);
+  applyMerge(tx, { fragment: index, contributions, runStep, progress, nextStep }, keysOf(stage.asked));
 }
 
 /** Advances an open fragment under client sampling. */
-function advanceRound(step: Transition, index: number, stage: Open, allDue: boolean): void {
-  if (lacksIslands(step, index)) {
-    pickMore(step, index);
-    const { differentialPrivacy } = step.settings.outer;
-    if (differentialPrivacy !== undefined && lacksIslands(step, index)) return waitForBudget(step, index, stage);
-  } else if (allDue) return pull(step, index, dueFor(step, index));
-  const names = handingIn(step, index);
-  if (names === undefined) return waitForOthers(step, index, stage);
-  return pull(step, index, names.map((name) => step.islandOf(name)).filter(canHandIn));
+function advanceRound(tx: Transition, index: number, stage: Open, allDue: boolean): void {
+  if (lacksIslands(tx, index)) {
+    pickMore(tx, index);
+    const { differentialPrivacy } = tx.settings.outer;
+    if (differentialPrivacy !== undefined && lacksIslands(tx, index)) return waitForBudget(tx, index, stage);
+  } else if (allDue) return pull(tx, index, dueFor(tx, index));
+  const names = handingIn(tx, index);
+  if (names === undefined) return waitForOthers(tx, index, stage);
+  return pull(tx, index, names.map((name) => tx.islandOf(name)).filter(canHandIn));
 }
 
 /** The connected islands have spent their privacy budget. Waits for others to return, and otherwise ends the run. */
-function waitForBudget(step: Transition, index: number, stage: Open): void {
-  const { untilMs = step.nowMs + step.settings.gatherMs } = stage;
-  if (step.nowMs >= untilMs) step.update({ isSpent: true });
-  else if (stage.untilMs === undefined) step.fragment(index, { stage: { kind: 'open', untilMs } });
+function waitForBudget(tx: Transition, index: number, stage: Open): void {
+  const { untilMs = tx.nowMs + tx.settings.gatherMs } = stage;
+  if (tx.nowMs >= untilMs) tx.update({ isSpent: true });
+  else if (stage.untilMs === undefined) tx.fragment(index, { stage: { kind: 'open', untilMs } });
 }
 
 /** The effective quorum: overdue islands lower it, so that they do not block the others. */
@@ -163,28 +163,28 @@ function quorumNow({ islands }: RunState, quorum: number): number {
  * Waits for a quorum after the first island is due. At the timeout, the islands that are not due are marked overdue, so
  * that a connected island which never reports cannot stall the run.
  */
-function waitForOthers(step: Transition, index: number, stage: Open): void {
-  const { tallies, training: connected } = step.state.islands;
-  const { leaseMs, outer } = step.settings;
+function waitForOthers(tx: Transition, index: number, stage: Open): void {
+  const { tallies, training: connected } = tx.state.islands;
+  const { leaseMs, outer } = tx.settings;
   // With fewer connected islands than the quorum, there is no timeout.
   const canReachQuorum = outer.quorum === 'all' || connected.size >= outer.quorum;
   if (tallies[index]!.due.size === 0 || !canReachQuorum) {
-    if (stage.untilMs !== undefined) step.fragment(index, { stage: { kind: 'open' } });
+    if (stage.untilMs !== undefined) tx.fragment(index, { stage: { kind: 'open' } });
     return;
   }
   if (stage.untilMs === undefined) {
-    const tookMs = dueFor(step, index).reduce((most, { paces }) => {
+    const tookMs = dueFor(tx, index).reduce((most, { paces }) => {
       const { receivedMs } = paces[index]!;
-      return receivedMs === null ? most : Math.max(most, step.nowMs - receivedMs);
+      return receivedMs === null ? most : Math.max(most, tx.nowMs - receivedMs);
     }, 0);
     const waitMs = Math.max(leaseMs, 1000 * outer.graceS, STRAGGLER_FACTOR * tookMs);
-    return step.fragment(index, { stage: { ...stage, untilMs: step.nowMs + waitMs } });
+    return tx.fragment(index, { stage: { ...stage, untilMs: tx.nowMs + waitMs } });
   }
-  if (step.nowMs < stage.untilMs) return;
-  for (const { name, due } of training(step.state))
-    if (due[index] === null && isPicked(step, index, name)) step.island(name, { overdue: true });
-  step.fragment(index, { stage: { kind: 'open' } });
-  advanceFragment(step, index);
+  if (tx.nowMs < stage.untilMs) return;
+  for (const { name, due } of training(tx.state))
+    if (due[index] === null && isPicked(tx, index, name)) tx.island(name, { overdue: true });
+  tx.fragment(index, { stage: { kind: 'open' } });
+  advanceFragment(tx, index);
 }
 
 /** How many times as long as the first due island the others may take. */
@@ -217,18 +217,18 @@ export function deadlineMs(
 }
 
 /** Training islands, plus away islands with unmerged work. */
-const islandsWithWork = (step: Transition, index: number): readonly Island[] => [
-  ...training(step.state),
-  ...dueFor(step, index).filter(({ status }) => status === 'away'),
+const islandsWithWork = (tx: Transition, index: number): readonly Island[] => [
+  ...training(tx.state),
+  ...dueFor(tx, index).filter(({ status }) => status === 'away'),
 ];
 
 /** The islands that are due. O(due islands): call it once per merge. */
-const dueFor = (step: Transition, index: number): readonly Island[] =>
-  keysOf(step.state.islands.tallies[index]!.due).map((name) => step.islandOf(name));
+const dueFor = (tx: Transition, index: number): readonly Island[] =>
+  keysOf(tx.state.islands.tallies[index]!.due).map((name) => tx.islandOf(name));
 
 /** Pulled islands that could have answered but have not. */
-const unanswered = (step: Transition, { asked, arrived, open }: Pulling): readonly string[] =>
-  open === 0 ? [] : keysOf(asked).filter((name) => !has(arrived, name) && canHandIn(step.islandOf(name)));
+const unanswered = (tx: Transition, { asked, arrived, open }: Pulling): readonly string[] =>
+  open === 0 ? [] : keysOf(asked).filter((name) => !has(arrived, name) && canHandIn(tx.islandOf(name)));
 
 type Open = FragmentState['stage'] & { readonly kind: 'open' };
 

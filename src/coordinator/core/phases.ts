@@ -75,120 +75,120 @@ export function initialState(settings: RunSettings): RunState {
 }
 
 /** Handles an island that has loaded the model and its data. */
-export function islandReady(step: Transition, name: string, claimed: string | null): void {
-  const { expected, paces, status, joins } = step.islandOf(name);
+export function islandReady(tx: Transition, name: string, claimed: string | null): void {
+  const { expected, paces, status, joins } = tx.islandOf(name);
   // A repeated `ready` would reset the timing that bounds the island's claims.
   if (status !== 'joining') return;
-  const midway = step.state.phase === 'training' || step.state.phase === 'paused' || step.state.phase === 'concluding';
+  const midway = tx.state.phase === 'training' || tx.state.phase === 'paused' || tx.state.phase === 'concluding';
   // Restored work counts only when the whole run resumes from that checkpoint.
-  const restored = claimed === step.state.restore && !midway ? claimed : null;
-  step.island(name, {
+  const restored = claimed === tx.state.restore && !midway ? claimed : null;
+  tx.island(name, {
     status: 'training',
     paces: paces.map((pace, index) => {
       // Restored work predates this process, so elapsed time cannot bound it.
       if (restored !== null) return { ...UNKNOWN_PACE, stepsPerMs: pace.stepsPerMs };
-      return midway && !expected[index] ? startingAt(pace, step.nowMs) : pace;
+      return midway && !expected[index] ? startingAt(pace, tx.nowMs) : pace;
     }),
     expected: midway ? expected : expected.map(() => true),
     due: expected.map(() => null),
   });
   // Only a first join extends the wait for other islands: in a large run, some island is always reconnecting.
-  if (step.state.phase !== 'gathering' || joins === 1) step.update({ aloneSinceMs: null });
-  wakeEvaluation(step);
+  if (tx.state.phase !== 'gathering' || joins === 1) tx.update({ aloneSinceMs: null });
+  wakeEvaluation(tx);
   const entered = expected.some(Boolean) ? 'continues where it left off' : 'joined; contributes from the next merge';
   const reason = restored === null ? (midway ? entered : 'ready') : `restored ${restored}`;
-  step.record({ kind: 'island', island: name, status: 'training', reason });
-  if (step.state.phase !== 'training' && step.state.phase !== 'paused') return;
-  if (!isPicked(step, 0, name)) return waitForTurn(step, 0, name);
-  step.send(name, { kind: 'start' });
-  for (const index of step.state.fragments.keys()) {
-    for (const feature of step.features) feature.rejoined?.(step, index, name);
-    const fragment = step.state.fragments[index]!;
+  tx.record({ kind: 'island', island: name, status: 'training', reason });
+  if (tx.state.phase !== 'training' && tx.state.phase !== 'paused') return;
+  if (!isPicked(tx, 0, name)) return waitForTurn(tx, 0, name);
+  tx.send(name, { kind: 'start' });
+  for (const index of tx.state.fragments.keys()) {
+    for (const feature of tx.features) feature.rejoined?.(tx, index, name);
+    const fragment = tx.state.fragments[index]!;
     const { stage } = fragment;
     if (stage.kind !== 'pulling' || !has(stage.asked, name) || has(stage.arrived, name)) continue;
-    const pull = pullFor(fragment, index, step.islandOf(name));
-    if (pull !== undefined) step.send(name, pull);
+    const pull = pullFor(fragment, index, tx.islandOf(name));
+    if (pull !== undefined) tx.send(name, pull);
   }
 }
 
 /** Takes every phase change, merge and checkpoint step that the state now allows. */
-export function advance(step: Transition): void {
-  advanceEvaluation(step);
-  switch (step.state.phase) {
+export function advance(tx: Transition): void {
+  advanceEvaluation(tx);
+  switch (tx.state.phase) {
     case 'gathering':
-      gather(step);
+      gather(tx);
       break;
     case 'measuring':
-      checkQuorum(step);
-      if (step.state.evaluation === null) begin(step);
+      checkQuorum(tx);
+      if (tx.state.evaluation === null) begin(tx);
       break;
     case 'training':
     case 'paused': {
-      checkQuorum(step);
-      if (advanceFragments(step)) afterMerge(step);
-      const why = whyComplete(step);
+      checkQuorum(tx);
+      if (advanceFragments(tx)) afterMerge(tx);
+      const why = whyComplete(tx);
       if (why !== null) {
-        enter(step, 'concluding', hasValidation(step) ? `${why}; validating the result` : why);
-        if (!isUnsettled(step)) beginEvaluation(step, 'after');
+        enter(tx, 'concluding', hasValidation(tx) ? `${why}; validating the result` : why);
+        if (!isUnsettled(tx)) beginEvaluation(tx, 'after');
       }
       break;
     }
     case 'concluding':
-      checkQuorum(step);
-      if (isUnsettled(step)) settle(step);
-      else if (step.state.evaluation === null && !isStopping(step)) conclude(step);
+      checkQuorum(tx);
+      if (isUnsettled(tx)) settle(tx);
+      else if (tx.state.evaluation === null && !isStopping(tx)) conclude(tx);
       break;
     default:
       break;
   }
-  if (step.state.stopRequested && !isOver(step.state.phase)) interrupt(step);
-  finishCheckpoint(step);
+  if (tx.state.stopRequested && !isOver(tx.state.phase)) interrupt(tx);
+  finishCheckpoint(tx);
 }
 
-function gather(step: Transition): void {
-  const ready = countTraining(step.state);
-  const waited = step.state.aloneSinceMs === null ? 0 : step.nowMs - step.state.aloneSinceMs;
-  if (step.state.aloneSinceMs === null) step.update({ aloneSinceMs: step.nowMs });
-  const { expectedIslands, awaitedIslands = expectedIslands, gatherMs, leaseMs } = step.settings;
-  const { returning } = step.state;
-  const { training: there } = step.state.islands;
+function gather(tx: Transition): void {
+  const ready = countTraining(tx.state);
+  const waited = tx.state.aloneSinceMs === null ? 0 : tx.nowMs - tx.state.aloneSinceMs;
+  if (tx.state.aloneSinceMs === null) tx.update({ aloneSinceMs: tx.nowMs });
+  const { expectedIslands, awaitedIslands = expectedIslands, gatherMs, leaseMs } = tx.settings;
+  const { returning } = tx.state;
+  const { training: there } = tx.state.islands;
   const back = returning.length > 0 && ready >= returning.length && returning.every((name) => has(there, name));
   const timeoutMs = returning.length > 0 && ready > 0 ? leaseMs : gatherMs;
   // Away islands are not awaited.
-  if (!back && ready + step.state.islands.away.size < awaitedIslands && waited < timeoutMs) return;
-  if (ready === 0 && isAnyoneExpectedBack(step.state, step.nowMs)) return;
-  if (ready === 0) return fail(step, `no island joined within ${step.settings.gatherMs / 1000} s`);
-  if (step.state.firstLoss !== null || step.state.merges > 0 || !hasValidation(step)) return begin(step);
-  enter(step, 'measuring', `${ready} of ${awaitedIslands} islands are ready; validating the initial model`);
-  beginEvaluation(step, 'before');
+  if (!back && ready + tx.state.islands.away.size < awaitedIslands && waited < timeoutMs) return;
+  if (ready === 0 && isAnyoneExpectedBack(tx.state, tx.nowMs)) return;
+  if (ready === 0) return fail(tx, `no island joined within ${tx.settings.gatherMs / 1000} s`);
+  if (tx.state.firstLoss !== null || tx.state.merges > 0 || !hasValidation(tx)) return begin(tx);
+  enter(tx, 'measuring', `${ready} of ${awaitedIslands} islands are ready; validating the initial model`);
+  beginEvaluation(tx, 'before');
 }
 
-function begin(step: Transition): void {
-  const islands = countTraining(step.state);
-  enter(step, 'training', `${islands} ${islands === 1 ? 'island trains' : 'islands train'}`);
-  step.update({ aloneSinceMs: null, trainingSinceMs: step.nowMs });
-  if (step.settings.outer.sampling !== undefined) pickRound(step, 0);
-  for (const { name, paces } of training(step.state)) {
-    step.island(name, {
-      paces: paces.map((pace) => (pace.workSinceMs === null ? pace : startingAt(pace, step.nowMs))),
+function begin(tx: Transition): void {
+  const islands = countTraining(tx.state);
+  enter(tx, 'training', `${islands} ${islands === 1 ? 'island trains' : 'islands train'}`);
+  tx.update({ aloneSinceMs: null, trainingSinceMs: tx.nowMs });
+  if (tx.settings.outer.sampling !== undefined) pickRound(tx, 0);
+  for (const { name, paces } of training(tx.state)) {
+    tx.island(name, {
+      paces: paces.map((pace) => (pace.workSinceMs === null ? pace : startingAt(pace, tx.nowMs))),
     });
-    if (isPicked(step, 0, name)) step.send(name, { kind: 'start' });
-    else waitForTurn(step, 0, name);
+    if (isPicked(tx, 0, name)) tx.send(name, { kind: 'start' });
+    else waitForTurn(tx, 0, name);
   }
 }
 
 /** Starts a validation or a checkpoint if one is scheduled after this merge. */
-export function afterMerge(step: Transition): void {
-  const { outer } = step.settings;
+export function afterMerge(tx: Transition): void {
+  const { outer } = tx.settings;
   // A momentum merge does not change the model, and is not counted.
-  if (step.effects.some((effect) => effect.kind === 'merge' && isMomentum(outer, effect.fragment))) return;
-  const merges = step.state.merges - (step.state.fragments[outer.fragments]?.version ?? 0);
-  passEvaluation(step);
-  if (whyComplete(step) !== null || runStepOf(step.state) >= step.settings.steps) return;
-  const floor = minRounds(step);
+  if (tx.effects.some((effect) => effect.kind === 'merge' && isMomentum(outer, effect.fragment))) return;
+  const merges = tx.state.merges - (tx.state.fragments[outer.fragments]?.version ?? 0);
+  passEvaluation(tx);
+  if (whyComplete(tx) !== null || runStepOf(tx.state) >= tx.settings.steps) return;
+  const floor = minRounds(tx);
   const every = (rounds: number): boolean => merges % (Math.max(rounds, floor) * outer.fragments) === 0;
-  if (every(step.settings.evaluation.everyMerges) && step.state.evaluation === null) beginEvaluation(step, 'during');
-  if (every(step.settings.checkpointEveryMerges) && !step.state.stopRequested) beginCheckpoint(step, false);
+  if (every(tx.settings.evaluation.everyMerges) && tx.state.evaluation === null) beginEvaluation(tx, 'during');
+  if (every(tx.settings.checkpointEveryMerges) && !tx.state.stopRequested) beginCheckpoint(tx, false);
 }
 
 /**
@@ -202,27 +202,27 @@ const minRounds = ({ settings, state }: Transition): number =>
 const hasValidation = ({ settings }: Transition): boolean => settings.evaluation.parts > 0;
 
 /** Pauses the run while it is below quorum, and fails it if no island returns in time. */
-function checkQuorum(step: Transition): void {
-  const { quorum, secureAggregation } = step.settings.outer;
-  const there = countTraining(step.state);
+function checkQuorum(tx: Transition): void {
+  const { quorum, secureAggregation } = tx.settings.outer;
+  const there = countTraining(tx.state);
   const needed = Math.max(quorum === 'all' ? 1 : quorum, secureAggregation?.minSites ?? 0);
   const hasQuorum = there >= needed;
-  const { phase } = step.state;
+  const { phase } = tx.state;
   if (phase === 'training' && !hasQuorum)
     enter(
-      step,
+      tx,
       'paused',
-      there === 0 ? describeEmptyRun(step.state) : `below quorum: ${there} of ${needed} islands are connected`,
+      there === 0 ? describeEmptyRun(tx.state) : `below quorum: ${there} of ${needed} islands are connected`,
     );
-  if (phase === 'paused' && hasQuorum) enter(step, 'training', 'quorum reached again');
+  if (phase === 'paused' && hasQuorum) enter(tx, 'training', 'quorum reached again');
   if (there > 0) return;
-  if (isAnyoneExpectedBack(step.state, step.nowMs)) {
-    if (step.state.aloneSinceMs !== null) step.update({ aloneSinceMs: null });
+  if (isAnyoneExpectedBack(tx.state, tx.nowMs)) {
+    if (tx.state.aloneSinceMs !== null) tx.update({ aloneSinceMs: null });
     return;
   }
-  if (step.state.aloneSinceMs === null) step.update({ aloneSinceMs: step.nowMs });
-  else if (step.nowMs - step.state.aloneSinceMs >= step.settings.gatherMs) {
-    fail(step, `no island came back within ${step.settings.gatherMs / 1000} s`);
+  if (tx.state.aloneSinceMs === null) tx.update({ aloneSinceMs: tx.nowMs });
+  else if (tx.nowMs - tx.state.aloneSinceMs >= tx.settings.gatherMs) {
+    fail(tx, `no island came back within ${tx.settings.gatherMs / 1000} s`);
   }
 }
 
@@ -232,55 +232,55 @@ const describeEmptyRun = ({ islands }: RunState): string =>
     : `no island is training; paused by their owners' policies and expected back: ${islands.away.size}`;
 
 /** Finishes the run after a final checkpoint, from which it can be extended. */
-function conclude(step: Transition): void {
-  if (step.state.checkpoint !== null) return;
-  if (step.state.checkpointMerges !== step.state.merges) return beginCheckpoint(step, false);
-  const { lastLoss } = step.state;
+function conclude(tx: Transition): void {
+  if (tx.state.checkpoint !== null) return;
+  if (tx.state.checkpointMerges !== tx.state.merges) return beginCheckpoint(tx, false);
+  const { lastLoss } = tx.state;
   const result = lastLoss === null ? 'no island has validated the model' : `validation loss ${lastLoss.toFixed(4)}`;
-  enter(step, 'finished', hasValidation(step) ? result : 'all requested statistics are aggregated');
-  end(step, 'finished', 'the stop rule is met');
+  enter(tx, 'finished', hasValidation(tx) ? result : 'all requested statistics are aggregated');
+  end(tx, 'finished', 'the stop rule is met');
 }
 
 /** Handles a stop request: waits for merges in progress, writes a checkpoint, and stops all islands. */
-function interrupt(step: Transition): void {
-  const { checkpoint, evaluation, phase } = step.state;
-  if (isStopping(step) && (phase !== 'concluding' || isUnsettled(step) || evaluation !== null)) return;
-  if ((phase === 'training' || phase === 'paused') && isMerging(step)) return;
+function interrupt(tx: Transition): void {
+  const { checkpoint, evaluation, phase } = tx.state;
+  if (isStopping(tx) && (phase !== 'concluding' || isUnsettled(tx) || evaluation !== null)) return;
+  if ((phase === 'training' || phase === 'paused') && isMerging(tx)) return;
   if (phase === 'gathering' || phase === 'measuring') {
-    enter(step, 'interrupted', 'stopped before training began');
-    return end(step, 'interrupted', 'stopped before training began');
+    enter(tx, 'interrupted', 'stopped before training began');
+    return end(tx, 'interrupted', 'stopped before training began');
   }
   if (checkpoint !== null) return;
-  beginCheckpoint(step, true);
-  validateBeforeStop(step);
+  beginCheckpoint(tx, true);
+  validateBeforeStop(tx);
 }
 
-function finishCheckpoint(step: Transition): void {
-  const { checkpoint } = step.state;
-  if (checkpoint === null || isOver(step.state.phase)) return;
-  if (waitsForIslands(step, checkpoint) || waitsForValidation(step, checkpoint)) return;
+function finishCheckpoint(tx: Transition): void {
+  const { checkpoint } = tx.state;
+  if (checkpoint === null || isOver(tx.state.phase)) return;
+  if (waitsForIslands(tx, checkpoint) || waitsForValidation(tx, checkpoint)) return;
   const { id, merges } = checkpoint;
   const missing = keysOf(checkpoint.waiting);
-  step.update({ checkpoint: null, committed: { id, merges, missing } });
-  step.effect({ kind: 'commit', checkpoint: id, missing });
-  step.record({ kind: 'checkpoint', checkpoint: id, runStep: runStepOf(step.state), missing });
+  tx.update({ checkpoint: null, committed: { id, merges, missing } });
+  tx.effect({ kind: 'commit', checkpoint: id, missing });
+  tx.record({ kind: 'checkpoint', checkpoint: id, runStep: runStepOf(tx.state), missing });
   if (checkpoint.thenStop) {
-    enter(step, 'interrupted', `stopped; checkpoint ${checkpoint.id} is complete`);
-    end(step, 'interrupted', `checkpoint ${checkpoint.id}`);
-  } else if (step.state.stopRequested) interrupt(step);
+    enter(tx, 'interrupted', `stopped; checkpoint ${checkpoint.id} is complete`);
+    end(tx, 'interrupted', `checkpoint ${checkpoint.id}`);
+  } else if (tx.state.stopRequested) interrupt(tx);
 }
 
-function fail(step: Transition, reason: string): void {
-  enter(step, 'failed', reason);
-  end(step, 'failed', reason);
+function fail(tx: Transition, reason: string): void {
+  enter(tx, 'failed', reason);
+  end(tx, 'failed', reason);
 }
 
-export function end(step: Transition, status: 'finished' | 'interrupted' | 'failed', reason: string): void {
-  for (const { name } of present(step.state)) step.send(name, { kind: 'stop', reason: status });
-  step.effect({ kind: 'end', status, reason });
+export function end(tx: Transition, status: 'finished' | 'interrupted' | 'failed', reason: string): void {
+  for (const { name } of present(tx.state)) tx.send(name, { kind: 'stop', reason: status });
+  tx.effect({ kind: 'end', status, reason });
 }
 
-export function enter(step: Transition, phase: Phase, reason: string): void {
-  step.update({ phase });
-  step.record({ kind: 'phase', phase, reason });
+export function enter(tx: Transition, phase: Phase, reason: string): void {
+  tx.update({ phase });
+  tx.record({ kind: 'phase', phase, reason });
 }

@@ -36,60 +36,60 @@ const SAFETY_FACTOR = 1.25;
  * island would miss every merge.
  */
 export function waitForArriving(
-  step: Transition,
+  tx: Transition,
   { fragment: index, shares }: Event & { readonly kind: 'arriving' },
 ): void {
-  const fragment = step.state.fragments[index];
+  const fragment = tx.state.fragments[index];
   if (fragment?.stage.kind !== 'pulling') return;
   const { stage, version } = fragment;
   // A stalled upload earns no extension.
   const cameShares = shares.reduce((sum, { share }) => sum + Math.min(1, share), stage.arrived.size);
-  if (cameShares < (stage.cameShares ?? 0) + LEAST_PROGRESS) return;
-  const passedMs = step.nowMs - stage.sinceMs;
+  if (cameShares < (stage.cameShares ?? 0) + MIN_PROGRESS) return;
+  const passedMs = tx.nowMs - stage.sinceMs;
   const isOpen = (name: string): boolean =>
-    has(stage.asked, name) && !has(stage.arrived, name) && canHandIn(step.islandOf(name));
+    has(stage.asked, name) && !has(stage.arrived, name) && canHandIn(tx.islandOf(name));
   const needMs = new Map(
     shares.flatMap(({ island, share }) =>
       share > 0 && isOpen(island) ? [[island, passedMs / Math.min(1, share)] as const] : [],
     ),
   );
-  const mostMs = mostWaitMs(step, stage, index, needMs);
+  const maxMs = maxWaitMs(tx, stage, index, needMs);
   const worthMs = [...needMs]
-    .filter(([island, ms]) => ms <= mostMs && isHopeful(step.islandOf(island), version))
+    .filter(([island, ms]) => ms <= maxMs && isHopeful(tx.islandOf(island), version))
     .map(([, ms]) => ms);
-  const untilMs = stage.sinceMs + Math.min(mostMs, SAFETY_FACTOR * Math.max(0, ...worthMs));
-  if (untilMs > Math.max(step.nowMs, stage.untilMs)) step.fragment(index, { stage: { ...stage, untilMs, cameShares } });
+  const untilMs = stage.sinceMs + Math.min(maxMs, SAFETY_FACTOR * Math.max(0, ...worthMs));
+  if (untilMs > Math.max(tx.nowMs, stage.untilMs)) tx.fragment(index, { stage: { ...stage, untilMs, cameShares } });
 }
 
 /** Minimum progress between two checks, as a share of one update. */
-const LEAST_PROGRESS = 0.02;
+const MIN_PROGRESS = 0.02;
 
 /**
  * The longest wait: the duration of the round, so that a straggler can at most halve the run's speed, or twice the
  * median upload time, which covers runs where all links are slow.
  */
-function mostWaitMs(
-  step: Transition,
+function maxWaitMs(
+  tx: Transition,
   { asked, arrived, sinceMs }: Pulling,
   index: number,
   needMs: ReadonlyMap<string, number>,
 ): number {
-  const islands = keysOf(asked).map((name) => step.islandOf(name));
+  const islands = keysOf(asked).map((name) => tx.islandOf(name));
   const halfMs = lowerMedian(
     islands.map(({ name, answerMs }) => (has(arrived, name) ? answerMs! : (needMs.get(name) ?? NEVER_MS))),
   );
   const workMs = lowerMedian(islands.map(({ paces }) => sinceMs - (paces[index]!.receivedMs ?? sinceMs)));
-  return Math.max(step.settings.leaseMs, workMs, halfMs === NEVER_MS ? 0 : 2 * halfMs);
+  return Math.max(tx.settings.leaseMs, workMs, halfMs === NEVER_MS ? 0 : 2 * halfMs);
 }
 
 const lowerMedian = (values: readonly number[]): number =>
   values.toSorted((a, b) => a - b)[Math.floor((values.length - 1) / 2)]!;
 
-const MOST_DOUBLINGS = 6;
+const MAX_DOUBLINGS = 6;
 
 /** Whether to wait for an island at this version, with exponential backoff after each missed pull. */
 export const isHopeful = ({ missed }: Island, version: number): boolean =>
-  version % 2 ** Math.min(missed, MOST_DOUBLINGS) === 0;
+  version % 2 ** Math.min(missed, MAX_DOUBLINGS) === 0;
 
 /**
  * The pull message for an island; undefined if it is not part of the secure sum, or reconnected with a new masking key.

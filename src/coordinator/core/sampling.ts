@@ -14,37 +14,37 @@ import { NEVER_MS, type Transition } from './transition.ts';
  */
 
 /** Selects the islands for the round that starts now. @returns their names */
-export function pickRound(step: Transition, index: number): readonly string[] {
-  const { sampling } = step.settings.outer;
-  const eligible = training(step.state).filter((island) => hasBudget(step, island));
+export function pickRound(tx: Transition, index: number): readonly string[] {
+  const { sampling } = tx.settings.outer;
+  const eligible = training(tx.state).filter((island) => hasBudget(tx, island));
   // Too few islands have privacy budget left for another sum, so the run ends.
-  if (isAllSpent(step)) step.update({ isSpent: true });
-  const names = pick(step, index, sampling!, eligible);
-  const untilMs = sampling!.deadlineS === undefined ? NEVER_MS : step.nowMs + 1000 * sampling!.deadlineS;
-  step.fragment(index, { round: { picked: mapFrom(names.map((name) => [name, true])), untilMs } });
+  if (isAllSpent(tx)) tx.update({ isSpent: true });
+  const names = pick(tx, index, sampling!, eligible);
+  const untilMs = sampling!.deadlineS === undefined ? NEVER_MS : tx.nowMs + 1000 * sampling!.deadlineS;
+  tx.fragment(index, { round: { picked: mapFrom(names.map((name) => [name, true])), untilMs } });
   return names;
 }
 
 /** Whether too few islands have privacy budget left, even counting disconnected ones. */
-const isAllSpent = (step: Transition): boolean =>
-  step.settings.outer.differentialPrivacy !== undefined &&
-  allIslands(step.state.islands).filter((island) => hasBudget(step, island)).length < minParticipants(step);
+const isAllSpent = (tx: Transition): boolean =>
+  tx.settings.outer.differentialPrivacy !== undefined &&
+  allIslands(tx.state.islands).filter((island) => hasBudget(tx, island)).length < minParticipants(tx);
 
 /** Selects replacements for islands that left, if the round would otherwise fail. */
-export function pickMore(step: Transition, index: number): void {
-  const others = training(step.state).filter((island) => !island.expected[index] && hasBudget(step, island));
-  if (isAllSpent(step)) return step.update({ isSpent: true });
-  const missing = minParticipants(step) - countActive(step, index);
-  const names = pick(step, index, { sites: missing, spare: 0, by: 'chance' }, others).slice(0, missing);
-  const { picked, untilMs } = step.state.fragments[index]!.round!;
+export function pickMore(tx: Transition, index: number): void {
+  const others = training(tx.state).filter((island) => !island.expected[index] && hasBudget(tx, island));
+  if (isAllSpent(tx)) return tx.update({ isSpent: true });
+  const missing = minParticipants(tx) - countActive(tx, index);
+  const names = pick(tx, index, { sites: missing, spare: 0, by: 'chance' }, others).slice(0, missing);
+  const { picked, untilMs } = tx.state.fragments[index]!.round!;
   const all = names.reduce((map, name) => withEntry(map, name, true as const), picked);
-  step.fragment(index, { round: { picked: all, untilMs } });
-  for (const name of names) beginRound(step, index, name);
+  tx.fragment(index, { round: { picked: all, untilMs } });
+  for (const name of names) beginRound(tx, index, name);
 }
 
 /** Whether too few selected islands remain for the round while others are available. */
-export const lacksIslands = (step: Transition, index: number): boolean =>
-  countActive(step, index) < Math.min(minParticipants(step), step.state.islands.training.size);
+export const lacksIslands = (tx: Transition, index: number): boolean =>
+  countActive(tx, index) < Math.min(minParticipants(tx), tx.state.islands.training.size);
 
 /** The number of selected islands that have finished or are expected to. */
 function countActive({ state }: Transition, index: number): number {
@@ -55,25 +55,25 @@ function countActive({ state }: Transition, index: number): number {
 const minParticipants = ({ settings }: Transition): number => settings.outer.secureAggregation?.minSites ?? 1;
 
 /** Starts an island's round, and first sends it the latest model if needed. */
-export function beginRound(step: Transition, index: number, name: string): void {
-  const { version } = step.state.fragments[index]!;
-  const { shown, sent, expected, due, paces } = step.islandOf(name);
-  if (shown[index] !== version) step.effect({ kind: 'show', island: name, fragments: [index], state: step.state });
-  step.island(name, {
+export function beginRound(tx: Transition, index: number, name: string): void {
+  const { version } = tx.state.fragments[index]!;
+  const { shown, sent, expected, due, paces } = tx.islandOf(name);
+  if (shown[index] !== version) tx.effect({ kind: 'show', island: name, fragments: [index], state: tx.state });
+  tx.island(name, {
     shown: shown.with(index, version),
     sent: sent.with(index, version),
     expected: expected.with(index, true),
     due: due.with(index, null),
-    paces: paces.with(index, { ...paces[index]!, workSinceMs: step.nowMs, receivedMs: step.nowMs }),
+    paces: paces.with(index, { ...paces[index]!, workSinceMs: tx.nowMs, receivedMs: tx.nowMs }),
   });
-  step.send(name, { kind: 'start' });
+  tx.send(name, { kind: 'start' });
 }
 
 /** Pauses an island until it is selected. */
-export function waitForTurn(step: Transition, index: number, name: string): void {
-  const { expected, due } = step.islandOf(name);
-  step.island(name, { expected: expected.with(index, false), due: due.with(index, null), overdue: false });
-  step.send(name, { kind: 'wait' });
+export function waitForTurn(tx: Transition, index: number, name: string): void {
+  const { expected, due } = tx.islandOf(name);
+  tx.island(name, { expected: expected.with(index, false), due: due.with(index, null), overdue: false });
+  tx.send(name, { kind: 'wait' });
 }
 
 /** Whether an island trains in this round; always true without sampling. */
@@ -106,9 +106,9 @@ export function panelOf({ settings }: Pick<Transition, 'settings'>, eligible: re
   );
 }
 
-function pick(step: Transition, index: number, sampling: Sampling, eligible: readonly Island[]): readonly string[] {
-  const { seed = 0, outer, expectedIslands } = step.settings;
-  const { version, lengths } = step.state.fragments[index]!;
+function pick(tx: Transition, index: number, sampling: Sampling, eligible: readonly Island[]): readonly string[] {
+  const { seed = 0, outer, expectedIslands } = tx.settings;
+  const { version, lengths } = tx.state.fragments[index]!;
   // The last update's norm makes the selection unpredictable in advance.
   const turn = `${seed} ${version} ${lengths.at(-1)?.length ?? ''}`;
   const weights = new Map(eligible.map(({ name }) => [name, sampling.by === 'weight' ? siteWeight(outer, name) : 1]));
@@ -118,7 +118,7 @@ function pick(step: Transition, index: number, sampling: Sampling, eligible: rea
   );
   const names = ranked(eligible, (name) => times.get(name)!).map(({ name }) => name);
   const count = sampling.share === undefined ? pickedOf(sampling, expectedIslands) : withinShare();
-  return names.slice(0, Math.max(minParticipants(step), count));
+  return names.slice(0, Math.max(minParticipants(tx), count));
 
   /** Poisson sampling: each island is selected independently. */
   function withinShare(): number {

@@ -109,22 +109,22 @@ export function stepsUntilDue(settings: RunSettings, state: RunState, fragment: 
 }
 
 /** Keeps reported throughput finite, for sums and JSON. */
-const MOST_SPEED = 1e12;
+const MAX_SPEED = 1e12;
 
 /** The island's reported tokens per second of compute since it connected; 0 if it has reported none. */
 export const claimedSpeedOf = ({ progress }: Island): number =>
-  progress === null || progress.computeS === 0 ? 0 : Math.min(MOST_SPEED, progress.tokens / progress.computeS);
+  progress === null || progress.computeS === 0 ? 0 : Math.min(MAX_SPEED, progress.tokens / progress.computeS);
 
 /** The run's step after an asynchronous merge: the merged steps are averaged over all training islands. */
-export function partOfRound(step: Transition, index: number, { arrived }: Pick<Pulling, 'arrived'>): number {
+export function partOfRound(tx: Transition, index: number, { arrived }: Pick<Pulling, 'arrived'>): number {
   const steps = valuesOf(arrived).reduce((sum, contribution) => sum + contribution.steps, 0);
-  const { progress } = step.state.fragments[index]!;
-  return Math.min(step.settings.steps, progress + steps / Math.max(1, countTraining(step.state)));
+  const { progress } = tx.state.fragments[index]!;
+  return Math.min(tx.settings.steps, progress + steps / Math.max(1, countTraining(tx.state)));
 }
 
 /** The run's step after a synchronous merge: as scheduled, unless the islands trained fewer steps. */
-export function wholeRound(step: Transition, index: number, { arrived }: Pick<Pulling, 'arrived'>): number {
-  const { progress, nextStep, runStep } = step.state.fragments[index]!;
+export function wholeRound(tx: Transition, index: number, { arrived }: Pick<Pulling, 'arrived'>): number {
+  const { progress, nextStep, runStep } = tx.state.fragments[index]!;
   const trained = mostProgress(valuesOf(arrived).map(({ steps }) => steps));
   return Math.min(Math.max(nextStep, runStep), Math.max(progress, runStep) + trained);
 }

@@ -9,14 +9,14 @@ import type { Transition } from './transition.ts';
 /** Decides when a run ends, and which model it ends with. */
 
 /** Why the run is complete, or null. Only merged work counts, so that no round is cut short. */
-export function whyComplete(step: Transition): string | null {
-  const { state, settings } = step;
+export function whyComplete(tx: Transition): string | null {
+  const { state, settings } = tx;
   const { tokens, loss, minutes, patience } = settings.stop;
-  if (isBudgetSpent(step)) return `ε ${settings.outer.differentialPrivacy!.epsilon} is spent`;
+  if (isBudgetSpent(tx)) return `ε ${settings.outer.differentialPrivacy!.epsilon} is spent`;
   // Early stopping.
   if (patience !== undefined && (state.lowest?.validations ?? 0) >= patience)
     return `the loss has not improved for ${patience === 1 ? 'one validation' : `${patience} validations`}`;
-  if (isStopping(step) && !isMerging(step)) return 'stopped';
+  if (isStopping(tx) && !isMerging(tx)) return 'stopped';
   const isMet =
     state.fragments.every((fragment) => fragment.runStep >= settings.steps) ||
     (tokens !== undefined && state.mergedTokens >= tokens) ||
@@ -47,10 +47,10 @@ export const isStopping = ({ state, settings }: Transition): boolean =>
  * Validates the newest merge of an interrupted run while its last checkpoint is written. Without this the summary would
  * report the loss of an older model, or none.
  */
-export function validateBeforeStop(step: Transition): void {
-  const { merges, lastLossMerges, evaluation } = step.state;
+export function validateBeforeStop(tx: Transition): void {
+  const { merges, lastLossMerges, evaluation } = tx.state;
   const isCovered = lastLossMerges === merges || evaluation?.merges === merges;
-  if (!isCovered && countTraining(step.state) > 0) beginEvaluation(step, 'during');
+  if (!isCovered && countTraining(tx.state) > 0) beginEvaluation(tx, 'during');
 }
 
 /** A stop waits for that validation for one heartbeat timeout at most, and only while an island can answer. */
@@ -72,13 +72,13 @@ export const isUnsettled = ({ settings: { outer }, state: { merges, settled } }:
  * Applies tail averaging as an extra merge without updates, and validates the result. It is separate from the last real
  * merge, because islands receive versions one at a time.
  */
-export function settle(step: Transition): void {
-  const { merges, fragments, means = 0 } = step.state;
-  for (const [index, { version }] of fragments.entries()) step.fragment(index, { version: version + 1 });
+export function settle(tx: Transition): void {
+  const { merges, fragments, means = 0 } = tx.state;
+  for (const [index, { version }] of fragments.entries()) tx.fragment(index, { version: version + 1 });
   const after = merges + fragments.length;
-  step.update({ merges: after, settled: after, means: means + fragments.length });
-  step.effect({ kind: 'settle' });
-  beginEvaluation(step, 'after');
+  tx.update({ merges: after, settled: after, means: means + fragments.length });
+  tx.effect({ kind: 'settle' });
+  beginEvaluation(tx, 'after');
 }
 
 /** The ε spent so far; undefined without differential privacy. */

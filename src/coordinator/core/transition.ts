@@ -20,21 +20,21 @@ export type Collecting = Extract<FragmentState['stage'], { readonly arrived: unk
  */
 export interface MergeHooks {
   /** An island is due. @returns true if the feature requests its update itself, so that it does not count as due */
-  takeDue?(step: Transition, index: number, island: string): boolean;
+  takeDue?(tx: Transition, index: number, island: string): boolean;
   /** Adjusts a pull before it is sent. @returns undefined to postpone the pull */
-  planPull?(step: Transition, index: number, plan: PullPlan): PullPlan | undefined;
+  planPull?(tx: Transition, index: number, plan: PullPlan): PullPlan | undefined;
   /** An island has reconnected, and is about to be sent any open pull again. */
-  rejoined?(step: Transition, index: number, island: string): void;
+  rejoined?(tx: Transition, index: number, island: string): void;
   /** A pull has timed out without the updates of the `missing` islands. */
-  pullTimedOut?(step: Transition, index: number, stage: Pulling, missing: readonly string[]): void;
+  pullTimedOut?(tx: Transition, index: number, stage: Pulling, missing: readonly string[]): void;
   /** The updates are complete. @returns true if the feature takes over, usually with a stage of its own */
-  aggregate?(step: Transition, index: number, stage: Collecting): boolean;
+  aggregate?(tx: Transition, index: number, stage: Collecting): boolean;
   /** Advances a stage that a feature has started. Each feature ignores the others' stages. */
-  advance?(step: Transition, index: number, stage: Collecting): void;
+  advance?(tx: Transition, index: number, stage: Collecting): void;
   /** A merge is about to be applied. `asked` are the islands that were pulled. */
-  beforeMerge?(step: Transition, index: number, asked: readonly string[], merged: readonly Merged[]): void;
+  beforeMerge?(tx: Transition, index: number, asked: readonly string[], merged: readonly Merged[]): void;
   /** False excludes an island from the broadcast of the result. */
-  receivesResult?(step: Transition, island: Island): boolean;
+  receivesResult?(tx: Transition, island: Island): boolean;
 }
 
 /** Accumulates the new state and the effects while the state machine handles one event. */

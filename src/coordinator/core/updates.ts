@@ -11,21 +11,21 @@ import type { Pulling } from './state.ts';
 import type { Transition } from './transition.ts';
 
 /** Handles an update that the server has received: bounds its claimed counts, and adds it to the pending merge. */
-export function contributed(step: Transition, event: Event & { readonly kind: 'contributed' }): void {
-  const fragment = step.state.fragments[event.fragment];
-  if (fragment === undefined || !isAwaited(step.settings, step.state, event)) return;
+export function contributed(tx: Transition, event: Event & { readonly kind: 'contributed' }): void {
+  const fragment = tx.state.fragments[event.fragment];
+  if (fragment === undefined || !isAwaited(tx.settings, tx.state, event)) return;
   const late = entryOf(lateOf(fragment), event.island);
   // This offer answers an earlier pull; the update itself will follow.
   if (late !== undefined && event.isOffered) return;
   const { sinceMs } = late ?? (fragment.stage as Pulling);
   const { island, round, steps: claimedSteps, tokens: claimedTokens, length, isOffered, relay } = event;
-  const { paces } = step.islandOf(island);
+  const { paces } = tx.islandOf(island);
   const pace = paces[event.fragment]!;
   const claim = { claimedSteps, claimedTokens };
-  const { steps, tokens } = boundedClaim(step.settings, fragment, pace, claim, step.nowMs);
+  const { steps, tokens } = boundedClaim(tx.settings, fragment, pace, claim, tx.nowMs);
   const behind = fragment.version - event.version;
   // An island that was pulled before it was due is timed by the steps in its update.
-  const { stepsPerMs } = step.islandOf(island).due[event.fragment] === null ? measured(pace, steps, sinceMs) : pace;
+  const { stepsPerMs } = tx.islandOf(island).due[event.fragment] === null ? measured(pace, steps, sinceMs) : pace;
   const arrived = {
     round,
     steps,
@@ -37,17 +37,17 @@ export function contributed(step: Transition, event: Event & { readonly kind: 'c
   };
   if (late !== undefined) {
     // A late update says nothing about normal response times or training speed.
-    step.island(island, { paces: paces.with(event.fragment, { ...pace, workSinceMs: sinceMs }) });
-    return lateArrives(step, event, arrived);
+    tx.island(island, { paces: paces.with(event.fragment, { ...pace, workSinceMs: sinceMs }) });
+    return lateArrives(tx, event, arrived);
   }
   const stage = fragment.stage as Pulling;
-  step.fragment(event.fragment, {
+  tx.fragment(event.fragment, {
     stage: { ...stage, arrived: withEntry(stage.arrived, island, arrived), open: stage.open - 1 },
   });
-  const before = step.islandOf(island).answerMs ?? 0;
-  const answerMs = step.nowMs - sinceMs;
+  const before = tx.islandOf(island).answerMs ?? 0;
+  const answerMs = tx.nowMs - sinceMs;
   // The response time estimate rises at once and decays slowly, so that timeouts err on the long side.
-  step.island(island, {
+  tx.island(island, {
     missed: 0,
     paces: paces.with(event.fragment, { ...pace, stepsPerMs, workSinceMs: sinceMs }),
     answerMs: Math.max(answerMs, 0.75 * before + 0.25 * answerMs),
@@ -58,32 +58,32 @@ export function contributed(step: Transition, event: Event & { readonly kind: 'c
  * Handles an update that is rejected without penalty. The island reconnects and restarts from the current fragment. The
  * merge does not wait for it, but its norm still counts toward the median.
  */
-export function leftOut(step: Transition, event: Event & { readonly kind: 'left-out' }): void {
+export function leftOut(tx: Transition, event: Event & { readonly kind: 'left-out' }): void {
   const { island, fragment: index, round, steps, length, reason } = event;
-  const fragment = step.state.fragments[index];
-  const { merged } = step.islandOf(island);
+  const fragment = tx.state.fragments[index];
+  const { merged } = tx.islandOf(island);
   if (fragment !== undefined && has(lateOf(fragment), island) && round > merged[index]!)
-    return discardRound(step, island, index, round, reason);
+    return discardRound(tx, island, index, round, reason);
   if (fragment?.stage.kind !== 'pulling' || !has(fragment.stage.asked, island) || round <= merged[index]!) return;
   const { stage, lengths } = fragment;
-  step.fragment(index, {
+  tx.fragment(index, {
     lengths: length === undefined ? lengths : withVotes(lengths, [{ island, length, steps }]),
     stage: {
       ...stage,
       asked: withoutEntry(stage.asked, island),
-      open: stage.open - (canHandIn(step.islandOf(island)) && !has(stage.arrived, island) ? 1 : 0),
+      open: stage.open - (canHandIn(tx.islandOf(island)) && !has(stage.arrived, island) ? 1 : 0),
     },
   });
-  discardRound(step, island, index, round, reason);
+  discardRound(tx, island, index, round, reason);
 }
 
-export function discardRound(step: Transition, island: string, index: number, round: number, reason: string): void {
-  const { merged } = step.islandOf(island);
-  step.island(island, { merged: merged.with(index, round) });
-  step.record({ kind: 'left-out', island, fragment: index, reason });
-  if (!isConnected(step.islandOf(island))) return;
+export function discardRound(tx: Transition, island: string, index: number, round: number, reason: string): void {
+  const { merged } = tx.islandOf(island);
+  tx.island(island, { merged: merged.with(index, round) });
+  tx.record({ kind: 'left-out', island, fragment: index, reason });
+  if (!isConnected(tx.islandOf(island))) return;
   const what = `HELIO-4007: an update to fragment ${index} was left out: ${reason}.`;
-  step.send(island, { kind: 'standing', ...standing('joining', 'contribution-left-out', what) });
-  leave(step, island, 'reconnects because its update was left out', 'contribution-left-out');
-  step.effect({ kind: 'disconnect', island });
+  tx.send(island, { kind: 'standing', ...standing('joining', 'contribution-left-out', what) });
+  leave(tx, island, 'reconnects because its update was left out', 'contribution-left-out');
+  tx.effect({ kind: 'disconnect', island });
 }

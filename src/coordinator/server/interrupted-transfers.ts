@@ -1,7 +1,7 @@
 import type { Beginning } from '../../protocol/frame.ts';
 
 /** Total memory for partial uploads, one per island. The oldest are dropped first. */
-const MOST_BYTES = 256 * 2 ** 20;
+const MAX_BYTES = 256 * 2 ** 20;
 
 /** Keeps partial uploads from broken connections, so that islands can resume them. */
 export class InterruptedTransfers {
@@ -12,11 +12,11 @@ export class InterruptedTransfers {
   keep(island: string, beginnings: readonly Beginning[]): void {
     this.take(island);
     const broken = beginnings.findLast(({ payload, received }) => received < payload.length);
-    if (broken === undefined || broken.payload.length > MOST_BYTES) return;
+    if (broken === undefined || broken.payload.length > MAX_BYTES) return;
     this.#byIsland.set(island, broken);
     this.#bytes += broken.payload.length;
     for (const oldest of this.#byIsland.keys()) {
-      if (this.#bytes <= MOST_BYTES) return;
+      if (this.#bytes <= MAX_BYTES) return;
       this.take(oldest);
     }
   }

@@ -38,7 +38,7 @@ export const RUN_RESOLUTIONS: readonly Resolution[] = [
 const finestOf = (island: string): number => (island === '' ? 0 : 1);
 
 /** Maximum buckets waiting to be stored. Beyond it, the oldest are dropped and counted. */
-const MOST_CLOSED = 100_000;
+const MAX_CLOSED = 100_000;
 
 /** If the clock is set back by more than this, a new bucket is started. */
 const SET_BACK_S = 600;
@@ -145,9 +145,9 @@ export class Downsampler {
     const { bucketS, points } = levels[level]!;
     levels[level] = undefined;
     this.#closed.push({ island, resolutionS: RUN_RESOLUTIONS[level]!.resolutionS, bucketS, points });
-    if (this.#closed.length > MOST_CLOSED) {
+    if (this.#closed.length > MAX_CLOSED) {
       // Drops a batch, because each splice copies the rest.
-      this.#lost += this.#closed.splice(0, MOST_CLOSED / 10).length;
+      this.#lost += this.#closed.splice(0, MAX_CLOSED / 10).length;
     }
     const coarser = RUN_RESOLUTIONS[level + 1];
     if (coarser !== undefined) this.#add(island, level + 1, bucketOf(bucketS, coarser.resolutionS), points);

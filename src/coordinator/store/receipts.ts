@@ -12,9 +12,9 @@ export interface SignedReceipt {
 /** Minimum retention: 400 days. */
 const RETENTION_S = 400 * 86_400;
 /** The gap between two merges counts as at most a day of age, so that a clock jump cannot expire receipts. */
-const MOST_PAUSE_S = 86_400;
+const MAX_PAUSE_S = 86_400;
 /** Maximum receipts per query. */
-const MOST_RECEIPTS = 10_000;
+const MAX_RECEIPTS = 10_000;
 /** Rows in one statement. */
 const ROWS = 500;
 
@@ -53,7 +53,7 @@ export async function purgeReceipts(transaction: Transaction, run: string, nowS:
   const merges =
     'SELECT fragment, merged, MAX(at_s) AS at_s FROM helio_receipts WHERE run = $1 GROUP BY fragment, merged';
   const pairs = `SELECT fragment, merged, at_s, LEAD(at_s) OVER (PARTITION BY fragment ORDER BY merged) AS next_s FROM (${merges}) AS merges`;
-  const passed = `CASE WHEN next_s - at_s > ${MOST_PAUSE_S} THEN ${MOST_PAUSE_S} WHEN next_s > at_s THEN next_s - at_s ELSE 0 END`;
+  const passed = `CASE WHEN next_s - at_s > ${MAX_PAUSE_S} THEN ${MAX_PAUSE_S} WHEN next_s > at_s THEN next_s - at_s ELSE 0 END`;
   const ages = `SELECT fragment, merged, SUM(${passed}) OVER (PARTITION BY fragment ORDER BY merged DESC) AS age_s FROM (${pairs}) AS pairs`;
   const old = await transaction.query(
     `SELECT fragment, MAX(merged) AS merged FROM (${ages}) AS ages WHERE age_s >= ${RETENTION_S} GROUP BY fragment`,
@@ -74,7 +74,7 @@ export async function selectReceipts(
 ): Promise<readonly SignedReceipt[]> {
   const [which, values] = island === null ? ['', [run]] : ['AND island = $2', [run, island]];
   const rows = await transaction.query(
-    `SELECT receipt FROM helio_receipts WHERE run = $1 ${which} ORDER BY at_s DESC, fragment, merged, island LIMIT ${MOST_RECEIPTS}`,
+    `SELECT receipt FROM helio_receipts WHERE run = $1 ${which} ORDER BY at_s DESC, fragment, merged, island LIMIT ${MAX_RECEIPTS}`,
     values,
   );
   return rows.map((row) => JSON.parse(String(row.receipt)) as SignedReceipt);

@@ -1,7 +1,7 @@
 import type { Transaction, Value } from './database.ts';
 
 /** Rows per statement. More would save round trips, but SQLite parses many numbered parameters slowly. */
-const MOST_ROWS = 128;
+const MAX_ROWS = 128;
 
 /**
  * Inserts rows in batches.
@@ -17,7 +17,7 @@ export async function insertRows(
 ): Promise<void> {
   for (let at = 0; at < rows.length; ) {
     // Lengths are powers of two, so that there are few different statements to prepare.
-    const count = Math.min(MOST_ROWS, 2 ** Math.floor(Math.log2(rows.length - at)));
+    const count = Math.min(MAX_ROWS, 2 ** Math.floor(Math.log2(rows.length - at)));
     const some = rows.slice(at, at + count);
     const columns = some[0]!.length;
     const placeholders = some.map(

@@ -10,9 +10,9 @@ import { AwsCredentialChain } from './s3-credentials.ts';
 /** Larger blobs use a multipart upload. */
 const WHOLE_BYTES = 4 * PIECE_BYTES;
 /** The S3 limit on parts per object. */
-const MOST_PARTS = 10_000;
+const MAX_PARTS = 10_000;
 /** Maximum pages of a listing, with 1,000 keys each. */
-const MOST_PAGES = 10_000;
+const MAX_PAGES = 10_000;
 /** An older multipart upload belongs to a killed process. */
 const ABANDONED_MS = 86_400_000;
 const COMPLETE_TRIES = 5;
@@ -102,7 +102,7 @@ export class S3Blobs implements BlobStore {
   async list(): Promise<readonly string[]> {
     const names: string[] = [];
     let token: string | undefined;
-    for (let page = 0; page < MOST_PAGES; page++) {
+    for (let page = 0; page < MAX_PAGES; page++) {
       const query = new URLSearchParams({ 'list-type': '2', prefix: this.#prefix });
       if (token !== undefined) query.set('continuation-token', token);
       const text = textOf(await this.#client.request({ method: 'GET', at: `?${query}` }));
@@ -164,7 +164,7 @@ export class S3Blobs implements BlobStore {
     if (id === undefined) throw this.#refused('POST', hash, new TextEncoder().encode(begun));
     try {
       const tags: string[] = [];
-      for await (const part of recut(pieces, Math.max(PIECE_BYTES, Math.ceil(size / MOST_PARTS)))) {
+      for await (const part of recut(pieces, Math.max(PIECE_BYTES, Math.ceil(size / MAX_PARTS)))) {
         const query = new URLSearchParams({ partNumber: String(tags.length + 1), uploadId: id });
         const headers = { 'x-amz-content-sha256': hashOf(part) };
         const answer = await this.#client.request({ method: 'PUT', at: `${at}?${query}`, body: part, headers });

@@ -36,7 +36,7 @@ export interface S3Answer {
 /** A connection that is slower than this counts as broken. */
 const SLOWEST_BYTES_PER_S = 256 * 1024;
 /** Maximum response size. No request needs more than one piece or one listing page. */
-const MOST_BYTES = 2 ** 30;
+const MAX_BYTES = 2 ** 30;
 /** Error codes that are retryable despite a 4xx status. */
 const RETRYABLE = /<Code>(RequestTimeout|IncompleteBody|OperationAborted|SlowDown)<\/Code>/;
 /** The credentials have expired or were rotated. */
@@ -187,7 +187,7 @@ async function readAll(response: Response, onBytes: () => void): Promise<Uint8Ar
     onBytes();
     chunks.push(chunk);
     length += chunk.length;
-    if (length > MOST_BYTES) throw new Error(`the response exceeds ${MOST_BYTES} bytes`);
+    if (length > MAX_BYTES) throw new Error(`the response exceeds ${MAX_BYTES} bytes`);
     // A response that only trickles counts as a timeout.
     const tookMs = performance.now() - startMs;
     if (tookMs > 30_000 + (length / SLOWEST_BYTES_PER_S) * 1000) throw new SilenceError(tookMs);

@@ -40,7 +40,7 @@ const KINDS: Readonly<Record<RecordKind, true>> = {
 export const RECORD_KINDS = Object.keys(KINDS) as readonly RecordKind[];
 /** Records retained per kind, and the maximum characters per record. */
 export const MOST_RECORDS = 20_000;
-const MOST_CHARACTERS = 8_192;
+const MAX_CHARACTERS = 8_192;
 /** Rows retained per resolution, over all islands. Run-level rows do not count. */
 export const MOST_BUCKETS = 500_000;
 /** Maximum rows per query; the newest are returned. */
@@ -262,7 +262,7 @@ async function deleteBefore(
 /** Serializes a record, truncating long lists and strings to bound its size. */
 function textOf(record: RunRecord): string {
   const text = JSON.stringify(record);
-  if (text.length <= MOST_CHARACTERS) return text;
+  if (text.length <= MAX_CHARACTERS) return text;
   const shorten = (_: string, value: unknown): unknown =>
     Array.isArray(value) ? value.slice(0, 16) : typeof value === 'string' ? value.slice(0, 500) : value;
   return JSON.stringify({ ...record, shortened: true }, shorten);

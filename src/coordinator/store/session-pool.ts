@@ -3,7 +3,7 @@ import { PostgresSession } from './postgres-session.ts';
 /** The connection timeout, including session setup. */
 export const CONNECT_MS = 10_000;
 /** Commits take milliseconds, so this serves thousands of runs. PostgreSQL allows 100 connections by default. */
-const MOST_SESSIONS = 8;
+const MAX_SESSIONS = 8;
 
 interface Slot {
   readonly name: string;
@@ -39,7 +39,7 @@ export class SessionPool {
   /** @param name the `application_name` prefix, unique to this process */
   constructor(url: string, name: string) {
     this.#url = url;
-    this.#free = Array.from({ length: MOST_SESSIONS }, (_, i) => ({ name: `${name} ${i}`, session: undefined }));
+    this.#free = Array.from({ length: MAX_SESSIONS }, (_, i) => ({ name: `${name} ${i}`, session: undefined }));
   }
 
   /** Lends `work` a connection. Waiters are served in order. */

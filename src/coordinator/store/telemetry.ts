@@ -6,9 +6,9 @@ import type { RunStore } from './run-store.ts';
 import type { KeptRecord } from './series.ts';
 
 /** Maximum buffered records. Beyond it, the oldest are dropped and counted. */
-const MOST_WAITING = 20_000;
+const MAX_WAITING = 20_000;
 /** Rows per transaction, limited so that other writers are not delayed. */
-const MOST_ROWS = 2_000;
+const MAX_ROWS = 2_000;
 const FLUSH_MS = 1_000;
 const PRUNE_S = 60;
 /** Run-level sampling takes at most this share of the time, so it is less frequent with very many islands. */
@@ -73,7 +73,7 @@ export class Telemetry {
     if (record.kind === 'agreement') this.#downsampler.add('', agreementPoints(record), atS);
     if (record.kind === 'evaluation') this.#downsampler.add('', { validationLoss: record.loss }, atS);
     this.#records.push({ atS, record });
-    if (this.#records.length > MOST_WAITING) this.#lostRecords += this.#records.splice(0, MOST_WAITING / 10).length;
+    if (this.#records.length > MAX_WAITING) this.#lostRecords += this.#records.splice(0, MAX_WAITING / 10).length;
   }
 
   /** Samples run-level metrics from this function once a second. */
@@ -119,8 +119,8 @@ export class Telemetry {
     const lost = { records: this.#lostRecords, buckets: this.#downsampler.takeLost() };
     this.#lostRecords = 0;
     if (lost.records + lost.buckets > 0) this.#onLost(lost);
-    const records = this.#records.splice(0, MOST_ROWS);
-    const buckets = this.#downsampler.take(MOST_ROWS);
+    const records = this.#records.splice(0, MAX_ROWS);
+    const buckets = this.#downsampler.take(MAX_ROWS);
     // The absolute value covers a clock that was set back.
     const isPruning = Math.abs(nowS - this.#prunedAtS) >= PRUNE_S;
     if (records.length + buckets.length === 0 && !isPruning) return true;

@@ -14,17 +14,17 @@ import { addedUp, nameInSum, weighed, without } from '../../core/weights.ts';
  * peer to peer before the merge. Scheduling and weights are decided as in any other merge.
  */
 export const butterflyHooks: MergeHooks = {
-  planPull(step, _, plan) {
-    const direct = directIslands(step.settings.outer, plan.islands);
+  planPull(tx, _, plan) {
+    const direct = directIslands(tx.settings.outer, plan.islands);
     return direct.length === 0 ? plan : { ...plan, direct };
   },
-  aggregate(step, index, stage) {
+  aggregate(tx, index, stage) {
     if (!valuesOf(stage.arrived).some(({ isOffered }) => isOffered)) return false;
-    reduce(step, index, stage);
+    reduce(tx, index, stage);
     return true;
   },
-  advance(step, index, stage) {
-    if (stage.kind === 'reducing' && stage.isReduced && step.mayMerge) merge(step, index, stage);
+  advance(tx, index, stage) {
+    if (stage.kind === 'reducing' && stage.isReduced && tx.mayMerge) merge(tx, index, stage);
   },
 };
 
@@ -46,23 +46,23 @@ export function directIslands(
 
 export const hasUsualLink = ({ thin, downlink }: Island): boolean => thin === undefined && downlink === undefined;
 
-export function reachable(step: Transition, { island, reach }: Event & { readonly kind: 'reachable' }): void {
-  const { reach: _, ...before } = step.islandOf(island);
-  step.put(reach === null ? before : { ...before, reach });
-  step.record({ kind: 'reach', island, reach });
+export function reachable(tx: Transition, { island, reach }: Event & { readonly kind: 'reachable' }): void {
+  const { reach: _, ...before } = tx.islandOf(island);
+  tx.put(reach === null ? before : { ...before, reach });
+  tx.record({ kind: 'reach', island, reach });
 }
 
 /** Starts the reduction, once all updates have been uploaded or offered. */
-export function reduce(step: Transition, index: number, { asked, arrived }: Pick<Pulling, 'asked' | 'arrived'>): void {
-  const { version } = step.state.fragments[index]!;
-  step.fragment(index, { stage: { kind: 'reducing', asked, arrived, isReduced: false } });
-  const all = weighed(step, arrived);
+export function reduce(tx: Transition, index: number, { asked, arrived }: Pick<Pulling, 'asked' | 'arrived'>): void {
+  const { version } = tx.state.fragments[index]!;
+  tx.fragment(index, { stage: { kind: 'reducing', asked, arrived, isReduced: false } });
+  const all = weighed(tx, arrived);
   const isOffered = ({ island }: Merged): boolean => entryOf(arrived, island)?.isOffered === true;
   const lengthOf = (name: string): number =>
     all.reduce((most, { length = 0, ...each }) => (nameInSum(each) === name ? Math.max(most, length) : most), 0);
   const offered = addedUp(all.filter(isOffered));
   const others = addedUp(all.filter((each) => !isOffered(each)));
-  step.effect({
+  tx.effect({
     kind: 'reduce',
     fragment: index,
     version,
@@ -78,20 +78,20 @@ export function reduce(step: Transition, index: number, { asked, arrived }: Pick
  * lost.
  */
 export function reduced(
-  step: Transition,
+  tx: Transition,
   { fragment: index, version, lost }: Event & { readonly kind: 'reduced' },
 ): void {
-  const { stage, version: now } = step.state.fragments[index]!;
+  const { stage, version: now } = tx.state.fragments[index]!;
   if (stage.kind !== 'reducing' || version !== now) return;
   if (lost !== null)
-    return step.fragment(index, { stage: { ...stage, arrived: without(stage.arrived, lost), isReduced: true } });
-  const late = lateOf(step.state.fragments[index]!);
+    return tx.fragment(index, { stage: { ...stage, arrived: without(stage.arrived, lost), isReduced: true } });
+  const late = lateOf(tx.state.fragments[index]!);
   const asked = mapFrom(entriesOf(stage.asked).filter(([name]) => !has(late, name)));
   const arrived = mapFrom(entriesOf(stage.arrived).filter(([, { isOffered }]) => isOffered !== true));
-  const lacking = keysOf(asked).filter((name) => !has(arrived, name) && canHandIn(step.islandOf(name)));
-  const { nowMs, settings } = step;
-  step.fragment(index, {
+  const lacking = keysOf(asked).filter((name) => !has(arrived, name) && canHandIn(tx.islandOf(name)));
+  const { nowMs, settings } = tx;
+  tx.fragment(index, {
     stage: { kind: 'pulling', sinceMs: nowMs, untilMs: nowMs + settings.leaseMs, asked, arrived, open: lacking.length },
   });
-  for (const name of lacking) step.send(name, { kind: 'pull', fragment: index, version });
+  for (const name of lacking) tx.send(name, { kind: 'pull', fragment: index, version });
 }

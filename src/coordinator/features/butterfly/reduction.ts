@@ -30,16 +30,16 @@ export type Outcome = 'open' | 'whole' | 'failed';
 export const AGAIN_MS = 600_000;
 
 /** Maximum islands assigned to one chunk. */
-const MOST_TRIES = 3;
+const MAX_TRIES = 3;
 /** A task is late after this multiple of the median duration. */
 const STRAGGLER_FACTOR = 4;
 const MIN_TIMEOUT_MS = 3_000;
 /** With at most a quarter of the chunks open, a task gets a backup after this multiple of the slowest finished one. */
 const BACKUP_FACTOR = 1.5;
-const LEAST_BACKUP_MS = 1_000;
+const MIN_BACKUP_MS = 1_000;
 /** The hard timeout: a fixed time, plus the transfer time at a minimum bandwidth. */
 const HARD_TIMEOUT_MS = 20_000;
-const LEAST_BYTES_PER_S = 16 * 1024;
+const MIN_BYTES_PER_S = 16 * 1024;
 /** Tolerance for rounding in the norm of a sum. */
 const ROUNDING = 1.02;
 
@@ -82,7 +82,7 @@ export class Reduction {
       for (const { island } of late) this.#late.add(island);
       const isAwaited = tasks.some((task) => isConnected(task.island) && !late.includes(task));
       if (isAwaited && (tasks.length > 1 || !this.#needsBackup(tasks[0]!, nowMs))) continue;
-      const next = tasks.length < MOST_TRIES ? this.#nextFor(chunk, tasks, isConnected) : undefined;
+      const next = tasks.length < MAX_TRIES ? this.#nextFor(chunk, tasks, isConnected) : undefined;
       if (next === undefined && isAwaited) continue;
       if (next === undefined) return { outcome: 'failed', questions: [] };
       tasks.push({ chunk, island: next, sinceMs: nowMs });
@@ -107,13 +107,13 @@ export class Reduction {
     const half = this.#tookMs.toSorted((a, b) => a - b)[Math.ceil(this.#count / 2) - 1];
     const bytes = this.parts.length * this.#bytesOf(chunk);
     if (half !== undefined && passedMs > Math.max(MIN_TIMEOUT_MS, STRAGGLER_FACTOR * half)) return true;
-    return passedMs > HARD_TIMEOUT_MS + (1000 * bytes) / LEAST_BYTES_PER_S;
+    return passedMs > HARD_TIMEOUT_MS + (1000 * bytes) / MIN_BYTES_PER_S;
   }
 
   /** Whether a task is among the last, and slower than all finished ones. */
   #needsBackup({ sinceMs }: Task, nowMs: number): boolean {
     if (this.#tookMs.length === 0 || this.#open.size > Math.ceil(this.#count / 4)) return false;
-    return nowMs - sinceMs > Math.max(LEAST_BACKUP_MS, BACKUP_FACTOR * Math.max(...this.#tookMs));
+    return nowMs - sinceMs > Math.max(MIN_BACKUP_MS, BACKUP_FACTOR * Math.max(...this.#tookMs));
   }
 
   #sizeOf(chunk: number): number {
@@ -212,7 +212,7 @@ export class Reduction {
 }
 
 /** An island that is overtaken in this many consecutive merges is excluded from the direct exchange. */
-const MOST_IN_A_ROW = 3;
+const MAX_IN_A_ROW = 3;
 
 /** Tracks islands whose chunks are repeatedly finished first by a backup task. */
 export class Stragglers {
@@ -223,7 +223,7 @@ export class Stragglers {
     const out = new Set(unreachable);
     for (const { island } of parts) {
       const times = overtaken.includes(island) ? (this.#inARow.get(island) ?? 0) + 1 : 0;
-      if (times === MOST_IN_A_ROW) out.add(island);
+      if (times === MAX_IN_A_ROW) out.add(island);
       if (times === 0 || out.has(island)) this.#inARow.delete(island);
       else this.#inARow.set(island, times);
     }

@@ -32,7 +32,7 @@ const MIN_ISLANDS = 3;
  * A disagreement needs three equal sums, or a majority in a small run, so that two colluding islands cannot get an
  * honest one banned.
  */
-const MOST_NEEDED = 3;
+const MAX_NEEDED = 3;
 
 /** At least one in this many chunks is checked. With fewer chunks, only some merges are. */
 export const CHECKED_OF = 16;
@@ -65,7 +65,7 @@ export class SumChecks {
     // Recomputes from the same parts, so that a sum which reports missing parts is checked too.
     const parts = question.parts.filter((_, place) => !first.missing.includes(place));
     if (others.length + 1 < MIN_ISLANDS || parts.length === 0) return undefined;
-    const needed = Math.min(MOST_NEEDED, Math.floor((others.length + 1) / 2) + 1);
+    const needed = Math.min(MAX_NEEDED, Math.floor((others.length + 1) / 2) + 1);
     return this.#ask({ question: { ...question, parts }, sums: [first], others, needed });
   }
 

@@ -12,21 +12,21 @@ import type { Transition } from '../../core/transition.ts';
  */
 
 /** Energy logs per island. An island starts a new one when it loses its files. */
-const MOST_ACCOUNTS = 8;
+const MAX_ACCOUNTS = 8;
 /** Maximum power in W: a rack of accelerators, a browser tab, a cluster. */
-const MOST_W = { process: 20_000, tab: 2_000, cluster: 10_000_000 } as const;
+const MAX_W = { process: 20_000, tab: 2_000, cluster: 10_000_000 } as const;
 /** Maximum power of the rest of a home, which bounds the change in grid import or export that training can cause. */
-const MOST_HOME_W = 200_000;
+const MAX_HOME_W = 200_000;
 /** Tolerance for clock drift and meter timing. */
 const SLACK_SHARE = 0.05;
 const SLACK_S = 900;
 /** The most carbon-intensive plants emit under 1,500 g/kWh; this leaves room for battery losses. */
-const MOST_G_PER_WH = 10;
+const MAX_G_PER_WH = 10;
 /** Far above any real throughput. */
-const MOST_TOKENS_PER_S = 1e8;
-const MOST_PRICE_PER_WH = 1_000;
+const MAX_TOKENS_PER_S = 1e8;
+const MAX_PRICE_PER_WH = 1_000;
 /** Embodied emissions of about 100 tonnes a year, more than any machine has. */
-const MOST_EMBODIED_G_PER_S = 4;
+const MAX_EMBODIED_G_PER_S = 4;
 
 interface PreviousReports {
   /** The previous totals of the same energy log; undefined for a new one. */
@@ -42,16 +42,16 @@ export function refusalOf(
 ): Refusal | null {
   const { account, totals, host, atS } = claim;
   const refused = (rule: Refusal['rule'], reason: string): Refusal => ({ rule, reason });
-  if (accounts.length >= MOST_ACCOUNTS && !accounts.some((each) => each.account === account))
-    return refused('accounts', `it has started more than ${MOST_ACCOUNTS} energy logs.`);
+  if (accounts.length >= MAX_ACCOUNTS && !accounts.some((each) => each.account === account))
+    return refused('accounts', `it has started more than ${MAX_ACCOUNTS} energy logs.`);
   const less = firstDecreased(before, totals);
   if (less !== undefined) return refused('backwards', `its cumulative ${less} has decreased.`);
   const seconds = totals.coveredS - before.coveredS;
   const hours = (seconds / 3600) * (1 + SLACK_SHARE);
   const wh = drawnWh(totals) - drawnWh(before);
-  const mostWh = MOST_W[host] * hours;
-  if (wh > mostWh)
-    return refused('power', `${wh.toFixed(0)} Wh in ${seconds.toFixed(0)} s is more than ${MOST_W[host]} W.`);
+  const maxWh = MAX_W[host] * hours;
+  if (wh > maxWh)
+    return refused('power', `${wh.toFixed(0)} Wh in ${seconds.toFixed(0)} s is more than ${MAX_W[host]} W.`);
   const othersS = accounts.reduce((sum, each) => sum + (each.account === account ? 0 : each.totals.coveredS), 0);
   const coveredS = othersS + totals.coveredS;
   if (sinceS !== undefined && coveredS > Math.max(0, atS - sinceS) * (1 + SLACK_SHARE) + SLACK_S)
@@ -59,9 +59,9 @@ export function refusalOf(
       'time',
       `it reports ${coveredS.toFixed(0)} s, but joined only ${Math.max(0, atS - sinceS).toFixed(0)} s ago.`,
     );
-  if (totals.tokens - before.tokens > MOST_TOKENS_PER_S * (seconds + 1) || totals.drawingS > totals.coveredS * 1.001)
+  if (totals.tokens - before.tokens > MAX_TOKENS_PER_S * (seconds + 1) || totals.drawingS > totals.coveredS * 1.001)
     return refused('tokens', 'its tokens or active time do not fit into the reported period.');
-  return checkBreakdowns(totals) ?? checkEmissions(before, totals, wh, MOST_HOME_W * hours + mostWh);
+  return checkBreakdowns(totals) ?? checkEmissions(before, totals, wh, MAX_HOME_W * hours + maxWh);
 }
 
 const near = (a: number, b: number): boolean => Math.abs(a - b) <= 1e-3 * Math.max(1, Math.abs(a), Math.abs(b));
@@ -95,24 +95,23 @@ function checkEmissions(before: EnergyTotals, totals: EnergyTotals, wh: number, 
     rule: 'emissions',
     reason: `${what} is too high for the reported energy.`,
   });
-  if (totals.attributionalG - before.attributionalG > MOST_G_PER_WH * wh + 1e-6)
+  if (totals.attributionalG - before.attributionalG > MAX_G_PER_WH * wh + 1e-6)
     return refused('the location-based emissions figure');
-  if (totals.market.g - before.market.g > MOST_G_PER_WH * wh + 1e-6)
-    return refused('the market-based emissions figure');
+  if (totals.market.g - before.market.g > MAX_G_PER_WH * wh + 1e-6) return refused('the market-based emissions figure');
   const { counterfactual: c, marginal: m, cost } = totals;
   const changes = [
     c.extraImportWh - before.counterfactual.extraImportWh,
     c.lostExportWh - before.counterfactual.lostExportWh,
     m.extraImportWh - before.marginal.extraImportWh,
-    (c.averageG - before.counterfactual.averageG) / MOST_G_PER_WH,
-    (m.g - before.marginal.g) / MOST_G_PER_WH,
-    (m.lostExportG - before.marginal.lostExportG) / MOST_G_PER_WH,
+    (c.averageG - before.counterfactual.averageG) / MAX_G_PER_WH,
+    (m.g - before.marginal.g) / MAX_G_PER_WH,
+    (m.lostExportG - before.marginal.lostExportG) / MAX_G_PER_WH,
   ];
   if (changes.some((change) => Math.abs(change) > mostChangeWh + 1e-6))
     return refused('the counterfactual or marginal change');
-  if (cost.some((each) => Math.abs(each.amount) > MOST_PRICE_PER_WH * each.wh + 1e-6)) return refused('the cost');
+  if (cost.some((each) => Math.abs(each.amount) > MAX_PRICE_PER_WH * each.wh + 1e-6)) return refused('the cost');
   const { drawingS, embodiedG } = totals;
-  if ((embodiedG ?? 0) > MOST_EMBODIED_G_PER_S * drawingS + 1e-6) return refused('the embodied emissions figure');
+  if ((embodiedG ?? 0) > MAX_EMBODIED_G_PER_S * drawingS + 1e-6) return refused('the embodied emissions figure');
   return null;
 }
 
@@ -137,32 +136,32 @@ function firstDecreased(before: EnergyTotals, after: EnergyTotals): string | und
  * Accepts or rejects an island's energy report. Reports are cumulative, so duplicates and lost reports are harmless.
  * After a rejection the previous totals stay, and the next plausible report is accepted.
  */
-export function islandClaimsEnergy(step: Transition, claim: Event & { readonly kind: 'energy' }): void {
+export function islandClaimsEnergy(tx: Transition, claim: Event & { readonly kind: 'energy' }): void {
   const { island: name, account, totals } = claim;
-  const { energy, sinceS } = step.islandOf(name);
+  const { energy, sinceS } = tx.islandOf(name);
   const accounts = energy?.accounts ?? [];
   const before = accounts.find((each) => each.account === account)?.totals;
   const refusal = refusalOf({ before, accounts, sinceS }, claim);
-  if (refusal !== null) return refuse(step, name, accounts, energy?.refused, refusal);
+  if (refusal !== null) return refuse(tx, name, accounts, energy?.refused, refusal);
   if (before !== undefined && energy?.refused === undefined && isSame(before, totals)) return;
   const others = accounts.filter((each) => each.account !== account);
   const after: IslandEnergy = { accounts: [...others, { account, totals }] };
-  step.island(name, { energy: after });
-  step.record({ kind: 'energy', island: name, totals: islandTotals(after) });
+  tx.island(name, { energy: after });
+  tx.record({ kind: 'energy', island: name, totals: islandTotals(after) });
 }
 
 /** Rejects a report. The island is notified only when the violated rule changes. */
 function refuse(
-  step: Transition,
+  tx: Transition,
   name: string,
   accounts: IslandEnergy['accounts'],
   before: Refusal | undefined,
   refused: Refusal,
 ): void {
-  step.island(name, { energy: { accounts, refused } });
+  tx.island(name, { energy: { accounts, refused } });
   if (before?.rule === refused.rule) return;
-  step.record({ kind: 'energy-refused', island: name, rule: refused.rule, reason: refused.reason });
-  step.send(name, {
+  tx.record({ kind: 'energy-refused', island: name, rule: refused.rule, reason: refused.reason });
+  tx.send(name, {
     kind: 'standing',
     ...standing('training', 'energy-refused', `This island's energy report is not counted: ${refused.reason}`),
   });

@@ -61,13 +61,13 @@ const SKEW_S = 2 * 3_600;
 const MEASURED_MS = 10 * 60_000;
 const MAX_CLAIM_FACTOR = 4;
 /** An island with a lower power limit cannot train. */
-const LEAST_W = 1;
+const MIN_W = 1;
 /** The plausible range of tokens per Wh. */
 const SPEEDS = [1e-6, 1e12] as const;
 /** Hours of planned work that an island is credited with before its reliability is measured. */
 const TRUSTED_HOURS = 2;
 /** Lower bound on reliability, so that an island can recover from an outage. */
-const LEAST_SHARE = 0.01;
+const MIN_SHARE = 0.01;
 
 /**
  * Plans when a run's islands use grid power, and sends each its schedule. It does not touch the run's state: an island
@@ -199,7 +199,7 @@ export class EnergyPlanner {
   #expected(nowMs: number): readonly Expected[] {
     const state = this.#options.state();
     const active = [...this.#islands].filter(
-      ([island, { forecast }]) => forecast.mostW >= LEAST_W && !hasLeft(state, island),
+      ([island, { forecast }]) => forecast.mostW >= MIN_W && !hasLeft(state, island),
     );
     const speeds = active.map(([, known]) => speedOf(known, nowMs));
     const perWh = MAX_CLAIM_FACTOR * medianOf(speeds);
@@ -291,7 +291,7 @@ function medianOf(values: readonly (number | null)[]): number {
 /** Tokens per Wh: measured if possible, otherwise as reported. */
 function speedOf(known: IslandRecord, nowMs: number): number | null {
   const { mostW, tokensPerWh } = known.forecast;
-  if (!isMeasured(known, nowMs) || mostW < LEAST_W) return tokensPerWh;
+  if (!isMeasured(known, nowMs) || mostW < MIN_W) return tokensPerWh;
   return known.mergedTokens / (mostW * (trainedMs(known, nowMs) / HOUR_MS));
 }
 
@@ -299,5 +299,5 @@ function speedOf(known: IslandRecord, nowMs: number): number | null {
 function reliability({ forecast, expectedTokens, mergedTokens }: IslandRecord, speed: number): number {
   const trusted = TRUSTED_HOURS * forecast.mostW * speed;
   if (expectedTokens + trusted === 0) return 1;
-  return Math.max(LEAST_SHARE, Math.min(1, (mergedTokens + trusted) / (expectedTokens + trusted)));
+  return Math.max(MIN_SHARE, Math.min(1, (mergedTokens + trusted) / (expectedTokens + trusted)));
 }

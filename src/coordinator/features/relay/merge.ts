@@ -17,18 +17,18 @@ import { followRelays } from '../slow-links/adaptive-compression.ts';
  */
 export const relayHooks: MergeHooks = {
   rejoined: askAgain,
-  aggregate: (step, index, stage) =>
+  aggregate: (tx, index, stage) =>
     stage.kind === 'pulling' &&
     valuesOf(stage.arrived).some(({ relay }) => relay !== undefined) &&
-    askForSums(step, index, stage, weighed(step, stage.arrived)),
-  advance(step, index, stage) {
-    if (stage.kind === 'summing' && stage.isDone && step.mayMerge) aggregateUpdates(step, index, stage);
+    askForSums(tx, index, stage, weighed(tx, stage.arrived)),
+  advance(tx, index, stage) {
+    if (stage.kind === 'summing' && stage.isDone && tx.mayMerge) aggregateUpdates(tx, index, stage);
   },
 };
 
 /** Requests the relays' sums. @returns whether any relay holds updates of this merge */
 export function askForSums(
-  step: Transition,
+  tx: Transition,
   index: number,
   { asked, arrived }: Pulling,
   contributions: readonly Merged[],
@@ -38,10 +38,10 @@ export function askForSums(
     ({ relay }) => relay!,
   );
   if (regions.size === 0) return false;
-  const codecs = followRelays(step, index, contributions);
-  const session = `${step.state.fragments[index]!.version}-${Math.floor(step.nowMs)}`;
-  step.fragment(index, { stage: { kind: 'summing', session, isDone: false, asked, arrived } });
-  step.effect({
+  const codecs = followRelays(tx, index, contributions);
+  const session = `${tx.state.fragments[index]!.version}-${Math.floor(tx.nowMs)}`;
+  tx.fragment(index, { stage: { kind: 'summing', session, isDone: false, asked, arrived } });
+  tx.effect({
     kind: 'sum',
     fragment: index,
     session,
@@ -57,19 +57,19 @@ export function askForSums(
 }
 
 /** Handles the arrival of the relays' sums. Islands whose relay failed are dropped from this merge. */
-export function summed(step: Transition, { fragment, session, lost }: Event & { readonly kind: 'summed' }): void {
-  const stage = step.state.fragments[fragment]?.stage;
+export function summed(tx: Transition, { fragment, session, lost }: Event & { readonly kind: 'summed' }): void {
+  const stage = tx.state.fragments[fragment]?.stage;
   if (stage?.kind !== 'summing' || stage.session !== session) return;
-  reopenLate(step, fragment, lost);
-  step.fragment(fragment, { stage: { ...stage, arrived: without(stage.arrived, lost), isDone: true } });
+  reopenLate(tx, fragment, lost);
+  tx.fragment(fragment, { stage: { ...stage, arrived: without(stage.arrived, lost), isDone: true } });
 }
 
 /** Drops the relayed update of a reconnected island, so that it is pulled again: its relay may have lost it. */
-export function askAgain(step: Transition, index: number, name: string): void {
-  const { stage } = step.state.fragments[index]!;
+export function askAgain(tx: Transition, index: number, name: string): void {
+  const { stage } = tx.state.fragments[index]!;
   if (stage.kind !== 'pulling' || entryOf(stage.arrived, name)?.relay === undefined) return;
-  const open = stage.open + (canHandIn(step.islandOf(name)) ? 1 : 0);
-  step.fragment(index, { stage: { ...stage, arrived: withoutEntry(stage.arrived, name), open } });
+  const open = stage.open + (canHandIn(tx.islandOf(name)) ? 1 : 0);
+  tx.fragment(index, { stage: { ...stage, arrived: withoutEntry(stage.arrived, name), open } });
 }
 
 /**

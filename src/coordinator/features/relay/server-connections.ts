@@ -41,7 +41,7 @@ export interface RelaysContext {
 }
 
 /** Maximum connected relays per run. */
-const MOST_RELAYS = 1_000;
+const MAX_RELAYS = 1_000;
 /**
  * An island that bypassed its relay during an outage is sent back this often, with backoff, as it may no longer reach
  * the relay.
@@ -173,9 +173,9 @@ export class Relays {
         'Start the relay with another --name, or with the --state folder of the relay that had this one.',
       );
     this.sums.requireRested(name);
-    if (this.#links.size >= MOST_RELAYS)
+    if (this.#links.size >= MAX_RELAYS)
       throw new RefusedForNow(
-        `This run has reached its limit of ${MOST_RELAYS} relays.`,
+        `This run has reached its limit of ${MAX_RELAYS} relays.`,
         'Connect the islands to an existing relay.',
         FULL_S,
       );

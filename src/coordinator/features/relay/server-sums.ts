@@ -17,7 +17,7 @@ const keyOf = ({ fragment, session }: Request): string => `${fragment} ${session
 /** Timeout for a relay's sum, counted from its last progress. */
 const SUM_TIMEOUT_MS = 120_000;
 /** After this many consecutive failed sums, a relay is suspended and its islands connect directly. */
-const MOST_FAILURES = 3;
+const MAX_FAILURES = 3;
 const SUSPENSION_S = 600;
 
 export interface RelaySumsContext {
@@ -96,8 +96,8 @@ export class RelaySums {
         (most, { island }) => Math.max(most, entryOf(arrived, island)?.length ?? Number.POSITIVE_INFINITY),
         0,
       );
-      const mostLength = settings.outer.normBound * longest;
-      asked.set(relay, { members, mostLength, came: { share: 0, atMs: nowMs() } });
+      const maxNorm = settings.outer.normBound * longest;
+      asked.set(relay, { members, mostLength: maxNorm, came: { share: 0, atMs: nowMs() } });
       peer.channel.send({ kind: 'sum', fragment, session, codec, members: named });
     }
     const request = { fragment, session };
@@ -120,11 +120,11 @@ export class RelaySums {
     if (!this.awaits(peer, content)) return;
     const { fragment, codec } = content;
     const name = peer.name!;
-    const { mostLength } = this.#sessions.get(keyOf(content))!.asked.get(name)!;
+    const { mostLength: maxNorm } = this.#sessions.get(keyOf(content))!.asked.get(name)!;
     const update = { form: 'update', codec, payload } as const;
-    const { length, kept } = await this.#options.aggregation.contribute(fragment, regionName(name), update, mostLength);
+    const { length, kept } = await this.#options.aggregation.contribute(fragment, regionName(name), update, maxNorm);
     if (kept) return this.#end(name, keyOf(content), true);
-    this.#options.onFault?.(new Error(`the norm ${length} exceeds the limit of ${mostLength}`), `relay ${name}`);
+    this.#options.onFault?.(new Error(`the norm ${length} exceeds the limit of ${maxNorm}`), `relay ${name}`);
     this.without(name, content);
   }
 
@@ -155,7 +155,7 @@ export class RelaySums {
 
   #fail(name: string): void {
     const count = (this.#failures.get(name) ?? 0) + 1;
-    const isSuspended = count >= MOST_FAILURES;
+    const isSuspended = count >= MAX_FAILURES;
     this.#failures.set(name, isSuspended ? 0 : count);
     if (isSuspended) this.rest(name, `The relay ${name} repeatedly failed to deliver its sum.`);
     const peer = this.#context.relay(name);

@@ -14,32 +14,32 @@ import { discardRound } from '../../core/updates.ts';
  * pairwise masks. Before the merge, a committee of them supplies the masks that do not cancel.
  */
 export const secaggHooks: MergeHooks = {
-  planPull(step, index, plan) {
-    const sum = sumOf(step, index, plan.islands);
+  planPull(tx, index, plan) {
+    const sum = sumOf(tx, index, plan.islands);
     if (sum === undefined) return plan;
     // Islands refuse a sum with too few participants. This happens if one disconnects after the first is due.
-    if (sum.sites.length < step.settings.outer.secureAggregation!.minSites) return undefined;
-    return { ...plan, sum, islands: sum.sites.map(({ island }) => step.islandOf(island)) };
+    if (sum.sites.length < tx.settings.outer.secureAggregation!.minSites) return undefined;
+    return { ...plan, sum, islands: sum.sites.map(({ island }) => tx.islandOf(island)) };
   },
-  aggregate(step, index, stage) {
+  aggregate(tx, index, stage) {
     if (stage.kind !== 'pulling' || stage.sum === undefined) return false;
-    endSecurePull(step, index, stage.sum, stage);
+    endSecurePull(tx, index, stage.sum, stage);
     return true;
   },
-  advance(step, index, stage) {
-    if (stage.kind === 'unmasking' && step.nowMs >= stage.untilMs)
-      dropSum(step, index, stage, 'too few committee members answered in time');
+  advance(tx, index, stage) {
+    if (stage.kind === 'unmasking' && tx.nowMs >= stage.untilMs)
+      dropSum(tx, index, stage, 'too few committee members answered in time');
   },
 };
 
 /** The participants and session ID of a new secure sum; undefined without secure aggregation. */
-export function sumOf(step: Transition, index: number, islands: readonly Island[]): Sum | undefined {
-  const { outer, tokensPerStep = 1 } = step.settings;
+export function sumOf(tx: Transition, index: number, islands: readonly Island[]): Sum | undefined {
+  const { outer, tokensPerStep = 1 } = tx.settings;
   if (outer.secureAggregation === undefined) return undefined;
-  const { version, nextStep, runStep } = step.state.fragments[index]!;
+  const { version, nextStep, runStep } = tx.state.fragments[index]!;
   const steps = Math.max(1, nextStep - runStep) + outer.overlapSteps;
   return {
-    session: `${version}-${Math.floor(step.nowMs)}`,
+    session: `${version}-${Math.floor(tx.nowMs)}`,
     sites: islands
       .flatMap(({ name, key, masking }) => (masking === undefined ? [] : [{ island: name, key, ...masking }]))
       .slice(0, outer.secureAggregation.committee === 'all' ? MAX_COMPLETE_SITES : MAX_SUM_SITES),
@@ -47,33 +47,33 @@ export function sumOf(step: Transition, index: number, islands: readonly Island[
       (most, { name }) => Math.max(most, weightInMerge(outer, { island: name, tokens: tokensPerStep * steps, steps })),
       0,
     ),
-    ...(outer.differentialPrivacy?.adaptiveClip ? { clipScale: step.state.clipScale ?? 1 } : {}),
+    ...(outer.differentialPrivacy?.adaptiveClip ? { clipScale: tx.state.clipScale ?? 1 } : {}),
   };
 }
 
 /** Adapts the clipping norm to the share of updates that were within it. */
-export function clipMeasured(step: Transition, { within }: Event & { readonly kind: 'clip-measured' }): void {
-  if (step.settings.outer.differentialPrivacy?.adaptiveClip)
-    step.update({ clipScale: nextClip(step.state.clipScale ?? 1, within) });
+export function clipMeasured(tx: Transition, { within }: Event & { readonly kind: 'clip-measured' }): void {
+  if (tx.settings.outer.differentialPrivacy?.adaptiveClip)
+    tx.update({ clipScale: nextClip(tx.state.clipScale ?? 1, within) });
 }
 
 /** Asks the committee for the remaining masks. The deadline is one heartbeat timeout, or several for a large sum. */
-export function askForMasks(step: Transition, index: number, sum: Sum, { asked, arrived }: Pulling): void {
-  const { version } = step.state.fragments[index]!;
-  const untilMs = step.nowMs + step.settings.leaseMs * Math.ceil(sum.sites.length / MAX_COMPLETE_SITES);
-  step.fragment(index, { stage: { kind: 'unmasking', sum, asked, arrived, untilMs } });
-  countSum(step, keysOf(asked));
-  step.effect({ kind: 'unmask', fragment: index, version, sum, contributors: contributorsOf(sum, arrived) });
+export function askForMasks(tx: Transition, index: number, sum: Sum, { asked, arrived }: Pulling): void {
+  const { version } = tx.state.fragments[index]!;
+  const untilMs = tx.nowMs + tx.settings.leaseMs * Math.ceil(sum.sites.length / MAX_COMPLETE_SITES);
+  tx.fragment(index, { stage: { kind: 'unmasking', sum, asked, arrived, untilMs } });
+  countSum(tx, keysOf(asked));
+  tx.effect({ kind: 'unmask', fragment: index, version, sum, contributors: contributorsOf(sum, arrived) });
 }
 
 /**
  * Counts a sum against the privacy budget. With client sampling, the island that took part most often sets the count.
  */
-function countSum(step: Transition, sites: readonly string[]): void {
-  const { sums = 0 } = step.state;
-  if (step.settings.outer.sampling === undefined) return step.update({ sums: sums + 1 });
-  for (const name of sites) step.island(name, { sums: (step.islandOf(name).sums ?? 0) + 1 });
-  step.update({ sums: sites.reduce((most, name) => Math.max(most, step.islandOf(name).sums!), sums) });
+function countSum(tx: Transition, sites: readonly string[]): void {
+  const { sums = 0 } = tx.state;
+  if (tx.settings.outer.sampling === undefined) return tx.update({ sums: sums + 1 });
+  for (const name of sites) tx.island(name, { sums: (tx.islandOf(name).sums ?? 0) + 1 });
+  tx.update({ sums: sites.reduce((most, name) => Math.max(most, tx.islandOf(name).sums!), sums) });
 }
 
 const contributorsOf = ({ sites }: Sum, arrived: Pulling['arrived']) =>
@@ -94,38 +94,38 @@ export function withoutOpened(state: RunState, name: string, merged: readonly nu
 }
 
 /** Starts unmasking. With too few real updates to hide each other, the sum stays masked and the pull is repeated. */
-function endSecurePull(step: Transition, index: number, sum: Sum, stage: Pulling): void {
-  const { outer } = step.settings;
+function endSecurePull(tx: Transition, index: number, sum: Sum, stage: Pulling): void {
+  const { outer } = tx.settings;
   const { secureAggregation, sampling, graceS } = outer;
-  const { runStep } = step.state.fragments[index]!;
+  const { runStep } = tx.state.fragments[index]!;
   const steps = valuesOf(stage.arrived).map((contribution) => contribution.steps);
   if (countHiding(steps, innerStepsAt(outer, runStep)) < secureAggregation!.minSites) {
-    const { round } = step.state.fragments[index]!;
+    const { round } = tx.state.fragments[index]!;
     // Pulled islands block for the grace window and then need time to train; an earlier pull would get the same update.
-    const untilMs = step.nowMs + 1000 * (graceS + (sampling?.deadlineS ?? 0));
-    return step.fragment(index, {
+    const untilMs = tx.nowMs + 1000 * (graceS + (sampling?.deadlineS ?? 0));
+    return tx.fragment(index, {
       stage: { kind: 'open' },
       ...(round === undefined || sampling?.deadlineS === undefined ? {} : { round: { ...round, untilMs } }),
     });
   }
-  askForMasks(step, index, sum, stage);
+  askForMasks(tx, index, sum, stage);
 }
 
 /** Merges a secure sum whose masks were recovered, or drops it. */
-export function unmasked(step: Transition, { fragment, session, masks }: Event & { readonly kind: 'unmasked' }): void {
-  const { stage } = step.state.fragments[fragment]!;
+export function unmasked(tx: Transition, { fragment, session, masks }: Event & { readonly kind: 'unmasked' }): void {
+  const { stage } = tx.state.fragments[fragment]!;
   if (stage.kind !== 'unmasking' || stage.sum.session !== session) return;
-  if (masks) merge(step, fragment, stage);
-  else dropSum(step, fragment, stage, 'the shares from a participant or from committee members are inconsistent');
+  if (masks) merge(tx, fragment, stage);
+  else dropSum(tx, fragment, stage, 'the shares from a participant or from committee members are inconsistent');
 }
 
 /**
  * Drops a secure sum and its rounds. The coordinator may have learned the sum anyway, so no round may be uploaded
  * again.
  */
-function dropSum(step: Transition, index: number, { arrived }: Unmasking, why: string): void {
-  step.fragment(index, { stage: { kind: 'open' } });
+function dropSum(tx: Transition, index: number, { arrived }: Unmasking, why: string): void {
+  tx.fragment(index, { stage: { kind: 'open' } });
   for (const [island, { round }] of entriesOf(arrived))
-    discardRound(step, island, index, round, `the secure sum could not be unmasked: ${why}`);
+    discardRound(tx, island, index, round, `the secure sum could not be unmasked: ${why}`);
 }
 type Unmasking = FragmentState['stage'] & { readonly kind: 'unmasking' };

@@ -17,7 +17,7 @@ interface Announced {
 const IN_MEMORY_BYTES = 64 * 1024 * 1024;
 
 /** A participant whose connection breaks may have to mask its update again. */
-const MOST_TIMES = 8;
+const MAX_TIMES = 8;
 
 /** The encrypted secret shares that the participants of one secure sum send with their masked updates. */
 export class SealedShares {
@@ -35,7 +35,7 @@ export class SealedShares {
   /** Stores an island's shares, unless it has sent too many. @throws HelioError HELIO-3002 if the disk is full */
   announce(island: string, { hash, commitments, sealed }: Shares): void {
     const times = (this.#times.get(island) ?? 0) + 1;
-    if (times > MOST_TIMES) return;
+    if (times > MAX_TIMES) return;
     this.#times.set(island, times);
     this.#announced.set(island, {
       hash,

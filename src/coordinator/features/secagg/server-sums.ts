@@ -62,8 +62,8 @@ type Options = Pick<ServerOptions, 'run' | 'sign' | 'settings'>;
  * Each member of a large committee is sent megabytes. Sending pauses above this many buffered bytes, up to a total
  * wait.
  */
-const MOST_WAITING_BYTES = 64 * 1024 * 1024;
-const MOST_WAIT_MS = 10_000;
+const MAX_WAITING_BYTES = 64 * 1024 * 1024;
+const MAX_WAIT_MS = 10_000;
 
 const random = (bytes: number): Uint8Array => crypto.getRandomValues(new Uint8Array(bytes));
 
@@ -190,7 +190,7 @@ export class SecureSums {
     const witnesses = context.witnesses === 0 ? {} : { witnesses: [...asked.witnesses.values()] };
     const sent: Peer[] = [];
     const waitingBytes = (): number => sent.reduce((sum, { socket }) => sum + socket.bufferedAmount, 0);
-    let remainingWaitMs = MOST_WAIT_MS;
+    let remainingWaitMs = MAX_WAIT_MS;
     for (const [place, member] of context.committee.entries()) {
       if (this.#asked.get(fragment) !== asked || asked.masks !== undefined) return;
       const peer = this.#context.peer(context.sites[member]!.island);
@@ -207,7 +207,7 @@ export class SecureSums {
         ...witnesses,
       });
       sent.push(peer);
-      for (; remainingWaitMs > 0 && waitingBytes() > MOST_WAITING_BYTES; remainingWaitMs -= 10) await sleep(10);
+      for (; remainingWaitMs > 0 && waitingBytes() > MAX_WAITING_BYTES; remainingWaitMs -= 10) await sleep(10);
     }
   }
 

@@ -35,11 +35,11 @@ const MIN_CHANGE = 0.1;
  * spans one more round.
  */
 const SAFETY_FACTOR = 1.2;
-const LEAST_ROUND = 0.25;
+const MIN_ROUND = 0.25;
 /** Hysteresis for the number of rounds that an upload spans. */
 const ROUNDS_MARGIN = 0.1;
 /** Consecutive missed merges after which an island is excluded from the median upload time. */
-const MOST_MISSED = 3;
+const MAX_MISSED = 3;
 
 /** The manifest entry for the smaller codecs that islands may be asked to use. */
 export const thriftyCodecs = ({ upCodecs = [] }: RunSettings): Pick<Manifest, 'thriftyCodecs'> =>
@@ -49,11 +49,11 @@ export const thriftyCodecs = ({ upCodecs = [] }: RunSettings): Pick<Manifest, 't
  * Records a measured uplink bandwidth. Only slow links are recorded, so measuring does not affect a run on fast links.
  */
 export function linkMeasured(
-  step: Transition,
+  tx: Transition,
   { island: name, upBitsPerS, isCap }: Event & { readonly kind: 'link' },
 ): void {
-  if (isNews(step.settings, step.islandOf(name), upBitsPerS))
-    step.island(name, { upBitsPerS: upBitsPerS ?? undefined, ...(isCap ? { seemsThin: true } : {}) });
+  if (isNews(tx.settings, tx.islandOf(name), upBitsPerS))
+    tx.island(name, { upBitsPerS: upBitsPerS ?? undefined, ...(isCap ? { seemsThin: true } : {}) });
 }
 
 export function isNews(
@@ -70,36 +70,36 @@ export function isNews(
 }
 
 /** Chooses each island's codec and upload schedule, once per merge, and records the changes. */
-export function followLinks(step: Transition, index: number, islands: readonly Island[]): readonly Island[] {
-  const { upCodecs = [] } = step.settings;
+export function followLinks(tx: Transition, index: number, islands: readonly Island[]): readonly Island[] {
+  const { upCodecs = [] } = tx.settings;
   if (upCodecs.length === 0 || islands.every(({ upBitsPerS, thin }) => upBitsPerS === undefined && thin === undefined))
     return islands;
   // Islands that keep missing merges do not count for the median.
-  const inTime = islands.filter(({ missed }) => missed < MOST_MISSED);
+  const inTime = islands.filter(({ missed }) => missed < MAX_MISSED);
   const usualMs = lowerMedian(
     (inTime.length > 0 ? inTime : islands).map(({ upBitsPerS }) => sendMs(upCodecs[0]!, upBitsPerS)),
   );
   // A butterfly exchange starts only after all uploads to the coordinator have arrived.
   const areDirect = 2 * islands.filter(({ reach }) => reach !== undefined).length > islands.length;
-  const times = { usualMs, waitedMs: areDirect ? 0 : usualMs, roundMs: roundMsOf(step, index, islands) };
+  const times = { usualMs, waitedMs: areDirect ? 0 : usualMs, roundMs: roundMsOf(tx, index, islands) };
   for (const island of islands) {
-    const { thin, earlyShare } = planUpload(step.settings, island, times);
+    const { thin, earlyShare } = planUpload(tx.settings, island, times);
     // A butterfly island may have been measured while it also sent to peers, so one slow measurement is not enough.
     const seemsThin =
       thin !== undefined && island.thin === undefined && island.reach !== undefined && !island.seemsThin;
-    if (seemsThin !== (island.seemsThin ?? false)) step.island(island.name, { seemsThin });
+    if (seemsThin !== (island.seemsThin ?? false)) tx.island(island.name, { seemsThin });
     if (seemsThin) continue;
     if (thin === island.thin && earlyShare === island.earlyShare) continue;
-    step.island(island.name, { thin, earlyShare });
+    tx.island(island.name, { thin, earlyShare });
     if (thin?.codec !== island.thin?.codec || thin?.merges !== island.thin?.merges)
-      step.record({ kind: 'link', island: island.name, thin: thin ?? null });
+      tx.record({ kind: 'link', island: island.name, thin: thin ?? null });
   }
-  return islands.map(({ name }) => step.islandOf(name));
+  return islands.map(({ name }) => tx.islandOf(name));
 }
 
-export function relayMeasured(step: Transition, { relay, upBitsPerS }: Event & { readonly kind: 'relay-link' }): void {
-  const { relays = [] } = step.state;
-  step.update({
+export function relayMeasured(tx: Transition, { relay, upBitsPerS }: Event & { readonly kind: 'relay-link' }): void {
+  const { relays = [] } = tx.state;
+  tx.update({
     relays: relays.map((each) => (each.name === relay ? { ...each, upBitsPerS: upBitsPerS ?? undefined } : each)),
   });
 }
@@ -110,40 +110,40 @@ export function relayMeasured(step: Transition, { relay, upBitsPerS }: Event & {
  * @returns the codec by relay; undefined for the run's own
  */
 export function followRelays(
-  step: Transition,
+  tx: Transition,
   index: number,
   contributions: readonly Merged[],
 ): ReadonlyMap<string, NumberCodecName | undefined> {
-  const { upCodecs = [] } = step.settings;
-  const { relays: before = [] } = step.state;
+  const { upCodecs = [] } = tx.settings;
+  const { relays: before = [] } = tx.state;
   if (upCodecs.length < 2 || before.every(({ upBitsPerS, codec }) => (upBitsPerS ?? codec) === undefined))
     return new Map();
-  const islands = contributions.map(({ island }) => step.islandOf(island));
+  const islands = contributions.map(({ island }) => tx.islandOf(island));
   const relayMs = new Map<string | undefined, number>(
     before.map(({ name, upBitsPerS }) => [name, sendMs(upCodecs[0]!, upBitsPerS)]),
   );
   const usualMs = lowerMedian(
     contributions.map(({ relay }, i) => sendMs(upCodecs[0]!, islands[i]!.upBitsPerS) + (relayMs.get(relay) ?? 0)),
   );
-  const times = { usualMs, waitedMs: usualMs, roundMs: roundMsOf(step, index, islands) };
+  const times = { usualMs, waitedMs: usualMs, roundMs: roundMsOf(tx, index, islands) };
   const relays = before.map((relay) => {
     const beforeAt = upCodecs.findIndex(({ codec }) => codec === relay.codec);
-    const at = firstFittingCodec(step.settings, relay.upBitsPerS, beforeAt, times);
+    const at = firstFittingCodec(tx.settings, relay.upBitsPerS, beforeAt, times);
     const codec = at === 0 ? undefined : (upCodecs.at(at)!.codec as NumberCodecName);
     if (codec === relay.codec) return relay;
     const thin = codec === undefined ? null : { codec, merges: 1, upBitsPerS: relay.upBitsPerS! };
-    step.record({ kind: 'relay-link', relay: relay.name, thin });
+    tx.record({ kind: 'relay-link', relay: relay.name, thin });
     return { ...relay, codec };
   });
-  step.update({ relays });
+  tx.update({ relays });
   return new Map(relays.map(({ name, codec }) => [name, codec]));
 }
 
-function roundMsOf(step: Transition, index: number, islands: readonly Island[]): number {
-  const passedMs = lowerMedian(islands.map(({ paces }) => step.nowMs - (paces[index]!.receivedMs ?? step.nowMs)));
+function roundMsOf(tx: Transition, index: number, islands: readonly Island[]): number {
+  const passedMs = lowerMedian(islands.map(({ paces }) => tx.nowMs - (paces[index]!.receivedMs ?? tx.nowMs)));
   // Scales to a full round: a fragment's first round is shorter, and its last may be.
-  const { nextStep, runStep } = step.state.fragments[index]!;
-  return (passedMs * innerStepsAt(step.settings.outer, runStep)) / Math.max(1, nextStep - runStep);
+  const { nextStep, runStep } = tx.state.fragments[index]!;
+  return (passedMs * innerStepsAt(tx.settings.outer, runStep)) / Math.max(1, nextStep - runStep);
 }
 
 interface Times {
@@ -192,9 +192,9 @@ function planUpload(settings: RunSettings, { upBitsPerS, thin: before, earlyShar
   const allMs = sendMs(chosen, upBitsPerS) * chosen.bytes.length;
   const rounds = (SAFETY_FACTOR * (allMs > roundMs ? allMs : sendMs(chosen, upBitsPerS))) / Math.max(1, roundMs);
   const spare = earlyShare === undefined ? 0 : before!.merges - rounds;
-  const isAsBefore = spare >= LEAST_ROUND - ROUNDS_MARGIN && spare <= 1 + LEAST_ROUND + ROUNDS_MARGIN;
-  const merges = isAsBefore ? before!.merges : Math.min(MOST_MERGES, Math.ceil(rounds + LEAST_ROUND));
-  return { thin: { ...codec, merges, upBitsPerS }, earlyShare: Math.min(1, Math.max(LEAST_ROUND, merges - rounds)) };
+  const isAsBefore = spare >= MIN_ROUND - ROUNDS_MARGIN && spare <= 1 + MIN_ROUND + ROUNDS_MARGIN;
+  const merges = isAsBefore ? before!.merges : Math.min(MOST_MERGES, Math.ceil(rounds + MIN_ROUND));
+  return { thin: { ...codec, merges, upBitsPerS }, earlyShare: Math.min(1, Math.max(MIN_ROUND, merges - rounds)) };
 }
 
 /** Mean upload time of a fragment. An unmeasured link counts as infinitely fast. */

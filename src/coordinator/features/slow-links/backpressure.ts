@@ -13,7 +13,7 @@ import type { Transition } from '../../core/transition.ts';
  */
 
 /** Maximum number of merges queued for one island. Beyond this, the whole model is smaller than the backlog. */
-const MOST_MERGES = 8;
+const MAX_MERGES = 8;
 /** Work that is one round behind can still be merged, one merge later. */
 const ROUNDS_BEHIND = 2;
 const MIN_BACKOFF_MS = 10 * 60_000;
@@ -25,57 +25,57 @@ export const CATCHES_UP = standing('holding', 'thin-downlink', `${WHY}. Training
 
 /** Whether an island's backlog is short enough to send it the current merge. */
 export const keepsUp = ({ settings, state }: Transition, { downlink }: Island): boolean =>
-  downlink?.is !== 'receiving' || state.merges - downlink.sinceMerges < mostMerges(settings.outer);
+  downlink?.is !== 'receiving' || state.merges - downlink.sinceMerges < maxMerges(settings.outer);
 
-const mergesUntilHold = ({ fragments }: OuterSettings): number => Math.min(MOST_MERGES, ROUNDS_BEHIND * fragments);
+const mergesUntilHold = ({ fragments }: OuterSettings): number => Math.min(MAX_MERGES, ROUNDS_BEHIND * fragments);
 /** If each broadcast holds the full parameters, a longer queue does not help an island that has stopped training. */
-const mostMerges = (outer: OuterSettings): number => (sendsWhole(outer) ? mergesUntilHold(outer) : MOST_MERGES);
+const maxMerges = (outer: OuterSettings): number => (sendsWhole(outer) ? mergesUntilHold(outer) : MAX_MERGES);
 
 /**
  * Stops an island that is too far behind. Called before the broadcast, so that the message does not queue behind it.
  */
-export function holdIfBehind(step: Transition, { name, downlink }: Island): void {
+export function holdIfBehind(tx: Transition, { name, downlink }: Island): void {
   if (downlink?.is !== 'receiving' || downlink.holds === true) return;
-  const behind = step.state.merges + 1 - downlink.sinceMerges;
-  if (behind < mergesUntilHold(step.settings.outer)) return;
-  step.island(name, { downlink: { ...downlink, holds: true } });
-  step.send(name, { kind: 'wait' });
-  step.send(name, { kind: 'standing', ...CATCHES_UP });
+  const behind = tx.state.merges + 1 - downlink.sinceMerges;
+  if (behind < mergesUntilHold(tx.settings.outer)) return;
+  tx.island(name, { downlink: { ...downlink, holds: true } });
+  tx.send(name, { kind: 'wait' });
+  tx.send(name, { kind: 'standing', ...CATCHES_UP });
 }
 
 /** Handles an island that has finished downloading its backlog. @param island its state while it was downloading */
-export function hasReceived(step: Transition, { name, sent, downlink, fellBehind = 0 }: Island): void {
-  if (step.state.fragments.every(({ version }, index) => version === sent[index])) {
-    if (downlink!.holds === true) step.send(name, { kind: 'start' });
+export function hasReceived(tx: Transition, { name, sent, downlink, fellBehind = 0 }: Island): void {
+  if (tx.state.fragments.every(({ version }, index) => version === sent[index])) {
+    if (downlink!.holds === true) tx.send(name, { kind: 'start' });
     return;
   }
-  step.island(name, { fellBehind: fellBehind + 1 });
-  const { quorum } = step.settings.outer;
-  const isNeeded = step.state.islands.training.size <= (quorum === 'all' ? 1 : quorum);
-  if (fellBehind === 0 || isNeeded) return forceReconnect(step, name);
-  const { nowMs } = step;
+  tx.island(name, { fellBehind: fellBehind + 1 });
+  const { quorum } = tx.settings.outer;
+  const isNeeded = tx.state.islands.training.size <= (quorum === 'all' ? 1 : quorum);
+  if (fellBehind === 0 || isNeeded) return forceReconnect(tx, name);
+  const { nowMs } = tx;
   const triedMs = nowMs - downlink!.sinceMs;
   const backoffMs = Math.min(MAX_BACKOFF_MS, 2 ** (fellBehind - 1) * Math.max(MIN_BACKOFF_MS, 4 * triedMs));
   const what = `${WHY}. It pauses for ${Math.round(backoffMs / 60_000)} min and then retries. ${HELP}`;
   const told = standing('away', 'thin-downlink', what);
   const rest = { sinceMs: nowMs, untilMs: nowMs + backoffMs, connected: true, isOrdered: true } as const;
   // Keeping `downlink` excludes the island from broadcasts and pulls.
-  step.island(name, { status: 'away', told, rest, downlink });
-  releaseEvaluation(step, name);
-  step.send(name, { kind: 'wait' });
-  step.send(name, { kind: 'standing', ...told });
-  step.record({ kind: 'island', island: name, status: 'away', reason: what });
+  tx.island(name, { status: 'away', told, rest, downlink });
+  releaseEvaluation(tx, name);
+  tx.send(name, { kind: 'wait' });
+  tx.send(name, { kind: 'standing', ...told });
+  tx.record({ kind: 'island', island: name, status: 'away', reason: what });
 }
 
 /** Ends backoff pauses that have expired, or all of them if the run is below quorum. */
-export function endRests(step: Transition): void {
-  for (const name of keysOf(step.state.islands.away)) {
-    const { isOrdered, connected, untilMs } = step.islandOf(name).rest!;
-    if (isOrdered && connected && (step.nowMs >= untilMs || step.state.phase === 'paused')) forceReconnect(step, name);
+export function endRests(tx: Transition): void {
+  for (const name of keysOf(tx.state.islands.away)) {
+    const { isOrdered, connected, untilMs } = tx.islandOf(name).rest!;
+    if (isOrdered && connected && (tx.nowMs >= untilMs || tx.state.phase === 'paused')) forceReconnect(tx, name);
   }
 }
 
-function forceReconnect(step: Transition, name: string): void {
-  leave(step, name, 'reconnects to fetch the latest model', 'connected-again');
-  step.effect({ kind: 'disconnect', island: name });
+function forceReconnect(tx: Transition, name: string): void {
+  leave(tx, name, 'reconnects to fetch the latest model', 'connected-again');
+  tx.effect({ kind: 'disconnect', island: name });
 }

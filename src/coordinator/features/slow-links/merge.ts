@@ -11,28 +11,28 @@ import { askSlow, downlinkOf, mayBeSlow } from './slow-downlinks.ts';
 
 /** Keeps islands with slow links from delaying merges: they upload less, upload late, or skip broadcasts. */
 export const slowLinkHooks: MergeHooks = {
-  takeDue(step, index, island) {
-    if (step.islandOf(island).earlyShare === undefined) return false;
-    const { stage } = step.state.fragments[index]!;
+  takeDue(tx, index, island) {
+    if (tx.islandOf(island).earlyShare === undefined) return false;
+    const { stage } = tx.state.fragments[index]!;
     if ('asked' in stage && has(stage.asked, island)) return false;
     // Its upload starts now, so that it has arrived when the others are due.
-    askLate(step, index, [island]);
+    askLate(tx, index, [island]);
     return true;
   },
   // A secure sum needs all its participants in the same merge.
-  planPull: (step, index, plan) =>
-    plan.sum === undefined ? { ...plan, islands: islandsToAwait(step, index, plan.islands) } : plan,
-  pullTimedOut(step, index, { sum, direct, arrived, sinceMs }, missing) {
+  planPull: (tx, index, plan) =>
+    plan.sum === undefined ? { ...plan, islands: islandsToAwait(tx, index, plan.islands) } : plan,
+  pullTimedOut(tx, index, { sum, direct, arrived, sinceMs }, missing) {
     // If nothing is merged, all islands are pulled again.
-    if (sum !== undefined || !weighed(step, arrived).some(({ weight }) => weight > 0)) return;
+    if (sum !== undefined || !weighed(tx, arrived).some(({ weight }) => weight > 0)) return;
     // A butterfly offer is valid for this merge only, so only uploads can be late.
     const uploading = missing.filter((name) => direct?.includes(name) !== true);
-    turnOutLate(step, index, uploading, sinceMs);
+    turnOutLate(tx, index, uploading, sinceMs);
   },
-  beforeMerge(step, index, asked, merged) {
-    if (!mayBeSlow(step.settings.outer)) return;
-    askSlow(step, index, new Set(asked));
-    for (const { island, steps } of merged) countEmpty(step, island, steps);
+  beforeMerge(tx, index, asked, merged) {
+    if (!mayBeSlow(tx.settings.outer)) return;
+    askSlow(tx, index, new Set(asked));
+    for (const { island, steps } of merged) countEmpty(tx, island, steps);
   },
   receivesResult: keepsUp,
 };
@@ -43,25 +43,25 @@ export const slowLinkHooks: MergeHooks = {
  *
  * @param missing islands that were asked for an update and have not delivered it
  */
-export function turnOutLate(step: Transition, index: number, missing: readonly string[], sinceMs: number): void {
-  if (missing.length === 0 || !mayBeLate(step.settings.outer)) return;
-  const fragment = step.state.fragments[index]!;
+export function turnOutLate(tx: Transition, index: number, missing: readonly string[], sinceMs: number): void {
+  if (missing.length === 0 || !mayBeLate(tx.settings.outer)) return;
+  const fragment = tx.state.fragments[index]!;
   const asked = { sinceMs, version: fragment.version };
-  const late = mayComeLate(step.settings)
+  const late = mayComeLate(tx.settings)
     ? missing.map((name) => [name, asked] as const)
-    : lateOnSlowLinks(step, index, missing, asked);
-  if (late.length > 0) step.fragment(index, { late: mapFrom([...entriesOf(lateOf(fragment)), ...late]) });
+    : lateOnSlowLinks(tx, index, missing, asked);
+  if (late.length > 0) tx.fragment(index, { late: mapFrom([...entriesOf(lateOf(fragment)), ...late]) });
 }
 
 /** For runs that upload full parameters: only islands whose link has turned out slow may be late. */
 function lateOnSlowLinks(
-  step: Transition,
+  tx: Transition,
   index: number,
   missing: readonly string[],
   asked: LateUpdate,
 ): readonly (readonly [string, LateUpdate])[] {
-  const wereThin = new Set(missing.filter((name) => step.islandOf(name).thin !== undefined));
-  return followLinks(step, index, training(step.state)).flatMap(({ name, thin }) =>
+  const wereThin = new Set(missing.filter((name) => tx.islandOf(name).thin !== undefined));
+  return followLinks(tx, index, training(tx.state)).flatMap(({ name, thin }) =>
     thin === undefined || !missing.includes(name)
       ? []
       : [[name, { ...asked, ...(wereThin.has(name) ? {} : { isWhole: true }) }] as const],
@@ -69,7 +69,7 @@ function lateOnSlowLinks(
 }
 
 /** A new island may have no steps in its first rounds. */
-const MOST_EMPTY = 2;
+const MAX_EMPTY = 2;
 
 /**
  * Counts repeated updates without steps as missed pulls. They come from an island that is pulled as soon as it has
@@ -77,32 +77,32 @@ const MOST_EMPTY = 2;
  *
  * @param steps the island's steps in this merge
  */
-export function countEmpty(step: Transition, name: string, steps: number): void {
-  const { empty: before = 0 } = step.islandOf(name);
+export function countEmpty(tx: Transition, name: string, steps: number): void {
+  const { empty: before = 0 } = tx.islandOf(name);
   const empty = steps === 0 ? before + 1 : 0;
-  const rounds = Math.floor(empty / step.settings.outer.fragments);
-  if (empty !== before) step.island(name, { empty, ...(rounds > MOST_EMPTY ? { missed: rounds - MOST_EMPTY } : {}) });
+  const rounds = Math.floor(empty / tx.settings.outer.fragments);
+  if (empty !== before) tx.island(name, { empty, ...(rounds > MAX_EMPTY ? { missed: rounds - MAX_EMPTY } : {}) });
 }
 
 /**
  * The islands that the merge waits for. Skips those with a pending late update, and asks slow ones for a late update
  * instead.
  */
-function islandsToAwait(step: Transition, index: number, islands: readonly Island[]): readonly Island[] {
+function islandsToAwait(tx: Transition, index: number, islands: readonly Island[]): readonly Island[] {
   const followed = followLinks(
-    step,
+    tx,
     index,
     islands.filter((island) => downlinkOf(island) !== 'receiving'),
   );
-  const late = lateOf(step.state.fragments[index]!);
+  const late = lateOf(tx.state.fragments[index]!);
   const free = late.size === 0 ? followed : followed.filter(({ name }) => !has(late, name));
-  const { version } = step.state.fragments[index]!;
+  const { version } = tx.state.fragments[index]!;
   const slow = free.filter(
-    (island) => island.earlyShare !== undefined || (mayComeLate(step.settings) && !isHopeful(island, version)),
+    (island) => island.earlyShare !== undefined || (mayComeLate(tx.settings) && !isHopeful(island, version)),
   );
   if (slow.length === 0) return free;
   askLate(
-    step,
+    tx,
     index,
     slow.map(({ name }) => name),
   );

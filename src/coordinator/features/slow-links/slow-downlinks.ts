@@ -67,16 +67,16 @@ export function downlinkNews(islands: Roster, deliveries: readonly Delivery[]): 
 
 export const downlinkOf = ({ downlink }: Pick<Island, 'downlink'>): Downlink => downlink?.is ?? 'usual';
 
-export function downlinkIs(step: Transition, { island: name, is }: Event & { readonly kind: 'downlink' }): void {
-  const island = step.islandOf(name);
+export function downlinkIs(tx: Transition, { island: name, is }: Event & { readonly kind: 'downlink' }): void {
+  const island = tx.islandOf(name);
   const was = downlinkOf(island);
   if (is === was || island.status !== 'training') return;
-  step.island(name, {
-    downlink: is === 'usual' ? undefined : { is, sinceMerges: step.state.merges, sinceMs: step.nowMs },
+  tx.island(name, {
+    downlink: is === 'usual' ? undefined : { is, sinceMerges: tx.state.merges, sinceMs: tx.nowMs },
   });
-  if (was === 'receiving') hasReceived(step, island);
-  const hasChanged = (was === 'usual' || is === 'usual') && step.islandOf(name).status === 'training';
-  if (hasChanged) step.record({ kind: 'downlink', island: name, isSlow: is !== 'usual' });
+  if (was === 'receiving') hasReceived(tx, island);
+  const hasChanged = (was === 'usual' || is === 'usual') && tx.islandOf(name).status === 'training';
+  if (hasChanged) tx.record({ kind: 'downlink', island: name, isSlow: is !== 'usual' });
 }
 
 /**
@@ -85,19 +85,19 @@ export function downlinkIs(step: Transition, { island: name, is }: Event & { rea
  *
  * @param asked the islands that were pulled for this merge
  */
-export function askSlow(step: Transition, index: number, asked: ReadonlySet<string>): void {
-  if (!mayBeSlow(step.settings.outer)) return;
-  const islands = training(step.state);
-  for (const island of islands) holdIfBehind(step, island);
-  if (!mayBeLate(step.settings.outer)) return;
-  const late = lateOf(step.state.fragments[index]!);
-  const [codec] = thriftyCodecs(step.settings).thriftyCodecs ?? [];
+export function askSlow(tx: Transition, index: number, asked: ReadonlySet<string>): void {
+  if (!mayBeSlow(tx.settings.outer)) return;
+  const islands = training(tx.state);
+  for (const island of islands) holdIfBehind(tx, island);
+  if (!mayBeLate(tx.settings.outer)) return;
+  const late = lateOf(tx.state.fragments[index]!);
+  const [codec] = thriftyCodecs(tx.settings).thriftyCodecs ?? [];
   for (const { name, downlink, thin, upBitsPerS } of islands) {
     if (downlink?.is !== 'slow' || has(late, name) || asked.has(name)) continue;
-    if (mayComeLate(step.settings) || thin?.codec !== undefined) askLate(step, index, [name]);
+    if (mayComeLate(tx.settings) || thin?.codec !== undefined) askLate(tx, index, [name]);
     // Only a difference can be merged late, not full parameters. An island with a measured uplink supports such a
     // codec.
     else if (codec !== undefined && upBitsPerS !== undefined)
-      askLate(step, index, [name], { codec, merges: 1, upBitsPerS });
+      askLate(tx, index, [name], { codec, merges: 1, upBitsPerS });
   }
 }

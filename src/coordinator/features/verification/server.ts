@@ -75,13 +75,13 @@ const METADATA_BYTES = 4_096;
 
 /** Pending requests for islands' optimizer state. Unrequested uploads are ignored. */
 export class AskedMoments {
-  readonly #mostBytes: number;
+  readonly #maxBytes: number;
   /** By island and hash: on a slow link, a new request can precede the previous answer. */
   readonly #asked = new Map<string, Map<string, (shown: Shown) => void>>();
 
   /** @param elements the number of trained parameters */
   constructor(elements: number) {
-    this.#mostBytes = BYTES_PER_ELEMENT * elements + METADATA_BYTES;
+    this.#maxBytes = BYTES_PER_ELEMENT * elements + METADATA_BYTES;
   }
 
   ask(peer: Peer, island: string, hash: string): Promise<Shown> {
@@ -89,8 +89,8 @@ export class AskedMoments {
     const { promise, resolve } = Promise.withResolvers<Shown>();
     const asked = this.#asked.get(island) ?? new Map<string, (shown: Shown) => void>();
     this.#asked.set(island, asked);
-    const mostMs = ANSWER_TIMEOUT_MS + (8_000 * this.#mostBytes) / BITS_PER_S;
-    const timer = setTimeout(() => answer('not-shown'), mostMs).unref();
+    const maxMs = ANSWER_TIMEOUT_MS + (8_000 * this.#maxBytes) / BITS_PER_S;
+    const timer = setTimeout(() => answer('not-shown'), maxMs).unref();
     const answer = (shown: Shown): void => {
       clearTimeout(timer);
       asked.delete(hash);
@@ -108,7 +108,7 @@ export class AskedMoments {
   }
 
   get mostBytes(): number {
-    return this.#mostBytes;
+    return this.#maxBytes;
   }
 
   take(island: string, { hash, payload }: Transfer): void {

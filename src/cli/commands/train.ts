@@ -61,6 +61,12 @@ export function registerTrain({ command, finish, context }: Registrar): void {
 
 /** Trains a run file or resumes an interrupted run. @returns the exit status */
 export async function train(file: string | undefined, options: TrainOptions, context: CommandContext): Promise<number> {
+  if (options.dryRun === true && (options.resume !== undefined || options.on !== undefined))
+    throw new HelioError(
+      'HELIO-1006',
+      '--dry-run cannot be combined with --resume or --on market.',
+      'Use `heliotrope train RUN.yaml --dry-run`, or `heliotrope market quote RUN.yaml` for the price of rented islands.',
+    );
   const runFile = requireTrainable(file, options, context.runs);
   if (options.on === 'market') return trainOnMarket(file, options, context);
   if (options.budget !== undefined)
@@ -70,7 +76,7 @@ export async function train(file: string | undefined, options: TrainOptions, con
       'Add --on market, or remove --budget: local islands cost nothing.',
     );
   checkLocalTraining(runFile, options);
-  if (options.dryRun === true && file !== undefined) return dryRun(file, options, context);
+  if (options.dryRun === true) return dryRun(runFile, options, context);
   const { summary, folder } = await trainLocally(file, options, context, stopSignal());
   if (summary === undefined) return leftPaused(folder);
   if (context.json) printJson({ ...summary, folder });

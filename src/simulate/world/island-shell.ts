@@ -95,7 +95,7 @@ export class IslandShell implements Member {
   #saidMs = 0;
   /** Until then it takes merged parameters, and begins no step. */
   #takesUntilMs = 0;
-  /** Of each fragment: how many islands exchange directly in the merge that it is asked for (`island/direct-link.ts`). */
+  /** Of each fragment: how many islands exchange directly in the merge that it is asked for (`island/features/butterfly/direct-link.ts`). */
   readonly #exchanging = new Map<number, number>();
 
   constructor(parts: IslandParts) {

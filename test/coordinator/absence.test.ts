@@ -9,29 +9,29 @@ const world = (change: Partial<WorldOptions> = {}): World =>
   new World({ settings: settingsFor(), islands: 3, random: seededRandom(1), stepMs: () => 100, ...change });
 const mergesOf = (w: World) => w.records.filter((r): r is RunRecord & { kind: 'merge' } => r.kind === 'merge');
 
-/** Runs until the island has taken so many steps, and is then stopped by its owner's rules for so long. */
+/** Runs until the island has taken `steps` steps, and then pauses it by its owner's policy for `forMs`. */
 function restAt(w: World, name: string, steps: number, forMs: number): void {
   const island = w.islands.find((i) => i.name === name)!;
   while (island.steps < steps) w.run(w.nowMs + 10);
   w.rest(name, forMs);
 }
 
-describe('an island that its owner’s rules stop in mid-round', () => {
-  it('hands in the steps that it has, and the others do not wait for it', () => {
+describe('an island that its owner’s policy pauses in mid-round', () => {
+  it('uploads its partial work, and is not awaited', () => {
     const w = world();
     restAt(w, 'island-2', 3, 1_000_000);
     w.run();
     expect(w.end?.status).toBe('finished');
     const [first, second] = mergesOf(w);
     const stepsOf = (merge: typeof first) => Object.fromEntries(merge!.contributions.map((c) => [c.island, c.steps]));
-    // It may have been in a step when the rule came.
+    // The pause may arrive during a step.
     expect(stepsOf(first)).toEqual({ 'island-1': 10, 'island-2': expect.toBeOneOf([3, 4]), 'island-3': 10 });
     expect(stepsOf(second)).toEqual({ 'island-1': 10, 'island-3': 10 });
-    // Ten steps take a second: nobody waited for the absent one.
+    // Ten steps take a second, so no merge waited for the away island.
     expect(w.nowMs).toBeLessThan(15_000);
   });
 
-  it('is away, with its own words, and keeps its shard; a connection that ends is no failure', () => {
+  it('shows its own status, keeps its shard, and may disconnect', () => {
     const w = world();
     restAt(w, 'island-2', 3, 20_000);
     w.run(w.nowMs + 8_000);
@@ -48,7 +48,7 @@ describe('an island that its owner’s rules stop in mid-round', () => {
     expect(islandOf(w.state.islands, 'island-2')).toMatchObject({ status: 'training', shard });
   });
 
-  it('has its place back when it comes back', () => {
+  it('contributes again after it returns', () => {
     const w = world({ settings: settingsFor({}, { steps: 200 }) });
     restAt(w, 'island-2', 3, 5_000);
     w.run();
@@ -57,7 +57,7 @@ describe('an island that its owner’s rules stop in mid-round', () => {
   });
 });
 
-/** Runs in which every island rests for 10 to 500 ms each few seconds: shorter than a merge takes. */
+/** Runs in which every island pauses for 10 to 500 ms every few seconds, which is shorter than a merge. */
 function restless(islands: number, runs: number): { readonly trained: number; readonly lost: number } {
   let [trained, merged] = [0, 0];
   for (let seed = 0; seed < runs; seed++) {
@@ -75,19 +75,19 @@ function restless(islands: number, runs: number): { readonly trained: number; re
   return { trained, lost: trained - merged };
 }
 
-describe('an island that rests for less than a merge takes', () => {
-  it('loses nothing of what it trains before and after', () => {
+describe('an island whose pause is shorter than a merge', () => {
+  it('loses no steps', () => {
     expect(restless(1, 20)).toEqual({ trained: 2_000, lost: 0 });
   });
 
-  it('beside others loses a step at most where a merge was decided while it said that it is back', () => {
+  it('loses under 0.5 % of its steps when other islands trigger merges', () => {
     const { trained, lost } = restless(3, 10);
     expect(lost / trained).toBeLessThan(0.005);
   });
 });
 
 describe('a run whose islands are all away', () => {
-  it('merges what they have, waits without failing, and goes on when the first is back', () => {
+  it('merges their work, waits without failing, and resumes when the first returns', () => {
     const w = world();
     for (const [name, hours] of [
       ['island-1', 9],
@@ -105,11 +105,11 @@ describe('a run whose islands are all away', () => {
     expect(w.end?.status).toBe('finished');
   }, 120_000);
 
-  it('fails when none of them came back a day after it said', () => {
+  it('fails when none has returned a day after its announced time', () => {
     const w = world({ islands: 1, settings: settingsFor({}, { expectedIslands: 1 }) });
     restAt(w, 'island-1', 3, 3_600_000);
     w.run(w.nowMs + 8_000);
-    // Its machine is gone for good.
+    // The machine never returns.
     w.islands[0]!.nextMs = Number.POSITIVE_INFINITY;
     w.run(24 * 3_600_000);
     expect(w.end).toBeUndefined();
@@ -118,7 +118,7 @@ describe('a run whose islands are all away', () => {
   }, 120_000);
 });
 
-it('one that is away before the run begins is not waited for, and trains when it may', () => {
+it('an island that is away before the run starts is not awaited, and trains later', () => {
   const w = world({ settings: settingsFor({}, { steps: 300 }) });
   w.run(150);
   w.rest('island-3', 6_000);
@@ -133,7 +133,7 @@ it('one that is away before the run begins is not waited for, and trains when it
   ).toContain('island-3');
 });
 
-it('a coordinator that is killed knows afterwards who was away, and waits for none of them', () => {
+it('a restarted coordinator remembers away islands, and does not wait for them', () => {
   const w = world({ settings: settingsFor({}, { steps: 100 }) });
   restAt(w, 'island-2', 3, 60_000);
   w.run(w.nowMs + 2_000);

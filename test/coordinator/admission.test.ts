@@ -4,7 +4,7 @@ import { allIslands } from '../../src/coordinator/core/roster.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { settingsFor, World } from './world.ts';
 
-it('two sites with one key are not two that hide behind each other', () => {
+it('secure aggregation refuses two names with one key', () => {
   const world = new World({ settings: settingsFor(), islands: 3, random: seededRandom(1), stepMs: () => 100 }).run(
     5_000,
   );
@@ -13,7 +13,7 @@ it('two sites with one key are not two that hide behind each other', () => {
   expect(() => requireOwnKey({ islands }, { island: 'another', key: first!.key })).toThrow(
     /has the same key as another/,
   );
-  // It comes back under its own name, and others have their own keys.
+  // Rejoining under the same name, and joining with another key, are allowed.
   requireOwnKey({ islands }, { island: first!.name, key: first!.key });
   requireOwnKey({ islands }, { island: 'another', key: 'new' });
 });

@@ -28,7 +28,7 @@ describe('aggregation', () => {
     return packUpdate(codecFor(codec, fragment), { parameters, ...nothing, sign: 1 }).encoded;
   };
 
-  it('adds up updates in several codecs, and keeps one that is for the next merge', () => {
+  it('sums updates in several codecs, and keeps a late one for the next merge', () => {
     const aggregation = new Aggregation([fragment], { ...settings, downCodec: 'f32' }, {});
     const arrived = (['int4', 'int2', 'int2'] as const).map((codec, i) => {
       const encoded = pack(codec, Float32Array.of(1, -1, 2, 3 + i));
@@ -40,14 +40,14 @@ describe('aggregation', () => {
     expect(aggregation.merge(0, [{ island: 'late', weight: 1 }]).delta).toEqual(arrived[2]);
   });
 
-  it.each([true, false])('keeps what its codec left out only with error feedback: %s', (errorFeedback) => {
+  it.each([true, false])('keeps the codec residual only with error feedback: %s', (errorFeedback) => {
     const aggregation = new Aggregation([fragment], { ...settings, downCodec: 'int2', errorFeedback }, {});
     handIn(aggregation, 1);
     aggregation.merge(0, weights);
     expect(aggregation.array('residual', 0).some((x) => x !== 0)).toBe(errorFeedback);
   });
 
-  it('takes no codec that the run does not have, and where updates are compared only its own', () => {
+  it('rejects unknown codecs, and fallback codecs under robust averaging', () => {
     const plain = new Aggregation([fragment], settings, {});
     expect(() => plain.contribute(0, 'a', pack('int8', new Float32Array(4)))).toThrow(
       /int8, but the run accepts only int4, int2/,
@@ -58,7 +58,7 @@ describe('aggregation', () => {
     );
   });
 
-  it.each(Object.keys(STRATEGIES) as Strategy[])('goes on from its saved state to the same bits: %s', (strategy) => {
+  it.each(Object.keys(STRATEGIES) as Strategy[])('resumes bit-identically from its saved state: %s', (strategy) => {
     const settings = { ...STRATEGIES[strategy]({ islands: 2, steps: 100, inner: 'adamw' }), tailAverage: 16 };
     const start = { parameters: new Map([['w', new Float32Array(4)]]) };
     const straight = new Aggregation([fragment], settings, start);
@@ -79,7 +79,7 @@ describe('aggregation', () => {
     ).toBe(true);
   });
 
-  it('settles on the mean of all that it merged, of which the n-th weighs n^γ, and goes on from there', () => {
+  it('tail-averages the merged models with weights n^γ, and can continue', () => {
     const settings = { ...STRATEGIES.fedavg({ islands: 2, steps: 100, inner: 'adamw' }), tailAverage: 1 };
     const aggregation = new Aggregation([fragment], settings, { parameters: new Map([['w', new Float32Array(4)]]) });
     const mean = new Float64Array(4);

@@ -11,7 +11,7 @@ import { FileBlobs } from '../../src/coordinator/store/file-blobs.ts';
 import type { RetryPolicy } from '../../src/coordinator/store/retry.ts';
 import { S3Blobs, s3Options } from '../../src/coordinator/store/s3-blobs.ts';
 
-/** Blobs behind a real line that is harmed, and files of processes that were killed. */
+/** Blob stores behind a fault-injecting proxy, and files left by killed processes. */
 
 interface S3Server {
   run(): Promise<{ readonly port: number }>;
@@ -55,13 +55,13 @@ const s3 = (retry: Partial<RetryPolicy> = {}): BlobStore =>
   );
 
 describe('an S3-compatible store', () => {
-  it('that is away for seconds is waited for, which is said once and said again when it is over', async () => {
+  it('is retried during an outage, which is reported at its start and end', async () => {
     const blobs = s3({ sayAfterMs: 300 });
     proxy.away();
     const put = blobs.put(hashOf(bytes(10)), bytes(10));
     await until(() => heard.length === 1);
     expect(heard[0]).toMatch(/^The blob store http.*has not answered for 0.3 s(?: \(.+\))?; waiting up to 60 s\.$/);
-    // Longer than five tries took.
+    // Longer than five attempts take.
     await sleep(4_000);
     proxy.mend();
     await put;
@@ -69,7 +69,7 @@ describe('an S3-compatible store', () => {
     expect(await blobs.get(hashOf(bytes(10)))).toEqual(bytes(10));
   });
 
-  it('that takes connections and never answers is left after a while, and asked again', async () => {
+  it('that accepts connections but never answers times out, and is retried', async () => {
     const blobs = s3({ sayAfterMs: 300 });
     await blobs.put(hashOf(bytes(10)), bytes(10));
     for (const act of [
@@ -88,7 +88,7 @@ describe('an S3-compatible store', () => {
     }
   });
 
-  it('that stays away is given up after as long as was promised', async () => {
+  it('that stays down fails after the retry limit', async () => {
     proxy.stall();
     const startMs = performance.now();
     const blobs = s3({ forMs: 1_500, answerMs: 500 });
@@ -99,7 +99,7 @@ describe('an S3-compatible store', () => {
     expect(performance.now() - startMs).toBeGreaterThan(1_400);
   });
 
-  it('of which half an answer came gives it whole', async () => {
+  it('returns a whole blob after a truncated response', async () => {
     const blobs = s3();
     const large = bytes(3_000_000);
     await blobs.put(hashOf(large), large);
@@ -111,7 +111,7 @@ describe('an S3-compatible store', () => {
     }
   });
 
-  it('keeps a blob that was cut on its way there, or of which the answer was lost', async () => {
+  it('stores a blob despite a cut upload or a lost response', async () => {
     const blobs = s3();
     const large = bytes(3_000_000, 1);
     for (const harm of [
@@ -127,7 +127,7 @@ describe('an S3-compatible store', () => {
     expect(await blobs.list()).toEqual([hashOf(large)]);
   });
 
-  it('says within seconds whether it can be used', async () => {
+  it('answers a health check within seconds', async () => {
     const blobs = s3();
     await blobs.ping();
     proxy.stall();
@@ -138,7 +138,7 @@ describe('an S3-compatible store', () => {
     await blobs.ping();
   });
 
-  it('takes what is larger than one request, and gives it back, over a line that breaks', async () => {
+  it('round-trips a multipart blob over a breaking connection', async () => {
     const blobs = s3({ answerMs: 10_000 });
     const piece = bytes(PIECE_BYTES / 2 + 3);
     const pieces = Array.from({ length: 9 }, () => piece);
@@ -174,7 +174,7 @@ describe.each(STORES)('pieces in %s', (_, open) => {
   }
   const whole = Buffer.concat([bytes(5), bytes(0), bytes(70_000)]);
 
-  it('are one blob, however they are cut', async () => {
+  it('form one blob, however they are split', async () => {
     const blobs = open();
     await blobs.putPieces(hashOf(whole), whole.length, some(5, 0, 70_000));
     expect(Buffer.compare(await blobs.get(hashOf(whole)), whole)).toBe(0);
@@ -184,7 +184,7 @@ describe.each(STORES)('pieces in %s', (_, open) => {
     expect(empty).toEqual([]);
   });
 
-  it('that are too many, too few or others leave nothing behind', async () => {
+  it('leave nothing behind if their size or hash is wrong', async () => {
     const blobs = open();
     for (const pieces of [some(5, 0, 70_001), some(5, 0), some(5, 69_999, 1)]) {
       await expect(blobs.putPieces(hashOf(whole), whole.length, pieces)).rejects.toMatchObject({ code: 'HELIO-3001' });
@@ -192,7 +192,7 @@ describe.each(STORES)('pieces in %s', (_, open) => {
     expect(await blobs.list()).toEqual([]);
   });
 
-  it('of a blob that is not there are said to be missing', async () => {
+  it('of a missing blob raise an error', async () => {
     const read = async (): Promise<void> => {
       for await (const _piece of open().getPieces(hashOf(whole))) throw new Error('there is a piece');
     };
@@ -200,10 +200,10 @@ describe.each(STORES)('pieces in %s', (_, open) => {
   });
 });
 
-describe('files that processes which were killed left half-written', () => {
+describe('partial files of killed processes', () => {
   const folderOf = (name: string): string => path.join(scratch, name);
 
-  it('are gone once the run is opened again, and those of a living process stay', async () => {
+  it('are removed on reopening, while those of a live process stay', async () => {
     const folder = folderOf('killed');
     const program = `
       const { FileBlobs } = await import(${JSON.stringify(path.resolve('src/coordinator/store/file-blobs.ts'))});
@@ -224,13 +224,13 @@ describe('files that processes which were killed left half-written', () => {
     expect(half()).toEqual([hashOf(bytes(3))]);
   });
 
-  it('count as such when another process has their number now, as the first in a container always has', async () => {
+  it('are removed when their PID has been reused, as in a container', async () => {
     const folder = folderOf('container');
     const blobs = new FileBlobs(folder);
     let own = '';
     async function* pieces(): AsyncGenerator<Uint8Array> {
       own = readdirSync(folder)[0]!;
-      // The same host and process id, and started at another time.
+      // The same host and PID, but another start time.
       writeFileSync(path.join(folder, own.replace(/-\d+\.tmp$/, '-1234.tmp')), 'half');
       await blobs.tidy();
       yield bytes(3);
@@ -240,7 +240,7 @@ describe('files that processes which were killed left half-written', () => {
     expect(readdirSync(folder)).toEqual([hashOf(bytes(3))]);
   });
 
-  it('of other machines go when nobody has written to them for an hour', async () => {
+  it('of other machines are removed after an hour without writes', async () => {
     const folder = folderOf('elsewhere');
     mkdirSync(folder);
     const [young, old] = ['a', 'b'].map((letter) => path.join(folder, `${letter.repeat(64)}.00000000-7-5.tmp`));
@@ -251,8 +251,8 @@ describe('files that processes which were killed left half-written', () => {
   });
 });
 
-describe('a folder of blobs that cannot be read or changed', () => {
-  it('is an error, and never an empty folder', async () => {
+describe('an inaccessible blob folder', () => {
+  it('is an error, not an empty folder', async () => {
     const file = path.join(scratch, 'a-file');
     writeFileSync(file, '');
     const blobs = new FileBlobs(file);

@@ -37,7 +37,7 @@ const STORES: readonly [string, () => BlobStore][] = [
 const bytes = (length: number): Uint8Array => Uint8Array.from({ length }, (_, i) => i * 7);
 
 describe.each(STORES)('blobs in %s', (_, open) => {
-  it('are what was put, of any size, and listed by their hashes', async () => {
+  it('round-trip at any size, and are listed by hash', async () => {
     const blobs = open();
     expect(await blobs.list()).toEqual([]);
     for (const length of [0, 1, 5_000_000]) await blobs.put(hashOf(bytes(length)), bytes(length));
@@ -47,7 +47,7 @@ describe.each(STORES)('blobs in %s', (_, open) => {
     expect((await blobs.list()).toSorted()).toEqual([0, 1, 5_000_000].map((n) => hashOf(bytes(n))).toSorted());
   });
 
-  it('are gone when they were deleted, and may be deleted twice', async () => {
+  it('can be deleted, also twice', async () => {
     const blobs = open();
     const hash = hashOf(bytes(10));
     await blobs.put(hash, bytes(10));
@@ -58,7 +58,7 @@ describe.each(STORES)('blobs in %s', (_, open) => {
 });
 
 describe('damaged blobs', () => {
-  it('are never taken for what they were', async () => {
+  it('fail verification', async () => {
     const place = scratch();
     const blobs = new FileBlobs(place);
     const hash = hashOf(bytes(100));
@@ -81,7 +81,7 @@ describe('an S3-compatible store', () => {
     expect([await a.list(), await b.list()]).toEqual([[hashOf(bytes(3))], []]);
   });
 
-  it('that has no such bucket, does not know the keys, or is not there, says so', async () => {
+  it('reports a missing bucket, wrong keys and an unreachable endpoint', async () => {
     const put = (blobs: BlobStore) => blobs.put(hashOf(bytes(3)), bytes(3));
     await expect(put(s3({}, 's3://elsewhere'))).rejects.toMatchObject({
       code: 'HELIO-3006',

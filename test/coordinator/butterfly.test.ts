@@ -27,17 +27,17 @@ const deltaOf = (seed: number): Float32Array => Float32Array.from({ length: ELEM
 
 interface Wanted {
   readonly codec?: NumberCodecName;
-  /** How each island exchanges, by its place; as it should where nothing is said. */
+  /** Overrides of each island's exchange, by index. */
   readonly direct?: Readonly<Record<number, (own: ButterflyExchange) => DirectExchange | undefined>>;
-  /** How many are known to be reached before they train. */
+  /** The number of islands that must be reachable before training starts. */
   readonly reached?: number;
-  /** Numbers of the model. */
+  /** The number of model parameters. */
   readonly elements?: number;
-  /** The place of one whose work is checked. */
+  /** The index of an island whose work is verified. */
   readonly checked?: number;
 }
 
-/** A run of so many islands, that each hand in the same in every round. */
+/** Starts a run of `count` islands, each of which uploads the same update in every round. */
 async function begin(
   count: number,
   { codec = 'f32', direct = {}, reached = count, elements = ELEMENTS, checked }: Wanted = {},
@@ -67,7 +67,7 @@ async function begin(
   return hosting;
 }
 
-/** One that comes to a run that is under way. */
+/** Adds an island to a run in progress. */
 async function join(hosting: Hosted, name: string): Promise<FlyingIsland> {
   const payload = encodeNumbers('f32', deltaOf(9));
   const update = async () => ({ codec: 'f32' as const, payload });
@@ -77,11 +77,11 @@ async function join(hosting: Hosted, name: string): Promise<FlyingIsland> {
   return island;
 }
 
-/** Who is known to be reached by others. */
+/** The islands that peers can reach. */
 const reaches = (): readonly string[] =>
   allIslands(run!.server.state.islands).flatMap(({ name, reach }) => (reach === undefined ? [] : [name]));
 
-/** Another exchange that does one thing otherwise. */
+/** An exchange with some methods replaced. */
 const otherwise = (own: ButterflyExchange, change: Partial<DirectExchange>): DirectExchange => ({
   traffic: own.traffic,
   listen: () => own.listen(),
@@ -93,7 +93,7 @@ const otherwise = (own: ButterflyExchange, change: Partial<DirectExchange>): Dir
   ...change,
 });
 
-/** As the coordinator adds up where all hand in to it: from parameters that are all zero. */
+/** The mean as the coordinator would compute it, starting from zero parameters. */
 function mean(places: readonly number[], of = places.length): Float32Array {
   const sum = new Float32Array(ELEMENTS);
   for (const place of places)
@@ -108,33 +108,33 @@ const allHave = async (version: number): Promise<void> => {
   for (const island of islands) await island.until(() => island.merged.has(version));
 };
 
-it('islands add up among each other, to the same bits as the coordinator, and hand each other what was merged', async () => {
+it('the peer-to-peer sum is bit-identical to the coordinator’s, and the result is all-gathered', async () => {
   await begin(3);
   await allHave(1);
   for (const island of islands) {
     expect(island.merged.get(1)).toEqual(mean([0, 1, 2]));
-    // A third of its update to each of two others, and a third of what was merged.
+    // A third of its update to each of two peers, and a third of the result.
     const { sentBytes, receivedBytes } = (await island.exchange).traffic;
     expect(sentBytes).toBeGreaterThan((4 * 4 * ELEMENTS * 0.75) / 3);
     expect(receivedBytes).toBeGreaterThan((4 * 4 * ELEMENTS * 0.75) / 3);
   }
 });
 
-it('in four bits a number it is as exact as the islands themselves are', async () => {
+it('with int4, the error stays within the quantization error', async () => {
   await begin(3, { codec: 'int4' });
   await allHave(1);
-  // A number is off by a fourteenth of the largest at most, and their mean as well.
+  // Each value, and so the mean, is off by at most 1/14 of the largest.
   expect(farthest(islands[0]!.merged.get(1)!, mean([0, 1, 2]))).toBeLessThan(1 / 14 + 0.01);
 });
 
-it('a model of a few numbers is one chunk, which one of them adds up', async () => {
+it('a tiny model is one chunk, summed by one island', async () => {
   await begin(2, { elements: 9 });
   await allHave(1);
   for (const island of islands) expect(island.merged.get(1)).toEqual(mean([0, 1]).slice(0, 9));
   expect((await islands[0]!.exchange).traffic.receivedBytes).toBeGreaterThan(0);
 });
 
-it('an island that nobody reaches hands in to the coordinator, and counts as the others do', async () => {
+it('an unreachable island uploads to the coordinator, and has the same weight', async () => {
   await begin(3, { direct: { 1: () => undefined }, reached: 2 });
   await allHave(1);
   expect(reaches()).toEqual(['island-0', 'island-2']);
@@ -143,15 +143,15 @@ it('an island that nobody reaches hands in to the coordinator, and counts as the
   expect((await islands[1]!.exchange).traffic.sentBytes).toBe(0);
 });
 
-it('one whose work is checked has to hand in to the coordinator: what it only offers is never looked at', async () => {
+it('an island under verification must upload to the coordinator', async () => {
   await begin(3, { checked: 1, reached: 2 });
   await islands[0]!.until(() => islands[0]!.merged.has(1));
   expect(reaches()).toEqual(['island-0', 'island-2']);
-  // It says nothing of its work here, and so it is left out.
+  // It sends no work commitment here, so its update is left out.
   expect(farthest(islands[0]!.merged.get(1)!, mean([0, 2]))).toBeLessThan(1e-6);
 });
 
-it('one that dies after it has offered costs its own share, and nobody waits for it', async () => {
+it('an island that dies after its offer loses only its own share, and is not awaited', async () => {
   const dies = (own: ButterflyExchange): DirectExchange =>
     otherwise(own, {
       offer: async (...args) => {
@@ -162,7 +162,7 @@ it('one that dies after it has offered costs its own share, and nobody waits for
       reduce: () => Promise.reject(new Error('dead')),
     });
   await begin(4, { direct: { 3: dies } });
-  // The coordinator has what it offers, and others wait for it for seconds.
+  // The offer has arrived, and the peers would wait seconds for the island.
   const hasOffered = (): boolean => {
     const { stage } = run!.server.state.fragments[0]!;
     return 'arrived' in stage && has(stage.arrived, 'island-3');
@@ -174,7 +174,7 @@ it('one that dies after it has offered costs its own share, and nobody waits for
     expect(farthest(island.merged.get(1)!, mean([0, 1, 2], 4))).toBeLessThan(1e-6);
 });
 
-it('one that dies after it has offered, and before all others have, does not end the run', async () => {
+it('an island that dies after its offer, before the others’, does not end the run', async () => {
   const offered = Promise.withResolvers<void>();
   const isGone = Promise.withResolvers<void>();
   const dies = (own: ButterflyExchange): DirectExchange =>
@@ -194,7 +194,7 @@ it('one that dies after it has offered, and before all others have, does not end
   for (const island of islands.slice(0, 2)) await island.until(() => island.merged.has(1));
 });
 
-it('one that does not give what it offered is left out, and hands in to the coordinator from then on', async () => {
+it('an island that does not serve what it offered is left out, and must upload from then on', async () => {
   const lies = (own: ButterflyExchange): DirectExchange =>
     otherwise(own, {
       offer: async (run, packed, elements, count) => {
@@ -206,11 +206,11 @@ it('one that does not give what it offered is left out, and hands in to the coor
     });
   await begin(4, { direct: { 2: lies } });
   await allHave(1);
-  // What it has of its own, it adds up itself; to the others its part is missing.
+  // It sums its own part itself; its peers lack that part.
   expect(reaches()).toEqual(['island-0', 'island-1', 'island-3']);
 });
 
-it('a sum that its parts cannot make is an offence, and another island adds up', async () => {
+it('a chunk sum with an impossible norm is a violation, and another island sums the chunk', async () => {
   const lies = (own: ButterflyExchange): DirectExchange =>
     otherwise(own, {
       reduce: async (question, host) => {
@@ -225,25 +225,25 @@ it('a sum that its parts cannot make is an offence, and another island adds up',
   expect(islandOf(run!.server.state.islands, 'island-1')!.offences).toBeGreaterThan(0);
 });
 
-it('a sum that is false and no longer than its parts is found by another island, and two against one decide', async () => {
+it('a false chunk sum with a plausible norm is caught by recomputation and majority', async () => {
   const lies = (own: ButterflyExchange): DirectExchange =>
     otherwise(own, {
       reduce: async (question, host) => {
         const payload = encodeNumbers('f32', new Float32Array(question.elements).fill(0.01));
         const { content } = await own.reduce(question, host);
-        // It says that it lacked a part.
+        // It claims that a part was missing.
         return { content: { ...content, missing: [2] } as typeof content, payload, hash: await contentHash(payload) };
       },
     });
-  // One chunk, which the first of them adds up.
+  // One chunk, which the first island sums.
   await begin(3, { elements: 9, direct: { 0: lies } });
   const offences = (): readonly number[] => allIslands(run!.server.state.islands).map((island) => island.offences);
   while (!offences().includes(1)) await sleep(10);
   expect(offences()).toEqual([1, 0, 0]);
 });
 
-it('who gets a piece from nobody has it from the coordinator', async () => {
-  // It sends its piece to nobody.
+it('a piece that no peer serves comes from the coordinator', async () => {
+  // This island serves a corrupt piece.
   const keeps = (own: ButterflyExchange): DirectExchange =>
     otherwise(own, { put: ({ hash, payload }) => own.put({ hash, payload: payload.slice(1) }) });
   await begin(3, { direct: { 1: keeps } });
@@ -251,7 +251,7 @@ it('who gets a piece from nobody has it from the coordinator', async () => {
   expect(islands[0]!.merged.get(1)).toEqual(mean([0, 1, 2]));
 });
 
-it('one that comes later has the model from those that have it, and a part from the coordinator', async () => {
+it('a joining island gets the model from its peers, and one piece from the coordinator', async () => {
   const hosting = await begin(3);
   await allHave(1);
   const sent = async (): Promise<number> => {
@@ -267,7 +267,7 @@ it('one that comes later has the model from those that have it, and a part from 
   expect(await sent()).toBe(before + 3 * ELEMENTS);
 });
 
-it('an island whose connection ends while it gathers connects again at once, and has the newest', async () => {
+it('an island that disconnects during an all-gather reconnects at once and gets the latest model', async () => {
   let waits = false;
   const never = (own: ButterflyExchange): DirectExchange =>
     otherwise(own, {

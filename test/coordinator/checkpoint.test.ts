@@ -8,7 +8,7 @@ import { settingsFor } from './world.ts';
 
 const settings = settingsFor({}, { expectedIslands: 3, leaseMs: 10_000 });
 
-/** A run that trains, of three islands, as far as it gets with these events, each a millisecond later. */
+/** Feeds events to the state machine; a number advances the clock by that many milliseconds. */
 function play(state: RunState, events: readonly (Event | number)[], fromMs = 0) {
   const effects: Effect[] = [];
   let nowMs = fromMs;
@@ -28,12 +28,12 @@ const training = (): ReturnType<typeof play> => {
     { kind: 'joined', island, key: island, invitation: null, holds: [] },
     { kind: 'ready', island, restored: null },
   ]);
-  // Nobody measures: validation is given up after a while.
+  // No island validates, so the evaluation times out.
   return play(initialState(settings), [...arrival, 120_000, { kind: 'tick' }, 120_000, { kind: 'tick' }]);
 };
 
 describe('a checkpoint', () => {
-  it('that an island did not answer says which, in the state, the record, the store and the log', () => {
+  it('names the islands that did not answer, in the state, record, store and log', () => {
     const { state, nowMs } = training();
     expect(state.phase).toBe('training');
     const checkpoint = '000001';
@@ -59,7 +59,7 @@ describe('a checkpoint', () => {
     expect(describeRecord({ ...record, atS: 0 })).toBe('checkpoint 000001 is complete at step 0; without b, c');
   });
 
-  it('that all have answered is complete at once, and says nothing of the kind', () => {
+  it('completes at once when all islands have answered', () => {
     const { state, nowMs } = training();
     const saved = names.map((island): Event => ({ kind: 'saved', island, checkpoint: '000001' }));
     const { state: after, effects } = play(state, [{ kind: 'stop-requested' }, ...saved], nowMs);
@@ -86,13 +86,13 @@ describe('a checkpoint', () => {
     return play(state, [{ kind: 'stop-requested' }, ...events, ...alive(lastMs, thenMs)], nowMs).state;
   };
 
-  it('waits for islands that all save for longer than a lease', () => {
+  it('waits while all islands take longer than the heartbeat timeout', () => {
     expect(afterSaves([], 150_000).phase).toBe('training');
     const saves = [60_000, 61_000, 62_000].map((atMs, i) => [atMs, names[i]!] as const);
     expect(afterSaves(saves, 62_000).committed).toMatchObject({ missing: [] });
   });
 
-  it('waits for the last four times as long as half of them took, and no longer', () => {
+  it('waits for stragglers four times the median, and no longer', () => {
     const saves = [
       [20_000, 'a'],
       [30_000, 'b'],
@@ -101,7 +101,7 @@ describe('a checkpoint', () => {
     expect(afterSaves(saves, 125_000)).toMatchObject({ phase: 'interrupted', committed: { missing: ['c'] } });
   });
 
-  it('that nobody answers ends after twenty leases', () => {
+  it('without answers ends after twenty heartbeat timeouts', () => {
     expect(afterSaves([], 195_000).committed).toBeNull();
     expect(afterSaves([], 205_000)).toMatchObject({ committed: { missing: ['a', 'b', 'c'] } });
   });

@@ -18,7 +18,7 @@ import { settingsFor, World } from './world.ts';
 const settings = settingsFor({ innerSteps: 10, overlapSteps: 5 });
 const since = (ms: number) => ({ ...UNKNOWN_PACE, workSinceMs: ms, receivedMs: ms });
 
-describe('what is believed of a claim', () => {
+describe('a bounded claim', () => {
   it.each([
     ['all of it, where there was time', 0.01, since(0), 10, { steps: 10, tokens: 1_000 }],
     ['64 times the usual pace', 0.01, since(0), 1e6, { steps: 640, tokens: 64_000 }],
@@ -29,34 +29,34 @@ describe('what is believed of a claim', () => {
     expect(boundedClaim(settings, { pace }, own, claim, 1_000)).toEqual(believed);
   });
 
-  it('is as many tokens as its steps have', () => {
+  it('has no more tokens than its steps can hold', () => {
     const claim = { claimedSteps: 10, claimedTokens: Number.MAX_SAFE_INTEGER };
     expect(isConsistent(settings, claim)).toBe(false);
     expect(boundedClaim(settings, { pace: 0.01 }, since(0), claim, 1_000)).toEqual({ steps: 10, tokens: 1_000 });
     expect(isConsistent(settings, { claimedSteps: 10, claimedTokens: 1_000 })).toBe(true);
-    // Steps that were skipped have none.
+    // Skipped steps have no tokens.
     expect(isConsistent(settings, { claimedSteps: 10, claimedTokens: 300 })).toBe(true);
   });
 
-  it('does not make it longer by what it claims', () => {
+  it('limits how far claimed steps widen the norm bound', () => {
     const fragment = { pace: 0.01, lengths: ['a', 'b', 'c'].map((island) => ({ island, length: 1, steps: 10 })) };
     const claim = { claimedSteps: 1e12, claimedTokens: 1e14 };
     expect(mostLength(settings, fragment, since(0), claim, 1_000)).toBe(64_000);
   });
 
-  it('is a pace that most have, and none of fewer than three', () => {
+  it('uses the median speed of at least three islands', () => {
     const vote = (island: string, stepsPerMs: number) => ({ island, length: 1, steps: 1, stepsPerMs });
     expect(usualPace([vote('a', 1), vote('b', 2)])).toBeNull();
     expect(usualPace([vote('a', 1), vote('b', 2), vote('liar', 1e9)])).toBe(2);
   });
 
-  it('is due a quarter of the usual time after it was sent the fragment, at the earliest', () => {
+  it('is due no sooner than a quarter of the median round time', () => {
     expect(dueFromMs(settings, { pace: 0.01 }, since(500), 10, 600)).toBe(750);
     expect(dueFromMs(settings, { pace: 0.01 }, since(500), 10, 800)).toBe(800);
     expect(dueFromMs(settings, { pace: null }, since(500), 10, 600)).toBe(600);
   });
 
-  it('moves the run by four times of what all but the fastest quarter trained', () => {
+  it('advances the run by at most four times the mean steps, without the fastest quarter', () => {
     expect([[], [500], [500, 50]].map(mostProgress)).toEqual([0, 500, 500]);
     expect(
       [
@@ -69,7 +69,7 @@ describe('what is believed of a claim', () => {
   });
 });
 
-describe('a run of long rounds with one that is due at once', () => {
+describe('a run with long rounds and an island that is due at once', () => {
   const long = {
     steps: 2_000,
     expectedIslands: 4,
@@ -100,21 +100,21 @@ describe('a run of long rounds with one that is due at once', () => {
   });
 
   it.each(['claims all tokens there are', 'claims all steps there are'] as const)(
-    'does not meet stop.tokens by one that %s',
+    'does not reach stop.tokens because of an island that %s',
     (lie) => {
       const w = run({}, lie, 5, { tokens: 200_000 });
       expect(w.end?.status).toBe('finished');
       const honest = w.islands
         .filter(({ lie }) => lie === undefined)
         .reduce((sum, island) => sum + 100 * island.steps, 0);
-      // Four trained beside one that may claim 64 times as much as one of them.
+      // Four honest islands train beside one that may claim 64 times as much as each.
       expect(honest).toBeGreaterThan(200_000 / ((4 + 64) / 4));
       expect(w.state.mergedTokens).toBeLessThan(1e7);
     },
   );
 });
 
-describe('one that is slow to answer, or fast by its own account', () => {
+describe('an island that answers slowly, or overstates its speed', () => {
   const run = (lie: LieName | undefined, outer: Parameters<typeof settingsFor>[0] = {}, steps = 400): World =>
     new World({
       settings: settingsFor(
@@ -127,26 +127,26 @@ describe('one that is slow to answer, or fast by its own account', () => {
       lies: lie === undefined ? {} : { 'island-2': LIES[lie] },
     }).run();
 
-  it('holds merges up once, and not with every pull that it lets pass', () => {
+  it('delays merges once, not at every missed pull', () => {
     const [fair, w] = [run(undefined), run('never hands in')];
     expect([w.end?.status, w.runStep]).toEqual(['finished', 400]);
-    // A least patience of one second a merge, and a lease once.
+    // The minimum pull timeout of one second per merge, plus one heartbeat timeout.
     expect(w.nowMs).toBeLessThan(fair.nowMs + fair.merges.length * 1_100 + 10_000);
   });
 
-  it('does not leave the others one step a round', () => {
+  it('cannot shrink the others’ rounds to one step', () => {
     const bySpeed = { pull: 'due', quorum: 1, maxStaleness: 20, stepsBySpeed: true, innerSteps: 200 } as const;
     const steps = run('claims to be infinitely fast', bySpeed, 2_000)
       .records.filter((record) => record.kind === 'merge')
       .flatMap(({ contributions }) => contributions.filter(({ island }) => island !== 'island-2'))
       .map((contribution) => contribution.steps);
-    // From the third island on that has said its speed: an eighth of 200.
+    // Once three islands have reported their speed: an eighth of 200.
     expect(Math.min(...steps.slice(4, 40))).toBeGreaterThanOrEqual(25);
   });
 });
 
-describe('the tokens of a contribution', () => {
-  it('count as far as they are believed, also where an old log claims more', () => {
+describe('the tokens of an update', () => {
+  it('are bounded, also when an old log claims more', () => {
     const state = initialState(settings);
     const events = [
       { kind: 'joined', island: 'a', key: 'a', invitation: null, holds: [] },
@@ -178,7 +178,7 @@ describe('the tokens of a contribution', () => {
   });
 });
 
-it('a first round that was slow for all makes no later one wait for long', () => {
+it('a slow first round does not delay later rounds', () => {
   const names = ['a', 'b', 'c'];
   const three = settingsFor({ innerSteps: 10 }, { expectedIslands: 3, steps: 1_000, leaseMs: 1e9 });
   let [state, nowMs] = [initialState(three), 0];

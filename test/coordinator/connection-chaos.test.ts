@@ -7,8 +7,9 @@ import { ADMIN, FRESH, type Hosted, hosted, Puppet, patientLimits, RUN } from '.
 import { checkTallies } from './tallies.ts';
 
 /**
- * Few names and keys, and many connections that say what they may and what they may not, in any order, while the host revokes, lets in and sends away: over real sockets, from
- * one seed. The coordinator goes on, counts right, and an honest island trains afterwards. `HELIOTROPE_SEED=123` runs one seed alone.
+ * Many connections with few names and keys send valid and invalid messages in a seeded random order over real sockets,
+ * while the host revokes, approves and declines. The coordinator must survive, keep its counts right, and let an honest
+ * island train afterwards. `HELIOTROPE_SEED=123` runs one seed.
  */
 const ONE = process.env.HELIOTROPE_SEED;
 const seeds = ONE === undefined ? [...Array(Number(process.env.RUNS ?? 3)).keys()] : [Number(ONE)];
@@ -53,7 +54,7 @@ function whatever(random: Random, island: Puppet): unknown {
 }
 
 it.each(seeds)(
-  'whatever connections do in whatever order, the coordinator goes on (seed %i)',
+  'the coordinator survives any order of connections and messages (seed %i)',
   async (seed) => {
     const random = seededRandom(seed);
     const faults: string[] = [];
@@ -84,7 +85,7 @@ it.each(seeds)(
       if (island === undefined) {
         const made = new Puppet(run.server.port, pick(NAMES), pick(keys));
         open.push(made);
-        // What it says while it is not let in yet comes right behind.
+        // Further messages follow before admission.
         void hello(made).catch(() => {});
       } else if (chance < 0.6) island.say(whatever(random, island));
       else if (chance < 0.72) {
@@ -116,7 +117,7 @@ it.each(seeds)(
         }
       } else await sleep(random.integer(15));
       checkTallies(run.server.state);
-      // A name is one key's, whatever came after it.
+      // A name stays bound to its first key.
       for (const { name, key } of allIslands(run.server.state.islands)) {
         if (!owners.has(name)) owners.set(name, key);
         expect(owners.get(name)).toBe(key);

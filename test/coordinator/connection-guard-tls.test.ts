@@ -14,7 +14,7 @@ import { newIdentity } from '../../src/protocol/identity.ts';
 import { tlsOf } from '../../src/run/network/tls.ts';
 import { ADMIN, type Hosted, helloOf, hosted, patientLimits, resetInQueue } from './hosted.ts';
 
-/** The same limits where connections are encrypted: each is seen twice there, as what comes over the wire and as what is in it. */
+/** The connection limits under TLS, where each connection has two sockets: the raw one and the encrypted one. */
 let folder = '';
 let tls: { readonly cert: string; readonly key: string };
 beforeAll(async () => {
@@ -45,7 +45,7 @@ const stranger = (localAddress = '127.0.0.1'): Promise<Socket> =>
     socket.resume().once('connect', () => resolve(socket));
   });
 
-/** An island gets in. */
+/** Connects an honest island. */
 const honest = async (name: string): Promise<WebSocket> => {
   const identity = await newIdentity();
   const invitation = await run!.invite({ uses: 1_000 });
@@ -60,7 +60,7 @@ const honest = async (name: string): Promise<WebSocket> => {
   });
 };
 
-/** Metrics of the host, over the same port. */
+/** Reads a metric over the same port. */
 const metric = (name: string): Promise<number> =>
   new Promise((resolve, reject) => {
     let text = '';
@@ -76,11 +76,11 @@ const metric = (name: string): Promise<number> =>
     });
   });
 
-it('nonsense, half handshakes and resets end nothing', async () => {
+it('survives garbage, partial handshakes and resets', async () => {
   await serve();
   for (let i = 0; i < 40; i++) {
     const socket = await stranger();
-    // A record of a handshake that says it has 512 bytes, of which a few come; a request in plain text; bytes.
+    // A truncated 512-byte handshake record, a plain-text request, and arbitrary bytes.
     socket.write([Buffer.from([0x16, 3, 1, 2, 0, 1, 0]), 'GET / HTTP/1.1\r\n\r\n', Buffer.alloc(300, i)][i % 3]!);
     if (i % 2 === 0) await sleep(i % 7);
     socket.resetAndDestroy();
@@ -88,7 +88,7 @@ it('nonsense, half handshakes and resets end nothing', async () => {
   (await honest('attic')).terminate();
 });
 
-it('a handshake that is not ended is closed in time; an island stays', async () => {
+it('an unfinished TLS handshake times out, while an island stays connected', async () => {
   await serve({ patienceMs: 500 });
   const attic = await honest('attic');
   const [silent, half] = [await stranger(), await stranger()];
@@ -99,11 +99,11 @@ it('a handshake that is not ended is closed in time; an island stays', async () 
   attic.terminate();
 });
 
-it('connections are counted once, strangers make room, and who was let in is no stranger', async () => {
+it('counts each connection once, and evicts only unauthenticated ones', async () => {
   await serve({ strangers: 20, strangersPerAddress: 10, patienceMs: 60_000 });
   const attic = await honest('attic');
   for (let i = 0; i < 40; i++) await stranger(`127.0.1.${1 + (i % 8)}`);
-  // The host's own look is let in by its token.
+  // The metrics request is authenticated by its token.
   expect(await metric('heliotrope_strangers')).toBeLessThanOrEqual(20);
   expect(await metric('heliotrope_connections')).toBe(1);
   (await honest('cellar')).terminate();
@@ -111,7 +111,7 @@ it('connections are counted once, strangers make room, and who was let in is no 
   attic.terminate();
 });
 
-it('those that were reset before they were taken from the queue are nobody, and take no place', async () => {
+it('connections that were reset before being accepted take no slot', async () => {
   await serve({ strangers: 20, strangersPerAddress: 10 });
   await resetInQueue(run!.server.port, 60);
   await expect.poll(() => metric('heliotrope_turned_away_total{why="gone"')).toBe(60);
@@ -122,7 +122,7 @@ it('those that were reset before they were taken from the queue are nobody, and 
 });
 
 it.each(['127.0.0.1', 'localhost'])(
-  'a program on this machine that trusts the certificate in the run folder may ask at %s',
+  'a local client that trusts the run’s certificate can connect to %s',
   async (host) => {
     await serve();
     const headers = { authorization: `Bearer ${ADMIN}` };

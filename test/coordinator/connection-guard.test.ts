@@ -36,7 +36,7 @@ afterEach(async () => {
   expect(faults.splice(0)).toEqual([]);
 });
 
-/** A connection that a stranger opened, and what came over it. */
+/** Opens an unauthenticated connection, and collects what it receives. */
 const stranger = (localAddress = '127.0.0.1'): Promise<{ socket: Socket; text: () => string; closed: () => boolean }> =>
   new Promise((resolve) => {
     let [text, closed] = ['', false];
@@ -61,7 +61,7 @@ const puppet = (name: string): Puppet => {
   open.push({ destroy: () => made.close() });
   return made;
 };
-/** Somebody honest gets in. */
+/** Connects an honest island. */
 const honest = async (name = 'attic'): Promise<Puppet> => {
   const island = puppet(name);
   await island.hello(run.invite({ uses: 1_000 }));
@@ -75,7 +75,7 @@ const metric = async (name: string): Promise<number> => {
   return Number(line?.split(' ').at(-1) ?? Number.NaN);
 };
 
-describe('a request that makes no sense', () => {
+describe('a malformed request', () => {
   it.each([
     ['//', 400],
     ['http://[', 400],
@@ -84,7 +84,7 @@ describe('a request that makes no sense', () => {
     [`/${'x'.repeat(5_000)}`, 400],
     ['/other', 404],
     ['http://127.0.0.1/other', 404],
-  ])('as an upgrade for %s, gets %i and ends nothing', async (target, status) => {
+  ])('as an upgrade for %s gets %i, and the server survives', async (target, status) => {
     await serve();
     const { socket, text } = await stranger();
     socket.write(upgrade(target));
@@ -105,7 +105,7 @@ describe('a request that makes no sense', () => {
     await honest();
   });
 
-  it('and is reset at once, ends nothing: upgrades for wrong and right paths, and requests', async () => {
+  it('followed by a reset does not affect the server', async () => {
     await serve();
     for (let i = 0; i < 60; i++) {
       const { socket } = await stranger();
@@ -118,7 +118,7 @@ describe('a request that makes no sense', () => {
     await honest();
   });
 
-  it('of whatever bytes, ends nothing', async () => {
+  it('of arbitrary bytes does not affect the server', async () => {
     await serve({ connections: { burst: 10_000, perS: 1_000 } });
     const start = fc.constantFrom('', upgrade('/v1/run'), 'POST /v1/join-requests/a HTTP/1.1\r\nHost: localhost\r\n');
     await fc.assert(
@@ -137,18 +137,18 @@ describe('a request that makes no sense', () => {
 });
 
 describe('strangers', () => {
-  it('that say nothing are closed, and as many as one address may have make room for others', async () => {
+  it('that stay silent are evicted at the limit per address', async () => {
     await serve({ strangers: 40, strangersPerAddress: 10, patienceMs: 60_000 });
     const idle = await Promise.all(Array.from({ length: 30 }, () => stranger()));
     await expect.poll(() => idle.filter(({ closed }) => closed()).length).toBe(20);
     await Promise.all(Array.from({ length: 40 }, (_, i) => stranger(`127.0.1.${1 + (i % 20)}`)));
     expect(await metric('heliotrope_strangers')).toBeLessThanOrEqual(40);
-    // An address that has few gets in however many there are.
+    // An address with few connections always gets in.
     await honest();
     expect(await metric('heliotrope_turned_away_total{why="crowded"')).toBeGreaterThanOrEqual(20);
   });
 
-  it('that were reset before they were taken from the queue are nobody, and take no place', async () => {
+  it('that were reset before being accepted take no slot', async () => {
     await serve({ strangers: 20, strangersPerAddress: 10 });
     await resetInQueue(run.server.port, 60);
     await expect.poll(() => metric('heliotrope_turned_away_total{why="gone"')).toBe(60);
@@ -158,7 +158,7 @@ describe('strangers', () => {
     await honest();
   });
 
-  it('have so much time, wherever they stop', async () => {
+  it('time out at any stage', async () => {
     await serve({ patienceMs: 400 });
     const [silent, half, begun, greeted] = await Promise.all([stranger(), stranger(), stranger(), stranger()]);
     half.socket.write('GET /healthz HTT');
@@ -172,9 +172,9 @@ describe('strangers', () => {
     expect(attic.closed).toBe(false);
   });
 
-  it('cannot make us keep bytes', async () => {
+  it('cannot make the server buffer large messages', async () => {
     await serve();
-    // What strangers send is there once, so that what we keep of it is seen.
+    // The clients share one buffer, so that any growth is the server's.
     const head = Buffer.from([0x82, 0xff, 0, 0, 0, 0, 0, 0x0d, 0xbb, 0xa0, 0, 0, 0, 0]);
     const almost = Buffer.alloc(899_999);
     const before = process.memoryUsage().arrayBuffers;
@@ -184,7 +184,7 @@ describe('strangers', () => {
         open.push({ destroy: () => socket.terminate() });
         await new Promise((resolve) => socket.once('open', resolve));
         socket.on('error', () => {});
-        // A message of 900 kB, of which the last byte does not come.
+        // A 900 kB message whose last byte never arrives.
         const raw = (socket as unknown as { readonly _socket: Socket })._socket;
         raw.write(head);
         raw.write(almost);
@@ -196,7 +196,7 @@ describe('strangers', () => {
     await honest();
   });
 
-  it('that were refused are not listened to any more', async () => {
+  it('are ignored after a refusal', async () => {
     await serve();
     const liar = puppet('liar');
     const { nonce } = await liar.hears('challenge');
@@ -207,18 +207,18 @@ describe('strangers', () => {
     expect(await metric('heliotrope_refusals_total')).toBe(1);
   });
 
-  it('that were refused are closed, also when they do not answer', async () => {
+  it('are closed after a refusal, even if they do not answer', async () => {
     await serve({ patienceMs: 60_000 });
     const { socket, text, closed } = await stranger();
     socket.write(upgrade('/v1/run'));
     await expect.poll(text, { timeout: 10_000 }).toContain('challenge');
-    // A text of one byte, masked with zeros: no message.
+    // A one-byte text frame with a zero mask, which is not a valid message.
     socket.write(Buffer.from([0x81, 0x81, 0, 0, 0, 0, 0x21]));
     await expect.poll(text, { timeout: 10_000 }).toContain('refused');
     await expect.poll(closed, { timeout: 10_000 }).toBe(true);
   });
 
-  it('that are refused again and again are not looked at for a while; others are', async () => {
+  it('are blocked for a while after repeated refusals; other addresses are not', async () => {
     await serve({ refusals: { burst: 10, perS: 0.001 } });
     let answered = 0;
     for (let i = 0; i < 20; i++) {
@@ -236,7 +236,7 @@ describe('strangers', () => {
     await other.hears('welcome');
   });
 
-  it('come only so fast from one address', async () => {
+  it('are rate-limited per address', async () => {
     await serve({ connections: { burst: 5, perS: 0.001 } });
     const many = await Promise.all(Array.from({ length: 12 }, () => stranger('127.0.0.9')));
     await expect.poll(() => many.filter(({ closed }) => closed()).length).toBe(7);
@@ -249,7 +249,7 @@ describe('requests', () => {
     `GET ${target} HTTP/1.1\r\nHost: localhost\r\n\r\n`.repeat(count);
   const answers = (text: string, status: number): number => text.split(`HTTP/1.1 ${status} `).length - 1;
 
-  it('that come a thousand in one packet are not all answered', async () => {
+  it('are not all answered when 1,000 are pipelined', async () => {
     await serve({ requests: { burst: 1_000, perS: 0.001 } });
     const { socket, text, closed } = await stranger();
     socket.write(pipelined('/v1/openapi.json', 1_000));
@@ -257,7 +257,7 @@ describe('requests', () => {
     expect(answers(text(), 200)).toBeLessThanOrEqual(100);
   });
 
-  it('of one address are so many, over all its connections, and others are answered', async () => {
+  it('are limited per address across connections, without affecting other addresses', async () => {
     await serve({ requests: { burst: 30, perS: 0.001 } });
     const all = await Promise.all(Array.from({ length: 5 }, () => stranger()));
     for (const { socket } of all) socket.write(pipelined('/healthz', 10));
@@ -272,7 +272,7 @@ describe('requests', () => {
 });
 
 describe('islands', () => {
-  it('come in while strangers have all the places that islands leave', async () => {
+  it('can join while unauthenticated clients fill all free slots', async () => {
     await serve({ sockets: 12, strangers: 10, strangersPerAddress: 10, patienceMs: 60_000 });
     for (let i = 0; i < 6; i++) await honest(`island-${i}`);
     await Promise.all(Array.from({ length: 30 }, (_, i) => stranger(`127.0.1.${1 + (i % 15)}`)));
@@ -281,7 +281,7 @@ describe('islands', () => {
     expect(await metric('heliotrope_connections')).toBe(7);
   });
 
-  it('come back when others of their address are refused again and again; unknown ones are told to ask again later', async () => {
+  it('can rejoin from a blocked address, while unknown ones are told to retry', async () => {
     await serve({ refusals: { burst: 3, perS: 0.001 } });
     const attic = await honest();
     for (let i = 0; i < 5; i++) {
@@ -303,12 +303,12 @@ describe('islands', () => {
   });
 });
 
-describe('a process that has more to do than it can', () => {
-  it('looks at few strangers, and at everybody from where islands came before', async () => {
+describe('an overloaded process', () => {
+  it('sheds unknown addresses, and accepts those that islands have used', async () => {
     await serve({ pressed: { burst: 3, perS: 0.001 }, quiet: { burst: 2, perS: 0.001 } });
     const attic = await honest();
     attic.close();
-    // It has work for a while, as with strangers a thousand a second.
+    // Keeps the event loop busy, as 1,000 connections per second would.
     const until = performance.now() + 30_000;
     const busy = setInterval(() => {
       for (const endMs = performance.now() + 40; performance.now() < endMs; );
@@ -323,7 +323,7 @@ describe('a process that has more to do than it can', () => {
       expect(closed).toBe(5);
       expect(await metric('heliotrope_turned_away_total{why="pressed"')).toBeGreaterThanOrEqual(5);
       await honest('cellar');
-      // Nobody came from there yet, and nobody comes often.
+      // A new address with a low connection rate.
       const seldom = new Puppet(run.server.port, 'shed', undefined, '127.0.0.89');
       open.push({ destroy: () => seldom.close() });
       await seldom.hello(run.invite({ uses: 1_000 }));
@@ -333,7 +333,7 @@ describe('a process that has more to do than it can', () => {
     }
   });
 
-  it('keeps from where islands came, for the process that follows it', async () => {
+  it('persists islands’ addresses for the next process', async () => {
     let kept: readonly string[] = [];
     const onMembers = (addresses: readonly string[]): void => {
       kept = addresses;
@@ -355,7 +355,7 @@ describe('a web page', () => {
     await expect.poll(text).toMatch(new RegExp(`^HTTP/1.1 ${status} `));
   });
 
-  it('that was rebound to this address is sent away, with a sentence; an announced name is not', async () => {
+  it('is refused after DNS rebinding, while an announced name is accepted', async () => {
     await serve({}, { hosts: ['solar.example.org'] });
     const ask = async (host: string): Promise<string> => {
       const { socket, text } = await stranger();
@@ -368,7 +368,7 @@ describe('a web page', () => {
     expect(await ask('[::1]:7420')).toMatch(/^HTTP\/1.1 200/);
   });
 
-  it('of our own, or one that is allowed, may', () => {
+  it('of the same or an allowed origin is accepted', () => {
     const known = { hosts: ['a.example'], origins: ['https://dashboard.example'] };
     const refused = (host: string, origin?: string) =>
       refusalOf({ host, ...(origin === undefined ? {} : { origin }) }, known);
@@ -382,7 +382,7 @@ describe('a web page', () => {
   });
 });
 
-describe('who asks to join', () => {
+describe('join requests', () => {
   const asks = async (name: string, localAddress?: string, identity = newIdentity()): Promise<Puppet> => {
     const island = new Puppet(run.server.port, name, identity, localAddress);
     open.push({ destroy: () => island.close() });
@@ -394,11 +394,11 @@ describe('who asks to join', () => {
   };
   const waits = (island: Puppet): boolean => island.told.some(({ kind }) => kind === 'standing');
 
-  it('cannot use up the list for others: not by asking, and not by being sent away', async () => {
+  it('cannot crowd out others, whether pending or declined', async () => {
     await serve();
     for (let i = 0; i < 100; i++) await asks(`idle-${i}`, `127.0.2.${1 + (i % 25)}`);
     expect(run.joinRequests.length).toBe(100);
-    // A hundred wait, and one of another address still may.
+    // With 100 pending, another address can still ask.
     expect(waits(await asks('attic', '127.0.3.1'))).toBe(true);
     for (let i = 0; i < 15; i++) {
       const sent = await asks(`sent-${i}`, `127.0.4.${1 + i}`);
@@ -407,14 +407,14 @@ describe('who asks to join', () => {
     expect(waits(await asks('cellar', '127.0.5.1'))).toBe(true);
   });
 
-  it('cannot use up the list for others with many addresses of one network', async () => {
+  it('from many addresses of one network cannot crowd out others', async () => {
     await serve();
     for (let i = 0; i < 100; i++) expect(waits(await asks(`idle-${i}`, `127.50.${i}.1`))).toBe(true);
     expect(waits(await asks('attic', '127.60.0.1'))).toBe(true);
     expect(run.server.answerJoinRequest('attic', true)).toBe(true);
   });
 
-  it('from everywhere, gives way when the host had time to see it', () => {
+  it('that are spread evenly are evicted once the host had time to see them', () => {
     let now = 0;
     const joinRequests = new JoinRequests(() => now);
     const expired: string[] = [];
@@ -433,7 +433,7 @@ describe('who asks to join', () => {
     expect(joinRequests.list).toHaveLength(100);
   });
 
-  it('is as many as one address may be, and does not come back after being sent away', async () => {
+  it('are limited per address, and blocked after being declined', async () => {
     await serve();
     const all = [];
     for (let i = 0; i < 7; i++) all.push(await asks(`many-${i}`));
@@ -444,11 +444,11 @@ describe('who asks to join', () => {
     await first.until(() => first.closed);
     const again = await asks('garage', '127.0.6.1', Promise.resolve(identity));
     expect((await again.hears('refused')).what).toContain('declined this island');
-    // Another of that address may still.
+    // Another island at that address can still ask.
     expect(waits(await asks('shed', '127.0.6.1'))).toBe(true);
   });
 
-  it('cannot take a name by asking for it first', async () => {
+  it('cannot reserve a name', async () => {
     await serve();
     const [one, other] = [await asks('attic', '127.0.7.1'), await asks('attic', '127.0.7.2')];
     expect([waits(one), waits(other)]).toEqual([true, true]);
@@ -468,7 +468,7 @@ describe('the connection guard', () => {
     });
   const closed = (one: Socket): Promise<unknown> => new Promise((resolve) => one.once('close', resolve));
 
-  it('keeps nothing of a connection that has no other end', async () => {
+  it('keeps no state for a connection without a remote address', async () => {
     const why: string[] = [];
     const guard = new ConnectionGuard(
       USUAL,
@@ -479,7 +479,7 @@ describe('the connection guard', () => {
     expect([guard.strangers, guard.sockets, why]).toEqual([0, 0, Array(5).fill('gone')]);
   });
 
-  it('knows two connections from one port apart, the older of which is not seen to be closed yet', async () => {
+  it('distinguishes two connections from one port before the older one’s close event', async () => {
     const guard = new ConnectionGuard(
       { ...USUAL, strangers: 2 },
       () => 0,
@@ -498,7 +498,7 @@ describe('the connection guard', () => {
     expect(guard.sockets).toBe(0);
   });
 
-  it('makes room with every one that it puts out', () => {
+  it('frees a slot with every eviction', () => {
     const guard = new ConnectionGuard(
       { ...USUAL, strangers: 3 },
       () => 0,
@@ -510,7 +510,7 @@ describe('the connection guard', () => {
 });
 
 describe('an address', () => {
-  it('is counted by itself, and of IPv6 by its /64', () => {
+  it('is rate-limited by itself for IPv4, and by its /64 for IPv6', () => {
     expect(countedAs('::ffff:192.0.2.1')).toBe('192.0.2.1');
     expect(countedAs('192.0.2.1')).toBe('192.0.2.1');
     expect(countedAs('2001:db8:0:1::1')).toBe('2001:db8:0:1::/64');
@@ -524,14 +524,14 @@ describe('an address', () => {
 });
 
 describe('descriptors', () => {
-  it('are kept back for the store', () => {
+  it('are reserved for the store', () => {
     expect(connectionLimits({ most: 160, open: 40 })).toMatchObject({ sockets: 56, strangers: 28 });
     expect(connectionLimits({ most: 1_000_000, open: 40 }).sockets).toBe(20_000);
   });
 });
 
 describe('the stores', () => {
-  it('are what readiness looks at', async () => {
+  it('determine readiness', async () => {
     const down = async (): Promise<never> => {
       throw new Error('postgres://secret@10.0.0.1 is away');
     };

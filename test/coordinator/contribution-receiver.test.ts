@@ -19,7 +19,7 @@ afterEach(async () => {
   await run?.close();
   run = undefined;
 });
-/** Bytes of buffers that something holds. */
+/** Bytes held in buffers after garbage collection. */
 const heldBytes = async (): Promise<number> => {
   await sleep(200);
   globalThis.gc!();
@@ -33,7 +33,7 @@ const contribution = (change: object = {}): Content => ({
   ...change,
 });
 
-it('transfers that nobody asked for take no memory, however many begin and do not end', async () => {
+it('unrequested uploads use no memory, however many stay unfinished', async () => {
   const elements = 2 ** 21;
   run = await hosted({}, { elements, islands: 100 });
   const payload = new Uint8Array(4 * elements);
@@ -48,16 +48,16 @@ it('transfers that nobody asked for take no memory, however many begin and do no
     return each.hears('alive');
   });
   await Promise.all(alive);
-  // Kept, they would be 96 MiB.
+  // Buffering them would take 96 MiB.
   expect((await heldBytes()) - before).toBeLessThan(24 * 2 ** 20);
   expect(puppets.some(({ closed }) => closed)).toBe(false);
 });
 
-it('a contribution that nobody asked for is no offence, and what comes behind it is taken', async () => {
+it('an unrequested update is skipped without penalty, and the next is accepted', async () => {
   run = await hosted();
   const attic = puppet('attic');
   await attic.untilPulled(run.invite());
-  // Not signed for what it says, which would be an offence of one that counts.
+  // Its signature is wrong, which would be a violation in a requested update.
   await attic.contribute([1, 1, 1, 1, 1, 1], { version: 7 });
   await attic.contribute([2, 2, 2, 2, 2, 2]);
   await attic.hears('receipt');
@@ -65,7 +65,7 @@ it('a contribution that nobody asked for is no offence, and what comes behind it
   expect(islandOf(run.server.state.islands, 'attic')!.offences).toBe(0);
 });
 
-it('an island has so many contributions to a fragment under way, each of which was asked for', async () => {
+it('an island may have at most two requested uploads per fragment in flight', async () => {
   run = await hosted();
   const attic = puppet('attic');
   await attic.untilPulled(run.invite());
@@ -82,7 +82,7 @@ it('an island has so many contributions to a fragment under way, each of which w
   expect([begins(), begins(), begins()]).toEqual([true, true, false]);
 });
 
-it('what may come of a fragment is as large as that one', () => {
+it('the upload limit is the size of the fragment', () => {
   const options = { aggregation: { mostBytes: [24, 4_096] } } as never;
   const receiver = new UpdateReceiver(options, undefined as never, undefined as never, { features: () => [] } as never);
   expect(receiver.maxBytes(contribution())).toBe(24);

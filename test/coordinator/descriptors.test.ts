@@ -7,7 +7,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { type Crowd, type StrangerKind, strangers } from '../../bench/coordinator/strangers.ts';
 import { Puppet } from './hosted.ts';
 
-/** A coordinator that may open 160 files, and what strangers can do to it: its store and its blobs need files too. */
+/** A coordinator with a limit of 160 file descriptors must keep enough for its stores under a connection flood. */
 const DESCRIPTORS = 160;
 const STRANGERS = 400;
 
@@ -26,7 +26,7 @@ afterEach(() => {
   rmSync(folder, { recursive: true, force: true, maxRetries: 5, retryDelay: 200 });
 });
 
-/** Begins one under a hard limit, which Node cannot raise. */
+/** Starts a coordinator under a hard limit, which Node cannot raise. */
 async function coordinatorWith(descriptors: number): Promise<{ readonly port: number; readonly invitation: string }> {
   const script = `ulimit -n ${descriptors} && exec "$0" --disable-warning=ExperimentalWarning "$1"`;
   const arguments_ = ['-c', script, process.execPath, path.join(import.meta.dirname, 'hosted-process.ts')];
@@ -62,7 +62,7 @@ describe.skipIf(process.platform !== 'linux')('a coordinator that may open 160 f
       crowd = await strangers(kind, '127.0.0.1', port, STRANGERS, { addresses: 16 });
 
       await attic.contribute(Array<number>(6).fill(2));
-      // A receipt comes after the merge's blob was written, and the merge committed.
+      // A receipt shows that the blob was written and the merge committed.
       expect((await attic.hears('receipt')).receipt).toMatchObject({ island: 'attic', merged: 1 });
       expect(attic.closed).toBe(false);
 

@@ -5,7 +5,7 @@ import { isAwaited, mayCome } from '../../src/coordinator/core/schedule.ts';
 import { react } from '../../src/coordinator/state-machine.ts';
 import { settingsFor } from './world.ts';
 
-it('what an island begins to send between two waits is taken, as it does not begin again', () => {
+it('an upload that starts between two pulls is accepted', () => {
   const settings = settingsFor({ innerSteps: 10 }, { expectedIslands: 1, steps: 100, leaseMs: 1e9 });
   let state = initialState(settings);
   const tell = (event: Event): void => {
@@ -14,7 +14,7 @@ it('what an island begins to send between two waits is taken, as it does not beg
   tell({ kind: 'joined', island: 'a', key: 'a', invitation: null, holds: [] });
   tell({ kind: 'ready', island: 'a', restored: null });
   const begun = { island: 'a', fragment: 0, version: 0, round: 1 };
-  // Nobody is asked now.
+  // No pull is open.
   expect(isAwaited(settings, state, begun)).toBe(false);
   expect(mayCome(settings, state, begun)).toBe(true);
   expect(mayCome(settings, state, { ...begun, round: 0 })).toBe(false);

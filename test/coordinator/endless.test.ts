@@ -19,7 +19,7 @@ const worldOf = (seed: number, stop: object, chances: Partial<Chances>): World =
   });
 };
 
-it('a run without an end date ends by its other rule, with the mean of what it merged, and that is what is measured', () => {
+it('an open-ended run ends by its other stop rule, and validates the tail average', () => {
   for (let seed = 0; seed < 20; seed++) {
     const world = worldOf(seed, { tokens: 40_000 }, { crash: 0.002, kill: 0.001 }).run();
     expect([seed, world.end?.status]).toEqual([seed, 'finished']);
@@ -28,13 +28,13 @@ it('a run without an end date ends by its other rule, with the mean of what it m
       world.state.merges,
       world.state.merges,
     ]);
-    // Rounds grow while it goes on.
+    // Rounds grow over time.
     const steps = world.merges.map(({ contributions }) => Math.max(...contributions.map((each) => each.steps)));
     expect([seed, Math.max(...steps.slice(-3)) > 2 * steps[0]!]).toEqual([seed, true]);
   }
 });
 
-it('who stops it is told how good it is, and may go on from there', () => {
+it('a stopped open-ended run reports its validation loss, and can resume', () => {
   for (let seed = 0; seed < 10; seed++) {
     const world = worldOf(seed, {}, { crash: 0.002 });
     let isAsked = false;
@@ -47,13 +47,13 @@ it('who stops it is told how good it is, and may go on from there', () => {
     expect([seed, world.end?.status]).toEqual([seed, 'interrupted']);
     const { settled, merges, lastLossMerges, committed } = world.state;
     expect([seed, settled, lastLossMerges, committed?.merges]).toEqual([seed, merges, merges, merges]);
-    // One checkpoint holds it, and comes after the last look at it.
+    // Exactly one checkpoint follows the last validation.
     const ended = world.records.slice(world.records.findLastIndex(({ kind }) => kind === 'evaluation'));
     expect([seed, ended.filter(({ kind }) => kind === 'checkpoint').length]).toEqual([seed, 1]);
   }
 });
 
-it('what was finished ends again at once, and goes on where its rule allows more now', () => {
+it('a finished run ends again at once, unless its stop rule was extended', () => {
   const { state, options } = worldOf(1, { tokens: 20_000 }, {}).run();
   const again = (tokens: number) =>
     react({ ...options.settings, stop: { tokens } }, state, { kind: 'recovered', trainedMs: 0 }, 0).state.phase;

@@ -11,7 +11,7 @@ const START_S = 1_790_000_000 - (1_790_000_000 % 3600);
 
 class Run {
   nowS = START_S;
-  /** How far the calendar was put forward. */
+  /** How far the wall clock was set forward. */
   jumpedS = 0;
   mergedTokens = 0;
   state: RunState = initialState(settingsFor());
@@ -32,7 +32,7 @@ class Run {
     });
   }
 
-  /** Time passes, and what islands make of it is merged every ten minutes. */
+  /** Advances time, and merges the islands' work every ten minutes. */
   for(hours: number, tokensAnHour: Readonly<Record<string, number>> = {}): void {
     for (const endS = this.nowS + 3600 * hours; this.nowS < endS; ) {
       this.nowS += 600;
@@ -77,8 +77,8 @@ const forecastOf = (startS: number, intensity: number, change: Partial<IslandFor
   };
 };
 
-describe('the planner of a run', () => {
-  it('tells islands what it plans, once, and again to one that comes anew', () => {
+describe('the energy planner', () => {
+  it('sends each island its plan once, and again after a new forecast', () => {
     const run = new Run(30_000, 24);
     run.planner.tick();
     expect([run.planner.view, run.told]).toEqual([undefined, []]);
@@ -97,7 +97,7 @@ describe('the planner of a run', () => {
     expect(run.told.map(([island]) => island)).toEqual(['clean', 'dirty', 'dirty']);
   });
 
-  it('counts on nothing that another clock says, and on nobody who has been silent for six hours', () => {
+  it('ignores forecasts with a wrong clock, and those older than six hours', () => {
     const run = new Run(40_000, 24);
     run.planner.hear('tomorrow', forecastOf(START_S + 86_400, 1));
     run.planner.hear('a', forecastOf(START_S, 500));
@@ -109,30 +109,30 @@ describe('the planner of a run', () => {
     expect(run.planner.view).toMatchObject({ rule: 'no-forecast', islands: [] });
   });
 
-  it('plans again as reality departs: what was not trained is caught up with', () => {
+  it('replans to catch up on missed training', () => {
     const run = new Run(40_000, 6);
     run.planner.hear('a', forecastOf(START_S, 100));
     run.planner.tick();
     expect(run.gridWh('a')).toEqual([200, 200, 0, 0, 0, 0]);
-    // It did nothing for two hours.
+    // The island was idle for two hours.
     run.nowS += 7_200;
     run.planner.hear('a', forecastOf(run.nowS, 100));
     run.planner.tick();
     const left = run.gridWh('a');
     expect(left.reduce((a, b) => a + b, 0)).toBeGreaterThan(399);
-    // It is believed a little less than before.
+    // Its reliability has dropped a little.
     expect(left.reduce((a, b) => a + b, 0)).toBeLessThanOrEqual(600);
   });
 
-  it('an island that claims to be a million times as fast keeps nobody from training', () => {
+  it('is not misled by an island that claims a millionfold efficiency', () => {
     const run = new Run(100_000, 12);
     run.planner.hear('liar', forecastOf(START_S, 1, { tokensPerWh: 1e8 }));
     run.planner.hear('honest', forecastOf(START_S, 500));
     run.planner.tick();
-    // Believed up to four times the other, for all that it may take: 80,000 of an hour's 20,000.
+    // The claim is capped at four times the other island's: 80,000 tokens an hour instead of 20,000.
     expect(run.gridWh('liar')[0]).toBe(200);
     run.trains('liar', 'honest');
-    // The liar hands in what is usual; after ten minutes that is known.
+    // The malicious island delivers a normal amount, which is measured after ten minutes.
     run.for(1, { liar: 20_000, honest: 0 });
     run.planner.hear('liar', forecastOf(run.nowS, 1, { tokensPerWh: 1e8 }));
     run.planner.hear('honest', forecastOf(run.nowS, 500));
@@ -144,7 +144,7 @@ describe('the planner of a run', () => {
     expect(hours).toBeGreaterThanOrEqual(4);
   });
 
-  it('one that promises and hands in nothing is soon planned with for little', () => {
+  it('soon discounts an island that delivers nothing', () => {
     const run = new Run(100_000, 30);
     const renew = (): void => {
       run.planner.hear('idler', forecastOf(run.nowS, 1));
@@ -161,7 +161,7 @@ describe('the planner of a run', () => {
     expect(run.gridWh('worker').some((wh) => wh > 0)).toBe(true);
   });
 
-  it('tells an island whose clock is another, once, until it is right', () => {
+  it('notifies an island of a wrong clock once, until it is corrected', () => {
     const run = new Run(40_000, 24);
     for (let hour = 0; hour < 3; hour++) run.planner.hear('attic', forecastOf(START_S + 86_400, 1));
     expect(run.refused).toEqual([
@@ -178,7 +178,7 @@ describe('the planner of a run', () => {
     ['a machine without end that is as fast as none', { sunW: allOf(1e7), mostW: 1e7, tokensPerWh: 1e12 }],
     ['a machine that draws next to nothing', { mostW: 1e-300, tokensPerWh: 1e12 }],
     ['next to no speed', { tokensPerWh: 5e-324 }],
-  ])('an island that promises %s, and hands in nothing, stops no other for long', (_, lie) => {
+  ])('does not idle other islands for long when one promises %s and delivers nothing', (_, lie) => {
     const run = new Run(100_000, 24);
     run.trains('liar', 'honest', 'other');
     for (let hour = 0; hour < 8; hour++) {
@@ -190,7 +190,7 @@ describe('the planner of a run', () => {
     expect([...run.gridWh('honest'), ...run.gridWh('other')].some((wh) => wh > 0)).toBe(true);
   });
 
-  it('knows how fast an island is after the calendar was put forward by a day', () => {
+  it('measures efficiency correctly after the wall clock jumps a day', () => {
     const run = new Run(1_000_000, 72);
     run.trains('a');
     run.planner.hear('a', forecastOf(run.nowS, 100));
@@ -199,12 +199,12 @@ describe('the planner of a run', () => {
     run.jumpedS += 86_400;
     run.planner.hear('a', forecastOf(run.nowS, 100));
     run.for(0.5, { a: 20_000 });
-    // 950,000 tokens in 45.5 h are more than it can: its plan is as of an island that makes 20,000 an hour.
+    // 950,000 tokens in 45.5 h are infeasible at the measured 20,000 an hour.
     const { message } = run.planner.view!;
     expect(Number(/: ([\d,]+) of/.exec(message)![1]!.replaceAll(',', ''))).toBeGreaterThan(800_000);
   });
 
-  it('counts on nobody who has left for good, and on one whose connection is lost', () => {
+  it('excludes islands that left for good, but not those that lost their connection', () => {
     const run = new Run(10_000, 24);
     for (const island of ['gone', 'cut', 'there']) run.planner.hear(island, forecastOf(START_S, 100));
     const take = (event: Event): void => {
@@ -218,7 +218,7 @@ describe('the planner of a run', () => {
     expect(run.planner.view!.islands.map(({ island }) => island)).toEqual(['cut', 'there']);
   });
 
-  it('of ten thousand islands plans, and tells each', () => {
+  it('plans for 10,000 islands, and notifies each', () => {
     const run = new Run(1e9, 48);
     for (let i = 0; i < 10_000; i++) run.planner.hear(`island-${i}`, forecastOf(START_S, 100 + (i % 600)));
     run.planner.tick();

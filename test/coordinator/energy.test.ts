@@ -75,8 +75,8 @@ class Run {
   }
 }
 
-describe('what an island claims of its energy', () => {
-  it('is recorded, and what is sent again changes nothing', () => {
+describe('an island’s energy report', () => {
+  it('is recorded, and a duplicate changes nothing', () => {
     const run = new Run();
     run.claim(HOUR);
     expect(run.records).toEqual([{ kind: 'energy', island: 'attic', totals: HOUR }]);
@@ -88,12 +88,12 @@ describe('what an island claims of its energy', () => {
     expect(run.wh).toBe(600);
   });
 
-  it('goes on in another account where its files were lost', () => {
+  it('continues in a new energy log after files are lost', () => {
     const run = new Run();
     run.claim(times(2));
     run.claim(HOUR, 1000, 'bbbbbbbb');
     expect(run.wh).toBe(600);
-    // What the battery lacks is what it lacks now: no sum.
+    // The battery debt is a current value, not a sum.
     expect(islandTotals(run.energy!)).toMatchObject({
       tokens: 150_000,
       cost: [{ currency: 'EUR', wh: 300, amount: expect.closeTo(0.09) }],
@@ -102,7 +102,7 @@ describe('what an island claims of its energy', () => {
     });
   });
 
-  it('counts as the last words of an island when the run is over', () => {
+  it('is accepted after the run is over', () => {
     const run = new Run();
     run.take({ kind: 'stop-requested' });
     run.take({ kind: 'tick' });
@@ -111,7 +111,7 @@ describe('what an island claims of its energy', () => {
     expect(run.wh).toBe(200);
   });
 
-  it('stays when it leaves, comes back, and when the coordinator begins again from its snapshot', () => {
+  it('survives a rejoin and a coordinator restart', () => {
     const run = new Run();
     run.claim(HOUR);
     run.take({ kind: 'left', island: 'attic', reason: 'cut', because: 'connection-lost' });
@@ -119,13 +119,13 @@ describe('what an island claims of its energy', () => {
     run.take({ kind: 'recovered', trainedMs: 0 });
     run.take({ kind: 'joined', island: 'attic', key: 'k', invitation: null, holds: [], atS: SINCE_S + 1e6 });
     expect(run.wh).toBe(200);
-    // Its time counts from when it first came.
+    // Its time counts from its first join.
     run.claim(times(200));
     expect(run.energy!.refused).toBeUndefined();
   });
 });
 
-describe('a claim that cannot be is refused by a rule, and the sums before it stay', () => {
+describe('an impossible report is rejected by a named rule, and earlier totals stay', () => {
   it.each<[string, EnergyTotals, object?]>([
     ['backwards', { ...HOUR, computeWh: { ...HOUR.computeWh, pv: 99, unallocated: 1 } }],
     ['backwards', { ...HOUR, coveredS: 3599 }],
@@ -133,7 +133,7 @@ describe('a claim that cannot be is refused by a rule, and the sums before it st
     ['backwards', { ...HOUR, attributionalG: 40 }],
     ['backwards', { ...HOUR, embodiedG: null }],
     ['power', { ...times(200), coveredS: 7200, drawingS: 7200 }],
-    // Sixty hours since it came, and a claim of a hundred.
+    // It joined 60 hours ago, and reports 100.
     ['time', times(100), { hours: 60 }],
     ['tokens', { ...times(2), tokens: 1e15 }],
     ['tokens', { ...times(2), drawingS: 9000 }],
@@ -162,14 +162,14 @@ describe('a claim that cannot be is refused by a rule, and the sums before it st
       island: 'attic',
       message: expect.objectContaining({ kind: 'standing', reason: 'energy-refused' }),
     });
-    // It is told once, and the next claim that can be is taken.
+    // The island is notified once, and its next plausible report is accepted.
     run.claim(totals, hours);
     expect(run.effects).toEqual([]);
     run.claim(times(2));
     expect([run.wh, run.energy!.refused]).toEqual([400, undefined]);
   });
 
-  it('what a machine can draw is another thing for a browser’s tab than for a cluster', () => {
+  it('the power limit depends on the platform', () => {
     const megawatt = times(5000);
     const claim: EnergyTotals = { ...megawatt, coveredS: 3600, drawingS: 3600, tokens: 1, embodiedG: null };
     for (const [host, wh] of [
@@ -183,18 +183,18 @@ describe('a claim that cannot be is refused by a rule, and the sums before it st
     }
   });
 
-  it('an island cannot count the same twice by ever new accounts', () => {
+  it('an island cannot double-count through new energy logs', () => {
     const run = new Run();
     for (let i = 0; i < 30; i++) run.claim(times(0.1), 1000, `account${i}x`);
     expect(run.energy!.accounts).toHaveLength(8);
     expect(run.energy!.refused!.rule).toBe('accounts');
-    // Nor by many that together are longer than it has been there.
+    // Nor through several logs that together exceed its time in the run.
     const other = new Run();
     for (let i = 0; i < 8; i++) other.claim(times(10), 30, `account${i}x`);
     expect([other.wh, other.energy!.refused!.rule]).toEqual([200 * 10 * 3, 'time']);
   });
 
-  it('whatever it claims, in whatever order, the sums never shrink, and power and time stay within what can be', () => {
+  it('for any reports in any order, totals never shrink, and power and time stay plausible', () => {
     const number = fc.oneof(fc.nat(100), fc.constantFrom(0, 1, 3600, 1e6, 1e12));
     const totals = fc
       .record({
@@ -243,7 +243,7 @@ describe('a claim that cannot be is refused by a rule, and the sums before it st
   });
 });
 
-describe('a message that no honest island sends', () => {
+describe('an energy message over a real connection', () => {
   let run: Hosted | undefined;
   afterEach(() => run?.close());
 
@@ -253,7 +253,7 @@ describe('a message that no honest island sends', () => {
     ['half a token', { tokens: 0.5 }],
     ['more than a sum can hold', { coveredS: 1e300 }],
     ['many currencies', { cost: Array.from({ length: 9 }, () => ({ currency: 'EUR', wh: 0, amount: 0 })) }],
-  ])('%s ends its connection, and nothing of it is used', async (_what, change) => {
+  ])('with %s closes the connection, and is not counted', async (_what, change) => {
     run = await hosted();
     const island = new Puppet(run.server.port, 'attic', await newIdentity());
     await island.untilPulled(run.invite());
@@ -263,7 +263,7 @@ describe('a message that no honest island sends', () => {
     island.close();
   });
 
-  it('what an honest one hands in is in the API, in Prometheus’ metrics and in the records', async () => {
+  it('that is valid appears in the API, the metrics and the records', async () => {
     run = await hosted({ hostCpuS: () => 36, isLocal: true });
     const island = new Puppet(run.server.port, 'attic', await newIdentity());
     await island.untilPulled(run.invite());
@@ -273,7 +273,7 @@ describe('a message that no honest island sends', () => {
     await island.hears('alive');
     const ask = async (path: string): Promise<Response> =>
       fetch(`http://127.0.0.1:${run!.server.port}${path}`, { headers: { authorization: `Bearer ${ADMIN}` } });
-    // 36 s of the coordinator at 10 W.
+    // 36 CPU seconds of the coordinator at 10 W.
     expect(await (await ask('/v1/status')).json()).toMatchObject({
       energy: {
         totalWh: expect.closeTo(20.1),
@@ -291,7 +291,7 @@ describe('a message that no honest island sends', () => {
     island.close();
   });
 
-  it('power that cannot be leaves the connection as it is, and says why', async () => {
+  it('that is implausible is rejected without closing the connection', async () => {
     run = await hosted();
     const island = new Puppet(run.server.port, 'attic', await newIdentity());
     await island.untilPulled(run.invite());

@@ -20,7 +20,7 @@ const ofKind = <K extends RunRecord['kind']>(w: World, kind: K) =>
 const losses = (w: World) => ofKind(w, 'evaluation').map(({ loss }) => loss);
 
 describe('an evaluation', () => {
-  it('measures nothing twice where all agree', () => {
+  it('evaluates no part twice when all results agree', () => {
     const w = world({});
     let asked = 0;
     const dispatch = w.dispatch.bind(w);
@@ -34,7 +34,7 @@ describe('an evaluation', () => {
     expect(ofKind(w, 'doubted')).toEqual([]);
   });
 
-  it('asks another island when one lets its time pass, and that one last from then on', () => {
+  it('asks another island after a timeout, and asks the slow one last from then on', () => {
     const w = world({ 'island-1': 'never answers evaluate' }).run();
     expect(w.end?.status).toBe('finished');
     expect(losses(w)).toEqual([3, 3, 3, 3, 3, 3]);
@@ -43,11 +43,11 @@ describe('an evaluation', () => {
     ]);
   });
 
-  it('of data that are each island’s own asks every island once, and goes on without one that is silent', () => {
+  it('on private data asks every island once, and skips a silent one', () => {
     const settings = settingsFor({}, { evaluation: { everyMerges: 1, parts: 1, own: true }, expectedIslands: 4 });
     for (const [lies, answers] of [
       [{}, 4],
-      // While it is waited for, another merge may come, and an evaluation of that one.
+      // During the wait, another merge and its evaluation may start.
       [{ 'island-1': 'never answers evaluate' }, 3],
     ] as const) {
       const w = world(lies, { settings });
@@ -67,11 +67,11 @@ describe('an evaluation', () => {
     }
   });
 
-  it('is finished by those who were asked before a merge, where the next merge comes at once', () => {
+  it('is finished by its pending requests when the next merge follows at once', () => {
     const outer = { ...STRATEGIES.diloco(SHAPE), innerSteps: 10, fragments: 2 };
     const settings = settingsFor(outer, { steps: 300, expectedIslands: 1, evaluation: { everyMerges: 1, parts: 1 } });
     const rates = [1, 2, 3, 4, 5, 6, 7, 8].map((seed) => {
-      // An owner who stops his island may do so between the merges of two fragments: from then on they come in another order.
+      // A pause between the merges of two fragments changes their order from then on.
       const chances = { rest: 0.02 };
       const w = world({}, { settings, islands: 1, random: seededRandom(seed), chances }).run();
       return losses(w).length / (w.state.merges / 2);
@@ -80,7 +80,7 @@ describe('an evaluation', () => {
   });
 
   it.each(['evaluates to nothing', 'evaluates politely', 'evaluates boastfully', 'answers for others'] as const)(
-    'is not led astray by one that %s',
+    'is not misled by an island that %s',
     (lie) => {
       const w = world({ 'island-2': lie }).run();
       expect(w.end?.status).toBe('finished');
@@ -89,39 +89,39 @@ describe('an evaluation', () => {
     },
   );
 
-  it('meets stop.loss by what two measured, and not by one that is polite', () => {
+  it('needs two matching results to meet stop.loss', () => {
     const settings = settingsFor({}, { stop: { loss: 0.5 }, evaluation: { everyMerges: 1, parts: 1 } });
     const w = world({ 'island-1': 'evaluates politely' }, { settings, islands: 3 }).run();
     expect(w.runStep).toBe(50);
     expect(losses(w)).toEqual([3, 3, 3, 3, 3, 3]);
   });
 
-  it('ends a run that does not get better any more', () => {
+  it('stops a run early when the loss no longer improves', () => {
     const settings = settingsFor({}, { stop: { patience: 2 }, evaluation: { everyMerges: 1, parts: 1 } });
     const w = world({}, { settings, islands: 3 }).run();
     expect([w.end?.status, w.runStep]).toEqual(['finished', 20]);
     expect(losses(w)).toEqual([3, 3, 3, 3]);
   });
 
-  it('has the loss of the parts that are not empty', () => {
+  it('averages over the non-empty parts', () => {
     const w = world({}, { partTokens: [100, 100, 0, 0] }).run();
     expect(w.end?.status).toBe('finished');
     expect(losses(w)).toEqual([3, 3, 3, 3, 3, 3]);
     expect(ofKind(w, 'doubted')).toEqual([]);
   });
 
-  it('asks the other of two islands when one finds nothing', () => {
+  it('asks the second of two islands when the first reports an empty part', () => {
     const w = world({ 'island-1': 'evaluates to nothing' }, { islands: 2 }).run();
     expect(losses(w)).toEqual([3, 3, 3, 3, 3, 3]);
   });
 
-  it('is given up at once, with the reason, where nothing counts', () => {
+  it('is abandoned at once, with a reason, if no token is scored', () => {
     const w = world({}, { partTokens: [0, 0, 0, 0] }).run();
     expect(w.end?.status).toBe('finished');
     expect(ofKind(w, 'evaluation-given-up')[0]?.reason).toMatch(/^the validation data have no tokens to score/);
   });
 
-  it('is given up, and the run goes on and ends, when nobody answers', () => {
+  it('is abandoned when no island answers, and the run still finishes', () => {
     const mute = 'never answers evaluate';
     const w = world({ 'island-1': mute, 'island-2': mute, 'island-3': mute, 'island-4': mute }).run();
     expect([w.end?.status, w.runStep, w.state.lastLoss]).toEqual(['finished', 50, null]);
@@ -133,7 +133,7 @@ describe('an evaluation', () => {
     expect(ofKind(w, 'phase').at(-1)).toMatchObject({ phase: 'finished', reason: 'no island has validated the model' });
   });
 
-  it('is given up at once when no island can', () => {
+  it('is abandoned at once when no island can evaluate', () => {
     const w = world({});
     const dispatch = w.dispatch.bind(w);
     w.dispatch = (event) => dispatch(event.kind === 'joined' ? { ...event, evaluates: false } : event);
@@ -144,7 +144,7 @@ describe('an evaluation', () => {
     });
   });
 
-  it('asks those that can', () => {
+  it('asks only islands that can evaluate', () => {
     const w = world({});
     const dispatch = w.dispatch.bind(w);
     const asked = new Set<string>();
@@ -157,7 +157,7 @@ describe('an evaluation', () => {
     expect([...asked]).toEqual(['island-3']);
   });
 
-  it('takes what two of three say of a part', () => {
+  it('accepts the result of two islands out of three', () => {
     const settings = settingsFor({}, { expectedIslands: 5, evaluation: { everyMerges: 1, parts: 5 } });
     const w = world({ 'island-4': 'evaluates politely' }, { settings, islands: 5 }).run();
     expect(losses(w)).toEqual([3, 3, 3, 3, 3, 3]);

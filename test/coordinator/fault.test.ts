@@ -26,11 +26,11 @@ const six = (value: number): number[] => Array<number>(6).fill(value);
 const state = () => run!.server.state;
 const records = (kind: string) => run!.records.filter((record) => record.kind === kind);
 
-describe('a contribution that is far too long', () => {
-  it('is left out after others that were tiny and merged alone: nobody is banned, and the island goes on', async () => {
+describe('an update with an outlying norm', () => {
+  it('is left out without a ban, also after tiny updates were merged alone', async () => {
     run = await hosted({}, { islands: 1, outer: { pull: 'due', maxStaleness: 20, innerSteps: 1 } });
     const invitation = run.invite();
-    // One that lies merges alone, ever so often, with next to nothing.
+    // A malicious island is merged alone, repeatedly, with tiny updates.
     const liar = puppet('liar');
     await liar.untilPulled(invitation);
     for (let version = 0; version < 5; version++) {
@@ -47,7 +47,7 @@ describe('a contribution that is far too long', () => {
       await expect.poll(() => state().merges, { timeout: 20_000 }).toBe(6 + i);
     }
     expect([state().banned.size, records('offence'), records('left-out')]).toEqual([0, [], []]);
-    // By now there is a bound, and it is the honest ones'.
+    // By now the honest islands set the bound.
     const version = state().merges;
     const huge = puppet('huge');
     await huge.untilPulled(invitation, version);
@@ -55,7 +55,7 @@ describe('a contribution that is far too long', () => {
     expect((await huge.hears('standing')).next?.what).toMatch(/^HELIO-4007: .* left out: its norm is 2.45e\+9/);
     await huge.until(() => huge.closed);
     expect([state().merges, islandOf(state().islands, 'huge')!.offences, state().banned.size]).toEqual([version, 0, 0]);
-    // It comes back, and gets the model as it is: that round is over.
+    // It reconnects and gets the current model; its round is discarded.
     const again = puppet('huge', huge.identity);
     await again.hello(null);
     expect((await again.hears('welcome')).fragments).toEqual([0]);
@@ -63,7 +63,7 @@ describe('a contribution that is far too long', () => {
 });
 
 describe("the coordinator's own disk", () => {
-  it('is nobody else’s fault: what cannot be kept is left out, and the run goes on', async () => {
+  it('is not the island’s fault: an update that cannot be stored is left out, and the run continues', async () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-fault-'));
     const before = process.env.TMPDIR;
     writeFileSync(path.join(folder, 'file'), '');
@@ -72,7 +72,7 @@ describe("the coordinator's own disk", () => {
     const aggregation = await WorkerAggregation.begin([FRAGMENT], settings.outer, start, 8);
     try {
       run = await hosted({ aggregation });
-      // The thread that keeps contributions shares this environment: from now on its folder is none.
+      // The aggregation thread shares this environment, so its temporary folder is now invalid.
       process.env.TMPDIR = path.join(folder, 'file');
       const attic = puppet('attic');
       await attic.untilPulled(run.invite());
@@ -92,7 +92,7 @@ describe("the coordinator's own disk", () => {
 });
 
 describe('another version of Heliotrope', () => {
-  it('is refused when it cannot be read, ever so often, and never banned', async () => {
+  it('is refused for malformed messages, but never banned', async () => {
     run = await hosted();
     const identity = newIdentity();
     for (let i = 0; i < 5; i++) {
@@ -107,7 +107,7 @@ describe('another version of Heliotrope', () => {
   });
 });
 
-describe('whose fault it is', () => {
+describe('fault classification', () => {
   it.each<[unknown, boolean, ReturnType<typeof faultOf>]>([
     [new HelioError('HELIO-4004', '', ''), false, 'offence'],
     [new HelioError('HELIO-4004', '', ''), true, 'version'],

@@ -7,7 +7,7 @@ import { newIdentity } from '../../src/protocol/identity.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { type Chances, settingsFor, World } from './world.ts';
 
-/** Each was wrong once. Under secure aggregation, with sampling, or with differential privacy. */
+/** Regression tests for secure aggregation, client sampling and differential privacy. */
 const SECURE = { secureAggregation: { minSites: 3, range: 8 } };
 const SAMPLED = { ...SECURE, sampling: { sites: 3, by: 'chance', spare: 0 } };
 /** Enough for 15 sums. */
@@ -35,7 +35,7 @@ function sumsOf(w: World): number[] {
 }
 
 describe('a federation', () => {
-  it('asks nobody for a sum of fewer than minSites, when one is lost while others are due', () => {
+  it('never pulls a sum of fewer than minSites when a site disconnects', () => {
     const w = world(
       { secureAggregation: { minSites: 6, range: 8 } },
       { steps: 100 },
@@ -46,15 +46,15 @@ describe('a federation', () => {
     ).run(900_000);
     expect(w.asks.filter(({ sites }) => sites < 6)).toEqual([]);
   });
-  it('an island that connects anew has spent what it had spent', () => {
+  it('keeps an island’s spent privacy budget across reconnects', () => {
     const w = world({ ...SAMPLED, differentialPrivacy: NOISE }, {}, { crash: 0.004 }, 6).run(900_000);
     expect(Math.max(...sumsOf(w))).toBeLessThanOrEqual(15);
   });
-  it('the run does not end as spent because some are gone for a moment', () => {
+  it('does not end for lack of budget while sites are briefly disconnected', () => {
     const w = world({ ...SAMPLED, differentialPrivacy: NOISE }, {}, { cut: 0.01, kill: 0.001 }, 6, 1).run(900_000);
     expect(w.merges.length).toBeGreaterThanOrEqual(25);
   });
-  it('what an island has handed in counts, also when it came too late', () => {
+  it('charges the privacy budget for an update that arrived too late', () => {
     const outer = {
       ...SECURE,
       sampling: { sites: 6, by: 'chance', spare: 0.5, deadlineS: 1 },
@@ -66,7 +66,7 @@ describe('a federation', () => {
     const own = Map.groupBy(w.asks, ({ island }) => island);
     for (const asks of own.values()) expect(new Set(asks.map(({ round }) => round)).size).toBeLessThanOrEqual(15);
   });
-  it('a run begins though one of a hundred is missing, and others connect anew', () => {
+  it('starts although one of 100 sites is missing and others reconnect', () => {
     expect(world({}, { steps: 100 }, { cut: 0.0001 }, 100, 1).run(1).state.phase).toBe('gathering');
     const settings = settingsFor({ innerSteps: 5 }, { steps: 100, seed: 1, expectedIslands: 100 });
     const w = new World({
@@ -78,7 +78,7 @@ describe('a federation', () => {
     });
     expect(w.run(900_000).end?.status).toBe('finished');
   });
-  it('does not ask for the same update a hundred times after a deadline', () => {
+  it('does not pull the same update repeatedly after a deadline', () => {
     const outer = {
       ...SECURE,
       innerSteps: 100,
@@ -108,10 +108,10 @@ describe('a federation', () => {
       wards[0]!.site.mask('r', outer, 0, { session: '0-1', sites, wholeWeight: 1e6 }, work),
     ).rejects.toMatchObject({ code: 'HELIO-4011' });
   });
-  it('noise is a number', () => {
+  it('plans a positive noise multiplier', () => {
     expect(planNoise({ epsilon: 1, delta: 0.01 }, { rate: 0.001, steps: 5 })!.noise).toBeGreaterThan(0);
   });
-  it('what a site has found before the run is kept when it connects anew', () => {
+  it('keeps a site’s initial validation result across reconnects', () => {
     const w = world({}, { steps: 100, evaluation: { everyMerges: 2, parts: 4, own: true } }, { cut: 0.004 }, 4, 1).run(
       600_000,
     );
@@ -119,7 +119,7 @@ describe('a federation', () => {
   });
 });
 
-it('ends as spent where all who are there have said what they may, and nobody else comes', () => {
+it('ends when all connected sites have spent their budget and no other returns', () => {
   const late = { from: Number.POSITIVE_INFINITY };
   const run = (lost: string): World => {
     const outer = { innerSteps: 5, ...SECURE, sampling: { sites: 3, by: 'chance', spare: 0 } as const };

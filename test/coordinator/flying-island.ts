@@ -14,16 +14,16 @@ import { FRESH, helloOf, RUN } from './hosted.ts';
 interface Flight {
   readonly name: string;
   readonly invitation: string;
-  /** What it hands in when it is asked: its difference to the run's parameters. */
+  /** The update that it uploads when pulled. */
   readonly update: Update;
-  /** What it exchanges with: its own, one that lies, or nothing. */
+  /** Replaces or disables its peer-to-peer exchange. */
   readonly direct?: ((own: ButterflyExchange) => DirectExchange | undefined) | undefined;
-  /** Resolves when it may say that it is ready. */
+  /** Resolves when it may report ready. */
   readonly mayBegin: () => Promise<void>;
   readonly host?: string;
-  /** Whether it is due again as soon as it has what was merged. */
+  /** Whether it is due again as soon as it receives a merge. */
   readonly isTireless?: boolean;
-  /** How long it tries to connect. */
+  /** How long it retries connecting. */
   readonly patienceS?: number;
 }
 type Update = (
@@ -31,14 +31,14 @@ type Update = (
   thrifty?: NumberCodecName,
 ) => Promise<{ readonly codec: CodecName; readonly payload: Uint8Array<ArrayBuffer> }>;
 
-/** An island with its real connection and its real exchange with others, that trains nothing: a test says what it hands in. */
+/** An island with a real connection and peer-to-peer exchange, but no trainer: the test supplies its updates. */
 export class FlyingIsland {
   readonly name: string;
   readonly #identity = newIdentity();
   readonly exchange: Promise<ButterflyExchange>;
   readonly #connection: Promise<ReconnectingConnection>;
   readonly #invitation: string;
-  /** What was merged, by version. */
+  /** Merge results, by version. */
   readonly merged = new Map<number, Float32Array>();
   readonly heard: Incoming[] = [];
   readonly #update: Update;
@@ -96,12 +96,12 @@ export class FlyingIsland {
     while (!condition()) await new Promise<void>((resolve) => this.#changed.add(resolve));
   }
 
-  /** Its connection to the coordinator breaks. */
+  /** Breaks its connection to the coordinator. */
   cut(): void {
     this.#wire?.terminate();
   }
 
-  /** Its process is gone. */
+  /** Simulates the death of its process. */
   async die(): Promise<void> {
     (await this.exchange).close();
     (await this.#connection).close();
@@ -151,7 +151,7 @@ export class FlyingIsland {
   }
 
   #due(connection: ReconnectingConnection): void {
-    // With it the coordinator looks at its link.
+    // A progress message makes the coordinator check its link.
     connection.send({ kind: 'progress', ...NO_PROGRESS });
     connection.send({ kind: 'due', fragment: 0, version: Math.max(0, ...this.merged.keys()), slackMs: 0 });
   }

@@ -8,7 +8,7 @@ import { type Identity, newIdentity } from '../../src/protocol/identity.ts';
 import { ADMIN, FRAGMENT, FRESH, type Hosted, hosted, Puppet } from './hosted.ts';
 import { settingsFor } from './world.ts';
 
-/** What happens between an island's hello and what it says that it has. */
+/** Covers the time between an island's hello and its resume message. */
 let run: Hosted;
 const puppets: Puppet[] = [];
 const puppet = (name: string, identity: Identity | Promise<Identity> = newIdentity()): Puppet => {
@@ -27,9 +27,9 @@ const revoke = (id: string): Promise<Response> =>
     headers: { authorization: `Bearer ${ADMIN}`, 'content-type': 'application/json' },
     body: JSON.stringify({ islands: true }),
   });
-/** Passed over: it does not say what it has. */
+/** An unknown message kind, so that no resume is sent. */
 const SILENT = { resume: { kind: 'nothing' } };
-/** Let in, and silent. */
+/** Connects an island that is admitted and then stays silent. */
 const letIn = async (name: string, invitation: string | null, identity?: Promise<Identity>): Promise<Puppet> => {
   const island = puppet(name, identity);
   await island.hello(invitation, SILENT);
@@ -37,8 +37,8 @@ const letIn = async (name: string, invitation: string | null, identity?: Promise
   return island;
 };
 
-describe('one that was let in and has not said what it has', () => {
-  it('does not come in with an invitation that was taken back meanwhile', async () => {
+describe('an admitted island that has not sent resume', () => {
+  it('cannot join if its invitation is revoked meanwhile', async () => {
     run = await hosted();
     const late = await letIn('late', await run.invite({ id: '__proto__' }));
     await revoke('__proto__');
@@ -47,7 +47,7 @@ describe('one that was let in and has not said what it has', () => {
     expect(run.server.state.islands.all.size).toBe(0);
   });
 
-  it('does not come back if it was sent away meanwhile', async () => {
+  it('cannot rejoin if it is removed meanwhile', async () => {
     run = await hosted();
     const attic = puppet('attic');
     await attic.hello(run.invite({ id: 'i' }));
@@ -61,11 +61,11 @@ describe('one that was let in and has not said what it has', () => {
     expect(islandOf(run.server.state.islands, 'attic')?.status).toBe('gone');
   });
 
-  it('counts as a use of its invitation, so that one for one island lets one in', async () => {
+  it('counts as a use of its invitation', async () => {
     run = await hosted();
     const invitation = await run.invite({ uses: 1 });
     const first = await letIn('first', invitation);
-    // Its own next connection is no other island.
+    // Its own next connection does not count as another island.
     const again = await letIn('first', invitation, first.identity);
     expect(again.told.map(({ kind }) => kind)).toContain('admitted');
     const second = await letIn('second', invitation);
@@ -80,7 +80,7 @@ describe('one that was let in and has not said what it has', () => {
     expect(late.told.some(({ kind }) => kind === 'admitted')).toBe(false);
   });
 
-  it('leaves no name behind when it goes, however many one key invents', async () => {
+  it('leaves no state behind, however many names one key tries', async () => {
     run = await hosted();
     const [invitation, identity] = [await run.invite({ uses: 1 }), newIdentity()];
     for (let i = 0; i < 20; i++) {
@@ -94,7 +94,7 @@ describe('one that was let in and has not said what it has', () => {
     expect(Number(/^heliotrope_received_bytes_total\S* (\d+)$/m.exec(metrics)?.[1])).toBeGreaterThan(20 * 300);
   });
 
-  it('keeps the place of an invitation for one against the same key under another name', async () => {
+  it('holds a single-use invitation against the same key under another name', async () => {
     run = await hosted();
     const [invitation, identity] = [await run.invite({ uses: 1 }), newIdentity()];
     const first = await letIn('n-0', invitation, identity);
@@ -107,21 +107,21 @@ describe('one that was let in and has not said what it has', () => {
     expect([...run.server.traffic.keys()]).toEqual(['n-0']);
   });
 
-  it('cannot make us keep anything', async () => {
+  it('cannot upload', async () => {
     run = await hosted();
     const attic = await letIn('attic', await run.invite());
     await attic.contribute([1, 2, 3, 4, 5, 6]);
     expect((await attic.hears('refused')).what).toContain('frame arrived before');
   });
 
-  it('has so much time', async () => {
+  it('times out', async () => {
     run = await hosted({ resumeMs: 300 });
     const attic = await letIn('attic', await run.invite());
     expect(await attic.hears('refused')).toMatchObject({ retryAfterS: 10 });
     await attic.until(() => attic.closed);
   });
 
-  it('keeps its name against one that was let in under it at the same instant', async () => {
+  it('keeps its name against a simultaneous join under that name', async () => {
     run = await hosted();
     const invitation = await run.invite();
     for (let i = 0; i < 10; i++) {
@@ -138,7 +138,7 @@ describe('one that was let in and has not said what it has', () => {
   });
 });
 
-it('who asked to join and left leaves nothing behind', () => {
+it('a withdrawn join request leaves no state behind', () => {
   vi.useFakeTimers();
   const joinRequests = new JoinRequests(() => performance.now());
   for (let i = 0; i < 200; i++) {
@@ -150,7 +150,7 @@ it('who asked to join and left leaves nothing behind', () => {
   vi.useRealTimers();
 });
 
-it('a contribution that is measured while the next merge is decided without it, is in none, and ends nothing', async () => {
+it('an update that is validated while the merge is decided without it is dropped safely', async () => {
   const outer = { pull: 'due', quorum: 1, maxStaleness: 4, innerSteps: 5 } as const;
   const settings = settingsFor(outer).outer;
   const aggregation = await WorkerAggregation.begin([FRAGMENT], settings, {
@@ -159,7 +159,7 @@ it('a contribution that is measured while the next merge is decided without it, 
   const gate = Promise.withResolvers<void>();
   const contribute = aggregation.contribute.bind(aggregation);
   const taken = Promise.withResolvers<void>();
-  // As on a thread that has much to do: it has taken it, and its answer comes late.
+  // Simulates a busy aggregation thread, which stores the update but answers late.
   aggregation.contribute = async (fragment, island, ...rest) => {
     const measured = await contribute(fragment, island, ...rest);
     if (island === 'slow') {
@@ -200,14 +200,14 @@ it('a contribution that is measured while the next merge is decided without it, 
   await expect.poll(() => pulls(slow) >= before && run.server.state.fragments[0]!.stage.kind).toBe('pulling');
   gate.resolve();
   await sleep(300);
-  // It is asked again, and hands in anew.
+  // The island is pulled again, and uploads again.
   await slow.contribute([1, 1, 1, 1, 1, 1], { version: 0, round: 2 }, true);
   await expect.poll(() => failed ?? run.server.state.fragments[0]!.version, { timeout: 10_000 }).toBe(2);
   clearInterval(alive);
   await aggregation.close();
 });
 
-it('a base that cannot be read any more ends the joiner’s connection, and nothing else', async () => {
+it('unreadable base weights close only the joining island’s connection', async () => {
   const bytes = 3 * 2 ** 20;
   let broken = false;
   const base = {

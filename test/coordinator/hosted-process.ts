@@ -1,6 +1,9 @@
 import { hosted } from './hosted.ts';
 
-/** A coordinator in a process of its own, for tests that take something away from a process: its descriptors. Tells its port and an invitation, one line of JSON. */
+/**
+ * Runs a coordinator in its own process, for tests that limit its file descriptors. Prints its port and an invitation
+ * as one line of JSON.
+ */
 const run = await hosted({}, { leaseMs: 60_000 });
 const invitation = await run.invite({ uses: 1_000 });
 console.log(JSON.stringify({ port: run.server.port, invitation }));

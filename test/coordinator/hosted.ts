@@ -27,7 +27,7 @@ import { type CoordinatorMessage, coordinatorMessageSchema, MAX_WELCOME_BYTES } 
 import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/protocol/versions.ts';
 import { settingsFor } from './world.ts';
 
-/** A real coordinator on a real port, with a model of six numbers, for tests that speak to it. */
+/** A real coordinator on a real port, with a model of six parameters. */
 
 const ELEMENTS = 6;
 export const FRAGMENT: Fragment = {
@@ -38,7 +38,7 @@ export const FRAGMENT: Fragment = {
 export const RUN = 'hosted-00000000';
 export const ADMIN = 'the-host-alone';
 
-/** A test may run on a machine that is busy: only a test of that very thing has strangers wait for it. */
+/** Disables load shedding, since tests may run on a busy machine. */
 const NEVER = { burst: 1e6, perS: 1e6 };
 export const patientLimits = (limits = connectionLimits()): ConnectionLimits => ({ ...limits, pressed: NEVER });
 
@@ -53,7 +53,7 @@ export interface Hosted {
   close(): Promise<void>;
 }
 
-/** Of the run, and of the port that it has for itself. */
+/** Overrides for the run and its port. */
 type Change = Partial<ServerOptions> & {
   readonly host?: string;
   readonly port?: number;
@@ -155,7 +155,7 @@ export async function hosted(
   };
 }
 
-/** Opens connections and resets them while this process does nothing: when it takes them from the system's queue, nobody is there any more. */
+/** Opens and resets connections while this process is blocked, so that they are dead when it accepts them. */
 export async function resetInQueue(port: number, count: number): Promise<void> {
   const done = new Int32Array(new SharedArrayBuffer(4));
   const work = `
@@ -175,7 +175,7 @@ export async function resetInQueue(port: number, count: number): Promise<void> {
   await worker.terminate();
 }
 
-/** An island's first words, after the challenge. */
+/** An island's answer to the challenge. */
 export const helloOf = async (island: string, identity: Identity, nonce: string, invitation: string | null) => ({
   kind: 'hello' as const,
   protocol: PROTOCOL_VERSION,
@@ -194,10 +194,10 @@ export const helloOf = async (island: string, identity: Identity, nonce: string,
 
 type Invited = string | null | Promise<string>;
 
-/** What an island says that comes anew, once it is let in. */
+/** The resume message of an island without state. */
 export const FRESH = { kind: 'resume', run: null, holds: [], beginnings: [] } as const;
 
-/** Of an island's first round. */
+/** The header of an island's first update. */
 export const FIRST_UPDATE = {
   kind: 'contribution',
   fragment: 0,
@@ -209,15 +209,15 @@ export const FIRST_UPDATE = {
   codec: 'f32',
 } as const;
 
-/** An island's end of a connection, that says what the test wants it to say. */
+/** A scripted island: the test decides every message that it sends. */
 export class Puppet {
   readonly socket: WebSocket;
   readonly told: CoordinatorMessage[] = [];
-  /** Frames as they came. */
+  /** Received frames, in order. */
   readonly frames: Buffer[] = [];
   readonly identity: Promise<Identity>;
   readonly name: string;
-  /** What it says that it has, once it is let in; a relay has nothing to say. */
+  /** The resume message that it sends on admission; null for a relay. */
   resume: object | null = FRESH;
   readonly #channel: Channel<typeof coordinatorMessageSchema, unknown>;
   readonly #listeners = new Set<() => void>();
@@ -247,7 +247,7 @@ export class Puppet {
     });
   }
 
-  /** Resolves with the first message of this kind, from now on or before. */
+  /** Resolves with the first message of this kind, past or future. */
   async hears<K extends CoordinatorMessage['kind']>(kind: K): Promise<CoordinatorMessage & { kind: K }> {
     await this.until(() => this.told.some((message) => message.kind === kind) || this.closed);
     const message = this.told.find((each) => each.kind === kind);
@@ -274,7 +274,7 @@ export class Puppet {
     this.say({ ...(await helloOf(this.name, await this.identity, nonce, await invitation)), ...hello });
   }
 
-  /** Joins, answers validation, and trains until the coordinator asks for its contribution. */
+  /** Joins, answers the validation, and waits until it is pulled. */
   async untilPulled(invitation: Invited, version = 0): Promise<void> {
     await this.hello(invitation);
     await this.hears('welcome');
@@ -285,7 +285,7 @@ export class Puppet {
     await this.hears('pull');
   }
 
-  /** Before training begins; another island may be asked. */
+  /** Answers the initial validation, if this island is asked. */
   async answerValidation(): Promise<void> {
     await Promise.race([this.hears('evaluate'), this.hears('start')]);
     for (const message of this.told)
@@ -302,14 +302,14 @@ export class Puppet {
     this.socket.send(data);
   }
 
-  /** Says, as its relay would, that its contribution lies there. */
+  /** Reports, as its relay would, that the relay holds its update. */
   async handOver(values: readonly number[], length: number): Promise<void> {
     const hash = await contentHash(new Uint8Array(Float32Array.from(values).buffer));
     const signature = await (await this.identity).sign(updateText(RUN, FIRST_UPDATE, hash));
     this.say({ ...FIRST_UPDATE, kind: 'handed-in', hash, signature, length });
   }
 
-  /** @param signed whether the changes are signed, too */
+  /** @param signed whether the signature covers `change` */
   async contribute(
     values: readonly number[] | Uint8Array<ArrayBuffer>,
     change: Record<string, unknown> = {},
@@ -326,12 +326,12 @@ export class Puppet {
     await this.#channel.transfer({ content, payload, hash: await contentHash(payload) });
   }
 
-  /** Sends the moments that it was asked for, or others. */
+  /** Uploads an optimizer state. */
   show(moments: Uint8Array<ArrayBuffer>): Promise<void> {
     return this.transfer({ kind: 'moments' }, moments);
   }
 
-  /** Says what belongs to an update under masks, and sends it. */
+  /** Sends the shares for a masked update, and then the update. */
   async contributeMasked(payload: Uint8Array<ArrayBuffer>, shares: object): Promise<void> {
     const hash = await contentHash(payload);
     const update = { ...FIRST_UPDATE, form: 'masked' } as const;

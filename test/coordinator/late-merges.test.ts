@@ -9,7 +9,7 @@ import { upCodecsOf } from '../../src/outer/up-codecs.ts';
 import { FRAGMENT } from './hosted.ts';
 import { settingsFor } from './world.ts';
 
-/** Late updates, where something lies between the end of a merge's wait and the merge: sums of relays, or of islands. */
+/** Late updates when relays or peers aggregate between the end of a pull and the merge. */
 
 const NAMES = ['a', 'b', 'late'];
 const RELAYED = { relay: 'lisbon' };
@@ -33,7 +33,7 @@ function run(outer: Partial<OuterSettings> = {}) {
   for (const island of NAMES) tell({ kind: 'ready', island, restored: null });
   return {
     tell,
-    /** @returns who is asked */
+    /** @returns the islands that are pulled */
     allDue: (version: number) =>
       NAMES.flatMap((island) => tell({ kind: 'due', island, fragment: 0, version, slackMs: 0 }, 10))
         .flatMap((effect) => (effect.kind === 'send' && effect.message.kind === 'pull' ? [effect.island] : []))
@@ -50,7 +50,7 @@ function run(outer: Partial<OuterSettings> = {}) {
   };
 }
 
-it('an update that comes while relays add up is in the next merge', () => {
+it('an update that arrives while relays sum enters the next merge', () => {
   const { allDue, handIn, wait, summed, merged } = run();
   allDue(0);
   handIn(['a', 'b'], 0, RELAYED);
@@ -63,7 +63,7 @@ it('an update that comes while relays add up is in the next merge', () => {
   expect(merged()).toEqual(['a,b', 'a,b,late']);
 });
 
-it('an island whose relay gave no sum is asked for the next merge', () => {
+it('an island whose relay delivered no sum is pulled for the next merge', () => {
   const { allDue, handIn, wait, summed } = run();
   allDue(0);
   handIn(['a', 'b'], 0);
@@ -73,7 +73,7 @@ it('an island whose relay gave no sum is asked for the next merge', () => {
   expect(allDue(1)).toEqual(NAMES);
 });
 
-it('no sum is asked for of a late update that went with its relay', () => {
+it('a late update that was lost with its relay is not requested in a sum', () => {
   const { tell, allDue, handIn, wait, merged } = run();
   allDue(0);
   handIn(['a', 'b'], 0);
@@ -86,7 +86,7 @@ it('no sum is asked for of a late update that went with its relay', () => {
   expect(merged()).toEqual(['a,b', 'a,b']);
 });
 
-it('an island whose offer came too late is asked again', () => {
+it('an island whose offer came too late is pulled again', () => {
   const { tell, allDue, handIn, wait } = run({ topology: 'butterfly' });
   for (const island of NAMES) tell({ kind: 'reachable', island, reach: 'open' });
   allDue(0);
@@ -97,7 +97,7 @@ it('an island whose offer came too late is asked again', () => {
   expect(allDue(1)).toEqual(NAMES);
 });
 
-it('a late update in a smaller codec outlasts a merge that islands added up', () => {
+it('a late update in a fallback codec survives a butterfly merge', () => {
   const aggregation = new Aggregation([FRAGMENT], settingsFor({ upCodec: 'int4', topology: 'butterfly' }).outer, {});
   const update = [2, -2, 2, 2, -2, 2];
   aggregation.contribute(0, 'late', {
@@ -109,7 +109,7 @@ it('a late update in a smaller codec outlasts a merge that islands added up', ()
   expect([...aggregation.mergeReduced(0, [{ island: 'late', scale: 1 }]).delta]).toEqual(update);
 });
 
-it('a stop is not put off by merges that overlap: no other begins', () => {
+it('overlapping merges do not postpone a stop', () => {
   const { tell, allDue, handIn } = run({ fragments: 2 });
   allDue(0);
   tell({ kind: 'stop-requested' });
@@ -119,7 +119,7 @@ it('a stop is not put off by merges that overlap: no other begins', () => {
   expect(effects.at(-1)).toMatchObject({ kind: 'end', status: 'interrupted' });
 });
 
-it('an offer is no late update: nobody could ask for it later', () => {
+it('an offer cannot be a late update', () => {
   const { allDue, handIn, wait, merged } = run({ topology: 'butterfly' });
   allDue(0);
   handIn(['a', 'b'], 0);
@@ -131,7 +131,7 @@ it('an offer is no late update: nobody could ask for it later', () => {
   expect(merged()).toEqual(['a,b', 'a,b']);
 });
 
-it('an island that hands in no step, merge after merge, is waited for no more', () => {
+it('an island that repeatedly uploads no steps is no longer awaited', () => {
   const { allDue, handIn, wait, merged } = run();
   for (const version of [0, 1, 2, 3]) {
     wait();
@@ -142,7 +142,7 @@ it('an island that hands in no step, merge after merge, is waited for no more', 
   expect(merged()).toEqual(['a,b,late', 'a,b,late', 'a,b,late', 'a,b']);
 });
 
-it('who was due for the last merge is not for the next one, also where old work counts', () => {
+it('a due report for the previous version does not count, even if stale updates do', () => {
   const { allDue, handIn, wait } = run({ maxStaleness: 2 });
   allDue(0);
   handIn(NAMES, 0);

@@ -12,7 +12,7 @@ import { type Hosted, hosted, Puppet } from './hosted.ts';
 const TICK_MS = 250;
 
 describe('leases', () => {
-  it('end who is silent for longer than his lease, once, and nobody else', () => {
+  it('expire once, and only for a silent island', () => {
     const leases = new Leases(15_000);
     leases.seen('silent', 0);
     leases.seen('talking', 0);
@@ -24,14 +24,14 @@ describe('leases', () => {
     expect(gone).toEqual([['silent', 15_250]]);
   });
 
-  it('do not count a stall of the coordinator, however long', () => {
+  it('ignore a coordinator stall of any length', () => {
     fc.assert(
       fc.property(fc.integer({ min: 1_000, max: 1e9 }), fc.integer({ min: 0, max: 5_000 }), (stallMs, beforeMs) => {
         const leases = new Leases(15_000);
         for (const island of ['a', 'b']) leases.seen(island, 0);
         let nowMs = 0;
         for (; nowMs <= beforeMs; nowMs += TICK_MS) expect(leases.expire(nowMs)).toEqual([]);
-        // The timer's turn comes before anything is read.
+        // Timers fire before any socket is read.
         nowMs += stallMs;
         expect(leases.expire(nowMs)).toEqual([]);
         leases.seen('a', nowMs);
@@ -45,7 +45,7 @@ describe('leases', () => {
     );
   });
 
-  it('count what was silent before a stall and after it together', () => {
+  it('add up the silence before and after a stall', () => {
     const leases = new Leases(15_000);
     leases.seen('a', 0);
     let nowMs = 0;
@@ -69,7 +69,7 @@ describe('leases', () => {
     expect(nowMs).toBe(91_250);
   });
 
-  it('go on for an island of which bytes come, though nothing whole', () => {
+  it('stay alive while partial messages arrive', () => {
     const leases = new Leases(15_000);
     leases.seen('thin', 0);
     let heard = true;
@@ -80,7 +80,7 @@ describe('leases', () => {
   });
 });
 
-/** The event loop of this process stands still: so does the coordinator in it, while its sockets fill. */
+/** Blocks the event loop, and with it the coordinator, while its sockets fill. */
 function block(ms: number): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 }
@@ -98,14 +98,14 @@ describe('a coordinator', () => {
   const gone = (coordinator: Hosted): readonly unknown[] =>
     coordinator.records.filter((record) => record.kind === 'island' && record.status === 'gone');
 
-  it('that was blocked for longer than a lease ends nobody', async () => {
+  it('that was blocked for longer than the heartbeat timeout drops no island', async () => {
     const coordinator = await hosted({}, { leaseMs: 2_000, islands: 2 });
     ends.push(() => coordinator.close());
     const attic = puppet(coordinator.server.port, 'attic');
     await attic.hello(await coordinator.invite());
     await attic.hears('welcome');
     block(3_000);
-    // Heard in time after it, and again.
+    // Heartbeats arrive in time after the stall.
     for (let i = 0; i < 10; i++) {
       attic.say({ kind: 'alive' });
       await sleep(300);
@@ -114,7 +114,7 @@ describe('a coordinator', () => {
     await expect.poll(() => gone(coordinator), { timeout: 20_000 }).toMatchObject([{ island: 'attic' }]);
   });
 
-  it('tells an island how long it may be silent, and answers its heartbeat', async () => {
+  it('tells an island its heartbeat timeout, and answers heartbeats', async () => {
     const coordinator = await hosted({}, { leaseMs: 2_000, islands: 3 });
     ends.push(() => coordinator.close());
     const [tab, attic] = [puppet(coordinator.server.port, 'tab'), puppet(coordinator.server.port, 'attic')];
@@ -128,10 +128,10 @@ describe('a coordinator', () => {
     expect(tab.closed).toBe(false);
   });
 
-  it('hears an island whose large piece comes slowly, and says so', async () => {
+  it('keeps an island whose large frame arrives slowly, and sends it heartbeats', async () => {
     const coordinator = await hosted({}, { leaseMs: 1_500, islands: 2 });
     ends.push(() => coordinator.close());
-    // A thin link: everything waits for its turn, a few bytes at a time.
+    // A slow link that forwards a few bytes at a time.
     let thin = false;
     const link = createServer((island: Socket) => {
       const server = connect(coordinator.server.port, '127.0.0.1');
@@ -164,7 +164,7 @@ describe('a coordinator', () => {
     expect([attic.closed, gone(coordinator)]).toEqual([false, []]);
   });
 
-  it('that was stopped and continued finds its islands where they were', async () => {
+  it('keeps its islands after SIGSTOP and SIGCONT', async () => {
     const script = path.join(import.meta.dirname, 'hosting.ts');
     const child = spawn(process.execPath, ['--disable-warning=ExperimentalWarning', script, '3000'], {
       stdio: ['pipe', 'pipe', 'inherit'],

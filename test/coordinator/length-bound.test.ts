@@ -6,23 +6,23 @@ const vote = (island: string, length: number, steps = 10): LengthVote => ({ isla
 const merged = (...merges: readonly (readonly LengthVote[])[]): readonly LengthVote[] =>
   merges.reduce<readonly LengthVote[]>((votes, fresh) => withVotes(votes, fresh), []);
 
-describe('the bound on lengths', () => {
-  it('is none before three islands have handed in', () => {
+describe('the norm bound', () => {
+  it('is infinite until three islands have uploaded', () => {
     expect(longestAllowed(merged([vote('a', 1e-18)], [vote('a', 1e-18)], [vote('b', 1)]), 10)).toBe(
       Number.POSITIVE_INFINITY,
     );
   });
 
-  it('is a thousand times the median of islands, each with its newest', () => {
+  it('is 1,000 times the median of each island’s latest norm', () => {
     expect(longestAllowed(merged([vote('a', 7), vote('b', 1)], [vote('a', 2), vote('c', 3)]), 10)).toBe(2_000);
   });
 
-  it('widens with steps, and never tightens by them', () => {
+  it('is widened by steps, and never tightened', () => {
     const votes = merged([vote('a', 1), vote('b', 1), vote('c', 1)]);
     expect([1, 10, 40].map((steps) => longestAllowed(votes, steps))).toEqual([1_000, 1_000, 4_000]);
   });
 
-  it('is not moved by one that is merged alone again and again, or claims steps', () => {
+  it('is not moved by one island that is merged repeatedly or overstates its steps', () => {
     const honest = merged([vote('a', 1), vote('b', 2), vote('c', 3)]);
     for (const liar of [vote('liar', 1e-18), vote('liar', 1e-18, Number.MAX_SAFE_INTEGER)]) {
       const votes = merged(honest, ...Array.from({ length: 1_000 }, () => [liar]));
@@ -30,7 +30,7 @@ describe('the bound on lengths', () => {
     }
   });
 
-  it('lets honest islands in again that were left out, as what is left out counts as well', () => {
+  it('readmits honest islands, because rejected updates count too', () => {
     let votes = merged([vote('x', 1e-18), vote('y', 1e-18), vote('a', 1)]);
     const out: string[] = [];
     for (const island of ['b', 'c', 'd', 'e']) {
@@ -40,7 +40,7 @@ describe('the bound on lengths', () => {
     expect(out).toEqual(['b']);
   });
 
-  it('holds with any votes of fewer than half: no honest one is left out, and nothing a thousand thousand times as long gets in', () => {
+  it('stays near the honest norms while fewer than half of the islands are malicious', () => {
     const lengths = fc.double({ min: 0.3, max: 3, noNaN: true });
     const lies = fc.double({ min: 0, max: 1e300, noNaN: true });
     fc.assert(

@@ -7,7 +7,8 @@ import { LIES, type Lie, type LieName } from './liars.ts';
 import { settingsFor, World } from './world.ts';
 
 /**
- * Runs of any valid outer settings in which one in five lies, from the beginning, or politely first: they end, and no honest island is banned.
+ * Runs with random valid outer settings in which one island in five is malicious, from the start or later. Each must
+ * finish without banning an honest island.
  */
 const outer = fc
   .record({
@@ -35,7 +36,7 @@ const outer = fc
     }
   });
 
-/** Honest for so many messages and contributions. */
+/** Behaves honestly for the first `count` messages and updates. */
 function politeFor(count: number, lie: Lie): Lie {
   let said = 0;
   const isPolite = (): boolean => said < count;
@@ -57,7 +58,7 @@ function politeFor(count: number, lie: Lie): Lie {
 
 const names = Object.keys(LIES) as LieName[];
 const RUNS = Number(process.env.RUNS ?? cases(60));
-it('a run of any outer settings with liars among its islands ends, and bans nobody honest', () => {
+it('a run with malicious islands finishes under any outer settings, and bans no honest island', () => {
   fc.assert(
     fc.property(
       outer,

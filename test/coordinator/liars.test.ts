@@ -6,8 +6,8 @@ import { LIES, type LieName } from './liars.ts';
 import { type Chances, settingsFor, World } from './world.ts';
 
 /**
- * Runs of five islands of which one lies, each from one seed, and of ten of which two do; `HELIOTROPE_SEED=123` runs one seed alone. While a world goes on it
- * asserts that no step of an honest island is merged twice, and that a coordinator that was killed comes back with every merge (`world.ts`).
+ * Seeded runs with one malicious island of five, or two of ten; `HELIOTROPE_SEED=123` runs one seed. The world asserts
+ * that no honest step is merged twice, and that a killed coordinator recovers every merge (`world.ts`).
  */
 
 const rest = {
@@ -34,13 +34,13 @@ const SETTINGS = {
   'one step of delay': settingsFor({ oneStepDelay: true, maxStaleness: 1, overlapSteps: 8 }, rest),
 } as const;
 
-/** What is asserted of every run with liars. */
+/** The assertions for every run with malicious islands. */
 function check(w: World, seed: number): void {
   const { lies = {}, settings } = w.options;
   const honest = w.islands.filter(({ name }) => lies[name] === undefined);
   const steps = honest.map((island) => island.steps);
   const last = w.records.filter((record) => record.kind === 'evaluation').at(-1);
-  // Where the host wants all of them and one was banned, the run waits for another, and says so.
+  // If the quorum needs all islands and one is banned, the run pauses.
   const { quorum } = settings.outer;
   const isShort =
     quorum !== 'all' && w.end === undefined && w.state.islands.training.size < quorum && w.state.banned.size > 0;
@@ -48,9 +48,9 @@ function check(w: World, seed: number): void {
   else expect([seed, w.end?.status]).toEqual([seed, 'finished']);
   expect([seed, honest.filter(({ name }) => has(w.state.banned, name))]).toEqual([seed, []]);
   if (isShort) return;
-  // Honest islands all measure 3.
+  // Every honest island reports a loss of 3.
   expect([seed, last?.loss]).toEqual([seed, expect.closeTo(3, 0.5)]);
-  // The run's steps, and the tokens that count, are work that is there.
+  // The run's step is backed by real work.
   expect([seed, w.runStep, Math.max(...steps)]).toEqual([
     seed,
     settings.steps,
@@ -58,15 +58,46 @@ function check(w: World, seed: number): void {
   ]);
 }
 
-/** By how much more than the fastest honest island has trained the run may have moved. */
+/** How far the run's step may exceed that of the fastest honest island. */
 const FACTOR = 4;
 
-describe.each(Object.entries(LIES) as (readonly [LieName, (typeof LIES)[LieName]])[])('with one that %s', (_, lie) => {
-  it.each(Object.entries(SETTINGS))('a run of %s ends, and honest islands are none the worse', (_, settings) => {
-    for (const seed of seeds(8)) {
+describe.each(Object.entries(LIES) as (readonly [LieName, (typeof LIES)[LieName]])[])(
+  'with an island that %s',
+  (_, lie) => {
+    it.each(Object.entries(SETTINGS))('a run of %s finishes, and honest islands are unharmed', (_, settings) => {
+      for (const seed of seeds(8)) {
+        const random = seededRandom(seed);
+        const lies = { [`island-${1 + (seed % 5)}`]: lie };
+        const w = new World({ settings, islands: 5, random, lies, stepMs: () => 80 + random.integer(80) });
+        try {
+          w.run();
+        } catch (error) {
+          throw new Error(`seed ${seed}: ${String(error)}`, { cause: error });
+        }
+        check(w, seed);
+      }
+    });
+  },
+);
+
+const TROUBLE: Partial<Chances> = { crash: 0.003, cut: 0.003, stall: 0.003, duplicate: 0.02, kill: 0.0005 };
+
+it.each(Object.entries(SETTINGS))(
+  'with two malicious islands of ten and all other faults, a run of %s finishes',
+  (_, settings) => {
+    const names = Object.keys(LIES) as LieName[];
+    for (const seed of seeds(30)) {
       const random = seededRandom(seed);
-      const lies = { [`island-${1 + (seed % 5)}`]: lie };
-      const w = new World({ settings, islands: 5, random, lies, stepMs: () => 80 + random.integer(80) });
+      const pick = (): (typeof LIES)[LieName] => LIES[names[random.integer(names.length)]!];
+      const lies = { 'island-3': pick(), 'island-8': pick() };
+      const w = new World({
+        settings: { ...settings, expectedIslands: 10, evaluation: { everyMerges: 2, parts: 10 } },
+        islands: 10,
+        random,
+        lies,
+        chances: TROUBLE,
+        stepMs: () => 80 + random.integer(80),
+      });
       try {
         w.run();
       } catch (error) {
@@ -74,30 +105,5 @@ describe.each(Object.entries(LIES) as (readonly [LieName, (typeof LIES)[LieName]
       }
       check(w, seed);
     }
-  });
-});
-
-const TROUBLE: Partial<Chances> = { crash: 0.003, cut: 0.003, stall: 0.003, duplicate: 0.02, kill: 0.0005 };
-
-it.each(Object.entries(SETTINGS))('two liars of ten and every other trouble: a run of %s ends', (_, settings) => {
-  const names = Object.keys(LIES) as LieName[];
-  for (const seed of seeds(30)) {
-    const random = seededRandom(seed);
-    const pick = (): (typeof LIES)[LieName] => LIES[names[random.integer(names.length)]!];
-    const lies = { 'island-3': pick(), 'island-8': pick() };
-    const w = new World({
-      settings: { ...settings, expectedIslands: 10, evaluation: { everyMerges: 2, parts: 10 } },
-      islands: 10,
-      random,
-      lies,
-      chances: TROUBLE,
-      stepMs: () => 80 + random.integer(80),
-    });
-    try {
-      w.run();
-    } catch (error) {
-      throw new Error(`seed ${seed}: ${String(error)}`, { cause: error });
-    }
-    check(w, seed);
-  }
-});
+  },
+);

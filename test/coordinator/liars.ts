@@ -3,21 +3,22 @@ import type { IslandMessage } from '../../src/protocol/messages.ts';
 import type { Random } from '../../src/util/random.ts';
 
 /**
- * Islands that speak the protocol perfectly and lie. A lie stands between an honest island and its connection: it changes what the island says, and may say
- * something by itself. It knows no world and no socket, so that the seeded world and a benchmark with real processes can both be told it.
+ * Byzantine behaviors that follow the protocol. A lie sits between an honest island and its connection, where it
+ * changes or adds messages. It is independent of the transport, so that the seeded world and benchmarks with real
+ * processes can both use it.
  */
 export interface Lie {
-  /** What it says instead of a message of its island: nothing, this, or more. */
+  /** Replaces a message with zero or more messages. */
   readonly says?: (message: IslandMessage, known: Known) => readonly IslandMessage[];
-  /** What it hands in instead; null: nothing. */
+  /** Replaces an update's header; null drops the update. */
   readonly contributes?: (content: Claim, known: Known) => Claim | null;
-  /** What the numbers of a contribution are multiplied with. */
+  /** A factor on the update's values. */
   readonly scale?: number;
-  /** What it says without being asked, now and then. */
+  /** Unsolicited messages that it sends now and then. */
   readonly volunteers?: (known: Known) => readonly IslandMessage[];
-  /** How long it stays on one connection; it comes back at once. */
+  /** How long it keeps a connection before reconnecting. */
   readonly staysMs?: number;
-  /** Whether it says everything a second time, later. */
+  /** Whether it repeats every message later. */
   readonly repeats?: boolean;
 }
 
@@ -26,16 +27,16 @@ export type Claim = Pick<
   'fragment' | 'version' | 'round' | 'steps' | 'tokens'
 >;
 
-/** What every island knows of the run. */
+/** What any island knows about the run. */
 export interface Known {
   readonly random: Random;
   readonly innerSteps: number;
   readonly tokensPerStep: number;
-  /** Of each fragment the version that it has. */
+  /** Its version of each fragment. */
   readonly versions: readonly number[];
   /** Parts of an evaluation. */
   readonly parts: number;
-  /** The newest evaluation that it was asked for a part of. */
+  /** The latest evaluation that it was asked to take part in. */
   readonly evaluation: number;
 }
 

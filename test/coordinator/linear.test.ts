@@ -7,17 +7,17 @@ import { NO_PROGRESS } from '../../src/protocol/messages.ts';
 import { Watched } from './watched.ts';
 import { settingsFor } from './world.ts';
 
-/** How much of the state is looked at for each island, counted and not timed: as much where there are many as where there are few. */
-/** More than have a vote on lengths and paces. */
+/** Counts state reads per island, instead of timing them, to show that they do not grow with the number of islands. */
+/** More than the number of stored norm samples. */
 const FEW = 260;
 const MANY = 1_040;
-/** Tables of many are a level deeper. A look at everybody would make it four times as much. */
+/** Larger maps are one level deeper. A scan over all islands would give a factor of four. */
 const MOST_GROWTH = 1.6;
 
 class Crowd {
   readonly names: readonly string[];
   readonly settings: RunSettings;
-  /** By what happened: reads for each island. */
+  /** Reads per island, by kind of event. */
   readonly reads: Record<string, number> = {};
   state: RunState;
   nowMs = 0;
@@ -38,7 +38,7 @@ class Crowd {
   each(what: string, happening: (island: string, number: number) => void, names = this.names): void {
     const before = this.#watched.reads;
     for (const [number, island] of names.entries()) happening(island, number);
-    // The most of several times.
+    // Keeps the maximum over repetitions.
     this.reads[what] = Math.max(this.reads[what] ?? 0, (this.#watched.reads - before) / names.length);
   }
 
@@ -71,7 +71,7 @@ class Crowd {
   }
 }
 
-/** All that train are merged together. */
+/** Synchronous merges of all islands. */
 function together(islands: number): Crowd['reads'] {
   const crowd = new Crowd(
     islands,
@@ -88,7 +88,7 @@ function together(islands: number): Crowd['reads'] {
   crowd.evaluate();
   expect(crowd.state.phase).toBe('training');
   for (let version = 0; version < 3; version++) {
-    // The last time half of them say so long before that can be: they are looked at later, and together.
+    // In the last round, half report implausibly early; those reports are re-examined in a batch.
     const early = version === 2 ? islands / 2 : 0;
     crowd.nowMs += early > 0 ? 1 : 10_000;
     crowd.each('due', (island, i) => {
@@ -132,7 +132,7 @@ function together(islands: number): Crowd['reads'] {
   return crowd.reads;
 }
 
-/** Each is merged by itself, whenever it is due. */
+/** Asynchronous merges of one island at a time. */
 function oneByOne(islands: number): Crowd['reads'] {
   const crowd = new Crowd(
     islands,
@@ -147,7 +147,7 @@ function oneByOne(islands: number): Crowd['reads'] {
   crowd.join();
   crowd.ready();
   crowd.evaluate();
-  // Where all have voted on lengths and paces, as many votes are kept as at most.
+  // After the first round, the number of norm samples is at its limit.
   for (const [what, round] of [
     ['merged first', 1],
     ['merged', 2],
@@ -160,7 +160,7 @@ function oneByOne(islands: number): Crowd['reads'] {
     });
   delete crowd.reads['merged first'];
   expect(crowd.state.merges).toBe(2 * islands);
-  // A merge of one of many is no reason to ask others for a validation, and all for a checkpoint.
+  // A merge of one island must not trigger a validation or a checkpoint each time.
   expect(crowd.state.evaluations).toBeLessThanOrEqual(1 + 8);
   expect(crowd.state.evaluations).toBeGreaterThanOrEqual(1 + 3);
   expect(crowd.state.checkpoints).toBeLessThanOrEqual(8);
@@ -168,9 +168,9 @@ function oneByOne(islands: number): Crowd['reads'] {
   return crowd.reads;
 }
 
-describe('what is looked at for an island does not grow with the number of islands', () => {
+describe('state reads per island do not grow with the number of islands', () => {
   for (const [how, readsOf] of Object.entries({ together, 'one by one': oneByOne }))
-    it(`where they are merged ${how}`, () => {
+    it(`when they are merged ${how}`, () => {
       const [few, many] = [readsOf(FEW), readsOf(MANY)];
       for (const [what, reads] of Object.entries(many))
         expect([what, few[what], reads]).toEqual([

@@ -10,7 +10,7 @@ afterEach(async () => {
   await run.close();
 });
 
-it('what a link carries is known from what is sent over it anyway', async () => {
+it('bandwidth is measured from regular traffic', async () => {
   const up = new LinkTurns();
   up.share.bitsPerS = 10e6;
   run = await hosted({ up }, { elements: 2 ** 17 });
@@ -19,7 +19,7 @@ it('what a link carries is known from what is sent over it anyway', async () => 
   const quality = () => run.server.links.get('attic')!;
   await expect.poll(() => quality().downBitsPerS, { timeout: 20_000 }).not.toBeNull();
   expect(quality().roundTripMs).toBeGreaterThan(0);
-  // Half a mebibyte at the cap; a busy machine takes longer, and none is faster.
+  // Half a mebibyte at the cap; a busy machine can only be slower.
   expect(quality().downBitsPerS).toBeGreaterThan(0);
   expect(quality().downBitsPerS).toBeLessThan(40e6);
   expect(quality().upBitsPerS).toBeNull();

@@ -4,7 +4,7 @@ import { expect, it } from 'vitest';
 import { Listener } from '../../src/net/listener.ts';
 import { islandPath } from '../../src/protocol/messages.ts';
 
-it('a port closes while islands of another host come through it', async () => {
+it('a port closes while it proxies islands to another host', async () => {
   const listener = await Listener.start({
     host: '127.0.0.1',
     port: 0,

@@ -7,12 +7,12 @@ const masks = Array.from(
   (_, i): Mask => ({ seed: new Uint8Array(32).fill(i + 1), sign: i % 2 === 0 ? 1 : -1 }),
 );
 
-it('masks that threads add up are the same as in one', async () => {
+it('summing masks in threads gives the same result as in one thread', async () => {
   const words = new Uint32Array(70_001);
   addMasks(words, masks);
   expect(await addUpMasks(masks, words.length)).toEqual(words);
 });
 
-it('a few masks are left to whoever adds up the updates', () => {
+it('few masks are summed without extra threads', () => {
   expect([areMany(masks, 70_001), areMany(masks, 2 ** 28)]).toEqual([false, true]);
 });

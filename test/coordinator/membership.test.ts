@@ -18,7 +18,7 @@ const joined = (island: string, key: string, id: string | null, uses = 1): Event
   holds: [],
 });
 
-/** The state after all of these, and what islands heard that were refused. */
+/** The state after these events, and the refusals that islands received. */
 function stateAfter(...events: readonly Event[]): { readonly state: RunState; readonly refused: readonly string[] } {
   let state = initialState(settings);
   const refused: string[] = [];
@@ -33,14 +33,14 @@ function stateAfter(...events: readonly Event[]): { readonly state: RunState; re
   return { state, refused };
 }
 
-describe('an invitation for one island', () => {
-  it('lets in one, and it again', () => {
+describe('a single-use invitation', () => {
+  it('admits one island, which may rejoin', () => {
     const { state, refused } = stateAfter(joined('a', 'A', 'i'), joined('a', 'A', null), joined('b', 'B', 'i'));
     expect(allIslands(state.islands).map(({ name }) => name)).toEqual(['a']);
     expect(refused).toEqual(['b: The invitation is used up: its limit was 1.']);
   });
 
-  it('lets in one where a run was moved and its names are free', () => {
+  it('admits one island after a run was moved without keys', () => {
     const { state, refused } = stateAfter(
       joined('a', 'A', 'old', 2),
       joined('b', 'B', 'old', 2),
@@ -54,7 +54,7 @@ describe('an invitation for one island', () => {
   });
 });
 
-it('invitations of a host are forgotten with the keys: neither counted nor taken back', () => {
+it('forgetting keys also forgets invitation counts and revocations', () => {
   const { state } = stateAfter(
     joined('a', 'A', 'i', 9),
     { kind: 'revoked', invitation: 'i', islands: true },
@@ -63,7 +63,7 @@ it('invitations of a host are forgotten with the keys: neither counted nor taken
   expect([entriesOf(state.islands.byInvitation), state.revoked]).toEqual([[], {}]);
 });
 
-it('an invitation that was taken back lets nobody in under a free name either', () => {
+it('a revoked invitation cannot claim a free name', () => {
   const { refused } = stateAfter(
     joined('a', 'A', null),
     { kind: 'keys-forgotten' },

@@ -12,12 +12,12 @@ import type { EncodedFragment } from '../../src/protocol/frame.ts';
 import type { Random } from '../../src/util/random.ts';
 
 /**
- * What the islands of a seeded world compute, and what travels between them: small arrays through the real codecs, the real exchange and the
- * real aggregation. What is sent is handed over as `runtime.ts` and `server/effect-runner.ts` do it, so that a version that arrives at an island
- * with other bits than the coordinator has is found at once.
+ * The tensors of a seeded world: small arrays that go through the real codecs, exchange and aggregation. Payloads are
+ * passed as the island runtime and the effect executor pass them, so any bit difference between an island and the
+ * coordinator is detected at once.
  */
 
-/** Small, but with a matrix that is worth factoring, a block that is not full, and whole layers to cut. */
+/** Small, but with a matrix worth factoring, a partial block, and whole layers to split. */
 const TENSORS: readonly TensorLayout[] = [
   { name: 'embedding', elements: 300, rows: 30, role: 'embedding' },
   ...[0, 1, 2, 3].flatMap((layer): TensorLayout[] => [
@@ -42,7 +42,7 @@ const copies = (arrays: readonly Float32Array[]): Float32Array[] => arrays.map((
 /** Tokens of a part of the held-out text. */
 export const PART_TOKENS = 100;
 
-/** Loss of a part of the held-out text, in nats a token: each part has its own best parameters, near those of all. */
+/** The loss of a validation part, in nats per token. Each part has its own optimum, close to the global one. */
 function lossOf(global: readonly Float32Array[], part: number): number {
   let sum = 0;
   let elements = 0;
@@ -55,17 +55,17 @@ function lossOf(global: readonly Float32Array[], part: number): number {
 
 const targetOf = (fragment: number, i: number): number => Math.sin(1 + 3 * fragment + i);
 
-/** What one island's process has in memory. */
+/** The tensors in one island's memory. */
 export class IslandNumbers {
   readonly #all: Numbers;
-  /** As its session has them (`runtime.ts`). */
+  /** The session's copy. */
   readonly newest: Float32Array[] = [];
-  /** Merged fragments that came, by fragment and version. */
+  /** Received merge results, by fragment and version. */
   readonly encoded = new Map<string, EncodedFragment>();
   readonly #handedIn: Float32Array[] = [];
   readonly #received: Float32Array[] = [];
   #exchange: FragmentExchange | undefined;
-  /** As its trainer has them. */
+  /** The trainer's copy. */
   own: Float32Array[] = [];
   global: Float32Array[] = [];
 
@@ -88,12 +88,12 @@ export class IslandNumbers {
         own[i] = own[i]! + 0.05 * (targetOf(fragment, i) - own[i]!) + 0.02 * random.normal();
   }
 
-  /** A fragment that came whole. */
+  /** Stores a full fragment. */
   came(fragment: number, whole: Float32Array): void {
     this.newest[fragment] = whole.slice();
   }
 
-  /** What came whole is only measured. */
+  /** Uses a full fragment for evaluation only. */
   show(fragment: number, version: number, round: number): void {
     this.#exchange!.show(fragment, version, this.newest[fragment]!, round);
     this.#all.requireBits(fragment, version, this.newest[fragment]!);
@@ -104,7 +104,7 @@ export class IslandNumbers {
     this.#all.requireBits(fragment, version, this.newest[fragment]!);
   }
 
-  /** Unpacks a merged fragment: what comes of it is put in its place by {@link opened}. */
+  /** Decodes a merge result, which {@link opened} then applies. */
   open(fragment: number, version: number, round: number): Float32Array {
     const opened = this.#exchange!.receive(fragment, version, this.encoded.get(`${fragment}:${version}`)!, round);
     this.#all.requireBits(fragment, version, opened);
@@ -138,7 +138,7 @@ export class IslandNumbers {
     this.#handedIn[fragment] = this.own[fragment]!.slice();
   }
 
-  /** @throws Error when it is not the difference to the version that it names, or loses something of it */
+  /** @throws Error if the update is not the difference to the version that it names */
   contribute({ fragment, version, round }: Contribute, wasRead: boolean, thrifty?: CodecName): EncodedFragment {
     const own = (wasRead ? this.#handedIn : this.own)[fragment]!.slice();
     if (!wasRead && this.#all.outer.carryOver) this.#handedIn[fragment] = own.slice();
@@ -161,7 +161,7 @@ export class IslandNumbers {
   }
 }
 
-/** The coordinator's side, and what is known of all versions that there were. */
+/** The coordinator's tensors, and the history of all versions. */
 export class Numbers {
   readonly outer: OuterSettings;
   readonly fragments: readonly Fragment[];
@@ -215,7 +215,7 @@ export class Numbers {
     this.#saved.set(checkpoint, structuredClone(this.aggregation.state()));
   }
 
-  /** Begins again from a checkpoint and the merges since. @throws Error when that leads to other bits */
+  /** Restarts from a checkpoint and replays the later merges. @throws Error if the bits differ */
   recover(checkpoint: string | undefined, versions: readonly number[]): void {
     const state = structuredClone(checkpoint === undefined ? this.#start : this.#saved.get(checkpoint)!);
     this.aggregation = new Aggregation(this.fragments, this.outer, state);
@@ -227,7 +227,7 @@ export class Numbers {
         while (isBehind(fragment) && next(fragment) !== undefined)
           this.aggregation.follow(fragment, next(fragment)!.slice());
       if (!all.some(isBehind)) break;
-      // What is no merge is the mean of those before.
+      // A version without a merge is the tail average.
       this.aggregation.settle();
     }
     for (const [fragment, newest] of versions.entries())
@@ -240,7 +240,7 @@ export class Numbers {
     return Array.from({ length: parts }, (_, part) => lossOf(global, part)).reduce((a, b) => a + b, 0) / parts;
   }
 
-  /** That what the run says of the newest model is so. */
+  /** Asserts that the reported loss is that of the latest model. */
   checkLoss({ lastLoss, lastLossMerges, merges }: RunState, parts: number): void {
     if (lastLoss === null || lastLossMerges !== merges) return;
     const loss = this.loss(parts);

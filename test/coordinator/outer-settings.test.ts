@@ -7,13 +7,13 @@ import { ISLANDS, validJob, worldOf } from './random-worlds.ts';
 import type { Chances } from './world.ts';
 
 /**
- * Outer settings of every kind in seeded worlds that compute (`numbers.ts`). While a world goes on it is asserted that every version that an
- * island has is the coordinator's to the bit, that a contribution is the difference to the version that it names, that a coordinator that was
- * killed comes back with the same bits, and that a validation loss is that of the model which the run would save then.
- * One seed alone: `HELIOTROPE_SEED=123 npx vitest run test/coordinator/outer-settings.test.ts`.
+ * Random outer settings in seeded worlds with real tensors (`numbers.ts`). The world asserts that islands hold the
+ * coordinator's bits, that an update is the difference to the version that it names, that a killed coordinator recovers
+ * the same bits, and that the validation loss is that of the model that would be saved. `HELIOTROPE_SEED=123` runs one
+ * seed.
  */
 
-/** Each was wrong once. */
+/** Regression cases. */
 it.each([
   ['islands one by one, with differences back', 'strategy: async, innerSteps: 5, downCodec: int8', {}],
   ['islands one by one', 'strategy: async, innerSteps: 5', {}],
@@ -33,7 +33,7 @@ it.each([
     'strategy: sparseloco, innerSteps: 4, downCodec: int4',
     { crash: 0.005, kill: 0.002, cut: 0.003 },
   ],
-])('%s have the coordinator’s bits, and measure what is saved', (_, outer, chances) => {
+])('%s: islands hold the coordinator’s bits, and validate the saved model', (_, outer, chances) => {
   const file = `data: a\nislands: ${ISLANDS}\nouter: { ${outer} }\nstop: { steps: 30 }`;
   const job = resolveJob(parseRunFile(file, 'f'), 'f');
   checkOuter(job);
@@ -53,7 +53,7 @@ const TROUBLE: Readonly<Record<string, Partial<Chances>>> = {
 };
 
 describe.each(Object.entries(TROUBLE))('whatever the outer settings, when %s', { timeout: 300_000 }, (_, chances) => {
-  it('all sides hold the same bits, and the loss that is said is that of the model', () => {
+  it('all sides hold the same bits, and the reported loss is the model’s', () => {
     for (const seed of seeds(100)) {
       const random = seededRandom(seed, 17);
       const { outer, stop } = validJob(random);

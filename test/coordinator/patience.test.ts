@@ -10,7 +10,7 @@ import { updateText } from '../../src/protocol/identity.ts';
 import { hosted, Puppet, RUN } from './hosted.ts';
 import { settingsFor } from './world.ts';
 
-it('a contribution that takes longer than the lease to arrive is waited for, and is sent once', async () => {
+it('an upload that outlasts the heartbeat timeout is awaited, and is sent once', async () => {
   const elements = 2 ** 21;
   const run = await hosted({}, { elements, islands: 1, leaseMs: 1_000 });
   const thin = new Puppet(run.server.port, 'thin');
@@ -34,7 +34,7 @@ it('a contribution that takes longer than the lease to arrive is waited for, and
   }
 });
 
-it('a contribution that is stuck on its way is waited for no longer, also where there is no other', async () => {
+it('a stalled upload times out, even if it is the only one', async () => {
   const elements = 2 ** 21;
   const run = await hosted({}, { elements, islands: 1, leaseMs: 1_000 });
   const stuck = new Puppet(run.server.port, 'stuck');
@@ -46,7 +46,7 @@ it('a contribution that is stuck on its way is waited for no longer, also where 
     const [first, second] = encodeFrames({ content, payload, hash: await contentHash(payload) });
     for (const frame of [first!, second!]) stuck.sendRaw(joined(frame));
     const alive = setInterval(() => stuck.say({ kind: 'alive' }), 200);
-    // It is asked again.
+    // The island is pulled again.
     await stuck.until(() => stuck.told.filter(({ kind }) => kind === 'pull').length > 1 || stuck.closed);
     clearInterval(alive);
     expect(stuck.closed).toBe(false);
@@ -56,13 +56,13 @@ it('a contribution that is stuck on its way is waited for no longer, also where 
   }
 }, 60_000);
 
-describe('one that dawdles', () => {
+describe('a straggler', () => {
   const LEASE_MS = 4_000;
   const ROUND_MS = 10_000;
   const MERGES = 16;
   const settings = settingsFor({ innerSteps: 10 }, { leaseMs: LEASE_MS, steps: 1_000, expectedIslands: 3 });
 
-  /** Two answer at once; the third always has sent a little more, and never all. How long each merge waited. */
+  /** Two islands answer at once; the third keeps making progress but never finishes. Returns each merge's wait. */
   function waitsMs(): readonly number[] {
     const names = ['a', 'b', 'dawdler'];
     let state = initialState(settings);
@@ -79,7 +79,7 @@ describe('one that dawdles', () => {
       const { version } = state.fragments[0]!;
       nowMs += ROUND_MS;
       for (const island of names) tell({ kind: 'due', island, fragment: 0, version, slackMs: 0 });
-      // Due is believed when so much could have been trained.
+      // A due report counts once the steps are plausible.
       while (state.fragments[0]!.stage.kind !== 'pulling') {
         nowMs += 250;
         tell({ kind: 'tick' });
@@ -105,7 +105,7 @@ describe('one that dawdles', () => {
     return waits;
   }
 
-  it('costs a merge no more than the work took, and is given fewer chances each time', () => {
+  it('delays a merge by at most one round, and is awaited with exponential backoff', () => {
     const waits = waitsMs();
     for (const ms of waits) expect(ms).toBeLessThanOrEqual(ROUND_MS + 500);
     expect(waits.filter((ms) => ms > LEASE_MS).length).toBeLessThan(5);

@@ -14,13 +14,13 @@ import {
   withoutEntry,
 } from '../../src/coordinator/core/persistent-map.ts';
 
-/** Names that every object has something under. */
+/** Property names that every object inherits. */
 const INHERITED = ['constructor', 'tostring', 'toString', 'valueOf', 'hasOwnProperty', '__proto__', '__defineGetter__'];
 const key = fc.oneof(fc.constantFrom(...INHERITED), fc.string({ maxLength: 3 }));
 const change = fc.record({ key, value: fc.option(fc.nat()) });
 
-describe('a table', () => {
-  it('is a map, whatever is put in and taken out', () => {
+describe('a persistent map', () => {
+  it('behaves like a Map under any inserts and deletes', () => {
     fc.assert(
       fc.property(fc.array(change, { maxLength: 200 }), (changes) => {
         const model = new Map<string, number>();
@@ -43,20 +43,20 @@ describe('a table', () => {
         expect(keysOf(table)).toHaveLength(model.size);
         expect(sorted(entriesOf(mapFrom(model)))).toEqual(sorted(model));
         expect(valuesOf(mapValues(table, (n) => n + 1))).toEqual(valuesOf(table).map((n) => n + 1));
-        // A snapshot of it is JSON.
+        // It survives a JSON round trip.
         expect(sorted(entriesOf(JSON.parse(JSON.stringify(table)) as PersistentMap<number>))).toEqual(sorted(model));
       }),
     );
   });
 
-  it('leaves the one that it was made from as it was', () => {
+  it('leaves the previous version unchanged', () => {
     const before = mapFrom(Array.from({ length: 500 }, (_, i) => [`island-${i}`, i] as const));
     const copy = structuredClone(before);
     withoutEntry(withEntry(withEntry(before, 'island-7', -1), 'new', 1), 'island-8');
     expect(before).toEqual(copy);
   });
 
-  it('is in the order of its keys, however it came to be', () => {
+  it('iterates in key order, however it was built', () => {
     fc.assert(
       fc.property(fc.uniqueArray(fc.string(), { maxLength: 300 }), (keys) => {
         const sorted = keys.toSorted((a, b) => (a < b ? -1 : 1));
@@ -67,12 +67,12 @@ describe('a table', () => {
     );
   });
 
-  it('copies a few small nodes with a change, however many entries there are and in whatever order names were chosen', () => {
+  it('copies only a few small nodes per change, for any size and key order', () => {
     const names = (size: number) => Array.from({ length: size }, (_, i) => `island-${String(i).padStart(6, '0')}`);
     const orders: Readonly<Record<string, (size: number) => readonly string[]>> = {
       rising: names,
       falling: (size) => names(size).toReversed(),
-      // Between the last two each time.
+      // Each key falls between the previous two.
       inward: (size) => names(size).map((name, i, all) => (i % 2 === 0 ? name : all.at(-i)!)),
       shuffled: (size) => names(size).toSorted((a, b) => Math.sin(+a.slice(7)) - Math.sin(+b.slice(7))),
     };
@@ -105,7 +105,7 @@ const built = (keys: readonly string[]): PersistentMap<number> => {
   return table;
 };
 
-/** Itself, and all below it. */
+/** A node and all its descendants. */
 const nodesOf = (node: Node): readonly Node[] =>
   'children' in node ? [node, ...node.children.flatMap(nodesOf)] : [node];
 const widthOf = (node: Node): number => ('children' in node ? node.children : node.keys).length;

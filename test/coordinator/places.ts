@@ -9,19 +9,19 @@ import { openPostgres } from '../../src/coordinator/store/postgres.ts';
 import { openSqlite } from '../../src/coordinator/store/sqlite.ts';
 import { type PostgresServer, startPostgres } from '../services/postgres.ts';
 
-/** Opens one run's place again and again. */
+/** A run's database, which can be opened repeatedly. */
 export interface Place {
   readonly run: string;
   open(): Promise<Database>;
-  /** Another run in the same database, where that may hold many. */
+  /** Another run in the same database, if the database supports several. */
   beside?(run: string): Place;
 }
-/** @param empty in a database where nobody was before */
+/** @param empty whether to use a new database */
 export type NewPlace = (empty?: boolean) => Place;
 
 export const newFile = (): string => path.join(mkdtempSync(path.join(tmpdir(), 'heliotrope-store-')), 'run.sqlite');
 
-/** Where a test file's stores are: SQLite, and PostgreSQL where it is installed, which runs as long as the tests of the file do. */
+/** The databases to test: SQLite and, if installed, a PostgreSQL server that lives as long as the test file. */
 export function storePlaces(): readonly (readonly [string, NewPlace])[] {
   const sqlite = (): Place => {
     const file = newFile();

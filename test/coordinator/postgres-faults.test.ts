@@ -14,7 +14,9 @@ import { addRun, makeTables } from '../../src/host/failover/tables.ts';
 import { type PostgresServer, startPostgres } from '../services/postgres.ts';
 import { settingsFor } from './world.ts';
 
-/** A real PostgreSQL behind a real line that is harmed: nothing is lost, nothing is there twice, and this process goes on. */
+/**
+ * A real PostgreSQL behind a fault-injecting proxy: nothing may be lost or duplicated, and the process must survive.
+ */
 
 const left = (island: string): Event => ({ kind: 'left', island, reason: 'test' });
 
@@ -43,7 +45,7 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
       await openPostgres(url, run, { answerMs: 2_000, say: (sentence) => heard.push(sentence), ...retry }),
       run,
     );
-  /** What is there, as another process reads it once this one has let go. */
+  /** The stored events, as another process reads them. */
   const eventsThere = async (): Promise<readonly string[]> => {
     const store = await open(near());
     const { events } = await store.history();
@@ -77,7 +79,7 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     expect(await eventsThere()).toEqual(['a', 'b']);
   });
 
-  it('gives what a transaction gave before its answer was lost', async () => {
+  it('returns a transaction’s result even if the COMMIT response was lost', async () => {
     const store = await open(far());
     const state = {} as never;
     for (let n = 1; n <= 2; n++) await store.saveCheckpoint({ id: `00000${n}`, seq: n, state, blobs: { a: `b${n}` } });
@@ -87,7 +89,7 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     await store.close();
   });
 
-  it('goes on after its idle connection was cut, ended, or killed by the database', async () => {
+  it('reconnects after its idle connection is cut, closed or killed', async () => {
     const store = await open(far());
     const harms = [() => proxy.cut(), () => proxy.halfClose(), killSessions, () => proxy.cut()];
     for (const [i, harm] of harms.entries()) {
@@ -99,11 +101,11 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     expect(await eventsThere()).toEqual(harms.map((_, i) => `island-${i}`));
   });
 
-  it('is refused once another has taken the run, and nothing of it lands', async () => {
+  it('commits nothing after another process has taken the run', async () => {
     const older = await open(far());
     older.append(1, left('a'));
     await older.flush();
-    // Its line is dead, and the database has seen it end: whoever comes now takes the run.
+    // The database has seen the connection close, so another process can take the run.
     proxy.away();
     const younger = await retried(() => open(near()));
     younger.append(2, left('b'));
@@ -122,7 +124,7 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     expect(await eventsThere()).toEqual(['a', 'b', 'd']);
   });
 
-  it('that was interrupted inside a transaction by another that took the run, adds nothing', async () => {
+  it('commits nothing if the run is taken during a transaction', async () => {
     const database = await openPostgres(far(), run, { answerMs: 2_000 });
     const older = await SqlRunStore.open(database, run);
     const late = database.transact(async ({ query }) => {
@@ -139,7 +141,7 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     expect(await eventsThere()).toEqual([]);
   });
 
-  it('is taken from one whose machine is gone, though the database holds its session for alive', async () => {
+  it('is taken over from a vanished machine whose session still looks alive', async () => {
     const gone = await open(far());
     gone.append(1, left('a'));
     await gone.flush();
@@ -157,7 +159,7 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     await gone.close().catch(() => {});
   });
 
-  it('is not taken from a coordinator of version 0.1, which knows of no holders, and goes on writing', async () => {
+  it('is not taken from a running coordinator of version 0.1, which has no fencing', async () => {
     const older = new pg.Client({ connectionString: near() });
     await older.connect();
     await older.query('SELECT pg_advisory_lock(hashtextextended($1, 0))', [`heliotrope ${run}`]);
@@ -169,7 +171,7 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     await (await retried(() => open(near()))).close();
   });
 
-  it('is waited for, which is said once and said again when it is over', async () => {
+  it('is retried during an outage, which is reported at its start and end', async () => {
     const store = await open(far(), { sayAfterMs: 300 });
     store.append(1, left('a'));
     proxy.away();
@@ -185,7 +187,7 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     expect(await eventsThere()).toEqual(['a']);
   });
 
-  it('that takes a connection and never answers is left after a while, and found again', async () => {
+  it('that accepts a connection but never answers times out, and is retried', async () => {
     const store = await open(far(), { answerMs: 500 });
     store.append(1, left('a'));
     const before = proxy.connections;
@@ -198,7 +200,7 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     expect(await eventsThere()).toEqual(['a']);
   });
 
-  it('that stays away is given up after as long as was promised, and the run is whole', async () => {
+  it('that stays down fails after the retry limit, and the run is intact', async () => {
     const store = await open(far(), { forMs: 1_500, answerMs: 500 });
     store.append(1, left('a'));
     await store.flush();
@@ -214,7 +216,7 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     expect(await eventsThere()).toEqual(['a']);
   });
 
-  it('after a COMMIT of which nothing was heard to the end, takes no more from this process', async () => {
+  it('accepts no more writes after a COMMIT with an unknown outcome', async () => {
     const store = await open(far(), { forMs: 1_000, answerMs: 500 });
     proxy.loseAnswerTo('COMMIT');
     store.append(1, left('a'));
@@ -229,7 +231,7 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     expect(await eventsThere()).toEqual(['a']);
   });
 
-  it('says within seconds whether it can be used', async () => {
+  it('answers a health check within seconds', async () => {
     const store = await open(far());
     await store.ping();
     proxy.away();
@@ -249,7 +251,7 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     await store.close();
   });
 
-  it('has every event once after 200 cuts at random places, and the process that wrote them lives', async () => {
+  it('stores every event once despite 200 random connection cuts', async () => {
     const child = spawn(
       process.execPath,
       [path.join(import.meta.dirname, '../services/postgres-writer.ts'), far(), run, '400'],
@@ -272,7 +274,7 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
       proxy.cutAfter(1 + Math.floor(random() * 4_000), random() < 0.6 ? 'up' : 'down');
       await until(() => proxy.sprung > before || over);
       if (proxy.sprung > before) cuts++;
-      // Now and then there is time enough for it to come through.
+      // Sometimes leaves enough time for a write to succeed.
       if (random() < 0.7) await sleep(20 + random() * 60);
     }
     proxy.mend();
@@ -282,12 +284,12 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     const there = await eventsThere();
     expect(new Set(there).size).toBe(there.length);
     expect(there).toEqual(there.map((_, i) => `event-${i}`));
-    // What was said to be committed is, and in the order in which it was.
+    // Every acknowledged event is stored, in order.
     expect(acknowledged.length).toBeGreaterThan(20);
     expect(there.slice(0, acknowledged.length)).toEqual(acknowledged);
   }, 240_000);
 
-  it('shares a few connections with the other runs of its host, and loses nothing when they are cut', async () => {
+  it('shares its host’s connection pool, and loses nothing when connections are cut', async () => {
     const setup = await openPostgres(near(), `setup-${run}`);
     const names = Array.from({ length: 24 }, (_, i) => `${run}-${i}`);
     await setup.transact(async ({ query }) => {
@@ -308,7 +310,7 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     const counted = "SELECT count(*) AS n FROM pg_stat_activity WHERE application_name LIKE 'heliotrope pool%'";
     const [there] = await setup.transact(({ query }) => query(counted));
     expect(Number(there!.n)).toBeLessThanOrEqual(8);
-    // Nobody takes it who was not given it, though no session has a lock of it.
+    // Only the assigned host can take the run, although no session holds its lock.
     await expect(openPostgres(near(), names[0]!)).rejects.toMatchObject({ code: 'HELIO-3005' });
     for (const store of stores) {
       expect((await store.history()).events).toHaveLength(3);

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { Queue } from '../../src/coordinator/server/queue.ts';
 
 describe('a queue', () => {
-  it('hands out in order what was put in, however that alternates', () => {
+  it('returns items in order, however adds and takes alternate', () => {
     fc.assert(
       fc.property(fc.array(fc.oneof(fc.array(fc.nat()), fc.constant('take' as const))), (actions) => {
         const queue = new Queue<number>();
@@ -20,7 +20,7 @@ describe('a queue', () => {
     );
   });
 
-  it('takes a million at once, which is more than a call has arguments', () => {
+  it('accepts a million items at once, more than a call can have arguments', () => {
     const queue = new Queue<number>();
     queue.add(Array.from({ length: 1_000_000 }, (_, i) => i));
     let sum = 0;

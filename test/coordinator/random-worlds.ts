@@ -9,9 +9,9 @@ import type { Random } from '../../src/util/random.ts';
 import { Numbers } from './numbers.ts';
 import { type Chances, settingsFor, World } from './world.ts';
 
-/** Worlds with outer settings of every kind that a run file may have. */
+/** Worlds with random valid outer settings. */
 
-/** In each of these worlds. */
+/** Islands per world. */
 export const ISLANDS = 3;
 const CODECS = [
   'f32',
@@ -27,7 +27,7 @@ const CODECS = [
 ] as const;
 const of = <T>(random: Random, values: readonly T[]): T => values[random.integer(values.length)]!;
 
-/** Each is in the run file or left to the strategy. */
+/** Each setting is either drawn or left to the strategy. */
 const CHOICES: Readonly<Record<string, (random: Random) => unknown>> = {
   innerSteps: (random) => 2 + random.integer(10),
   innerStepsGrowth: (random) => of(random, [0.5, 2]),
@@ -59,10 +59,10 @@ const CHOICES: Readonly<Record<string, (random: Random) => unknown>> = {
   downCodec: (random) => of(random, CODECS),
 };
 
-/** SCAFFOLD merges as FedAvg does, and takes neither of the inner optimizers here. */
+/** SCAFFOLD merges like FedAvg, and supports neither inner optimizer used here. */
 const STRATEGIES = STRATEGY_NAMES.filter((name) => name !== 'scaffold');
 
-/** What a run file may say and `checkOuter` accepts. */
+/** Draws a job that passes `checkOuter`. */
 export function validJob(random: Random): Job {
   for (;;) {
     const outer: Record<string, unknown> = {

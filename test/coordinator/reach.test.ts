@@ -15,7 +15,7 @@ async function island() {
   return (await server.listens())!;
 }
 
-it('an island that answers at its address is reached there; one on the coordinator’s machine by the coordinator’s name', async () => {
+it('an island that answers the probe is reachable; a loopback island at the coordinator’s address', async () => {
   const { port, key } = await island();
   expect(await reachOf('::ffff:127.0.0.1', { port, key })).toEqual({
     holder: { host: null, port, key },
@@ -23,17 +23,17 @@ it('an island that answers at its address is reached there; one on the coordinat
   });
 });
 
-it('who answers at the address and does not know the key is another program', async () => {
+it('a listener that does not know the key is not the island', async () => {
   const [own, other] = [await island(), await island()];
   expect(await reachOf('127.0.0.1', { port: own.port, key: other.key })).toBeUndefined();
-  // One that says yes to everything.
+  // A server that answers every request with 200.
   const yes = createServer((_, response) => response.writeHead(200, { 'content-length': 32 }).end('y'.repeat(32)));
   closing.push(() => yes.close());
   await new Promise<void>((resolve) => yes.listen(0, '127.0.0.1', resolve));
   expect(await reachOf('127.0.0.1', { port: (yes.address() as AddressInfo).port, key: own.key })).toBeUndefined();
 });
 
-it('nobody is sent to a name, or to an address of one link', async () => {
+it('host names and link-local addresses are never probed', async () => {
   const { port, key } = await island();
   for (const address of ['localhost', 'fe80::1%lo', '']) expect(await reachOf(address, { port, key })).toBeUndefined();
 });

@@ -10,7 +10,7 @@ import { cases } from '../soak.ts';
 import { checkTallies } from './tallies.ts';
 import { settingsFor } from './world.ts';
 
-/** Whatever happens in whatever order: what could come of honest islands, and what could not. */
+/** Arbitrary events in arbitrary order, including those that no honest island causes. */
 const NAMES = ['a', 'island-2', 'constructor', 'tostring', 'e'];
 const island = fc.constantFrom(...NAMES);
 const small = fc.nat(6);
@@ -203,7 +203,7 @@ const GATHERED: readonly Event[] = NAMES.flatMap((name): Event[] => [
   { kind: 'ready', island: name, restored: null },
 ]);
 
-/** Contributions that fit are rare among all: those of the stage are put in. */
+/** Random events rarely match the current stage, so this adjusts them to it. */
 function fitting(state: RunState, at: Event): Event {
   if (at.kind === 'evaluated' && state.evaluation !== null) return { ...at, evaluation: state.evaluation.id };
   if (at.kind !== 'due' && at.kind !== 'contributed') return at;
@@ -222,7 +222,7 @@ function run(given: RunSettings, events: readonly (readonly [Event, number])[]):
     expect(asJson).toEqual(JSON.parse(JSON.stringify(asJson)));
     const next = react(given, state, at, nowMs);
     const other = react(given, asJson, JSON.parse(JSON.stringify(at)) as Event, nowMs);
-    // What was undefined once is not in JSON, and stands elsewhere when it is there again.
+    // JSON drops undefined fields, which changes the key order when they reappear.
     const [said, known] = [JSON.stringify(other), JSON.stringify(next)];
     if (said !== known) expect(JSON.parse(said)).toEqual(JSON.parse(known));
     expect(JSON.stringify(next.state)).not.toMatch(/"(lossSum|fastest|pace|length|stepsPerMs|mergedTokens)":"/);
@@ -235,7 +235,7 @@ function run(given: RunSettings, events: readonly (readonly [Event, number])[]):
   }
 }
 
-/** JSON knows no other numbers. */
+/** Asserts that all numbers are finite, as JSON requires. */
 function finite(value: unknown, path = ''): void {
   if (typeof value === 'number' && !Number.isFinite(value)) throw new Error(`${path} is ${value}`);
   if (typeof value === 'object' && value !== null)
@@ -243,7 +243,7 @@ function finite(value: unknown, path = ''): void {
 }
 
 const RUNS = Number(process.env.RUNS ?? cases(150));
-it('the machine takes any events in any order, counts right, and goes on from its JSON alike', () => {
+it('the state machine accepts any events in any order, keeps its counts right, and resumes from JSON', () => {
   fc.assert(
     fc.property(
       settings,

@@ -10,7 +10,7 @@ const NOW_S = 1_800_000_000;
 let store: SqlRunStore;
 afterEach(() => store.close());
 
-/** Days, since the first, at which old receipts are looked for while there is a merge at each of these. */
+/** The days on which old receipts are purged, given merges on these days. */
 async function purgedOf(mergedAtDays: readonly number[]): Promise<readonly number[]> {
   store = await SqlRunStore.open(await openSqlite(newFile()), 'r');
   const purged: number[] = [];
@@ -39,11 +39,11 @@ async function purgedOf(mergedAtDays: readonly number[]): Promise<readonly numbe
   return purged;
 }
 
-it('old receipts are looked for once a day, however many merges there are', async () => {
+it('old receipts are purged once a day, however many merges there are', async () => {
   const everyQuarter = Array.from({ length: 200 }, (_, i) => i / 96);
   expect(await purgedOf(everyQuarter)).toEqual([0, 1, 2]);
 });
 
-it('old receipts are looked for also after a clock that was far ahead was put right', async () => {
+it('old receipts are still purged after a clock that was far ahead is corrected', async () => {
   expect(await purgedOf([0, 3_000, 0.5, 0.75, 1.5])).toEqual([0, 3_000, 0.5, 1.5]);
 });

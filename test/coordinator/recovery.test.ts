@@ -6,13 +6,13 @@ import type { History } from '../../src/coordinator/store/run-store.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { type Chances, settingsFor, World } from './world.ts';
 
-/** A log is replayed by another version of the machine: what was committed is what was merged, whatever that version would have decided. */
+/** Replays logs under other decision rules. The committed merges must hold, whatever those rules would decide. */
 
 const TROUBLE: Partial<Chances> = { crash: 0.004, cut: 0.004, stall: 0.004 };
 const LONG = { steps: 200, checkpointEveryMerges: 100 };
 const BEFORE = settingsFor({ graceS: 3, quorum: 2 }, LONG);
 
-/** Rules that another version may have: each decides otherwise what is merged, when, of whom, or how it counts. */
+/** Settings that stand in for another version: each changes what is merged, when, or with which weight. */
 const RULES: Readonly<Record<string, RunSettings>> = {
   'the same': BEFORE,
   'other weights': settingsFor({ graceS: 3, quorum: 2, weighting: 'tokens-times-rate' }, LONG),
@@ -39,7 +39,7 @@ function logOf(seed: number): History {
 }
 
 describe.each(Object.entries(RULES))('a log that is replayed with the rule: %s', (name, settings) => {
-  it('leads to exactly the rounds that its records name, each once, and to their steps', () => {
+  it('reproduces exactly the recorded rounds and steps', () => {
     let differing = 0;
     let merges = 0;
     for (let seed = 0; seed < 60; seed++) {
@@ -79,8 +79,8 @@ describe.each(Object.entries(RULES))('a log that is replayed with the rule: %s',
   });
 });
 
-describe('a coordinator that is killed and comes back as another version, again and again', () => {
-  it('merges no step of an island twice, loses no merge, and the run ends', () => {
+describe('a coordinator that repeatedly crashes and restarts as another version', () => {
+  it('merges no step twice, loses no merge, and finishes the run', () => {
     const rules = Object.values(RULES).filter(({ steps }) => steps === BEFORE.steps);
     let [kills, upgrades] = [0, 0];
     for (let seed = 0; seed < 60; seed++) {
@@ -109,7 +109,7 @@ describe('a coordinator that is killed and comes back as another version, again 
   });
 });
 
-describe('records of merges', () => {
+describe('merge records', () => {
   const history = logOf(1);
   const [first] = history.merges;
   const withFirst = (change: object): History => ({
@@ -117,7 +117,7 @@ describe('records of merges', () => {
     merges: [{ ...first!, ...change }, ...history.merges.slice(1)],
   });
 
-  it('have the last word about who was merged: another contributor than the log has is believed, and its round is over', () => {
+  it('take precedence over the log about who contributed', () => {
     const { contributions } = first!.what!;
     const stranger = { ...contributions[0]!, island: 'island-9', key: 'key-9', round: 4, tokens: 500 };
     const what = { ...first!.what!, contributions: [stranger] };
@@ -141,7 +141,7 @@ describe('records of merges', () => {
     );
   });
 
-  it('of a store from before say too little to go by: a log that leads elsewhere is refused', () => {
+  it('from an old schema cannot repair a divergent replay, which is refused', () => {
     const merges = history.merges.map((merge) => ({ ...merge, what: null }));
     expect(recover({ ...history, merges })!.merges).toEqual(merges);
     expect(() => recover(replayedBy({ ...history, merges }, RULES['less patience']!))).toThrow(

@@ -20,7 +20,7 @@ const there = (): boolean => true;
 const asked = ({ questions }: ReturnType<Reduction['ask']>): readonly string[] =>
   questions.map(({ island, question }) => `${question.chunk} ${island}`);
 
-it('each island adds up one chunk, and all chunks are the fragment', () => {
+it('each island sums one chunk, and the chunks cover the fragment', () => {
   const reduction = new Reduction(3, ELEMENTS, partsOf(4));
   const { outcome, questions } = reduction.ask(0, there);
   expect(outcome).toBe('open');
@@ -32,7 +32,7 @@ it('each island adds up one chunk, and all chunks are the fragment', () => {
   expect(reduction.unreachable).toEqual([]);
 });
 
-it('chunks have whole blocks of a codec, whatever the number of elements', () => {
+it('chunks align with codec blocks for any fragment size', () => {
   for (const elements of [1, 255, 256, 257, 5_178, 100_001])
     for (const count of [1, 2, 3, 7]) {
       const chunks = Array.from({ length: count }, (_, chunk) => chunkBounds(elements, count, chunk));
@@ -44,17 +44,17 @@ it('chunks have whole blocks of a codec, whatever the number of elements', () =>
     }
 });
 
-it('the chunk of one that leaves is for another at once', () => {
+it('the chunk of an island that leaves is reassigned at once', () => {
   const reduction = new Reduction(3, ELEMENTS, partsOf(4));
   reduction.ask(0, there);
   expect(asked(reduction.ask(1, (island) => island !== 'island-2'))).toEqual(['2 island-3']);
 });
 
-it('the last chunk is given to a second island, and whoever is first counts', () => {
+it('the last chunk gets a backup task, and the first response is used', () => {
   const reduction = new Reduction(3, ELEMENTS, partsOf(4));
   reduction.ask(0, there);
   for (const chunk of [0, 1]) reduction.done(chunk, `island-${chunk}`, [], 2_000);
-  // Half are open: these islands may have slower links.
+  // Half of the chunks are still open, so no backup starts.
   expect(asked(reduction.ask(3_900, there))).toEqual([]);
   reduction.done(3, 'island-3', [], 3_900);
   expect(asked(reduction.ask(5_800, there))).toEqual([]);
@@ -66,7 +66,7 @@ it('the last chunk is given to a second island, and whoever is first counts', ()
   expect([reduction.overtaken, reduction.unreachable]).toEqual([['island-2'], []]);
 });
 
-it('one that takes four times as long as half of the others hands in to the coordinator later', () => {
+it('an island that takes four times the median is excluded from later exchanges', () => {
   const reduction = new Reduction(3, ELEMENTS, partsOf(4));
   reduction.ask(0, there);
   for (const chunk of [0, 1, 3]) reduction.done(chunk, `island-${chunk}`, [], 1_000);
@@ -76,22 +76,22 @@ it('one that takes four times as long as half of the others hands in to the coor
   expect(reduction.unreachable).toEqual(['island-2']);
 });
 
-it('one whose chunk others have first in three merges in a row hands in to the coordinator', () => {
+it('an island that is overtaken in three consecutive merges is excluded', () => {
   const stragglers = new Stragglers();
   const after = (...overtaken: readonly string[]): readonly string[] =>
     stragglers.after({ parts: partsOf(3), overtaken, unreachable: [] });
   expect([after('island-1'), after('island-1', 'island-2'), after('island-1')]).toEqual([[], [], ['island-1']]);
-  // Once more it may try.
+  // The count starts again.
   expect([after('island-1'), after(), after('island-1'), after('island-1')]).toEqual([[], [], [], []]);
 });
 
-it('where nobody can add up a chunk, all is handed in to the coordinator', () => {
+it('the reduction fails if no island can sum a chunk', () => {
   const reduction = new Reduction(3, ELEMENTS, partsOf(2));
   reduction.ask(0, there);
   expect(reduction.ask(1, () => false).outcome).toBe('failed');
 });
 
-it('where all are silent, that has an end', () => {
+it('the reduction times out if all islands are silent', () => {
   const reduction = new Reduction(3, ELEMENTS, partsOf(3));
   let [atMs, outcome] = [0, 'open'];
   for (; outcome === 'open' && atMs < 1e6; atMs += 1_000) ({ outcome } = reduction.ask(atMs, there));
@@ -99,19 +99,19 @@ it('where all are silent, that has an end', () => {
   expect(atMs).toBeLessThan(70_000);
 });
 
-it('of islands that do not reach each other, as few as possible hand in to the coordinator', () => {
+it('as few islands as possible are excluded for failed connections', () => {
   const reduction = new Reduction(3, ELEMENTS, partsOf(4));
   reduction.ask(0, there);
-  // Nobody gets anything of island-1, and island-1 of nobody; the others get all.
+  // island-1 cannot connect to any peer, nor any peer to it.
   for (const chunk of [0, 2, 3]) reduction.done(chunk, `island-${chunk}`, [1], 10);
   reduction.done(1, 'island-1', [0, 2, 3], 10);
   expect(reduction.unreachable).toEqual(['island-1']);
   expect(reduction.lost).toEqual(['island-1']);
 });
 
-it('a sum may be as long as its parts together, and no longer', () => {
+it('the norm of a chunk sum is bounded by the norms of its parts', () => {
   const { mostLength } = new Reduction(3, ELEMENTS, partsOf(4)).expected(0);
-  // Four parts of length 2, each a quarter.
+  // Four parts of norm 2, each scaled by a quarter.
   expect(mostLength).toBeGreaterThan(2);
   expect(mostLength).toBeLessThan(2.1);
 });

@@ -7,7 +7,7 @@ import type { Peer } from '../../src/coordinator/server/peer.ts';
 import type { Receipts } from '../../src/coordinator/server/receipts.ts';
 import { settingsFor } from './world.ts';
 
-it('two fragments of one version are summed up at the same moment, as at the end of a run', async () => {
+it('two fragments with the same session ID are summed independently', async () => {
   const told: Event[] = [];
   const peer = { name: 'lisbon', channel: { send: () => {} } } as unknown as Peer;
   const aggregation = { contribute: async () => ({ length: 1, kept: true }) };

@@ -5,7 +5,7 @@ const away = async (): Promise<never> => {
   throw new Error('away');
 };
 
-it('a service that is away is waited for only as long as that is worth it', async () => {
+it('retries end as soon as isWorthIt returns false', async () => {
   const said: string[] = [];
   const waits: number[] = [];
   const policy = {

@@ -29,7 +29,7 @@ const progress = (cpuS: number, computeS = cpuS): Progress => ({ ...NO_PROGRESS,
 const worker = (change: Partial<Worker>): Worker => ({ past: null, progress: null, ...change });
 const sum = (parts: Readonly<Record<string, number>>): number => Object.values(parts).reduce((a, b) => a + b, 0);
 
-it('a home counts by its books, a machine without by its CPU seconds, and coordinator and network count too', () => {
+it('counts energy logs, CPU time without a log, the coordinator and the network', () => {
   const used: Used = {
     islands: [
       worker({ progress: progress(7200), energy: books(400, 7200, { embodiedG: 30 }) }),
@@ -48,7 +48,7 @@ it('a home counts by its books, a machine without by its CPU seconds, and coordi
     computeWh: { pv: 200, battery: 0, grid: 200, unallocated: 129 },
     qualityWh: { measured: 400, modelled: 0, assumed: 129 },
     attributionalG: 80 + 5 + 0.5 + 59,
-    // Of the network nobody knows what it causes.
+    // The network has no counterfactual share.
     counterfactualG: 200 + 5 + 0.5,
     embodiedG: 30,
     storedDebtWh: 7,
@@ -58,23 +58,23 @@ it('a home counts by its books, a machine without by its CPU seconds, and coordi
   });
 });
 
-it('work that is not in the books yet, or never was, is estimated: nobody looks green by silence', () => {
+it('estimates work that no energy log covers, so that silence does not look green', () => {
   const home = worker({ progress: progress(3600), energy: books(100, 1800) });
   expect(islandShare(home, FACTORS)).toMatchObject({ totalWh: 105, estimatedWh: 5, qualityWh: { assumed: 5 } });
   const silent = worker({ progress: progress(3600), energy: { accounts: [] } });
   expect(islandShare(silent, FACTORS)).toMatchObject({ totalWh: 10, estimatedWh: 10 });
-  // Books also cover time in which nothing was trained.
+  // A log may also cover idle time.
   const whole = worker({ progress: progress(1800), energy: books(100, 3600) });
   expect(islandShare(whole, FACTORS)).toMatchObject({ totalWh: 100, estimatedWh: 0 });
 });
 
-it('a claim that was refused is told, and what it would have covered is estimated', () => {
+it('shows a rejected report, and estimates the work that it would have covered', () => {
   const refused = { rule: 'power', reason: 'too much' } as const;
   const liar = worker({ progress: progress(3600), energy: { accounts: books(1, 0).accounts.slice(1), refused } });
   expect(islandShare(liar, FACTORS)).toMatchObject({ totalWh: 10, refused: 'too much' });
 });
 
-it('debts of batteries add up over islands, and of the accounts of one island the newest counts', () => {
+it('sums battery debt over islands, using each island’s latest log', () => {
   const [account] = books(100, 3600).accounts;
   const twice = { accounts: [account!, { ...account!, account: 'bbbbbbbb' }] };
   const used = { coordinatorCpuS: 0, networkBytes: 0 };
@@ -86,7 +86,7 @@ it('debts of batteries add up over islands, and of the accounts of one island th
   expect(runEnergy({ islands: two, ...used }, FACTORS).storedDebtWh).toBe(14);
 });
 
-it('whatever the parts are, by source and by method they are the whole', () => {
+it('the breakdowns by source and by quality always add up to the total', () => {
   const amount = fc.double({ min: 0, max: 1e6, noNaN: true });
   const island = fc
     .record({ wh: amount, drawingS: amount, cpuS: amount, computeS: amount, keeps: fc.boolean() })

@@ -20,7 +20,7 @@ const world = (change: Partial<WorldOptions> = {}, seed = 1): World =>
 const ofKind = <K extends RunRecord['kind']>(w: World, kind: K) =>
   w.records.filter((r): r is RunRecord & { kind: K } => r.kind === kind);
 
-describe('a run with everybody (DiLoCo)', () => {
+describe('a synchronous run (DiLoCo)', () => {
   it('goes from gathering to finished, merging every H steps with equal weights', () => {
     const w = world().run();
     expect(ofKind(w, 'phase').map((r) => r.phase)).toEqual(['measuring', 'training', 'concluding', 'finished']);
@@ -29,7 +29,7 @@ describe('a run with everybody (DiLoCo)', () => {
     expect(w.islands.map((i) => i.steps)).toEqual([50, 50, 50]);
   });
 
-  it('names contributions in one order, whatever order they came in', () => {
+  it('merges updates in name order, regardless of arrival order', () => {
     for (const seed of [1, 2, 3]) {
       for (const merge of world({}, seed).run().merges)
         expect(merge.weights.map((x) => x.island)).toEqual(['island-1', 'island-2', 'island-3']);
@@ -57,7 +57,7 @@ describe('a run with everybody (DiLoCo)', () => {
   });
 });
 
-describe('islands one by one (asynchronous)', () => {
+describe('asynchronous islands', () => {
   const one = { pull: 'due', quorum: 1, maxStaleness: 20, innerSteps: 10 } as const;
 
   it('are merged alone as they come, and only they get the result', () => {
@@ -65,7 +65,7 @@ describe('islands one by one (asynchronous)', () => {
     expect(w.end?.status).toBe('finished');
     expect(w.merges.every((m) => m.weights.length === m.receivers.length)).toBe(true);
     expect(w.merges.filter((m) => m.weights.length === 1).length).toBeGreaterThan(10);
-    // Each island moves the run by a third of its round.
+    // Each island advances the run by a third of its round.
     let rounds = 0;
     for (const merge of ofKind(w, 'merge').slice(0, 10)) {
       rounds += merge.contributions.length;
@@ -74,7 +74,7 @@ describe('islands one by one (asynchronous)', () => {
     expect(w.runStep).toBe(50);
   });
 
-  it('take as many steps as their speed allows, so that nobody is behind by more than one another', () => {
+  it('take steps in proportion to their speed', () => {
     const stepMs = (island: string): number => (island === 'island-3' ? 800 : 100);
     const settings = settingsFor({ ...one, stepsBySpeed: true }, { steps: 100 });
     const w = world({ settings, stepMs }).run();
@@ -100,7 +100,7 @@ describe('islands one by one (asynchronous)', () => {
 });
 
 describe('one step of delay (DiLoCoX)', () => {
-  it('merges in every round what was trained from the merge before last, and nobody holds', () => {
+  it('merges work based on the merge before last, and no island blocks', () => {
     const settings = settingsFor({ oneStepDelay: true, maxStaleness: 1, overlapSteps: 8 });
     const w = world({ settings }).run();
     expect(w.end?.status).toBe('finished');
@@ -109,7 +109,7 @@ describe('one step of delay (DiLoCoX)', () => {
     for (const merge of ofKind(w, 'merge')) expect(merge.contributions).toHaveLength(3);
   });
 
-  it('goes on when a fast island is due again before a slow one was merged', () => {
+  it('continues when a fast island is due again before a slow one was merged', () => {
     const settings = settingsFor({ oneStepDelay: true, maxStaleness: 1, overlapSteps: 9, graceS: 5 });
     const stepMs = (island: string): number => (island === 'island-3' ? 700 : 100);
     const w = world({ settings, stepMs }).run();
@@ -149,13 +149,13 @@ describe('a synchronous start', () => {
 describe('islands of different speed', () => {
   const stepMs = (island: string): number => (island === 'island-3' ? 1_500 : 100);
 
-  it('never hold longer than the grace', () => {
+  it('never block for longer than the grace window', () => {
     const w = world({ settings: settingsFor({ graceS: 2 }), stepMs }).run();
     expect(w.end?.status).toBe('finished');
     for (const island of w.islands) expect(island.longestHoldMs).toBeLessThanOrEqual(2_000 + 1_500 + 100);
   });
 
-  it('are merged with what they have when a quorum of one opens the window', () => {
+  it('are merged with their partial work when a quorum of one opens the window', () => {
     const w = world({ settings: settingsFor({ quorum: 1, graceS: 2 }), stepMs }).run();
     const first = ofKind(w, 'merge')[0]!;
     const steps = Object.fromEntries(first.contributions.map((c) => [c.island, c.steps]));
@@ -164,7 +164,7 @@ describe('islands of different speed', () => {
     expect(steps['island-3']).toBeGreaterThan(0);
   });
 
-  it('do not hold at all when they may overlap merges with training', () => {
+  it('never block when merges overlap with training', () => {
     const settings = settingsFor({ quorum: 1, graceS: 0.2, fragments: 2, overlapSteps: 9 });
     const w = world({ settings, stepMs: () => 150 }).run();
     expect(w.end?.status).toBe('finished');
@@ -174,7 +174,7 @@ describe('islands of different speed', () => {
 });
 
 describe('islands that come and go', () => {
-  it('do not hold up the others, and rejoin at the next merge', () => {
+  it('do not delay the others, and rejoin at the next merge', () => {
     const w = world({ settings: settingsFor({}, { steps: 200 }) });
     let killed = false;
     const dispatch = w.dispatch.bind(w);
@@ -235,7 +235,7 @@ describe('stop rules', () => {
 });
 
 describe('stopping', () => {
-  it('makes a checkpoint first, from which the state goes on with nobody there', () => {
+  it('writes a checkpoint first, from which the run can resume', () => {
     const w = world();
     const dispatch = w.dispatch.bind(w);
     let asked = false;
@@ -254,7 +254,7 @@ describe('stopping', () => {
     expect(allIslands(resumed.islands).every((i) => i.status === 'gone')).toBe(true);
   });
 
-  it('leaves islands that have finished, with nothing that anybody should do', () => {
+  it('shows all islands as finished, with no suggested command', () => {
     const { state } = world().run();
     for (const { name } of allIslands(state.islands))
       expect(standingOf(settingsFor(), state, islandOf(state.islands, name)!)).toMatchObject({
@@ -262,7 +262,7 @@ describe('stopping', () => {
       });
   });
 
-  it('names the command that brings an island back only where it is one', () => {
+  it('suggests a rejoin command only for islands that run the CLI', () => {
     const w = world();
     w.run(2_000);
     const event = { kind: 'left', island: 'island-1', reason: 'r', because: 'left' } as const;
@@ -286,7 +286,7 @@ describe('stopping', () => {
 
 describe('hostile or late events', () => {
   const settings = settingsFor();
-  it('of an island that is banned while it validates do not stop the run: others take its part', () => {
+  it('of an island that is banned during validation do not stop the run', () => {
     const w = world();
     const dispatch = w.dispatch.bind(w);
     let liar = '';
@@ -294,21 +294,21 @@ describe('hostile or late events', () => {
       if (event.kind === 'evaluated' && event.island === liar) return;
       dispatch(event);
       if (liar !== '' || w.state.evaluation === null) return;
-      // It has a part to validate, and never answers.
+      // The island has a part to validate, and never answers.
       liar = w.state.evaluation.parts[0]!.asked[0]!.island;
       for (let i = 0; i < 3; i++) dispatch({ kind: 'offended', island: liar, reason: 'test' });
     };
     w.run(120_000);
     expect(entriesOf(w.state.banned)).toEqual([[liar, 'test']]);
     expect(w.end?.status).toBe('finished');
-    // Whoever asks after a restart hears the same reason.
+    // The reason survives a restart.
     const told = ({ state }: Pick<World, 'state'>) => standingOf(settings, state, islandOf(state.islands, liar)!);
     const { state } = react(settings, w.state, { kind: 'recovered', trainedMs: 1_000 }, 0);
     expect(told(w)).toMatchObject({ state: 'banned', reason: 'offences' });
     expect(told({ state })).toEqual(told(w));
   });
 
-  it('that hand in a second time for one pull are not kept', () => {
+  it('that repeat an update for one pull are dropped', () => {
     const w = world();
     const dispatch = w.dispatch.bind(w);
     const again: boolean[] = [];

@@ -147,7 +147,7 @@ describe('S3 credentials', () => {
     expect(signed).toHaveLength(2);
   });
 
-  it('are waited for when their service fails in the middle of a run', async () => {
+  it('are retried when their service fails during a run', async () => {
     vi.useFakeTimers({ toFake: ['Date'] });
     const bucket = client(webIdentity(), 60_000);
     await get(bucket);

@@ -42,7 +42,7 @@ const timesOf = (world: World): ReadonlyMap<string, number> => {
 };
 
 describe('client sampling', () => {
-  it('lets so many islands train a round, each as often as the others, and no other takes a step', () => {
+  it('trains the requested number of islands per round, selected uniformly, while the others idle', () => {
     const world = worldWith({ sites: 4 }).run();
     expect(world.end?.status).toBe('finished');
     expect(merged(world).map(({ length }) => length)).toEqual(Array(ROUNDS).fill(4));
@@ -52,7 +52,7 @@ describe('client sampling', () => {
     expect(steps - world.mergedSteps).toBeLessThanOrEqual(0.02 * steps);
   });
 
-  it('picks each island by its own chance: a round has more or fewer of them', () => {
+  it('selects islands independently with a share, so that round sizes vary', () => {
     const world = worldWith({ share: 0.25 }).run();
     const sizes = merged(world).map(({ length }) => length);
     expect(new Set(sizes).size).toBeGreaterThan(3);
@@ -61,14 +61,14 @@ describe('client sampling', () => {
     expect(mean).toBeLessThan(4);
   });
 
-  it('picks by weight, and then all count alike', () => {
+  it('selects by weight, and then weights updates equally', () => {
     const world = worldWith({ sites: 2, by: 'weight' }, { outer: { siteWeights: { 'island-3': 20 } } }).run();
     const times = timesOf(world);
     expect(times.get('island-3')).toBeGreaterThan(45);
     expect(new Set(world.merges.flatMap(({ weights }) => weights.map(({ weight }) => weight)))).toEqual(new Set([1]));
   });
 
-  it('ends a round when as many have finished as were wanted, and not when the slowest has', () => {
+  it('ends a round once enough islands have finished, without waiting for stragglers', () => {
     const stepMs = (name: string): number => (name === 'island-1' || name === 'island-2' ? 2_000 : 100);
     const patient = worldWith({ sites: 4 }, { stepMs }).run();
     const brisk = worldWith({ sites: 4, spare: 0.5 }, { stepMs }).run();
@@ -76,7 +76,7 @@ describe('client sampling', () => {
     expect(brisk.nowMs).toBeLessThan(patient.nowMs / 2);
   });
 
-  it('takes what the slow have when the time of a round is over', () => {
+  it('merges partial work at the round’s deadline', () => {
     const stepMs = (name: string): number => (Number(name.split('-')[1]) > 3 ? 1_000 : 100);
     const world = worldWith({ sites: 6, deadlineS: 2 }, { stepMs }).run();
     const partial = world.merges.flatMap(({ contributions }) =>
@@ -86,25 +86,25 @@ describe('client sampling', () => {
     expect(world.end?.status).toBe('finished');
   });
 
-  it('picks the same islands again in the same run, and others with another seed', () => {
+  it('is reproducible for a seed, and differs between seeds', () => {
     const [first, again, other] = [1, 1, 2].map((seed) => merged(worldWith({ sites: 3 }, { seed }).run()));
     expect(again).toEqual(first);
     expect(other).not.toEqual(first);
   });
 
-  it('picks others where those that were picked have left', () => {
+  it('replaces selected islands that leave', () => {
     const world = worldWith({ sites: 1 }, { chances: { crash: 0.01 } }).run();
     expect(world.end?.status).toBe('finished');
   });
 
-  it.each([...Array(8).keys()])('comes to its end whatever happens, seed %i', (seed) => {
+  it.each([...Array(8).keys()])('finishes under all faults, seed %i', (seed) => {
     const chances = { crash: 0.004, kill: 0.001, cut: 0.004, stall: 0.002, rest: 0.002, duplicate: 0.01 };
     const sampling = [{ sites: 3 }, { sites: 4, spare: 0.5 }, { share: 0.3 }, { sites: 5, deadlineS: 1 }][seed % 4]!;
     const world = worldWith(sampling, { seed, chances }).run();
     expect(world.end?.status).toBe('finished');
   });
 
-  it('lets an island that is back by its own rules wait for its turn, as the others do', () => {
+  it('makes a returning island wait to be selected', () => {
     const settings = settingsFor(
       { sampling: { by: 'chance', spare: 0, sites: 1 } },
       { expectedIslands: 2, evaluation: { everyMerges: 10, parts: 0 } },

@@ -1,6 +1,6 @@
 import type { Database, Transaction } from '../../src/coordinator/store/database.ts';
 
-/** A store as Heliotrope before schema 4 made it, with its own statements and a run of its time: what a later version must still read. */
+/** A store as schema 3 wrote it, with that version's SQL and state format, which later versions must still read. */
 
 const TABLES = [
   'CREATE TABLE IF NOT EXISTS helio_meta (name TEXT PRIMARY KEY, value TEXT NOT NULL)',
@@ -68,7 +68,7 @@ const STATE = {
   stopRequested: false,
   restore: null,
 };
-/** Who hands in the second round; a merge then, of which nothing was kept but the version. */
+/** The events of the second round. Its merge row stores only the version. */
 const EVENTS = [
   { kind: 'due', island: 'island-1', fragment: 0, version: 1, slackMs: 0 },
   { kind: 'contributed', island: 'island-1', fragment: 0, version: 1, round: 2, steps: 10, tokens: 1000 },
@@ -100,7 +100,7 @@ export async function writeSchema3(database: Database, run: string, settings: ob
   });
 }
 
-/** FNV-1a, as the roster of that time. */
+/** FNV-1a, as the old roster used it. */
 function bucketOf(name: string): number {
   let hash = 0x811c9dc5;
   for (let i = 0; i < name.length; i++) hash = Math.imul(hash ^ name.charCodeAt(i), 0x01000193);

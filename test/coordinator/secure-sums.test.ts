@@ -15,7 +15,7 @@ import type { CoordinatorMessage } from '../../src/protocol/messages.ts';
 import { fakeHost, fakeTrainer, realExchange } from '../island/fakes.ts';
 import { type Hosted, hosted, Puppet, RUN } from './hosted.ts';
 
-/** A real coordinator and islands that hand in under masks, over real sockets; some vanish or lie. */
+/** A real coordinator, and islands that upload masked updates over real sockets. Some drop out or are malicious. */
 
 const SECURE = { secureAggregation: { minSites: 3, range: 8 }, graceS: 0.1, innerSteps: 5 };
 const NAMES = ['north', 'east', 'south', 'west'];
@@ -56,7 +56,7 @@ class Ward extends Puppet {
     return this.hears('pull');
   }
 
-  /** @param value of each of its numbers, by how much it moved */
+  /** @param value the change in every parameter */
   async handsIn(value: number): Promise<void> {
     const { version, sum } = await this.hears('pull');
     const outer = run!.server.settings.outer;
@@ -67,7 +67,7 @@ class Ward extends Puppet {
     await this.contributeMasked(payload, { ...shares, commitments: commitments(shares.commitments) });
   }
 
-  /** As a real island has it: of the run file, the preparation, no frozen weights, and the model, which is all zeros. */
+  /** The mask context as a real island computes it, for an all-zero model without frozen weights. */
   async #model(): Promise<string> {
     const { job } = await this.hears('welcome');
     const preparation = await contentHash(new TextEncoder().encode('{}'));
@@ -92,7 +92,7 @@ class Ward extends Puppet {
 
 const another = (base64: string): string => (base64.startsWith('A') ? 'B' : 'A') + base64.slice(1);
 
-/** All have joined, and are asked for their updates. */
+/** Joins all islands, and waits until they are pulled. */
 async function pulled(
   leaseMs = 5_000,
   names = NAMES,
@@ -109,13 +109,13 @@ async function pulled(
 
 const merged = async (ward: Puppet): Promise<number> => {
   await ward.until(() => run!.server.state.merges > 0 && ward.frames.length > 2);
-  // The model began at zero, and takes the whole mean as its step.
+  // The model starts at zero, and its step is the full mean.
   const frame = ward.frames.at(-1)!;
   return frame.readFloatLE(frame.length - 4);
 };
 
 describe('a secure sum over real connections', { timeout: 30_000 }, () => {
-  it('is opened though one of four vanishes right after handing in', async () => {
+  it('is unmasked although one of four islands drops out after uploading', async () => {
     const [north, east, south, west] = await pulled();
     await Promise.all([north!.handsIn(1), east!.handsIn(2), south!.handsIn(3), west!.handsIn(6)]);
     await north!.hears('unmask');
@@ -124,7 +124,7 @@ describe('a secure sum over real connections', { timeout: 30_000 }, () => {
     expect(await merged(north!)).toBeCloseTo(-3, 6);
   });
 
-  it('is followed by what is due after a merge: the model is measured, and saved', async () => {
+  it('is followed by the scheduled validation and checkpoint', async () => {
     const wards = await pulled(
       5_000,
       NAMES,
@@ -140,7 +140,7 @@ describe('a secure sum over real connections', { timeout: 30_000 }, () => {
     );
   });
 
-  it('leaves out who vanishes before, and takes the masks off that were shared with it', async () => {
+  it('excludes an island that drops out before uploading, and removes its pairwise masks', async () => {
     const [north, east, south, west] = await pulled();
     await Promise.all([north!.handsIn(1), east!.handsIn(2), south!.handsIn(3)]);
     west!.close();
@@ -148,11 +148,11 @@ describe('a secure sum over real connections', { timeout: 30_000 }, () => {
     expect(await merged(north!)).toBeCloseTo(-2, 6);
   });
 
-  it('is opened by ten of eleven once most of all know what is in it', async () => {
+  it('is unmasked by a committee of ten once most sites have signed the contributor list', async () => {
     const names = Array.from({ length: 11 }, (_, i) => `ward-${i}`);
     const all = await pulled(10_000, names);
     await Promise.all(all.map((ward, i) => ward.handsIn(i / 2)));
-    // Of the committee three may be silent, and of all sites four.
+    // Three committee members, and four sites in all, may be silent.
     await all[0]!.hears('witness');
     all[10]!.close();
     await Promise.all(all.slice(0, 10).map((ward) => ward.isWitness()));
@@ -163,7 +163,7 @@ describe('a secure sum over real connections', { timeout: 30_000 }, () => {
     expect(await merged(all[0]!)).toBeCloseTo(-2.5, 5);
   });
 
-  it('is not opened for fewer sites than the run says', async () => {
+  it('is not unmasked with fewer than minSites', async () => {
     const [north, east, south, west] = await pulled(1_500);
     await Promise.all([north!.handsIn(1), east!.handsIn(2)]);
     south!.close();
@@ -173,7 +173,7 @@ describe('a secure sum over real connections', { timeout: 30_000 }, () => {
     expect(run!.server.state.merges).toBe(0);
   });
 
-  it('begins the round anew where too few of the committee answer', async () => {
+  it('restarts the round if too few committee members answer', async () => {
     const [north, east, south, west] = await pulled(1_500);
     await Promise.all([north, east, south, west].map((ward) => ward!.handsIn(1)));
     const alive = setInterval(() => north!.say({ kind: 'alive' }), 200);
@@ -185,7 +185,7 @@ describe('a secure sum over real connections', { timeout: 30_000 }, () => {
     expect([island.merged, island.offences, run!.server.state.merges]).toEqual([[1], 0, 0]);
   });
 
-  it('islands go on after a sum whose committee has vanished', async () => {
+  it('does not stop islands when its committee drops out', async () => {
     const file = `data: a\nouter: { strategy: fedavg, innerSteps: 5, secureAggregation: {} }\nislands: 5\nstop: { steps: 50 }`;
     const job = resolveJob(parseRunFile(file, 'hosted.yaml'), 'hosted');
     run = await hosted({ job }, { islands: 5, outer: { ...SECURE, quorum: 1 }, leaseMs: 1_500 });
@@ -210,7 +210,7 @@ describe('a secure sum over real connections', { timeout: 30_000 }, () => {
     await Promise.all(wards.map((ward) => ward.joins(Promise.resolve(invitation), { evaluates: false })));
     const alive = setInterval(() => wards.map((ward) => ward.say({ kind: 'alive' })), 200);
     await Promise.all(wards.map((ward) => ward.trains()));
-    // Of five, four have to answer: these two hand in, and are silent from then on.
+    // Four of five must answer, but these two upload and then go silent.
     await Promise.all(wards.map((ward) => ward.handsIn(1)));
     await wards[0]!.hears('unmask');
     clearInterval(alive);
@@ -223,7 +223,7 @@ describe('a secure sum over real connections', { timeout: 30_000 }, () => {
     for (const { connection } of islands) connection.close();
   });
 
-  it('is right though a member of the committee lies about its shares', async () => {
+  it('is correct although a committee member sends false shares', async () => {
     const [north, east, south, west] = await pulled();
     west!.lie = { shares: another };
     await Promise.all([north!.handsIn(1), east!.handsIn(2), south!.handsIn(3), west!.handsIn(6)]);
@@ -232,9 +232,9 @@ describe('a secure sum over real connections', { timeout: 30_000 }, () => {
     expect(await merged(north!)).toBeCloseTo(-3, 6);
   });
 
-  it('is dropped where a site lies about its own masks, which is an offence', async () => {
+  it('is dropped, with a violation, if a site commits to false masks', async () => {
     const [north, east, south, west] = await pulled();
-    // The first hash is that of the first site: its own, or the one that it has with it.
+    // The first commitment involves the first site.
     const first = (await north!.hears('pull')).sum!.sites[0]!.island;
     const liar = wards.find(({ name }) => name === first)!;
     liar.lie = { commitments: another };
@@ -246,7 +246,7 @@ describe('a secure sum over real connections', { timeout: 30_000 }, () => {
     expect(run!.server.state.merges).toBe(0);
   });
 
-  it('takes no update in the clear, and no island without a masking key', async () => {
+  it('refuses unmasked updates, and islands without a masking key', async () => {
     const [north] = await pulled();
     await north!.contribute([1, 1, 1, 1, 1, 1]);
     expect((await north!.hears('refused')).what).toMatch(/arrived unmasked/);

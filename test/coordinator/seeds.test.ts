@@ -5,9 +5,9 @@ import { cases, IS_SOAK, ONE_SEED, seeds } from '../soak.ts';
 import { type Chances, settingsFor, World } from './world.ts';
 
 /**
- * Thousands of runs through everything that can go wrong, each from one seed. A seed that fails is printed; to see it again alone:
- * `HELIOTROPE_SEED=123 npx vitest run test/coordinator/seeds.test.ts`. While a world goes on it asserts that no step of an island is
- * merged twice, and that a coordinator that was killed comes back with every merge that it has committed (`world.ts`).
+ * Thousands of seeded runs under injected faults. A failing seed is printed; `HELIOTROPE_SEED=123` runs it alone. The
+ * world asserts that no step is merged twice, and that a killed coordinator recovers every committed merge
+ * (`world.ts`).
  */
 
 const TROUBLE: Readonly<Record<string, Partial<Chances>>> = {
@@ -35,7 +35,7 @@ const SETTINGS = {
 } as const;
 
 describe.each(Object.entries(TROUBLE))('when %s', (_, chances) => {
-  it.each(Object.entries(SETTINGS))('a run of %s ends, and its books are right', (_, settings) => {
+  it.each(Object.entries(SETTINGS))('a run of %s finishes with consistent counts', (_, settings) => {
     let kills = 0;
     for (const seed of seeds(200)) {
       const random = seededRandom(seed);
@@ -67,7 +67,7 @@ describe.each(Object.entries(TROUBLE))('when %s', (_, chances) => {
 });
 
 it.each(Object.entries(SETTINGS))(
-  'with two of three islands behind a relay, a run of %s ends, and its books are right',
+  'with two of three islands behind a relay, a run of %s finishes with consistent counts',
   (_, settings) => {
     const [ways, lost] = [new Set<string>(), new Set<string>()];
     for (const seed of seeds(40)) {
@@ -86,7 +86,7 @@ it.each(Object.entries(SETTINGS))(
   },
 );
 
-it('a run whose islands exchange directly ends, and its books are right, also where they could not add up', () => {
+it('a butterfly run finishes with consistent counts, also when reductions fail', () => {
   const settings = settingsFor({ topology: 'butterfly', graceS: 3 });
   let [failed, partly] = [0, 0];
   for (const seed of seeds(100)) {
@@ -103,8 +103,8 @@ it('a run whose islands exchange directly ends, and its books are right, also wh
   if (IS_SOAK && ONE_SEED === undefined) expect([failed > 50, partly > 20]).toEqual([true, true]);
 });
 
-/** `constructor` is a legal name, and every object has something under it; the others are as near to such as names can be. */
-it.each(Object.entries(SETTINGS))('islands may be called what objects have anyway, in a run of %s', (_, settings) => {
+/** `constructor` is a legal island name, and a property of every object. */
+it.each(Object.entries(SETTINGS))('island names may match object properties, in a run of %s', (_, settings) => {
   const names = ['constructor', 'valueof', 'hasownproperty', '0'];
   const merged = new Set<string>();
   for (const seed of seeds(20)) {

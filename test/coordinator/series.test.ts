@@ -25,7 +25,7 @@ const evaluation = (runStep: number, loss: number): RunRecord => ({
   tokens: 100,
 });
 
-describe('values that are gathered into buckets of time', () => {
+describe('downsampled values', () => {
   const values = fc.array(
     fc.record({ gapS: fc.double({ min: 0, max: 400, noNaN: true }), value: fc.integer({ min: -9, max: 9 }) }),
     {
@@ -34,7 +34,7 @@ describe('values that are gathered into buckets of time', () => {
     },
   );
 
-  it('are as many, as small, as large and as much at each resolution, also where a coordinator is killed in between', () => {
+  it('keep their count, minimum, maximum and sum at every resolution, also across a crash', () => {
     fc.assert(
       fc.property(values, fc.nat(59), (all, killedAfter) => {
         const stored = new Map<string, Bucket>();
@@ -51,7 +51,7 @@ describe('values that are gathered into buckets of time', () => {
           kept.push({ atS, value });
           store(downsampler);
           if (i !== killedAfter) continue;
-          // All that was stored is there; the ten seconds that were open are lost.
+          // Only the open ten-second bucket is lost.
           const openS = bucketOf(atS, 10);
           while (kept.length > 0 && kept.at(-1)!.atS >= openS) kept.pop();
           atS = openS + 10;
@@ -75,14 +75,14 @@ describe('values that are gathered into buckets of time', () => {
     );
   });
 
-  it('are bounded while nobody takes them: the newest are kept, and the loss is counted', () => {
+  it('use bounded memory: the newest are kept, and the loss is counted', () => {
     const downsampler = new Downsampler();
     for (let i = 0; i < 12; i++) {
       for (let island = 0; island < 10_000; island++) downsampler.add(`island-${island}`, { loss: i }, T + 10 * i);
       downsampler.tick(T + 10 * i + 10);
     }
     expect(downsampler.waiting).toBeLessThanOrEqual(100_000);
-    // Ten seconds of each island twelve times, and a minute twice.
+    // Per island: twelve ten-second buckets and two one-minute buckets.
     expect(downsampler.waiting + downsampler.takeLost()).toBe(10_000 * (12 + 2));
     expect(downsampler.takeLost()).toBe(0);
     expect(downsampler.take(100_000).at(-1)).toMatchObject({ bucketS: expect.toSatisfy((s: number) => s >= T + 60) });
@@ -98,7 +98,7 @@ describe.each(here)('series and records in %s', (_, newPlace) => {
   };
   const all = { fromS: 0, toS: T + 1e9 };
 
-  it('are asked for by name, island, time and resolution; of a bucket that is not over the finer ones are put together', async () => {
+  it('are queried by name, island, time and resolution, including unfinished buckets', async () => {
     const { store } = await opened();
     let nowS = T;
     const telemetry = await Telemetry.begin(
@@ -151,7 +151,7 @@ describe.each(here)('series and records in %s', (_, newPlace) => {
     await store.close();
   });
 
-  it('go on after a restart: coarse buckets miss nothing of before', async () => {
+  it('have complete coarse buckets after a restart', async () => {
     const { place, store } = await opened();
     let nowS = T;
     const session = async (into: RunStore, untilS: number): Promise<void> => {
@@ -177,7 +177,7 @@ describe.each(here)('series and records in %s', (_, newPlace) => {
     await again.close();
   });
 
-  it('are bounded and go on when the clock was years ahead and is set back', async () => {
+  it('stay bounded when a clock that was years ahead is set back', async () => {
     const { place, store, database } = await opened();
     let nowS = T;
     const counted = async (): Promise<number> => {
@@ -186,7 +186,7 @@ describe.each(here)('series and records in %s', (_, newPlace) => {
       );
       return Number(row!.rows);
     };
-    // The databases' own timers are left alone, and each writing is waited for, however long it takes.
+    // Fakes only intervals, so that the databases' timers work, and awaits every write.
     vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
     onTestFinished(() => void vi.useRealTimers());
     let kept = Promise.resolve();
@@ -221,13 +221,13 @@ describe.each(here)('series and records in %s', (_, newPlace) => {
     expect(await counted()).toBeLessThan(370 + 130 + 15);
     const coarse = await store.series({ names: ['loss'], islands: ['a'], fromS: T, toS: T + 1e7, resolutionS: 600 });
     expect(coarse.slice(1, -1).every(({ count }) => count === 60)).toBe(true);
-    // And after a restart what was written ahead of time is not what is gone on from.
+    // After a restart, buckets from the future are ignored.
     expect((await store.unfinishedSeries(nowS)).every(({ bucketS }) => bucketS <= nowS)).toBe(true);
     expect(await store.unfinishedSeries(nowS)).not.toEqual([]);
     await store.close();
   }, 60_000);
 
-  it('are kept as long as is said: ten seconds for an hour, minutes for a day, ten minutes for good', async () => {
+  it('are retained at 10 s for an hour, at 1 min for a day, and at 10 min indefinitely', async () => {
     const { store } = await opened();
     const points = { loss: [1, 1, 1, 1, 1] as const };
     const buckets = RESOLUTIONS.flatMap(({ resolutionS }) =>
@@ -242,7 +242,7 @@ describe.each(here)('series and records in %s', (_, newPlace) => {
     await store.close();
   });
 
-  it('of too many islands lose the oldest buckets, the run itself none', async () => {
+  it('drop the oldest island buckets at the row limit, but no run-level ones', async () => {
     const { place, store, database } = await opened();
     const points = { loss: [1, 1, 1, 1, 1] as const };
     const buckets = ['', 'a', 'b', 'c'].flatMap((island) =>
@@ -256,7 +256,7 @@ describe.each(here)('series and records in %s', (_, newPlace) => {
     await store.close();
   });
 
-  it('keep the newest records of each kind, each bounded, and give them in their order', async () => {
+  it('keep the latest records of each kind, truncated and in order', async () => {
     const { place, store, database } = await opened();
     const records = Array.from({ length: 30 }, (_, i) => ({ atS: T + i, record: evaluation(i, i) }));
     const phase = { atS: T + 50, record: { kind: 'phase', phase: 'training', reason: 'x'.repeat(20_000) } as const };
@@ -281,7 +281,7 @@ describe.each(here)('series and records in %s', (_, newPlace) => {
     await store.close();
   });
 
-  it('of 10,000 islands are one row for each and ten seconds, whatever they say', async () => {
+  it('take one row per island and ten seconds with 10,000 islands', async () => {
     const { place, store, database } = await opened();
     let nowS = T;
     const telemetry = await Telemetry.begin(
@@ -299,7 +299,7 @@ describe.each(here)('series and records in %s', (_, newPlace) => {
     await store.close();
   }, 60_000);
 
-  it('wait in bounded memory while the store is away; the newest are kept, and the loss is said', async () => {
+  it('are buffered within limits during a store outage, and the loss is reported', async () => {
     const { store } = await opened();
     const away = Promise.withResolvers<void>();
     const slow: Pick<RunStore, 'keep' | 'unfinishedSeries'> = {

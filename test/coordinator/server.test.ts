@@ -28,8 +28,8 @@ afterEach(async () => {
 });
 const six = (value: number): number[] => Array<number>(6).fill(value);
 
-describe('who comes in', () => {
-  it('is who has an invitation, and comes back without one', async () => {
+describe('admission', () => {
+  it('needs an invitation for the first join only', async () => {
     const attic = puppet('attic');
     await attic.hello(run.invite({ uses: 1 }));
     expect(await attic.hears('welcome')).toMatchObject({ run: RUN, fragments: [0] });
@@ -77,7 +77,7 @@ describe('who comes in', () => {
       /first message was a binary frame/,
       'HELIO-4004',
     ],
-  ])('is not who brings %s', async (_, come, what, code) => {
+  ])('refuses %s', async (_, come, what, code) => {
     const stranger = puppet('stranger');
     await come(stranger);
     expect(await stranger.hears('refused')).toMatchObject({ code, what: expect.stringMatching(what) });
@@ -85,7 +85,7 @@ describe('who comes in', () => {
     expect(run.server.state.islands.all.size).toBe(0);
   });
 
-  it('are as many as an invitation is for', async () => {
+  it('stops at an invitation’s use limit', async () => {
     const invitation = run.invite({ uses: 2 });
     for (const name of ['a', 'b']) {
       const island = puppet(name);
@@ -97,7 +97,7 @@ describe('who comes in', () => {
     expect((await third.hears('refused')).what).toContain('is used up: its limit was 2');
   });
 
-  it("is not who takes another's name", async () => {
+  it('refuses another island’s name', async () => {
     const attic = puppet('attic');
     await attic.hello(run.invite());
     await attic.hears('welcome');
@@ -107,7 +107,7 @@ describe('who comes in', () => {
     expect(attic.closed).toBe(false);
   });
 
-  it('is one without an invitation, if the host lets it in, and waits meanwhile', async () => {
+  it('without an invitation waits for the host’s approval', async () => {
     const [yes, no] = [puppet('yes'), puppet('no')];
     for (const each of [yes, no]) {
       await each.hello(null);
@@ -122,7 +122,7 @@ describe('who comes in', () => {
   });
 });
 
-describe('an invitation that was taken back', () => {
+describe('a revoked invitation', () => {
   const revoke = (id: string, islands: boolean) =>
     fetch(`http://127.0.0.1:${run.server.port}/v1/invitations/${id}/revoke`, {
       method: 'POST',
@@ -136,7 +136,7 @@ describe('an invitation that was taken back', () => {
     return island;
   };
 
-  it('lets nobody in any more, and leaves those who came with it', async () => {
+  it('admits no new island, and keeps those that used it', async () => {
     const invitation = await run.invite({ id: 'constructor' });
     const attic = await come('attic', invitation);
     expect(await (await revoke('constructor', false)).json()).toMatchObject({ islands: 1, revoked: true });
@@ -147,7 +147,7 @@ describe('an invitation that was taken back', () => {
     expect(run.server.state.islands.all.size).toBe(2);
   });
 
-  it('or sends them away for good, and nobody else of the same machine', async () => {
+  it('can also remove those islands, but no others with the same key', async () => {
     const attic = await come('attic', await run.invite({ id: 'a' }));
     // With the same key, and another invitation.
     const cellar = puppet('cellar', attic.identity);
@@ -166,20 +166,20 @@ describe('an invitation that was taken back', () => {
   });
 });
 
-describe('an island that comes back', () => {
+describe('a reconnecting island', () => {
   const held = async (parameters: readonly number[]) => {
     const hash = await contentHash(new Uint8Array(Float32Array.from(parameters).buffer));
     return { resume: { run: RUN, holds: [{ version: 0, newest: 0, round: 1, hash }] } };
   };
 
-  it('goes on from where it is if it has the coordinator’s model', async () => {
+  it('keeps its state if its model matches the coordinator’s', async () => {
     const attic = puppet('attic');
     await attic.hello(run.invite(), await held(six(0)));
     expect((await attic.hears('welcome')).fragments).toEqual([]);
     expect(attic.told.some(({ kind }) => kind === 'standing')).toBe(false);
   });
 
-  it('gets the model again, and is told so, if it has another under the same version', async () => {
+  it('is sent the model again, with a notice, if its hash differs at the same version', async () => {
     const attic = puppet('attic');
     await attic.hello(run.invite(), await held(six(1)));
     expect((await attic.hears('standing')).next?.what).toMatch(
@@ -206,8 +206,8 @@ describe('an island that asks to join', () => {
   });
 });
 
-describe('a contribution', () => {
-  it.each(['attic', 'constructor'])('of an honest island is merged: of %s', async (name) => {
+describe('an update', () => {
+  it.each(['attic', 'constructor'])('of an honest island is merged: %s', async (name) => {
     const attic = puppet(name);
     await attic.untilPulled(run.invite());
     await attic.contribute(six(2));
@@ -217,7 +217,7 @@ describe('a contribution', () => {
     expect(islandOf(run.server.state.islands, name)!.merged).toEqual([1]);
   });
 
-  it('that is announced again and again, with a standing as often, leaves one word of each in the log', async () => {
+  it('that is announced repeatedly, with as many status reports, is logged once', async () => {
     const chatty = puppet('chatty');
     await chatty.untilPulled(run.invite());
     const before = (await run.store.history()).events.length;
@@ -232,7 +232,7 @@ describe('a contribution', () => {
     expect((await run.store.history()).events.length - before).toBeLessThan(5);
   });
 
-  it('that was merged is signed for by the host, and kept', async () => {
+  it('that was merged gets a signed, stored receipt', async () => {
     const attic = puppet('attic');
     await attic.untilPulled(run.invite());
     await attic.contribute(six(2));
@@ -250,7 +250,7 @@ describe('a contribution', () => {
     expect(await run.store.receipts('nobody')).toEqual([]);
   });
 
-  it('is signed for as far as it is believed, and not as it is claimed', async () => {
+  it('gets a receipt for its bounded counts, not its claims', async () => {
     const boaster = puppet('boaster');
     await boaster.untilPulled(run.invite());
     await boaster.contribute(six(2), { steps: 2 ** 40, tokens: 2 ** 41 }, true);
@@ -260,7 +260,7 @@ describe('a contribution', () => {
     expect(receipt.steps).toBeLessThan(1_000);
     expect(receipt.claimed).toMatchObject({ steps: 2 ** 40, tokens: 2 ** 41 });
     expect(await isGenuine(receipt, signature, run.host.publicKey)).toBe(true);
-    // Whoever changes what the island claimed needs the host's key and the island's.
+    // Changing the claim would take both the host's key and the island's.
     const other = { ...receipt, claimed: { ...receipt.claimed!, steps: 7 } };
     const resigned = await run.host.sign(receiptText(other));
     expect(await isGenuine(other, resigned, run.host.publicKey)).toBe(false);
@@ -277,7 +277,7 @@ describe('a contribution', () => {
       (p) => p.contribute(six(1), { kind: 'preparation' }),
       /sent a transfer of kind preparation/,
     ],
-  ])('%s is refused, counted, and put down to its island', async (_, contribute, what) => {
+  ])('%s is refused, and counted as a violation', async (_, contribute, what) => {
     const liar = puppet('liar');
     await liar.untilPulled(run.invite());
     await contribute(liar);
@@ -298,7 +298,7 @@ describe('a contribution', () => {
     expect(run.server.state).toMatchObject({ merges, mergedTokens });
   });
 
-  it('leads to a ban the third time, which holds under every name', async () => {
+  it('leads to a ban at the third violation, under any name', async () => {
     const identity = await newIdentity();
     for (let i = 0; i < 3; i++) {
       const liar = puppet('liar', identity);
@@ -318,7 +318,7 @@ describe('a contribution', () => {
 });
 
 describe('a payload', () => {
-  it('is sent again to whoever asks for it by its hash; what is not here is said to be missing', async () => {
+  it('is resent on request by hash, and an unknown hash is reported as missing', async () => {
     const attic = puppet('attic');
     await attic.hello(run.invite());
     await attic.hears('welcome');
@@ -337,7 +337,7 @@ describe('a payload', () => {
   });
 });
 
-describe('many who join and do not read', () => {
+describe('many joining islands that do not read', () => {
   it('share one copy of the model', async () => {
     const elements = 10_000_000;
     const large = await hosted({}, { elements });
@@ -353,13 +353,13 @@ describe('many who join and do not read', () => {
     const models = (process.memoryUsage().arrayBuffers - before) / (4 * elements);
     for (const each of idle) each.close();
     await large.close();
-    // The copy, and what is under way to each: at most four pieces, and what the sockets hold.
+    // One copy, plus at most four frames and the socket buffers per island.
     expect(models).toBeLessThan(5);
   });
 });
 
-describe('whatever comes over the network', () => {
-  it('never ends the coordinator: foreign and mutated frames and messages', async () => {
+describe('network input', () => {
+  it('never crashes the coordinator: foreign and mutated frames and messages', async () => {
     const payload = new Uint8Array(24);
     const update = {
       fragment: 0,
@@ -408,7 +408,7 @@ describe('whatever comes over the network', () => {
     expect(run.server.state.merges).toBe(1);
   });
 
-  it('is limited: an island that floods is cut off', async () => {
+  it('is rate-limited: a flooding island is disconnected', async () => {
     const flood = puppet('flood');
     await flood.hello(run.invite());
     await flood.hears('welcome');
@@ -417,11 +417,11 @@ describe('whatever comes over the network', () => {
   });
 });
 
-describe('the HTTP side', () => {
+describe('the HTTP API', () => {
   const at = (path: string, init: RequestInit = {}) => fetch(`http://127.0.0.1:${run.server.port}${path}`, init);
   const asHost = { authorization: `Bearer ${ADMIN}` };
 
-  it('says to anyone whether it lives and may be joined, and no more', async () => {
+  it('serves only liveness and readiness without a token', async () => {
     expect(await (await at('/healthz')).text()).toBe('ok\n');
     expect(await (await at('/readyz')).text()).toBe('ready\n');
     for (const path of ['/metrics', '/v1/status', '/v1/join-requests', '/v1/invitations', '/v1/receipts']) {
@@ -444,7 +444,7 @@ describe('the HTTP side', () => {
     expect(metrics).toContain('process_resident_memory_bytes');
   });
 
-  it('shows its host no command that an island names', async () => {
+  it('does not show the host a command that an island suggests', async () => {
     const attic = puppet('attic');
     await attic.untilPulled(run.invite());
     const next = { what: 'its owner needs the machine', atS: null };

@@ -10,17 +10,17 @@ const finished = (shareMomentumEvery?: number): World => {
   return new World({ settings, islands: 3, random: seededRandom(1), chances: {}, stepMs: () => 100 }).run();
 };
 
-it('momentum is merged every so many rounds, and at the last step', () => {
+it('momentum is merged at its own interval, and at the last step', () => {
   const merges = finished(6).merges.filter(({ fragment }) => fragment === 1);
   expect(merges.map(({ contributions }) => contributions[0]!.steps)).toEqual([30, 30, 10]);
 });
 
-it('its merges bring no tokens, and no validations', () => {
+it('momentum merges add no tokens and trigger no validation', () => {
   const { mergedTokens, evaluations } = finished().state;
   expect(finished(3).state).toMatchObject({ mergedTokens, evaluations });
 });
 
-it('it becomes the plain mean where the model takes an outer step, also in a replay', () => {
+it('momentum is averaged plainly while the model takes an outer step, also in a replay', () => {
   const { outer } = settingsFor({ rate: 0.5, momentum: 0.5, shareMomentumEvery: 1, upCodec: 'f32', downCodec: 'f32' });
   const tensors = ['w', 'w:momentum'].map((name) => ({ name, elements: 1, role: 'other' }) as const);
   const fresh = () => new Aggregation(cutIntoFragments(tensors, 2, 'balanced'), outer, {});

@@ -4,7 +4,7 @@ import { STRATEGIES } from '../../src/outer/settings.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { SHAPE, settingsFor, World } from './world.ts';
 
-describe('a round in which no token counted, as all were of prompts, or each step was skipped', () => {
+describe('a round without scored tokens, because all were prompts or every step was skipped', () => {
   it.each(Object.keys(STRATEGIES) as (keyof typeof STRATEGIES)[])('does not stop a run by %s', (strategy) => {
     const w = new World({
       settings: settingsFor(STRATEGIES[strategy](SHAPE)),

@@ -5,7 +5,7 @@ import type { OuterSettings } from '../../src/outer/settings.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { settingsFor, World } from './world.ts';
 
-/** A run in which one island finds the model twice as bad as the others do; its loss falls for all. */
+/** A run with a falling loss, in which one island reports twice the others' loss. */
 function trained(outer: Partial<OuterSettings>, own: boolean) {
   const evaluation = { everyMerges: 1, parts: 4, own };
   const w = new World({
@@ -26,8 +26,8 @@ function trained(outer: Partial<OuterSettings>, own: boolean) {
   return { evaluations, measured };
 }
 
-describe('where each site measures on examples of its own', () => {
-  it('the record says what each has found, and the run keeps the first and the last', () => {
+describe('when each site validates on its own data', () => {
+  it('the record lists each site’s result, and the state keeps the first and last', () => {
     const { evaluations, measured } = trained({}, true);
     for (const { sites } of evaluations)
       expect(sites?.map(({ island }) => island).toSorted()).toEqual(['island-1', 'island-2', 'island-3', 'island-4']);
@@ -35,7 +35,7 @@ describe('where each site measures on examples of its own', () => {
     expect(measured.get('island-2')).toEqual({ before, last: { ...before, loss: 2 / evaluations.length } });
   });
 
-  it('nothing is kept of single sites with differential privacy', () => {
+  it('no per-site result is kept under differential privacy', () => {
     const differentialPrivacy = { epsilon: 1e9, delta: 1e-5, clip: 1, noise: 1 };
     const { evaluations, measured } = trained({ differentialPrivacy }, true);
     expect(evaluations.length).toBeGreaterThan(1);
@@ -44,7 +44,7 @@ describe('where each site measures on examples of its own', () => {
   });
 });
 
-it('where examples are everybody’s, parts say nothing of those who measure them', () => {
+it('no per-site result is kept for shared data', () => {
   const { evaluations, measured } = trained({}, false);
   expect(evaluations.length).toBeGreaterThan(1);
   expect(evaluations.every(({ sites }) => sites === undefined)).toBe(true);

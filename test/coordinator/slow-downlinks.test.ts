@@ -26,18 +26,18 @@ describe('a downlink', () => {
     expect([...links.values()]).toEqual(expected);
   });
 
-  it('that was slow is so until it is much faster', () => {
+  it('stays slow until it is much faster', () => {
     const links = (ms: number) => downlinksOf([delivery('a', 0, 10), delivery('b', 0, ms)], (name) => name === 'b');
     expect([links(6_000).get('b'), links(4_000).get('b')]).toEqual(['slow', 'usual']);
   });
 
-  it('is receiving until all is there', () => {
+  it('counts as receiving until its download is complete', () => {
     const links = downlinksOf([delivery('a', 0, 10), delivery('b', 0, 10), delivery('c', 12_000, 0)]);
     expect(links.get('c')).toBe('receiving');
   });
 });
 
-it('receives until it has read all, also what was sent while it was asked for the first part', async () => {
+it('a download lasts until all is read, including data sent during the first ping', async () => {
   const server = new WebSocketServer({ port: 0 });
   const client = new WebSocket(`ws://127.0.0.1:${(server.address() as AddressInfo).port}`);
   const [[socket, request]] = await Promise.all([once(server, 'connection'), once(client, 'open')]);
@@ -57,7 +57,7 @@ it('receives until it has read all, also what was sent while it was asked for th
     client.resume();
     await expect.poll(() => meter.receivingMs).toBe(0);
     expect(meter.outBitsPerS).toBeGreaterThan(0);
-    // Each part had its own: one alone would say nothing of the second.
+    // Each transfer gets its own ping.
     expect(pings).toBe(2);
   } finally {
     client.terminate();
@@ -65,7 +65,7 @@ it('receives until it has read all, also what was sent while it was asked for th
   }
 });
 
-describe('one that receives slowly', () => {
+describe('an island with a slow downlink', () => {
   const names = ['a', 'b', 'thin'];
   const settings = settingsFor(
     { innerSteps: 10, downCodec: 'int4' },
@@ -93,7 +93,7 @@ describe('one that receives slowly', () => {
     for (const island of names) tell({ kind: 'joined', island, key: island, invitation: null, holds: [] });
     for (const island of names) tell({ kind: 'ready', island, restored: null });
     validate();
-    /** Those due hand in as soon as they are asked. */
+    /** Plays a round in which islands upload as soon as they are pulled. */
     const round = (due: readonly string[], handsIn = due): readonly string[] => {
       said.length = 0;
       const { version } = state.fragments[0]!;
@@ -107,7 +107,7 @@ describe('one that receives slowly', () => {
     return { tell, round, said, state: () => state };
   }
 
-  it('is neither waited for nor asked while it receives, and hands in what it has afterwards', () => {
+  it('is neither awaited nor pulled during a download, and uploads afterwards', () => {
     const { tell, round, state } = run();
     tell({ kind: 'downlink', island: 'thin', is: 'receiving' });
     const said = round(['a', 'b']);
@@ -116,13 +116,13 @@ describe('one that receives slowly', () => {
     expect(said).not.toContain('thin pull');
     expect(said).toContain('merged for a b thin');
     tell({ kind: 'downlink', island: 'thin', is: 'slow' });
-    // It is not due, and asked all the same.
+    // It is pulled although it is not due.
     expect(round(['a', 'b'], names)).toContain('thin pull');
     expect(state().merges).toBe(2);
     expect(state().fragments[0]!.runStep).toBe(20);
   });
 
-  it('is due no more after the merge, though it received again meanwhile', () => {
+  it('is no longer due after the merge, even if it was downloading again', () => {
     const { tell, round, state } = run();
     tell({ kind: 'downlink', island: 'thin', is: 'slow' });
     tell({ kind: 'due', island: 'thin', fragment: 0, version: 0, slackMs: 1e6 }, 1_000);
@@ -131,7 +131,7 @@ describe('one that receives slowly', () => {
     expect([state().merges, state().islands.tallies[0]!.due.size]).toEqual([1, 0]);
   });
 
-  it('holds from two rounds behind, until it has caught up', () => {
+  it('stops training when two rounds behind, until it has caught up', () => {
     const { tell, round, said } = run();
     tell({ kind: 'downlink', island: 'thin', is: 'receiving' });
     expect([1, 2, 3].map(() => round(['a', 'b']).includes('thin wait'))).toEqual([false, true, false]);
@@ -139,7 +139,7 @@ describe('one that receives slowly', () => {
     expect(said.at(-1)).toBe('thin start');
   });
 
-  it('is sent no more once it holds, where each merge is a whole model', () => {
+  it('gets no more broadcasts once stopped, if each holds the full model', () => {
     const { tell, round } = run({ ...settings, outer: { ...settings.outer, downCodec: 'f32' } });
     tell({ kind: 'downlink', island: 'thin', is: 'receiving' });
     expect([1, 2, 3].map(() => round(['a', 'b']).includes('merged for a b thin'))).toEqual([true, true, false]);
@@ -155,7 +155,7 @@ describe('one that receives slowly', () => {
     fallBehind();
     made.tell({ kind: 'joined', island: 'thin', key: 'thin', invitation: null, holds: [] });
     made.tell({ kind: 'ready', island: 'thin', restored: null });
-    // It is asked at once, and has nothing yet: that is no sign that it keeps up.
+    // An empty update does not show that it keeps up.
     made.round(['a', 'b']);
     made.tell({ kind: 'contributed', island: 'thin', fragment: 0, version: 10, round: 1, steps: 0, tokens: 0 });
     expect(made.state().merges).toBe(11);
@@ -163,7 +163,7 @@ describe('one that receives slowly', () => {
     return made;
   }
 
-  it('rests once it has fallen behind twice, whatever its owner allows; says why; and tries again later', () => {
+  it('is paused after falling behind twice, is told why, and retries later', () => {
     const { tell, round, said, state } = resting();
     tell({ kind: 'standing', island: 'thin', standing: standing('training', 'policy', null) });
     expect(standingOf(settings, state(), islandOf(state().islands, 'thin')!)).toMatchObject({
@@ -178,14 +178,14 @@ describe('one that receives slowly', () => {
     expect(said).toContain('disconnects thin');
   });
 
-  it('rests no longer when the run needs it', () => {
+  it('ends its pause when the run needs it', () => {
     const { tell, said } = resting();
     for (const island of ['a', 'b']) tell({ kind: 'left', island, reason: 'gone' });
     tell({ kind: 'tick' });
     expect(said.at(-1)).toBe('disconnects thin');
   });
 
-  it('is sent the newest model once it has missed many merges', () => {
+  it('gets the latest model after missing many merges', () => {
     const { tell, round, state } = run();
     tell({ kind: 'downlink', island: 'thin', is: 'receiving' });
     const receivers = Array.from({ length: 10 }, () => round(['a', 'b']).find((word) => word.startsWith('merged for')));

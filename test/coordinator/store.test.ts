@@ -48,7 +48,7 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
     await again.close();
   });
 
-  describe('forgets receipts', () => {
+  describe('deletes receipts', () => {
     const DAY_S = 86_400;
     const NOW_S = 1_800_000_000;
     const receipt = (merged: number, atS: number, fragment = 0): SignedReceipt => ({
@@ -69,7 +69,7 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
       },
       signature: 's',
     });
-    /** Receipts of merges at these times, one after the other, as they are handed over. */
+    /** Stores receipts for merges at these times, and returns those that remain. */
     const keptOf = async (times: readonly number[]): Promise<readonly number[]> => {
       const { store } = await opened();
       for (const [i, atS] of times.entries()) await store.addReceipts([receipt(i + 1, atS)], atS);
@@ -79,12 +79,12 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
     };
     const from = (first: number, count: number): number[] => Array.from({ length: count }, (_, i) => first + i);
 
-    it('of which 400 days have passed', async () => {
+    it('after 400 days', async () => {
       const daily = from(0, 512).map((day) => NOW_S + day * DAY_S);
       expect(await keptOf(daily)).toEqual(from(512 - 400, 401));
     });
 
-    it('of each fragment by its own merges, and of none before it is told to', async () => {
+    it('per fragment, and only on request', async () => {
       const { store } = await opened();
       const at = (day: number): number => NOW_S + day * DAY_S;
       for (let day = 0; day <= 410; day++) {
@@ -96,17 +96,17 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
       const kept = await store.receipts(null);
       await store.close();
       const of = (fragment: number): number => kept.filter(({ receipt: each }) => each.fragment === fragment).length;
-      // A pause between merges counts as a day at most: of the second fragment 41 days have passed.
+      // A gap between merges counts as a day at most, so the second fragment has aged 41 days.
       expect([of(0), of(1)]).toEqual([401, 42]);
     });
 
-    it('not those that were signed just before a clock at 1970 was put right', async () => {
+    it('except those signed just before a clock at 1970 was corrected', async () => {
       const wrong = from(0, 60).map((minute) => 60 * minute);
       const right = from(0, 68).map((minute) => NOW_S + 60 * minute);
       expect(await keptOf([...wrong, ...right])).toEqual(from(1, 128));
     });
 
-    it('not those of a year that was skipped by a clock far ahead, nor when it is put right', async () => {
+    it('except when the clock jumps years ahead and is corrected', async () => {
       const before = from(0, 60).map((minute) => NOW_S + 60 * minute);
       const ahead = from(60, 68).map((minute) => NOW_S + 3_000 * DAY_S + 60 * minute);
       const after = from(128, 64).map((minute) => NOW_S + 60 * minute);
@@ -114,13 +114,13 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
       expect(await keptOf([...before, ...ahead, ...after])).toEqual(from(1, 192));
     });
 
-    it('not those before a clock fell back to 1970 and came forward again, again and again', async () => {
+    it('except when the clock repeatedly falls back to 1970', async () => {
       const times = from(0, 256).map((minute) => (minute % 8 < 4 ? NOW_S : 0) + 60 * minute);
       expect(await keptOf(times)).toEqual(from(1, 256));
     });
   });
 
-  it('gives the newest complete checkpoint and what came after it, and not one under way', async () => {
+  it('returns the latest complete checkpoint and later events, ignoring one in progress', async () => {
     const { place, store } = await opened();
     const blobs = { parameters: 'aa' };
     expect(await store.history()).toMatchObject({ checkpoint: undefined, events: [], sessions: [] });
@@ -142,7 +142,7 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
     await again.close();
   });
 
-  it('forgets all but as many checkpoints as are to be kept, and says which blobs nothing refers to any more', async () => {
+  it('deletes old checkpoints, and returns the unreferenced blobs', async () => {
     const { store } = await opened();
     const save = (n: number) =>
       store.saveCheckpoint({ id: `00000${n}`, seq: n, state, blobs: { parameters: `p${n}`, same: 's' } });
@@ -160,7 +160,7 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
     await store.close();
   });
 
-  it('keeps the state that a coordinator was suspended in, with all that was appended before, until a checkpoint is newer', async () => {
+  it('keeps the shutdown snapshot until a newer checkpoint exists', async () => {
     const { place, store } = await opened();
     const save = (n: number) =>
       store.saveCheckpoint({ id: `00000${n}`, seq: n, state, blobs: { parameters: `p${n}` } });
@@ -190,7 +190,7 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
     await again.close();
   });
 
-  it('forgets what came after an event, and counts on from there', async () => {
+  it('truncates the log, and continues numbering from there', async () => {
     const { store } = await opened();
     for (let n = 1; n <= 5; n++) store.append(n, left('a'));
     await store.flush();
@@ -200,7 +200,7 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
     await store.close();
   });
 
-  it('keeps merges once: the same version of a fragment is not committed again, and nothing with it', async () => {
+  it('refuses to commit a fragment version twice, and rolls back its events', async () => {
     const { store } = await opened();
     store.append(1, left('a'));
     await store.commitMerge({ seq: 1, fragment: 0, version: 1, blob: 'a', what: null });
@@ -210,7 +210,7 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
     );
   });
 
-  it('keeps nothing of a transaction that failed, and carries out the next one', async () => {
+  it('rolls back a failed transaction, and runs the next one', async () => {
     const { open } = newPlace();
     const database = await open();
     await database.transact((t) => t.query('CREATE TABLE IF NOT EXISTS numbers (n BIGINT PRIMARY KEY)'));
@@ -230,7 +230,7 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
     await database.close();
   });
 
-  it('is held by one process: a second one is told who has it', async () => {
+  it('has one owner, and refuses a second process', async () => {
     const { place, store } = await opened();
     await expect(place.open().then((database) => SqlRunStore.open(database, place.run))).rejects.toMatchObject({
       code: 'HELIO-3005',
@@ -240,7 +240,7 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
     await (await opened(place)).store.close();
   });
 
-  it('of schema 3 is brought to this one when it is opened, and its run goes on from every merge', async () => {
+  it('of schema 3 is migrated on opening, and its run keeps every merge', async () => {
     const place = newPlace(true);
     const database = await place.open();
     await writeSchema3(database, place.run, settings);
@@ -267,7 +267,7 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
         evaluates: true,
         lapses: 0,
       });
-      // And it can be gone on from.
+      // The run can resume.
       const back = react(settings, recovered, { kind: 'recovered', trainedMs: 1 }, 0).state;
       const joined = { kind: 'joined', island: 'island-1', key: 'key-1', invitation: null, holds: [] } as const;
       const { effects } = react(settings, back, joined, 1);
@@ -281,7 +281,7 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
     await store.close();
   });
 
-  it('of schema 3 that two runs share is brought to this one once, whoever opens it first', async (context) => {
+  it('of schema 3 that two runs share is migrated once', async (context) => {
     const place = newPlace(true);
     if (place.beside === undefined) return context.skip();
     const database = await place.open();
@@ -293,7 +293,7 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
     await Promise.all(stores.map((store) => store.close()));
   });
 
-  it('that is new and that many runs begin in at once is made once', async (context) => {
+  it('is created once when many runs open it concurrently', async (context) => {
     const place = newPlace(true);
     if (place.beside === undefined) return context.skip();
     await (await place.open()).close();
@@ -333,14 +333,14 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
   });
 });
 
-describe('a SQLite store whose lock means nothing', () => {
-  it('is refused to the one whose file was taken over, and nothing of it lands', async () => {
+describe('a SQLite store without working file locks', () => {
+  it('commits nothing after a takeover', async () => {
     const file = newFile();
     const database = openSqlite(file);
     const store = await SqlRunStore.open(database, 'r');
     store.append(1, left('a'));
     await store.flush();
-    // As another process on another machine does it, which sees no lock.
+    // Simulates a process on another machine, which sees no lock.
     await database.transact((t) => t.query('UPDATE helio_holders SET epoch = epoch + 1'));
     store.append(2, left('b'));
     await expect(store.flush()).rejects.toMatchObject({ code: 'HELIO-3005' });
@@ -352,13 +352,13 @@ describe('a SQLite store whose lock means nothing', () => {
 });
 
 describe('a damaged SQLite store', () => {
-  it('of which nothing is left is not taken for a new one', () => {
+  it('that is empty is not treated as new', () => {
     const file = newFile();
     writeFileSync(file, '');
     expect(() => openSqlite(file)).toThrow('its contents are lost');
   });
 
-  it('that was deleted while it is open takes no more: what it took would be lost', async () => {
+  it('that was deleted while open accepts no more writes', async () => {
     const file = newFile();
     const store = await SqlRunStore.open(openSqlite(file), 'r');
     rmSync(file);
@@ -370,13 +370,13 @@ describe('a damaged SQLite store', () => {
     await store.close().catch(() => {});
   });
 
-  it('that is no database, or has a page overwritten, is said to be damaged, and is left as it is', async () => {
+  it('that is not a database is reported as damaged, and left unchanged', async () => {
     const foreign = newFile();
     writeFileSync(foreign, 'not a database, certainly not one of SQLite'.repeat(200));
     expect(() => openSqlite(foreign)).toThrow(expect.objectContaining({ code: 'HELIO-3001' }));
   });
 
-  it('whose last record is torn gives all before it', async () => {
+  it('with a torn last record returns all earlier ones', async () => {
     const { cpSync, readFileSync, truncateSync } = await import('node:fs');
     const file = newFile();
     const store = await SqlRunStore.open(openSqlite(file), 'r');
@@ -384,7 +384,7 @@ describe('a damaged SQLite store', () => {
       store.append(n, left('a'));
       await store.flush();
     }
-    // As a power cut leaves it: the log has half of the last commit.
+    // Simulates a power cut: the WAL holds half of the last commit.
     const copy = newFile();
     cpSync(file, copy);
     cpSync(`${file}-wal`, `${copy}-wal`);

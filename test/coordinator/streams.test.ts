@@ -14,7 +14,7 @@ import { streamsOf } from '../../src/net/stream-bundle.ts';
 import { STREAMS } from '../../src/protocol/streams.ts';
 import { patientLimits } from './hosted.ts';
 
-/** A real port that sends back what it is sent. */
+/** A real port that echoes what it receives. */
 async function echoing({ letsIn = true, patienceMs = 60_000 } = {}, more: Partial<ListenerOptions> = {}) {
   const listener = await Listener.start({
     host: '127.0.0.1',
@@ -59,7 +59,7 @@ async function dial(url: string, streams: number) {
   return { wire, send, heard, closed: closed.promise };
 }
 
-it.each([2, 3, 8])('%d streams carry all in order, each its part, and then the reason of the end', async (count) => {
+it.each([2, 3, 8])('%d streams share the load, and deliver all messages and the close code in order', async (count) => {
   const { listener, came, url } = await echoing();
   const { send, heard, closed } = await dial(url, count);
   const sent = [0, 1, 65_535, 65_536, 65_537, 2 ** 20, 3, 2 ** 20].map((bytes) => randomBytes(bytes));
@@ -75,7 +75,7 @@ it.each([2, 3, 8])('%d streams carry all in order, each its part, and then the r
   await expect.poll(() => listener.guard.sockets).toBe(0);
 });
 
-it('a reader that pauses holds the sender back', async () => {
+it('a paused reader applies backpressure to the sender', async () => {
   const { came, url } = await echoing();
   const { wire, heard } = await dial(url, 4);
   wire.pause!();
@@ -87,7 +87,7 @@ it('a reader that pauses holds the sender back', async () => {
   await expect.poll(() => heard.length).toBe(50);
 });
 
-it.each([0, 1, 2])('all end when stream %d breaks', async (index) => {
+it.each([0, 1, 2])('all streams close when stream %d breaks', async (index) => {
   const { listener, came, url } = await echoing();
   const { closed } = await dial(url, 3);
   streamsOf((await came).wire)[index]!.destroy();
@@ -95,7 +95,7 @@ it.each([0, 1, 2])('all end when stream %d breaks', async (index) => {
   await expect.poll(() => listener.guard.sockets).toBe(0);
 });
 
-it('a stranger may send no more over several than over one', async () => {
+it('the unauthenticated byte limit applies to the whole bundle', async () => {
   const { send, heard, closed } = await dial((await echoing({ letsIn: false })).url, 8);
   send(randomBytes(200_000));
   await closed;
@@ -127,7 +127,7 @@ it.each([
   expect(said).toMatch(answer);
 });
 
-/** A port that hands on to another. @param meanwhile happens to a connection before it is */
+/** A port that proxies to another. @param meanwhile runs on each connection before it is proxied */
 async function handingOn(meanwhile: (socket: Socket) => Promise<unknown> = async () => {}) {
   const there = await echoing({ letsIn: false }, { handedOn: ({ headers }) => headers[HANDED_ON]?.toString() });
   const peer = { name: 'there', addresses: [`127.0.0.1:${there.listener.port}`], fingerprint: null } as unknown as Peer;
@@ -145,13 +145,13 @@ async function handingOn(meanwhile: (socket: Socket) => Promise<unknown> = async
   return { there, handed: handed.promise, url: `ws://127.0.0.1:${listener.port}/v1/runs/run/island` };
 }
 
-it('the host that streams are handed on to counts each, and knows from where they came', async () => {
+it('the target host of proxied streams counts each, and knows their origin', async () => {
   const { there, url } = await handingOn();
   await dial(url, 4);
   expect([(await there.came).address, there.listener.guard.strangers]).toEqual(['127.0.0.9', 4]);
 });
 
-it('a connection that ends while it is handed on leaves none behind', async () => {
+it('a connection that closes while being proxied leaks nothing', async () => {
   const { there, url, handed } = await handingOn((socket) => once(socket.destroy(), 'close'));
   await expect(dial(url, 1)).rejects.toThrow();
   await handed;
@@ -159,6 +159,6 @@ it('a connection that ends while it is handed on leaves none behind', async () =
   await expect.poll(() => there.listener.guard.sockets).toBe(0);
 });
 
-it('who is refused several streams is told what to try', async () => {
+it('a refused bundle comes with advice', async () => {
   await expect(dial(`${(await echoing()).url}-not`, 2)).rejects.toThrow(/HTTP 404 .* without --streams/);
 });

@@ -3,8 +3,8 @@ import { expect, it } from 'vitest';
 import { islandOf } from '../../src/coordinator/core/roster.ts';
 import { hosted, Puppet } from './hosted.ts';
 
-it('one that says that it is there, and reads nothing, is let go; one that reads stays', async () => {
-  // Minutes pass quickly on this clock once both are there.
+it('an island that sends heartbeats but does not read is dropped, while one that reads stays', async () => {
+  // The test fast-forwards this clock once both have connected.
   let aheadMs = 0;
   const run = await hosted({ nowMs: () => performance.now() + aheadMs }, { elements: 8_000_000, leaseMs: 1e9 });
   const [deaf, good] = [new Puppet(run.server.port, 'deaf'), new Puppet(run.server.port, 'good')];

@@ -6,7 +6,7 @@ import type { Offer } from '../../src/protocol/butterfly.ts';
 const ISLANDS = ['a', 'b', 'c', 'd'];
 const content = { kind: 'reduced' as const, fragment: 0, version: 0, chunk: 0, missing: [] };
 
-/** A merge of one chunk, which island a has added up. */
+/** A reduction of one chunk, which island a has summed. */
 function merged(): Reduction {
   const counts = { fragment: 0, version: 0, round: 1, steps: 1, tokens: 1, signature: '' };
   const offer: Offer = { kind: 'offer', ...counts, codec: 'int4', chunks: [{ hash: '', squares: 1 }] };
@@ -24,7 +24,7 @@ it.each([
   ['whoever adds up again', 'true', ['false', 'true', 'true'], [1]],
   ['nobody, where two lie together', 'true', ['false', 'false', 'true'], []],
   ['nobody, where all differ', 'true', ['false', 'other', 'another'], []],
-])('a sum that stands alone is the false one: %s', (_, first, answers, liars) => {
+])('the sum that a majority contradicts is false: %s', (_, first, answers, liars) => {
   const checks = new SumChecks(() => 0);
   const asked = ['a'];
   let ask = checks.begin(merged(), new Map([[0, sumOf('a', first)]]), ISLANDS);
@@ -39,14 +39,14 @@ it.each([
   expect(ask).toBeUndefined();
 });
 
-it('asks no third where two agree, and for the parts alone that the first had', () => {
+it('asks no third island when two agree, and only for the parts that the first had', () => {
   const checks = new SumChecks(() => 0);
   const { island, question } = checks.begin(merged(), new Map([[0, sumOf('a', 'x', [2])]]), ISLANDS)!;
   expect(question.parts).toHaveLength(3);
   expect(checks.take(0, sumOf(island, 'x'))).toEqual({ liars: [] });
 });
 
-it('checks nothing where fewer than three could decide', () => {
+it('checks nothing with fewer than three islands', () => {
   const sums = new Map([[0, sumOf('a', 'x')]]);
   expect(new SumChecks(() => 0).begin(merged(), sums, ['a', 'b'])).toBeUndefined();
 });

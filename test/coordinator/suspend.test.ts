@@ -6,7 +6,7 @@ let coordinator: Hosted | undefined;
 afterEach(() => coordinator?.close());
 
 describe('a coordinator that is suspended', () => {
-  it('leaves its state behind: the next one replays nothing, whatever it would decide otherwise', async () => {
+  it('saves a snapshot, so that the next one replays nothing', async () => {
     coordinator = await hosted();
     const { server, store } = coordinator;
     for (const island of ['a', 'b'])

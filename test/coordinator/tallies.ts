@@ -2,7 +2,7 @@ import { entriesOf, entryOf, has, keysOf } from '../../src/coordinator/core/pers
 import { allIslands, canHandIn, islandOf } from '../../src/coordinator/core/roster.ts';
 import type { Island, RunState } from '../../src/coordinator/core/state.ts';
 
-/** What the state counts along is what a look at everybody finds. @throws Error where it is not */
+/** Compares the state's counters with a scan over all islands. @throws Error if they differ */
 export function checkTallies({ islands, fragments, checkpoint }: RunState): void {
   const all = allIslands(islands);
   const training = all.filter((island) => island.status === 'training');
@@ -23,7 +23,7 @@ export function checkTallies({ islands, fragments, checkpoint }: RunState): void
       const open = keysOf(stage.asked).filter((name) => trains(name) && !has(stage.arrived, name));
       equal(`asked for ${index} and not answered`, stage.open, open.length);
     }
-    // It may be of one that has left since: then the window closes early, and never late.
+    // The time may belong to an island that has left, so the window may close early, but never late.
     if (stage.kind === 'grace' && due.some((island) => island.due[index]! < stage.holdsMs))
       throw new Error(`somebody holds for ${index} before ${stage.holdsMs}`);
   }

@@ -12,7 +12,7 @@ import { FIRST_UPDATE, hosted, Puppet, RUN } from './hosted.ts';
 
 const SHAPE = { islands: 4, steps: 600, inner: 'muon' } as const;
 
-/** Four islands with steps of half a second, the last of which sends so much. */
+/** Four islands with half-second steps; the last has this uplink bandwidth. */
 function world(outer: OuterSettings, upBitsPerS: number, others = 50e6) {
   const ways: (RunRecord & { readonly kind: 'link' })[] = [];
   const island = (name: string, up: number): SimulatedIsland => ({
@@ -36,27 +36,27 @@ function world(outer: OuterSettings, upBitsPerS: number, others = 50e6) {
 describe.each([
   ['rounds', STRATEGIES.auto(SHAPE)],
   ['decoupled', STRATEGIES.decoupled(SHAPE)],
-])('an island with a thin uplink, in %s', (_, outer) => {
+])('an island with a slow uplink, in %s', (_, outer) => {
   const usual = world(outer, 50e6);
 
-  it.each([5e6, 2e6, 1e6, 200e3])('holds nobody up, and is merged, at %i bit/s', (upBitsPerS) => {
+  it.each([5e6, 2e6, 1e6, 200e3])('is merged without delaying the others, at %i bit/s', (upBitsPerS) => {
     const { status, endedS, merged, ways } = world(outer, upBitsPerS);
     expect(status).toBe('finished');
-    // Of the first update nobody knows how long it will take.
+    // The duration of the first upload is not known in advance.
     expect(endedS).toBeLessThan(1.15 * usual.endedS);
     expect(merged).toBeGreaterThan(0.05 * SHAPE.steps);
-    // It settles in the first rounds.
+    // The upload plan settles in the first rounds.
     expect(ways.length).toBeLessThanOrEqual(6);
   });
 
-  it('is asked as usual where its link is good', () => expect(usual.ways).toEqual([]));
+  it('keeps the default plan on a fast link', () => expect(usual.ways).toEqual([]));
 });
 
-it('where all links are alike, all are asked as usual', () => {
+it('all islands keep the default plan when links are equally slow', () => {
   expect(world(STRATEGIES.auto(SHAPE), 1e6, 1e6).ways).toEqual([]);
 });
 
-it('over a real connection a thin one is asked for less, an older one as usual, and what nobody asked for is refused', async () => {
+it('over a real connection, only a slow island that supports it gets a fallback codec, and other codecs are refused', async () => {
   const upCodecs = [
     { codec: 'int4', bytes: [7] },
     { codec: 'int2', bytes: [6] },
@@ -87,7 +87,7 @@ it('over a real connection a thin one is asked for less, an older one as usual, 
   await close();
 });
 
-it('a cap that changes by the hour is followed both ways', async () => {
+it('the codec follows a changing bandwidth cap in both directions', async () => {
   const upCodecs = [
     { codec: 'int4', bytes: [7] },
     { codec: 'int2', bytes: [6] },

@@ -6,8 +6,8 @@ import { fragmentsFor, Numbers } from './numbers.ts';
 import { SHAPE, settingsFor, World } from './world.ts';
 
 /**
- * Seeded worlds in which one of three islands has a thin uplink. While one goes on it asserts that no step is merged twice, that each update is the difference to the version that it names,
- * in whichever codec, and that a coordinator that was killed comes back with every merge.
+ * Seeded worlds in which one of three islands has a slow uplink. The world asserts that no step is merged twice, that
+ * each update is the difference to the version that it names, and that a killed coordinator recovers every merge.
  */
 const STEPS = 60;
 const settingsOf = (outer: Parameters<typeof settingsFor>[0]) => {
@@ -23,8 +23,8 @@ const SETTINGS = {
 };
 const TROUBLE = { crash: 0.002, cut: 0.003, stall: 0.003, duplicate: 0.02, kill: 0.0005, rest: 0.002 };
 
-describe.each(Object.entries(SETTINGS))('one thin link among three: %s', (name, settings) => {
-  it.each([1_500, 400])('ends, with all merges right, at %i bit/s', (upBitsPerS) => {
+describe.each(Object.entries(SETTINGS))('one slow link among three: %s', (name, settings) => {
+  it.each([1_500, 400])('finishes with correct merges at %i bit/s', (upBitsPerS) => {
     let merged = 0;
     for (let seed = 0; seed < 6; seed++) {
       const random = seededRandom(seed);

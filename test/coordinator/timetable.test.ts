@@ -12,7 +12,7 @@ import { SHAPE, settingsFor, World } from './world.ts';
 interface Row {
   readonly overlapSteps: number;
   readonly localShare: number;
-  /** Of each fragment `[read, written]`, in order. */
+  /** The `[read, written]` steps of each fragment, in order. */
   readonly fragments: readonly (readonly (readonly [number, number])[])[];
   readonly after: string;
 }
@@ -40,7 +40,7 @@ function seen({ overlapSteps, localShare }: Row, seed: number) {
   const outer = { ...STRATEGIES.streaming(SHAPE), innerSteps: 6, fragments: 2, overlapSteps, localShare };
   const settings = settingsFor({ ...outer, graceS: 60 }, { steps: 60 });
   const random = seededRandom(seed, 3);
-  // A merge takes up to some ten steps of the fastest, so that islands hold, or is there long before it is written.
+  // A merge takes up to ten steps of the fastest island, so results arrive both early and late.
   const stepMs = (name: string): number => [40, 300, 1_500][Number(name.at(-1)) - 1]! + random.integer(20);
   const world = new World({ settings, islands: 3, random, stepMs, numbers: new Numbers(settings, random) });
   const found = world.islands.map(() => [[], []] as [number, number][][]);
@@ -49,12 +49,12 @@ function seen({ overlapSteps, localShare }: Row, seed: number) {
   world.watch = ({ name, steps }, effect: IslandEffect) => {
     const island = Number(name.at(-1)) - 1;
     if (effect.kind === 'read') reads[island]![effect.fragment] = steps;
-    // On arrival it is only measured; writing is what the counters begin anew with.
+    // On arrival a result is only evaluated; the counters restart when it is written.
     if (effect.kind === 'take' && effect.keep.kind === 'share') {
       expect(effect.place, 'schedule and data go on with the steps').toBe(steps);
       kept = effect.keep.share;
     }
-    // On arrival it is only measured; what it has written is what its next contribution differs from.
+    // The written version is the base of the next update.
     if (effect.kind !== 'rebase') return;
     expect(kept).toBe(localShare);
     found[island]![effect.fragment]!.push([reads[island]![effect.fragment]!, steps]);

@@ -6,7 +6,7 @@ import { seededRandom } from '../../src/util/random.ts';
 import { LIES } from './liars.ts';
 import { settingsFor, World } from './world.ts';
 
-/** A part that `times` islands have measured alike. */
+/** A part on which `times` islands agree. */
 const part = (loss: number, tokens: number, times = 1): EvaluationPart => ({
   wanted: times,
   asked: [],

@@ -1,6 +1,6 @@
 /**
- * Plain data behind proxies that count what is read of it, however deep: so a test can say how much of a state something looks at, the same on a slow machine as on a
- * fast one. What is made of it is plain again, and holds the proxies: it is to be watched anew.
+ * Wraps plain data in deep proxies that count reads, so that a test can measure work independently of machine speed.
+ * Derived data is plain again, and must be wrapped anew.
  */
 export class Watched {
   reads = 0;

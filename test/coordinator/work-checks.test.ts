@@ -17,7 +17,7 @@ afterEach(async () => {
 const MOMENTS = Uint8Array.of(1, 2, 3, 4);
 const OWN = [1, 2, 3, 4, 5, 6];
 
-/** An island whose work is checked is asked for its first contribution. */
+/** Joins an island under verification, and waits until it is pulled. */
 async function asked(change: Partial<WorkChecks> = {}) {
   const seen = Promise.withResolvers<HandedInWork>();
   const checks: WorkChecks = {
@@ -37,7 +37,7 @@ async function asked(change: Partial<WorkChecks> = {}) {
   return { attic, work, server: run.server, records: run.records, checked: seen.promise };
 }
 
-it('a check gets the model that a round began with, what was handed in, and the moments that its island shows', async () => {
+it('a check receives the round’s starting model, the update, and the island’s optimizer state', async () => {
   const { attic, work, checked } = await asked();
   expect(await attic.hears('welcome')).toMatchObject({ checked: true });
   await attic.contribute(OWN, { work });
@@ -45,7 +45,7 @@ it('a check gets the model that a round began with, what was handed in, and the 
   expect(handedIn).toMatchObject({ island: 'attic', version: 0, runStep: 0, steps: 5, tokens: 50, work });
   expect([...decodeFloats((await handedIn.parameters).payload)]).toEqual([0, 0, 0, 0, 0, 0]);
   expect([...decodeFloats(handedIn.update.payload)]).toEqual(OWN);
-  // It was merged meanwhile: nobody waits for a check.
+  // The merge does not wait for the check.
   await attic.hears('receipt');
   const shown = handedIn.moments();
   expect(await attic.hears('show-moments')).toMatchObject({ hash: work.moments });
@@ -54,7 +54,7 @@ it('a check gets the model that a round began with, what was handed in, and the 
   expect(await shown).toEqual(MOMENTS);
 });
 
-it('whoever is refuted is banned at once', async () => {
+it('an island whose work is refuted is banned at once', async () => {
   const { attic, work, checked, records } = await asked();
   await attic.contribute(OWN, { work });
   (await checked).refute('its steps lead elsewhere');
@@ -68,14 +68,14 @@ it('whoever is refuted is banned at once', async () => {
   });
 });
 
-it('what cannot be checked is not merged, and so not paid', async () => {
+it('an update that cannot be verified is not merged, and so not paid', async () => {
   const { attic } = await asked();
   await attic.contribute(OWN);
   await attic.until(() => attic.closed);
   expect(attic.told.at(-1)).toMatchObject({ kind: 'standing', reason: 'contribution-left-out' });
 });
 
-it('one that has no step yet has nothing to say, and is not sent away for it', async () => {
+it('an update without steps needs no work commitment', async () => {
   const { attic, server } = await asked();
   await attic.contribute(OWN, { steps: 0, tokens: 0 }, true);
   await expect.poll(() => server.state.fragments[0]!.stage.kind).toBe('open');
@@ -93,13 +93,13 @@ it.each([
   expect(server.state.merges).toBe(0);
 });
 
-it('what an island says of its work has to be signed', async () => {
+it('a work commitment must be signed', async () => {
   const { attic, work } = await asked();
   await attic.contribute(OWN, { work: { ...work, place: 5 } });
   expect(await attic.hears('refused')).toMatchObject({ code: 'HELIO-4008' });
 });
 
-it('one that is gone shows nothing; moments that nobody asked for are passed over', async () => {
+it('a request to a disconnected island fails, and unrequested optimizer state is ignored', async () => {
   const { attic, work, checked, server } = await asked();
   await attic.show(MOMENTS);
   await attic.contribute(OWN, { work });

@@ -37,48 +37,48 @@ import { IslandNumbers, type Numbers, PART_TOKENS } from './numbers.ts';
 import { checkTallies } from './tallies.ts';
 
 /**
- * A world for the pure machines of coordinator and islands: clocks of their own, links that delay and break, processes that crash and begin
- * again, all driven by one seed. What is computed is only counted, step by step, so that it can be told whether any step was merged twice.
+ * A deterministic simulation of the coordinator's and islands' state machines, with separate clocks, links that delay
+ * and break, and processes that crash and restart, all driven by one seed. It counts each step, to detect any that is
+ * merged twice.
  */
 export interface WorldOptions {
   readonly settings: RunSettings;
   readonly islands: number;
-  /** What they are called, if not by numbers. */
+  /** Island names, instead of numbered ones. */
   readonly names?: readonly string[];
   readonly random: Random;
   readonly stepMs: (island: string) => number;
-  /** Chances by step of an island, and by 10 ms of the coordinator. */
+  /** Fault probabilities per island step, and per 10 ms of the coordinator. */
   readonly chances?: Partial<Chances>;
-  /** Islands that lie, and how. */
   /** The relay that an island is behind. */
   readonly relayOf?: (island: string) => string | undefined;
   readonly lies?: Readonly<Record<string, Lie>>;
-  /** What is another at each start of the coordinator, as of a new version of it, for all that it replays too. */
+  /** New settings at each coordinator restart, which simulate an upgrade and also apply to replay. */
   readonly upgrade?: (kills: number) => Pick<WorldOptions, 'settings'>;
-  /** What is computed, where that is looked at (`numbers.ts`). */
+  /** Real tensors, if the test checks values (`numbers.ts`). */
   readonly numbers?: Numbers;
-  /** What the uplink of an island carries, where that is little: its updates take as long as they do. */
+  /** An island's uplink bandwidth, if slow; it determines upload times. */
   readonly uplinkOf?: (island: string) => number | undefined;
-  /** By part of an evaluation, how many tokens are in it; {@link PART_TOKENS} where it is left out. */
+  /** Tokens per evaluation part; defaults to {@link PART_TOKENS}. */
   readonly partTokens?: readonly number[];
-  /** Tokens that count in an island's step, by its number; as many as there are where it is left out. */
+  /** Scored tokens in an island's step, by step number; defaults to all. */
   readonly stepTokens?: (step: number) => number;
 }
 
 export interface Chances {
-  /** An island crashes; it is back after a while, with nothing. */
+  /** An island crashes, and later restarts without state. */
   readonly crash: number;
-  /** Its connection breaks; it trains on and connects again. */
+  /** An island's connection breaks; it keeps training and reconnects. */
   readonly cut: number;
-  /** Nothing gets through for a while, and nobody is told. */
+  /** A link stalls for a while, unnoticed by either side. */
   readonly stall: number;
-  /** Something that it said comes once more, later. */
+  /** A message is delivered again later. */
   readonly duplicate: number;
-  /** The coordinator is killed; it is back after a while, with what it has committed. */
+  /** The coordinator is killed, and later restarts from its committed state. */
   readonly kill: number;
-  /** Its clock jumps ahead. */
+  /** The coordinator's clock jumps ahead. */
   readonly jump: number;
-  /** An island's owner stops it for a while; once it has handed in, it may sleep without a connection. */
+  /** An island's owner pauses it; after uploading, it may also disconnect. */
   readonly rest: number;
 }
 
@@ -87,37 +87,37 @@ const NONE: Chances = { crash: 0, cut: 0, stall: 0, duplicate: 0, kill: 0, jump:
 interface SimIsland {
   readonly name: string;
   alive: boolean;
-  /** Number of its connection: what was sent on an earlier one is lost with it. */
+  /** The number of its connection. Messages on an earlier one are lost. */
   connection: number;
   connected: boolean;
   stalledUntilMs: number;
   state: IslandState;
   nextMs: number;
   stepping: boolean;
-  /** Steps of its whole life, and of each fragment the one at which its counters last began. */
+  /** Its total steps and, by fragment, the step at which its counters last restarted. */
   steps: number;
   begun: number[];
   longestHoldMs: number;
   heldSinceMs: number | null;
-  /** The fragment that it last began to hold for. */
+  /** The fragment that it last blocked on. */
   heldFor?: number;
   readonly lie: Lie | undefined;
-  /** Of one that lies: the newest evaluation that it knows, and when it last connected. */
+  /** For a malicious island: the latest evaluation that it knows, and when it last connected. */
   evaluation: number;
   connectedMs: number;
   numbers: IslandNumbers | undefined;
-  /** While it prepares: what waits until it is done (`connection-inbox.ts`). */
+  /** Messages queued while it prepares. */
   waiting: (() => void)[] | undefined;
-  /** While it steps: what waits for the end of the step. */
+  /** Messages queued until the end of its current step. */
   later: (() => void)[];
-  /** Until when its owner's rules stop it; 0 while they do not. */
+  /** Until when its owner's policy pauses it; 0 if it is not paused. */
   restsUntilMs: number;
   restsSinceMs: number;
   isRuled: boolean;
   asleep: boolean;
 }
 
-/** As of the server: an effect is for the connections that there were when it was decided. */
+/** As in the server, an effect applies only to the connections that existed when it was decided. */
 interface Decision {
   readonly effect: Effect;
   readonly state: RunState;
@@ -125,16 +125,16 @@ interface Decision {
   readonly connections: ReadonlyMap<string, number>;
 }
 
-/** Steps [from, to) of an island's life, as they were handed in to a fragment. */
+/** The range [from, to) of an island's steps that one update covers. */
 interface Work {
   readonly from: number;
   readonly to: number;
 }
 
-/** What strategies are told of the runs here. */
+/** The run shape that is passed to strategies. */
 export const SHAPE = { islands: 3, steps: 50, inner: 'adamw' } as const;
 const TOKENS = 100;
-/** Of relays that are gone when their sum is asked for. */
+/** The probability that a relay fails to deliver its sum. */
 const LOST_SUMS = 0.05;
 const RUN = 'world';
 
@@ -160,37 +160,37 @@ export class World {
   readonly merges: (Effect & { kind: 'merge' })[] = [];
   readonly islands: SimIsland[];
   state: RunState;
-  /** Told what islands decide. */
+  /** Observes islands' effects. */
   watch: (island: Pick<SimIsland, 'name' | 'steps'>, effect: IslandEffect) => void = () => {};
-  /** Told what happens to islands; and, when one asks what to do, until when it holds: null where it trains. */
+  /** Observes islands' events and polls; `untilMs` is null while an island trains. */
   heard: (island: string, event: IslandEvent, effects: readonly IslandEffect[]) => void = () => {};
   asked: (island: string, atMs: number, untilMs: number | null) => void = () => {};
   /** The world's time; the coordinator's clock may be ahead of it. */
   nowMs = 0;
   end: (Effect & { kind: 'end' }) | undefined;
   kills = 0;
-  /** Sums that islands made among each other, or could not make. */
+  /** Butterfly reductions, including failed ones. */
   readonly reductions: { readonly lost: readonly string[] | null }[] = [];
-  /** Secure sums whose masks were asked for, and what islands were asked to hand in under masks. */
+  /** Secure sums that were unmasked, and the pulls for masked updates. */
   readonly unmasks: (Effect & { kind: 'unmask' })[] = [];
   readonly asks: { readonly island: string; readonly sites: number; readonly round: number }[] = [];
-  /** Starts at which records of merges had the last word. */
+  /** Restarts at which merge records overrode the replay. */
   upgrades = 0;
   readonly #chances: Chances;
   #leases: Leases;
   #mail: { atMs: number; order: number; deliver: () => void }[] = [];
   #order = 0;
   #lastArrivalMs = new Map<string, number>();
-  /** The connection that the coordinator knows of each island: a crash may go unnoticed for a while. */
+  /** Each island's connection as the coordinator knows it; a crash may go unnoticed for a while. */
   #accepted = new Map<string, number>();
   #aheadMs = 0;
-  /** The coordinator's life: events of an earlier one are none. */
+  /** The coordinator's incarnation. Events for an earlier one are dropped. */
   #life = 0;
   #downUntilMs = 0;
   #effects: Decision[] = [];
   #busyUntilMs = 0;
   #seq = 0;
-  /** Events that are remembered, and may be forgotten when it is killed. */
+  /** Buffered events, which a kill may lose. */
   #pending: LoggedEvent[] = [];
   #store: {
     checkpoint: History['checkpoint'];
@@ -200,7 +200,7 @@ export class World {
   #log: LoggedEvent[] = [];
   #committed: CommittedMerge[] = [];
   readonly #work = new Map<string, Work>();
-  /** What was merged of each island and fragment. */
+  /** The merged step ranges, by island and fragment. */
   readonly #ledger = new Map<string, Work[]>();
 
   constructor(options: WorldOptions) {
@@ -323,7 +323,7 @@ export class World {
     this.#leases = new Leases(this.options.settings.leaseMs);
   }
 
-  /** Begins again as `cli/begin-run.ts` does. */
+  /** Restarts the coordinator as the host does. */
   #recover(): void {
     this.options = { ...this.options, ...this.options.upgrade?.(this.kills) };
     const { settings } = this.options;
@@ -341,7 +341,7 @@ export class World {
     for (const [fragment, { version, lengths }] of this.state.fragments.entries()) {
       if (version > 0 && lengths.length === 0) throw new Error(`fragment ${fragment} came back without its lengths`);
       const newest = Math.max(0, ...this.#committed.filter((m) => m.fragment === fragment).map((m) => m.version));
-      // The mean of all merges is a version too.
+      // The tail average is a version too.
       const isSettled = this.state.settled === this.state.merges;
       if (version !== newest + (isSettled ? 1 : 0))
         throw new Error(`fragment ${fragment} came back at version ${version}, not ${newest}`);
@@ -350,7 +350,7 @@ export class World {
     this.#flush();
   }
 
-  /** What its store holds. */
+  /** The contents of the store. */
   get history(): History {
     const since = this.#store.checkpoint?.seq ?? 0;
     const { checkpoint, sessions } = this.#store;
@@ -366,7 +366,7 @@ export class World {
     while (this.#effects.length > 0 && this.nowMs >= this.#busyUntilMs) {
       const next = this.#effects[0]!;
       if (next.effect.kind === 'merge' && this.#busyUntilMs === 0) {
-        // The sum takes a while, and the process may be killed meanwhile.
+        // A merge takes time, during which the process may be killed.
         this.#busyUntilMs = this.nowMs + 10 * this.options.random.integer(8);
         if (this.nowMs < this.#busyUntilMs) return;
       }
@@ -449,7 +449,7 @@ export class World {
     this.merges.push(effect);
     this.#flush();
     const what = recordOf(effect, state, (island) => `of ${island}`);
-    // As it is read again.
+    // Round-trips through JSON, as the store does.
     this.#committed.push(JSON.parse(JSON.stringify({ seq, fragment, version, blob: '', what })));
     for (const { island, weight } of effect.contributions) if (weight > 0) this.#credit(island, fragment, state);
     const encoded = this.#numbers?.merge(fragment, version, weights, effect.waiting);
@@ -468,7 +468,7 @@ export class World {
     });
   }
 
-  /** No step of an island may be in two merges of a fragment. What a liar's steps are, nobody knows. */
+  /** Asserts that no honest island's step is in two merges of a fragment. */
   #credit(island: string, fragment: number, state: RunState): void {
     if (this.options.lies?.[island] !== undefined) return;
     const round = islandOf(state.islands, island)!.merged[fragment]!;
@@ -510,7 +510,7 @@ export class World {
       const { version, runStep } = state.fragments[fragment]!;
       const place = placeOf(this.options.settings, state, fragment, island);
       this.#down(island, decision, { kind: 'told', message: { kind: 'place', ...place } });
-      // The newest that there is: what was decided before is done.
+      // The latest version, since all earlier effects are done.
       const whole = this.#numbers?.aggregation.array('parameters', fragment).slice();
       const content = { kind: 'global', fragment, version, runStep } as const;
       this.#down(island, decision, { kind: 'received', content }, (to) => {
@@ -534,7 +534,7 @@ export class World {
     for (const { deliver } of due) deliver();
   }
 
-  /** @param first what its session does before it tells the machine */
+  /** @param first runs in the island's session before its state machine gets the event */
   #down(name: string, { connections }: Decision, event: IslandEvent, first: (to: SimIsland) => void = () => {}): void {
     const island = this.islands.find((i) => i.name === name)!;
     const connection = this.#accepted.get(name);
@@ -549,7 +549,7 @@ export class World {
     this.#post(`${name} down ${connection}`, deliver);
   }
 
-  /** @param said what it says, or what becomes of it when it arrives */
+  /** @param said the event, or a function that produces it on arrival */
   #up(island: SimIsland, said: Event | (() => Event | undefined), sendMs = 0): void {
     const { connection, name } = island;
     const life = this.#life;
@@ -561,17 +561,17 @@ export class World {
         if (event !== undefined) this.dispatch(event);
       });
     if (!island.connected) return;
-    // Messages pass between the pieces of an update.
+    // Messages can overtake an upload between its frames.
     this.#post(`${name} ${sendMs > 0 ? 'update' : 'up'} ${connection}`, deliver, sendMs);
     if (island.lie?.repeats === true || this.#chance('duplicate')) this.#post(`${name} again ${this.#order}`, deliver);
   }
 
-  /** Delivers on a connection that still stands. */
+  /** Delivers only if the connection is still open. */
   #onLine(island: SimIsland, connection: number, deliver: () => void): void {
     if (island.alive && island.connection === connection) deliver();
   }
 
-  /** What is sent from now on arrives after a while. */
+  /** Delays everything that is sent from now on. */
   #stall(island: SimIsland): void {
     island.stalledUntilMs = this.nowMs + this.options.random.integer(8_000);
     for (const direction of ['up', 'down']) {
@@ -580,7 +580,7 @@ export class World {
     }
   }
 
-  /** The connection is gone; both sides are told after a while. */
+  /** Breaks a connection; both sides notice after a delay. */
   #cut(name: string): void {
     const island = this.islands.find((i) => i.name === name)!;
     if (!island.connected) return;
@@ -628,7 +628,7 @@ export class World {
     const { state, effects } = reactIsland(before, event);
     island.state = state;
     this.heard(island.name, event, effects);
-    // What is carried over may make an island due again at once: it holds anew, for another merge.
+    // Carried-over work may make an island due again at once, for another merge.
     const { carryOver, exactOverlap } = this.options.settings.outer;
     if (event.kind === 'opened' && (carryOver || exactOverlap)) island.heldSinceMs = null;
     for (const [fragment, clock] of state.clocks.entries())
@@ -751,7 +751,7 @@ export class World {
     const { kind: _, ...rest } = content;
     const { fragment, round, steps } = content;
     if (masked !== undefined) this.asks.push({ island: island.name, sites: masked.sum.sites.length, round });
-    // With one step of delay the counters begin anew with the contribution itself.
+    // With one-step delay, the counters restart at the upload itself.
     const to = island.steps - (stepsSinceRead ?? 0);
     const from = to - steps;
     if (stepsSinceRead === null && before.clocks[fragment]!.round === round && before.clocks[fragment]!.steps !== steps)
@@ -765,12 +765,12 @@ export class World {
     this.#upContribution(island, claim, length, numbers, this.#sendMs(island.name, thrifty));
   }
 
-  /** As `server/contribution-receiver.ts`: what comes is measured before it is an event. */
+  /** Like the server's update receiver, measures an update before it becomes an event. */
   #upContribution(island: SimIsland, claim: Claim, given: number, encoded?: EncodedFragment, sendMs = 0): void {
     const { name } = island;
     const arrive = (): Event | undefined => {
       if (!isAwaited(this.options.settings, this.state, { island: name, ...claim })) return undefined;
-      // One that came late must not get into the merge that is being summed up now.
+      // A late update must not enter the merge that is being computed.
       if (encoded !== undefined && this.#effects.length > 0) {
         this.#upContribution(island, claim, given, encoded);
         return undefined;
@@ -830,7 +830,7 @@ export class World {
     this.#mayRest(island);
     this.#lie(island);
     const { state, activity: next } = activity(island.state, this.nowMs);
-    // The momentum has a grace of its own: who holds for the model may be asked for it meanwhile.
+    // The momentum has its own grace window, and may be pulled while an island blocks on the model.
     const begun = state.clocks.findIndex(({ heldSinceMs }, i) => heldSinceMs !== island.state.clocks[i]!.heldSinceMs);
     const isShared = state.work?.outer.shareMomentumEvery !== undefined;
     if (isShared && begun >= 0 && begun !== island.heldFor) [island.heldFor, island.heldSinceMs] = [begun, null];
@@ -845,7 +845,7 @@ export class World {
     }
   }
 
-  /** Its owner's rules stop an island for so long. */
+  /** Pauses an island by its owner's policy. */
   rest(name: string, forMs: number): void {
     const island = this.islands.find((i) => i.name === name)!;
     island.restsUntilMs = this.nowMs + forMs;
@@ -903,7 +903,7 @@ export class World {
     island.waiting = undefined;
     island.later = [];
     island.nextMs = this.nowMs + 2_000 + this.options.random.integer(10_000);
-    // Half of the crashes cut the connection, the other half are only noticed by the lease.
+    // Half of the crashes close the connection; the others are detected by heartbeat timeout.
     if (this.options.random.uniform() < 0.5) return;
     const life = this.#life;
     this.#post(`${name} up ${connection}`, () => {

@@ -55,9 +55,9 @@ export function fastestSpeed(votes: readonly LengthVote[]): number | null {
   const claimed = votes.flatMap(({ claimedTokensPerS = 0 }) => (claimedTokensPerS > 0 ? [claimedTokensPerS] : []));
   if (claimed.length === 0) return null;
   const sorted = claimed.toSorted((a, b) => a - b);
-  const most =
+  const capped =
     sorted.length < MIN_ISLANDS ? Number.POSITIVE_INFINITY : MAX_CLAIMED_SPEEDUP * sorted[(sorted.length - 1) >> 1]!;
-  return Math.min(sorted.at(-1)!, most);
+  return Math.min(sorted.at(-1)!, capped);
 }
 
 export interface Claim {
@@ -126,6 +126,6 @@ export const measured = (pace: Pace, steps: number, nowMs: number): Pace =>
 export function mostProgress(steps: readonly number[]): number {
   const sorted = steps.toSorted((a, b) => a - b);
   if (sorted.length < MIN_ISLANDS) return sorted.at(-1) ?? 0;
-  const most = sorted.slice(0, -Math.max(1, Math.floor(sorted.length / 4)));
-  return (MAX_PROGRESS_FACTOR * most.reduce((sum, each) => sum + each, 0)) / most.length;
+  const capped = sorted.slice(0, -Math.max(1, Math.floor(sorted.length / 4)));
+  return (MAX_PROGRESS_FACTOR * capped.reduce((sum, each) => sum + each, 0)) / capped.length;
 }

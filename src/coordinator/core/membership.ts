@@ -51,7 +51,7 @@ export const isKnown = ({ islands }: Pick<RunState, 'islands'>, name: string): b
 export function objectionTo(
   state: Pick<RunState, 'islands' | 'banned' | 'revoked'>,
   { island: name, key, invitation }: Newcomer,
-  most = MAX_ISLANDS,
+  maxIslands = MAX_ISLANDS,
 ): Objection | null {
   const { islands, banned, revoked = {} } = state;
   const offence = entryOf(banned, key);
@@ -76,9 +76,9 @@ export function objectionTo(
       'Ask the host for a new invitation, and join with a different --name.',
     );
   }
-  if (named === undefined && islands.all.size >= most)
+  if (named === undefined && islands.all.size >= maxIslands)
     return refused(
-      `The run has reached its limit of ${most} islands.`,
+      `The run has reached its limit of ${maxIslands} islands.`,
       'Rejoin under the name of an island that has left.',
     );
   if (invitation === null) return null;

@@ -173,9 +173,9 @@ function waitForOthers(tx: Transition, index: number, stage: Open): void {
     return;
   }
   if (stage.untilMs === undefined) {
-    const tookMs = dueFor(tx, index).reduce((most, { paces }) => {
+    const tookMs = dueFor(tx, index).reduce((max, { paces }) => {
       const { receivedMs } = paces[index]!;
-      return receivedMs === null ? most : Math.max(most, tx.nowMs - receivedMs);
+      return receivedMs === null ? max : Math.max(max, tx.nowMs - receivedMs);
     }, 0);
     const waitMs = Math.max(leaseMs, 1000 * outer.graceS, STRAGGLER_FACTOR * tookMs);
     return tx.fragment(index, { stage: { ...stage, untilMs: tx.nowMs + waitMs } });

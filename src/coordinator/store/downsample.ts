@@ -114,8 +114,8 @@ export class Downsampler {
   }
 
   /** Removes and returns closed buckets, oldest first. */
-  take(most: number): readonly Bucket[] {
-    return this.#closed.splice(0, most);
+  take(limit: number): readonly Bucket[] {
+    return this.#closed.splice(0, limit);
   }
 
   get waiting(): number {

@@ -49,8 +49,8 @@ export async function withRetries<T>(
     if (hasWarned) return;
     hasWarned = true;
     const because = why === undefined ? '' : ` (${why})`;
-    const most = forMs < HOUR_MS ? seconds(forMs) : `${Math.round(forMs / HOUR_MS)} h`;
-    say(`${name} has not answered for ${seconds(sayAfterMs)}${because}; waiting up to ${most}.`);
+    const limit = forMs < HOUR_MS ? seconds(forMs) : `${Math.round(forMs / HOUR_MS)} h`;
+    say(`${name} has not answered for ${seconds(sayAfterMs)}${because}; waiting up to ${limit}.`);
   };
   const heard = (busyMs = 0): void => {
     clearTimeout(timer);

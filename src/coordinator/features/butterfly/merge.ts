@@ -59,7 +59,7 @@ export function reduce(tx: Transition, index: number, { asked, arrived }: Pick<P
   const all = weighed(tx, arrived);
   const isOffered = ({ island }: Merged): boolean => entryOf(arrived, island)?.isOffered === true;
   const lengthOf = (name: string): number =>
-    all.reduce((most, { length = 0, ...each }) => (nameInSum(each) === name ? Math.max(most, length) : most), 0);
+    all.reduce((max, { length = 0, ...each }) => (nameInSum(each) === name ? Math.max(max, length) : max), 0);
   const offered = addedUp(all.filter(isOffered));
   const others = addedUp(all.filter((each) => !isOffered(each)));
   tx.effect({

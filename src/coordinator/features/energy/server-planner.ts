@@ -209,8 +209,8 @@ export class EnergyPlanner {
       const speed = speeds[i]!;
       if (speed === null) return { island, forecast: known.forecast, tokensPerWh: null };
       const capped = isMeasured(known, nowMs) ? speed : Math.min(speed, perWh, perHour / known.forecast.mostW);
-      const [least, most] = SPEEDS;
-      const tokensPerWh = Math.min(most, Math.max(least, capped * reliability(known, capped)));
+      const [min, max] = SPEEDS;
+      const tokensPerWh = Math.min(max, Math.max(min, capped * reliability(known, capped)));
       return { island, forecast: known.forecast, tokensPerWh };
     });
   }

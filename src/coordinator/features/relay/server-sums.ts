@@ -93,7 +93,7 @@ export class RelaySums {
         continue;
       }
       const longest = members.reduce(
-        (most, { island }) => Math.max(most, entryOf(arrived, island)?.length ?? Number.POSITIVE_INFINITY),
+        (max, { island }) => Math.max(max, entryOf(arrived, island)?.length ?? Number.POSITIVE_INFINITY),
         0,
       );
       const maxNorm = settings.outer.normBound * longest;

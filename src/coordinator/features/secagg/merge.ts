@@ -44,7 +44,7 @@ export function sumOf(tx: Transition, index: number, islands: readonly Island[])
       .flatMap(({ name, key, masking }) => (masking === undefined ? [] : [{ island: name, key, ...masking }]))
       .slice(0, outer.secureAggregation.committee === 'all' ? MAX_COMPLETE_SITES : MAX_SUM_SITES),
     wholeWeight: islands.reduce(
-      (most, { name }) => Math.max(most, weightInMerge(outer, { island: name, tokens: tokensPerStep * steps, steps })),
+      (max, { name }) => Math.max(max, weightInMerge(outer, { island: name, tokens: tokensPerStep * steps, steps })),
       0,
     ),
     ...(outer.differentialPrivacy?.adaptiveClip ? { clipScale: tx.state.clipScale ?? 1 } : {}),
@@ -73,7 +73,7 @@ function countSum(tx: Transition, sites: readonly string[]): void {
   const { sums = 0 } = tx.state;
   if (tx.settings.outer.sampling === undefined) return tx.update({ sums: sums + 1 });
   for (const name of sites) tx.island(name, { sums: (tx.islandOf(name).sums ?? 0) + 1 });
-  tx.update({ sums: sites.reduce((most, name) => Math.max(most, tx.islandOf(name).sums!), sums) });
+  tx.update({ sums: sites.reduce((max, name) => Math.max(max, tx.islandOf(name).sums!), sums) });
 }
 
 const contributorsOf = ({ sites }: Sum, arrived: Pulling['arrived']) =>

@@ -1,0 +1,114 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { describe, expect, it } from 'vitest';
+import type { Event } from '../../../src/coordinator/core/events.ts';
+import { initialState } from '../../../src/coordinator/core/phases.ts';
+import { waitsThatEnd } from '../../../src/coordinator/core/pull.ts';
+import { react } from '../../../src/coordinator/state-machine.ts';
+import { encodeFrames, joined } from '../../../src/protocol/frame.ts';
+import { contentHash } from '../../../src/protocol/hash.ts';
+import { updateText } from '../../../src/protocol/identity.ts';
+import { hosted, Puppet, RUN } from '../hosted.ts';
+import { settingsFor } from '../world.ts';
+
+it('an upload that outlasts the heartbeat timeout is awaited, and is sent once', async () => {
+  const elements = 2 ** 21;
+  const run = await hosted({}, { elements, islands: 1, leaseMs: 1_000 });
+  const thin = new Puppet(run.server.port, 'thin');
+  try {
+    await thin.untilPulled(run.invite());
+    const payload = new Uint8Array(4 * elements);
+    const hash = await contentHash(payload);
+    const update = { kind: 'contribution', fragment: 0, version: 0, round: 1, steps: 5, tokens: 50 } as const;
+    const content = { ...update, form: 'parameters', codec: 'f32' } as const;
+    const signature = await (await thin.identity).sign(updateText(RUN, content, hash));
+    const pulls = (): number => thin.told.filter(({ kind }) => kind === 'pull').length;
+    for (const frame of encodeFrames({ content: { ...content, signature }, payload, hash })) {
+      thin.sendRaw(joined(frame));
+      await sleep(400);
+    }
+    await thin.hears('receipt');
+    expect([run.server.state.merges, pulls()]).toEqual([1, 1]);
+  } finally {
+    thin.close();
+    await run.close();
+  }
+});
+
+it('a stalled upload times out, even if it is the only one', async () => {
+  const elements = 2 ** 21;
+  const run = await hosted({}, { elements, islands: 1, leaseMs: 1_000 });
+  const stuck = new Puppet(run.server.port, 'stuck');
+  try {
+    await stuck.untilPulled(run.invite());
+    const payload = new Uint8Array(4 * elements);
+    const update = { kind: 'contribution', fragment: 0, version: 0, round: 1, steps: 5, tokens: 50 } as const;
+    const content = { ...update, form: 'parameters', codec: 'f32', signature: 'A'.repeat(86) } as const;
+    const [first, second] = encodeFrames({ content, payload, hash: await contentHash(payload) });
+    for (const frame of [first!, second!]) stuck.sendRaw(joined(frame));
+    const alive = setInterval(() => stuck.say({ kind: 'alive' }), 200);
+    // The island is pulled again.
+    await stuck.until(() => stuck.told.filter(({ kind }) => kind === 'pull').length > 1 || stuck.closed);
+    clearInterval(alive);
+    expect(stuck.closed).toBe(false);
+  } finally {
+    stuck.close();
+    await run.close();
+  }
+}, 60_000);
+
+describe('a straggler', () => {
+  const LEASE_MS = 4_000;
+  const ROUND_MS = 10_000;
+  const MERGES = 16;
+  const settings = settingsFor({ innerSteps: 10 }, { leaseMs: LEASE_MS, steps: 1_000, expectedIslands: 3 });
+
+  /** Two islands answer at once; the third keeps making progress but never finishes. Returns each merge's wait. */
+  function waitsMs(): readonly number[] {
+    const names = ['a', 'b', 'dawdler'];
+    let state = initialState(settings);
+    let nowMs = 0;
+    const tell = (event: Event): void => {
+      ({ state } = react(settings, state, event, nowMs));
+    };
+    for (const island of names) tell({ kind: 'joined', island, key: island, invitation: null, holds: [] });
+    for (const island of names) tell({ kind: 'ready', island, restored: null });
+    for (const part of [0, 1])
+      tell({ kind: 'evaluated', island: 'a', evaluation: state.evaluation!.id, part, lossSum: 1, tokens: 1 });
+    const waits: number[] = [];
+    while (state.merges < MERGES) {
+      const { version } = state.fragments[0]!;
+      nowMs += ROUND_MS;
+      for (const island of names) tell({ kind: 'due', island, fragment: 0, version, slackMs: 0 });
+      // A due report counts once the steps are plausible.
+      while (state.fragments[0]!.stage.kind !== 'pulling') {
+        nowMs += 250;
+        tell({ kind: 'tick' });
+      }
+      const round = state.merges + 1;
+      const work = { kind: 'contributed', fragment: 0, version, round, steps: 10, tokens: 1_000, length: 1 } as const;
+      nowMs += 100;
+      for (const island of ['a', 'b']) tell({ ...work, island });
+      const sinceMs = nowMs;
+      while (state.merges < round) {
+        nowMs += 250;
+        if (waitsThatEnd(state, nowMs).length > 0) {
+          const share = Math.min(0.99, (nowMs - sinceMs) / (nowMs - sinceMs + 500));
+          tell({ kind: 'arriving', fragment: 0, shares: [{ island: 'dawdler', share }] });
+        }
+        tell({ kind: 'tick' });
+        const { evaluation } = state;
+        for (const part of evaluation === null ? [] : [0, 1])
+          tell({ kind: 'evaluated', island: 'a', evaluation: evaluation!.id, part, lossSum: 1, tokens: 1 });
+      }
+      waits.push(nowMs - sinceMs);
+    }
+    return waits;
+  }
+
+  it('delays a merge by at most one round, and is awaited with exponential backoff', () => {
+    const waits = waitsMs();
+    for (const ms of waits) expect(ms).toBeLessThanOrEqual(ROUND_MS + 500);
+    expect(waits.filter((ms) => ms > LEASE_MS).length).toBeLessThan(5);
+    expect(waits.filter((ms) => ms <= 1_500).length).toBeGreaterThan(MERGES / 2);
+  });
+});

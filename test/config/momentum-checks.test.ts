@@ -13,7 +13,7 @@ it.each([
   [sharing({ strategy: 'async' }), /one at a time/],
   [sharing({ maxStaleness: 2 }), /maxStaleness is 2/],
   [sharing({ strategy: 'sparseloco' }), /holds most of it back/],
-  [{ outer: { strategy: 'fedadam', averaging: 'heloco' } }, /adam keeps none/],
+  [{ outer: { strategy: 'fedadam', averaging: 'heloco' } }, /adam has none/],
 ])('refuses %j', (file, message) => {
   expect(() => checkOuter(job(file))).toThrow(message);
 });

@@ -242,13 +242,13 @@ const HOSTILE: Readonly<Record<string, { readonly entries: readonly Entry[]; rea
   'a name of Windows': { entries: [{ path: 'C:\\x', bytes: text('x') }, ...entriesOf()], why: 'outside the archive' },
   'a file twice': {
     entries: [...entriesOf(), { path: './run.yaml', bytes: text('data: b') }],
-    why: 'holds run.yaml twice',
+    why: 'contains run.yaml twice',
   },
   'a run.yaml of megabytes': {
     entries: entriesOf({ 'run.yaml': Buffer.alloc(2 ** 20 + 1, 32) }),
-    why: 'run.yaml has 1048577 bytes',
+    why: 'run.yaml is too large .1048577 bytes',
   },
-  'no history': { entries: entriesOf({ 'history.json': null }), why: 'holds no history.json' },
+  'no history': { entries: entriesOf({ 'history.json': null }), why: 'contains no history.json' },
   'a history that is none': { entries: entriesOf({ 'history.json': text('[') }), why: 'is not JSON' },
   'a history of another form': {
     entries: entriesOf({ 'history.json': text(historyWith({ merges: [{ seq: -1 }] })) }),

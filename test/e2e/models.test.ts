@@ -44,7 +44,7 @@ describe('models of other kinds', () => {
     writeFileSync(path.join(folder, 'few.csv'), [header, ...flowers.slice(0, 30)].join('\n'));
     const each = await run(['eval', 'irises', '--data', iris, '--data', 'few.csv'], folder);
     expect(each.stdout).toMatch(
-      /180 examples\n.*iris\.csv: loss .* right · 150 examples\n {2}few\.csv: .* 30 examples\n/,
+      /180 examples\n.*iris\.csv: loss .* accuracy · 150 examples\n {2}few\.csv: .* 30 examples\n/,
     );
     const report = reportIn(path.join(folder, 'runs/irises'))['/v1/runs/irises'];
     expect(report).toMatchObject({ accuracy: summary.accuracy!.after, hasPerplexity: false });

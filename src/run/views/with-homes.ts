@@ -35,16 +35,16 @@ export function withHomes<Source extends RunSource>(source: Source): Source {
 
 function overridesFor(source: RunSource, { homes, clock }: KeptHomes) {
   const places = new Map(homes.map((home) => [home.name, home]));
-  let read: { readonly atMs: number; readonly books: EnergyLogs } | undefined;
-  const books = (): EnergyLogs => {
+  let read: { readonly atMs: number; readonly logs: EnergyLogs } | undefined;
+  const logs = (): EnergyLogs => {
     const nowMs = performance.now();
     const isFresh = read !== undefined && (source.now().endedAtS !== null || nowMs - read.atMs < FRESH_MS);
-    if (!isFresh) read = { atMs: nowMs, books: readEnergyLogs(source, homes) };
-    return read!.books;
+    if (!isFresh) read = { atMs: nowMs, logs: readEnergyLogs(source, homes) };
+    return read!.logs;
   };
 
   function viewOf(island: IslandView): IslandView {
-    const [home, own] = [places.get(island.island), books().totals.get(island.island)];
+    const [home, own] = [places.get(island.island), logs().totals.get(island.island)];
     if (home === undefined || own === undefined) return island;
     const { parts: _, islands: __, withBooks: ___, withEmbodied: ____, ...share } = energyOf([own], source);
     const place = { latitudeDeg: home.latitudeDeg, longitudeDeg: home.longitudeDeg, withinKm: 1 };
@@ -58,7 +58,7 @@ function overridesFor(source: RunSource, { homes, clock }: KeptHomes) {
     const found = await source.history.series({ ...query, names: [...new Set([...others, 'wallS'])] });
     const rows = found.filter(({ name, island }) => name === 'wallS' && island === '');
     const momentsMs = rows.map(({ atS }) => siteMs(clock, (atS + query.resolutionS) * 1000));
-    const sums = books().intervals.map((each) => cumulative(each, momentsMs));
+    const sums = logs().intervals.map((each) => cumulative(each, momentsMs));
     const own = rows.flatMap(({ atS }, i) =>
       wanted.map((name) => pointOf(name, atS, total(sums.map((each) => each[i]![name])))),
     );
@@ -66,7 +66,7 @@ function overridesFor(source: RunSource, { homes, clock }: KeptHomes) {
   };
 
   return {
-    now: () => ({ ...source.now(), energy: books().energy }),
+    now: () => ({ ...source.now(), energy: logs().energy }),
     islands: () => source.islands().map(viewOf),
     home: async (island: string) => {
       const home = await source.home(island);

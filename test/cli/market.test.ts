@@ -122,5 +122,7 @@ it('estimates daily earnings from the solar windows and utilization', () => {
   expect(earnings(sunny, { offered: 3, rented: 2 })).toBe(
     "expected training time: 2.0 h a day, earning at most 0.2 credits for 0.4 kWh; 0.1 credits at this market's current utilization (50 %)",
   );
-  expect(earnings({ ...sunny, windows: [] }, { offered: 0, rented: 0 })).toContain('24.0 h a day: at most 2.4 credits');
+  expect(earnings({ ...sunny, windows: [] }, { offered: 0, rented: 0 })).toContain(
+    '24.0 h a day, earning at most 2.4 credits',
+  );
 });

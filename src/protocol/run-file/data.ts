@@ -87,7 +87,13 @@ const imagesSchema = z.strictObject({
     ),
   labels: z.string().min(1).optional().describe('IDX file of labels. Only used with an IDX file of images.'),
   size: z
-    .union([imageSide, z.strictObject({ height: imageSide, width: imageSide })])
+    .union([
+      imageSide,
+      z.strictObject({
+        height: imageSide.describe('Image height in pixels.'),
+        width: imageSide.describe('Image width in pixels.'),
+      }),
+    ])
     .optional()
     .describe(
       'Size in pixels to which the images of a folder are resized: one side of a square, or height and width. By default, images of equal size keep it, up to 128 pixels per side; otherwise the median size is used, up to 64 per side.',
@@ -97,7 +103,9 @@ const imagesSchema = z.strictObject({
 });
 
 /** With an external model, each island's training loop loads its own data. */
-const ownSchema = z.strictObject({ private: z.literal(true) });
+const ownSchema = z.strictObject({
+  private: z.literal(true).describe('With an external model: each island loads its own data.'),
+});
 
 export const dataSchema = z
   .union([

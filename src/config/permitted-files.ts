@@ -3,10 +3,7 @@ import path from 'node:path';
 import { filesOf, GLOB } from '../data/text/corpus-files.ts';
 import { HelioError } from '../util/errors.ts';
 
-/**
- * Confines the paths in a submitted run file, which is untrusted, to the host's data roots. A path is checked before it
- * is accessed.
- */
+/** Confines the untrusted paths of a submitted run file to the host's data roots, before they are accessed. */
 
 /** Limits on untrusted globs, because matching a complex one could block the host. */
 const MAX_PATTERN_CHARS = 1_024;

@@ -130,9 +130,7 @@ interface ModelHints {
   readonly twoBits?: boolean;
 }
 
-/**
- * Fills in all defaults: the strategy's outer settings and the inner optimizer's learning rate. Explicit values win.
- */
+/** Fills in all defaults, including the strategy's outer settings and the inner learning rate. */
 export function resolveJob(
   file: RunFile,
   name: string,
@@ -152,10 +150,7 @@ export function resolveJob(
 }
 
 const FRESH_CONTEXT = 128;
-/**
- * Default context when fine-tuning. A base model's full context gains little at an island's batch size and costs
- * memory.
- */
+/** Default context for fine-tuning. A base model's full context costs memory and gains little at small batches. */
 const BASE_CONTEXT = 256;
 
 /** Returns undefined for an unreadable base model. The error is reported when the model is loaded. */

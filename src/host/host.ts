@@ -47,10 +47,7 @@ const COORDINATOR = /^\/v1\/runs\/([^/]+)\/(?:model$|result(?:$|\/)|coordinator\
 /** Lifetime of the dashboard link printed at startup. The operator may not open it until the next morning. */
 const LINK_LIFETIME_S = 43_200;
 
-/**
- * Serves any number of runs on one port. Each run has its own state machine, store, key and threads, and fails
- * independently.
- */
+/** Serves many runs on one port. Each has its own state machine, store, key and threads, and fails independently. */
 export class RunHost implements Runs {
   readonly results: ResultDownloads;
   readonly #options: RunHostOptions;

@@ -5,8 +5,7 @@ import path from 'node:path';
 import { type Submission, submittedJob } from '../config/submitted-run.ts';
 import { RefusedForNow } from '../protocol/refusal.ts';
 import type { RunLine } from '../report/api/runs.ts';
-import type { ServeLine } from '../report/records.ts';
-import { faultText } from '../report/records.ts';
+import { faultText, type ServeLine } from '../report/records.ts';
 import { type Hosting, readHosting, writeHosting } from '../run/folder/hosting-file.ts';
 import { latestRun, listRuns } from '../run/folder/run-folder.ts';
 import { lockFolder } from '../run/folder/run-lock.ts';
@@ -35,10 +34,7 @@ export interface RunRegistryOptions extends Omit<HostedRunOptions, 'port' | 'cpu
   readonly runs: string;
   /** Local directories that submitted runs may read. */
   readonly dataRoots: readonly string[];
-  /**
-   * Whether the host accepts submissions and resumes its runs after a restart. False for a host that serves a single
-   * run.
-   */
+  /** Whether the host accepts submissions and resumes runs after a restart. False for a single-run host. */
   readonly isLasting: boolean;
   /** The cluster that this host belongs to, for failover. */
   readonly cluster?: Cluster | undefined;
@@ -130,10 +126,7 @@ export class RunRegistry implements Runs {
     return hosted;
   }
 
-  /**
-   * Publishes a run to the cluster. Once this resolves, every host lists the run, and it survives a failure of this
-   * host.
-   */
+  /** Publishes a run to the cluster. Afterward, every host lists the run, and it survives a failure of this host. */
   async #publishRun(run: string): Promise<void> {
     const held = this.#options.cluster?.held.get(run);
     await held?.sync(await this.#lineOf(run));
@@ -145,10 +138,7 @@ export class RunRegistry implements Runs {
     return source && JSON.stringify(await lineOf(source));
   }
 
-  /**
-   * Starts a submitted run, and resolves when islands can join.
-   * @throws HelioError if the submission is invalid or the host is full
-   */
+  /** Starts a submitted run and resolves when islands can join. @throws HelioError if invalid or the host is full */
   async submit(submission: Submission): Promise<{ readonly run: string; readonly invitation: string }> {
     const { dataRoots, runs, isLasting } = this.#options;
     if (!isLasting)
@@ -278,10 +268,7 @@ export class RunRegistry implements Runs {
     return this.#currentRun.run(hosted, () => hosted.begin(() => openRun({ kind: 'resume', folder })));
   }
 
-  /**
-   * Continues a run that was taken over and whose folder has been restored.
-   * @returns whether the run resumed, or was restored as paused or failed
-   */
+  /** Continues a run that was taken over. @returns whether it resumed, or was restored as paused or failed */
   async #adopt({ name, hosting }: Held): Promise<boolean> {
     if (hosting.stage === 'live')
       return this.#resume(name).then(
@@ -335,10 +322,7 @@ export class RunRegistry implements Runs {
     }
   }
 
-  /**
-   * Accepts a model description (POST) or weights (PUT) from an island.
-   * @throws Refused if the run already has a model or is not on this host
-   */
+  /** Accepts a model description (POST) or weights (PUT). @throws Refused if the run has a model or is not here */
   async receiveModel(run: string, request: IncomingMessage): Promise<DescriptionAnswer | undefined> {
     const hosted = this.#runs.get(run);
     if (hosted !== undefined && request.method === 'POST') return hosted.describe(request);

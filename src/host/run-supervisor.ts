@@ -77,9 +77,7 @@ export class HostedRun {
     return this.#stage;
   }
 
-  /**
-   * Resolves with the summary when the run ends or is interrupted, and rejects if it fails. A pause does not settle it.
-   */
+  /** Resolves with the summary when the run ends or is interrupted, but not on a pause. Rejects on failure. */
   get concluded(): Promise<Summary> {
     return this.#concluded.promise;
   }
@@ -89,10 +87,7 @@ export class HostedRun {
     this.#stage = stage;
   }
 
-  /**
-   * Starts or resumes the run, and resolves when islands can join.
-   * @throws HelioError on failure, which also sets the stage to `failed`
-   */
+  /** Starts or resumes the run, and resolves when islands can join. @throws HelioError and enters `failed` */
   async begin(open: () => Promise<OpenedRun | AwaitedRun>): Promise<void> {
     if (this.#stage.kind === 'live' || this.#stage.kind === 'awaiting') throw alreadyRunningError(this.run);
     this.#enter({ kind: 'preparing' });

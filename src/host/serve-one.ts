@@ -32,10 +32,7 @@ export interface HostRunOptions extends Omit<RunHostOptions, 'emit' | 'folder' |
 const FETCH_IDLE_MS = 30_000;
 const POLL_MS = 1_000;
 
-/**
- * Hosts a single run until it ends.
- * @returns the summary written to the run's folder, or undefined if the run was handed over
- */
+/** Hosts a single run until it ends. @returns its summary, or undefined if the run was handed over */
 export async function hostRun(options: HostRunOptions): Promise<Summary | undefined> {
   const { source, lingerS = 0 } = options;
   try {

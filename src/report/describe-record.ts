@@ -7,10 +7,7 @@ import { sanitized } from '../util/terminal-text.ts';
 import { limitedWords } from './model-quality.ts';
 import type { LiveRecord } from './records.ts';
 
-/**
- * One sanitized sentence for the run's log, or undefined for records that only the charts use. Parts of it come from
- * islands.
- */
+/** One sanitized sentence for the run's log, or undefined for chart-only records. Parts come from islands. */
 export function describeRecord(record: LiveRecord): string | undefined {
   const sentence = sentenceOf(record);
   return sentence === undefined ? undefined : sanitized(sentence);

@@ -3,10 +3,7 @@ import { escaped } from '../util/terminal-text.ts';
 import { describeCode, describeRecord } from './describe-record.ts';
 import type { ServeLine } from './records.ts';
 
-/**
- * Writes the output of `serve` to stderr as structured JSON logs. Invitations and codes are omitted, because they grant
- * access.
- */
+/** Logs the output of `serve` to stderr as JSON. Invitations and codes are omitted, because they grant access. */
 export function jsonLog(): (line: ServeLine, run?: string) => void {
   const level = process.env.HELIOTROPE_LOG_LEVEL ?? 'info';
   const stderr = pino.destination({ fd: 2, sync: true });

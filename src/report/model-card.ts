@@ -53,10 +53,7 @@ ${model === null ? WITH_OWN_CODE : isLanguage(model) ? IN_TRANSFORMERS : IN_PYTO
 `;
 }
 
-/**
- * Software Carbon Intensity (ISO/IEC 21031) per training token. It covers this run only, not earlier runs that led to
- * the model.
- */
+/** Software Carbon Intensity (ISO/IEC 21031) per training token. Excludes earlier runs that led to the model. */
 function carbonRate({ gCO2e, tokens, energy }: Summary, unit: string): string {
   if (tokens === 0) return '';
   const embodiedG = energy?.embodiedG ?? null;

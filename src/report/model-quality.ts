@@ -2,10 +2,7 @@ import type { LimitedLoss } from '../coordinator/core/evaluation-state.ts';
 import { count, percent } from '../util/format.ts';
 import type { Summary } from './summary.ts';
 
-/**
- * The quality metric for a kind of model: perplexity for text, accuracy for classification, and only the loss for
- * regression and external models.
- */
+/** A model's quality metric: perplexity for text, accuracy for classification, and otherwise only the loss. */
 export interface Quality {
   readonly lossUnit: string;
   /** The unit of training data. */

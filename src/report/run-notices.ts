@@ -13,10 +13,7 @@ import { count, duration } from '../util/format.ts';
 /** Largest useful error in the estimated share of unclipped updates. */
 const MAX_QUANTILE_ERROR = 0.2;
 
-/**
- * Notices at the start of a run about the guarantee and the cost of differential privacy.
- * @param trained the number of trained parameters
- */
+/** Startup notices on the guarantee and cost of differential privacy. @param trained trained parameter count */
 export function privacyNotices({ outer, islands, stop }: Job, trained: number): readonly string[] {
   const { differentialPrivacy, secureAggregation } = outer;
   if (differentialPrivacy === undefined || secureAggregation === undefined) return [];

@@ -39,9 +39,7 @@ export interface Summary {
   readonly trainingLoss?: number | null;
   /** For an external (PyTorch) model, the unit that its islands count. */
   readonly external?: { readonly unit: Unit };
-  /**
-   * The minimum validation loss and its step, or null without validation during the run. Absent in earlier versions.
-   */
+  /** The minimum validation loss and its step. Null without validation, and absent in earlier versions. */
   readonly lowestLoss?: { readonly loss: number; readonly step: number } | null;
   readonly perplexity: { readonly before: number | null; readonly after: number | null } | null;
   /** A classifier's accuracy on held-out examples. */

@@ -3,10 +3,7 @@ import type { Rule } from './rule.ts';
 
 /** Settings that conflict with SCAFFOLD or with personal layers. */
 
-/**
- * Islands infer the mean gradient from the model's change between merges, so the outer step must be exactly the mean
- * update.
- */
+/** Islands infer the mean gradient from the change between merges, so the outer step must be the plain mean. */
 export function scaffoldRules({ outer, inner, model }: Job): readonly Rule[] {
   if (outer.strategy !== 'scaffold') return [];
   const remove = (key: string): string => `Remove outer.${key}, or choose another strategy.`;

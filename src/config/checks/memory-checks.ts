@@ -28,10 +28,7 @@ function countsOf(job: Job, folder: string): ParameterCounts | undefined {
   return minParameterCounts({ ...job, model: { ...job.model, config: read ?? undefined } });
 }
 
-/**
- * @param trained the exact count, once the data have been read
- * @throws HelioError HELIO-2003
- */
+/** @param trained the exact count, once the data have been read @throws HelioError HELIO-2003 */
 export function checkCoordinatorMemory(job: Job, folder: string, trained = countsOf(job, folder)?.trained): void {
   if (trained === undefined) return;
   const bytes = coordinatorBytes({ trained, frozen: 0 });

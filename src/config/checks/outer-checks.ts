@@ -13,9 +13,7 @@ import { sharedMomentumRules, slowMomentumRules } from './momentum-checks.ts';
 import type { Rule } from './rule.ts';
 import { samplingRules } from './sampling-checks.ts';
 
-/**
- * Checks the `outer` settings. Conflicts are errors and surprising effects are notices. No setting is changed silently.
- */
+/** Checks the `outer` settings. Conflicts are errors and surprises are notices. Nothing is changed silently. */
 
 /** @throws HelioError HELIO-1001 for the first conflict */
 export function checkOuter(job: Job): void {
@@ -123,10 +121,7 @@ export function checkOuter(job: Job): void {
   if (broken !== undefined) throw new HelioError('HELIO-1001', broken.what, broken.remedy);
 }
 
-/**
- * Maximum ratio between island weights under secure aggregation. A much heavier update would not be hidden by the
- * others.
- */
+/** Maximum ratio of island weights under secure aggregation. Light updates would not hide a much heavier one. */
 const MAX_WEIGHT_RATIO = 8;
 
 const weightRatio = (siteWeights: OuterSettings['siteWeights'] = {}): number => {
@@ -233,10 +228,7 @@ export function checkContinued(before: Partial<OuterSettings>, now: OuterSetting
   );
 }
 
-/**
- * The privacy accountant assumes the same noise and sampling in every sum. Changing them would make the reported ε
- * wrong.
- */
+/** The privacy accountant assumes the same noise and sampling in every sum. A change would make ε wrong. */
 function requireSamePrivacy(before: Partial<OuterSettings>, now: OuterSettings): void {
   const [old, own] = [before.differentialPrivacy, now.differentialPrivacy];
   if (old === undefined) return;

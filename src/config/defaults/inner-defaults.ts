@@ -65,18 +65,13 @@ function twoBitInnerDefaults(file: RunFile, innerSteps: number, lengthRate: numb
     ...(isEndless(stop.steps) ? ENDLESS_INNER : {}),
   };
 }
-/**
- * If the learning rate decays sooner, it is too low after a few thousand steps (docs/decisions/0023-no-end-date.md).
- */
+/** With earlier decay, the learning rate is too low after a few thousand steps (docs/decisions/0023-no-end-date.md). */
 const ENDLESS_INNER = { holdSteps: 300, weightDecay: { matrix: 0.025, embedding: 0 } } as const;
 const twoDigits = (rate: number): number => Number(rate.toPrecision(2));
 const MAX_ADAM_RATE = 0.05;
 const ADAM_TIMES_WIDTH = 3.2;
 
-/**
- * Control variates are means of plain gradients. One island's gradient can be large even where the mean is zero, so
- * clipping is loose.
- */
+/** Control variates need plain gradients. Clipping is loose: an island's gradient can be large at a zero mean. */
 const SCAFFOLD_INNER = { sgdMomentum: 0, clipNorm: 10 } as const;
 
 /**

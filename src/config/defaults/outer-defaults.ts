@@ -7,10 +7,7 @@ import { optimizerOf } from './inner-defaults.ts';
 
 /** Defaults for the `outer` settings of a run file. */
 
-/**
- * The strategy's settings, overridden by those in the file.
- * @param twoBits the result of {@link suitsTwoBits}
- */
+/** The strategy's settings, overridden by those in the file. @param twoBits the result of {@link suitsTwoBits} */
 export function resolveOuter(file: RunFile, twoBits: boolean) {
   const { strategy, ...given } = file.outer;
   const { steps } = file.stop;
@@ -86,10 +83,7 @@ const TWO_BIT_COMPATIBLE_KEYS: ReadonlySet<string> = new Set<keyof RunFile['oute
   'tailAverage',
 ]);
 
-/**
- * With the shorter rounds of 2-bit updates, validates and checkpoints half as often per merge, so that their cost does
- * not double.
- */
+/** 2-bit runs have shorter rounds, so they validate and checkpoint after twice as many merges, at equal cost. */
 export function asOftenInShortRounds(file: RunFile, innerSteps: number) {
   const isShorter = file.outer.innerSteps === undefined && innerSteps < chooseSettings(shapeOf(file)).innerSteps;
   if (!isShorter) return {};

@@ -6,8 +6,7 @@ import type { KnownNames } from '../../net/origin-check.ts';
 import type { RunSource, Runs } from '../../run/views/run-source.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Grants } from '../auth/grants.ts';
-import type { Visitor } from '../auth/visitor.ts';
-import { maySee } from '../auth/visitor.ts';
+import { maySee, type Visitor } from '../auth/visitor.ts';
 
 export interface ApiOptions {
   readonly version: string;
@@ -26,10 +25,7 @@ export interface ApiOptions {
   readonly whyNotReady?: (() => string | null) | undefined;
   /** The visitor of a proxied request, as authenticated by the host that forwarded it. */
   readonly introduced?: ((request: IncomingMessage) => Visitor | undefined) | undefined;
-  /**
-   * Returns a proxy to the host that owns the run, or that has capacity for a new one. Undefined: handle the request
-   * here.
-   */
+  /** Returns a proxy to the run's owner, or to a host with capacity for a new run. Undefined for this host. */
   readonly elsewhere?: ((run: string | undefined) => Promise<HandOnRequest | undefined>) | undefined;
   /** Directory of the built dashboard. */
   readonly pages: string;
@@ -52,10 +48,7 @@ export interface ApiEnvironment {
 }
 export type Api = OpenAPIHono<ApiEnvironment>;
 
-/**
- * Finds the run named in the request path.
- * @throws HelioError HELIO-1005 if the run does not exist or the visitor may not see it
- */
+/** The run named in the path. @throws HelioError HELIO-1005 if it is missing or hidden from the visitor */
 export async function askedRun(
   c: Context<ApiEnvironment>,
   runs: Runs,

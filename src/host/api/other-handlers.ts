@@ -1,7 +1,6 @@
 import { readFile } from 'node:fs/promises';
 import path from 'node:path';
-import type { Api, ApiOptions } from './context.ts';
-import { askedRun } from './context.ts';
+import { type Api, type ApiOptions, askedRun } from './context.ts';
 import { download } from './downloads.ts';
 import { metricsText } from './metrics.ts';
 import { OTHERS } from './routes.ts';

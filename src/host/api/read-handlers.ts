@@ -7,8 +7,7 @@ import { offerOf } from '../../run/views/offer.ts';
 import { runOf } from '../../run/views/overview.ts';
 import { timelineOf } from '../../run/views/timeline.ts';
 import { maySee, maySeeQuality, maySteer } from '../auth/visitor.ts';
-import type { Api, ApiOptions } from './context.ts';
-import { askedRun } from './context.ts';
+import { type Api, type ApiOptions, askedRun } from './context.ts';
 import { problem } from './problem.ts';
 import { ANSWERS, OTHERS } from './routes.ts';
 

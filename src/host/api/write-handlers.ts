@@ -1,6 +1,5 @@
 import { mayCommand } from '../auth/visitor.ts';
-import type { Api, ApiOptions } from './context.ts';
-import { askedRun } from './context.ts';
+import { type Api, type ApiOptions, askedRun } from './context.ts';
 import type { Guard } from './guard.ts';
 import { problem } from './problem.ts';
 import { CHANGES } from './routes.ts';

@@ -92,10 +92,7 @@ export class Grants {
     return valid.toSorted((a, b) => b.createdS - a.createdS);
   }
 
-  /**
-   * Removes expired grants and, at the limit, the oldest links or sessions.
-   * @throws HelioError at the limit of tokens, which are never evicted
-   */
+  /** Evicts expired grants and, at the limit, the oldest. @throws HelioError at the limit of tokens */
   #evict(kind: Grant['kind']): void {
     const nowS = this.#nowS();
     const valid: Grant[] = [];

@@ -41,10 +41,7 @@ import {
 import { isRoomElsewhere } from './takeover-policy.ts';
 
 export interface ClusterOptions {
-  /**
-   * URLs of the database (postgres://…) and blob store (s3://…) that all hosts share. Run state outside them is lost
-   * with its host.
-   */
+  /** URLs of the shared database (postgres://…) and blob store (s3://…). Only state in them survives a host. */
   readonly store: string;
   readonly blobs: string;
   /** Directory that contains the run folders. */
@@ -220,10 +217,7 @@ export class Cluster {
     return host;
   }
 
-  /**
-   * Whether an unfinished run is in failover, without a host.
-   * @param called as for {@link whoHas}
-   */
+  /** Whether an unfinished run is in failover, without a host. @param called as for {@link whoHas} */
   isMoving(called: string): boolean {
     const names = [called, nameIn(called)];
     return this.#snapshot.runs.some(({ name }) => names.includes(name) && !this.held.has(name));
@@ -257,10 +251,7 @@ export class Cluster {
     return true;
   }
 
-  /**
-   * Takes over a run whose host is down, and restores its folder.
-   * @returns undefined if another host claimed the run first
-   */
+  /** Takes over a failed host's run and restores its folder. @returns undefined if another host was faster */
   async take(run: SharedRun): Promise<Held | undefined> {
     const term = await takeRun(this.ask, run, this.host);
     if (term === undefined) return undefined;
@@ -277,10 +268,7 @@ export class Cluster {
     }
   }
 
-  /**
-   * Takes over a finished run on demand if its host is down.
-   * @returns whether this host took the run
-   */
+  /** Takes over a finished run on demand if its host is down. @returns whether this host took the run */
   async fetch(name: string): Promise<boolean> {
     // The list of live peers is reliable only after one heartbeat timeout.
     if (this.held.has(name) || this.whyNotReady !== null || performance.now() - this.#joinedMs < SILENT_MS)
@@ -312,10 +300,7 @@ export class Cluster {
     if (term !== undefined) await removeRun(this.ask, { ...run, host: this.host, term });
   }
 
-  /**
-   * Permanently deletes a run that this host owns.
-   * @param before an earlier run that gets its original name back
-   */
+  /** Permanently deletes a run that this host owns. @param before an earlier run that gets its original name back */
   async remove(name: string, before?: string): Promise<void> {
     await this.held.get(name)?.remove();
     this.forget(name);

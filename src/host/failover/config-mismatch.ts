@@ -28,10 +28,7 @@ export class Misfits {
 const usesOtherBlobStore = (own: Pick<Told, 'blobs'>, { blobs }: Pick<Told, 'blobs'>): boolean =>
   blobs !== undefined && blobs !== own.blobs;
 
-/**
- * Finds configuration mismatches that would otherwise surface only during a failover.
- * @returns one warning per mismatch
- */
+/** Finds configuration mismatches that would otherwise surface only in a failover. @returns one warning each */
 export function misfits(own: Told, all: readonly Peer[]): readonly string[] {
   // A standby host has no listening address yet.
   const peers = all.filter(({ addresses }) => addresses.length > 0);

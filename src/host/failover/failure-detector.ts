@@ -7,10 +7,7 @@
 export const BEAT_MS = 1_000;
 /** Timeout for a host whose database connection has closed, such as a killed process. */
 export const DISCONNECTED_MS = 3_000;
-/**
- * Timeout for a host that is connected but sends no heartbeat: a suspended process, a power loss or a network
- * partition.
- */
+/** Timeout for a connected host without heartbeats: a suspended process, a power loss or a network partition. */
 export const SILENT_MS = 10_000;
 /** A longer interval between polls is treated as a database outage and resets all timeouts. */
 const GAP_MS = 3 * BEAT_MS;
@@ -34,11 +31,7 @@ export class SilenceWatch {
   #known = new Map<string, Known>();
   #polledMs = Number.NEGATIVE_INFINITY;
 
-  /**
-   * Processes one poll of the database.
-   * @param nowMs time on a monotonic clock
-   * @returns the hosts that are down
-   */
+  /** Processes one poll of the database. @param nowMs time on a monotonic clock @returns the hosts that are down */
   look(all: readonly Heard[], nowMs: number): ReadonlySet<string> {
     const isGap = nowMs - this.#polledMs > GAP_MS;
     this.#polledMs = nowMs;

@@ -32,10 +32,7 @@ import type { SharedRun } from './tables.ts';
 
 const CHUNK_BYTES = 2 ** 22;
 const SMALL_BYTES = 2 ** 15;
-/**
- * Logs grow constantly, so they are copied only before a checkpoint. A host that resumes from it logs the later merges
- * again.
- */
+/** Logs grow constantly, so they are copied only before a checkpoint. Recovery logs the later merges again. */
 const isLog = (file: string): boolean => /\.(jsonl|log)$/.test(file) && file !== 'invitations.jsonl';
 
 const AUXILIARY_FILES = /^(run\.admin|invitations\.jsonl|(members|checks|homes|rental|recipients)\.json)$/;
@@ -80,11 +77,7 @@ export class FolderCopy {
     );
   }
 
-  /**
-   * Copies the files that have changed.
-   * @param folder the run's current folder
-   * @throws HelioError if a store rejects a write
-   */
+  /** Copies the changed files of the run's folder. @throws HelioError if a store rejects a write */
   look(folder: string, withLogs: boolean): Promise<void> {
     const mine = this.#last.then(() => this.#copyChanged(folder, withLogs));
     this.#last = mine.catch(() => {});

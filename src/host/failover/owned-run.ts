@@ -84,17 +84,12 @@ export class Held {
     this.#line = line;
   }
 
-  /**
-   * Replicates the logs before a checkpoint, for a host that resumes from it.
-   * @throws HelioError if a store rejects a write
-   */
+  /** Replicates the logs before a checkpoint, for failover. @throws HelioError if a store rejects a write */
   copyLogs(): Promise<void> {
     return this.#copy.look(this.folder, true);
   }
 
-  /**
-   * Releases the run to any host with capacity. An active run is released even if copying its latest logs times out.
-   */
+  /** Releases the run to any host with capacity. An active run is released even if copying its logs times out. */
   async free(): Promise<void> {
     const synced = this.copyLogs().then(() => this.sync());
     if (this.isUnderWay) await within(synced, FINAL_SYNC_TIMEOUT_MS).catch(() => {});

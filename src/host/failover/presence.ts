@@ -48,10 +48,7 @@ export class Presence {
     this.#onSnapshot = onSnapshot;
   }
 
-  /**
-   * Awaits the first heartbeat so that database errors reach the caller.
-   * @throws the driver's error
-   */
+  /** Awaits the first heartbeat so that database errors reach the caller. @throws the driver's error */
   async begin(): Promise<void> {
     await this.#beat();
     this.#schedule();

@@ -110,10 +110,7 @@ export async function handOnSocket(
 const withoutHop = (headers: IncomingMessage['headers']) =>
   Object.fromEntries(Object.entries(headers).filter(([name]) => !HOP_BY_HOP.has(name) && name !== HANDED_ON));
 
-/**
- * Connects to the first address that responds with the certificate that the peer published.
- * @throws HelioError HELIO-3005 if none does
- */
+/** Tries each address of a peer, and checks its published certificate. @throws HelioError HELIO-3005 if all fail */
 async function connectTo({ addresses, fingerprint, name }: Peer): Promise<Socket> {
   let why: unknown = new Error('it has published no address');
   for (const address of addresses) {

@@ -4,10 +4,7 @@ import type { Cluster } from './cluster.ts';
 import { BEAT_MS } from './failure-detector.ts';
 import { runNamed } from './tables.ts';
 
-/**
- * Outcome of standby. `new`: no host had started the run. `taken`: its host is down and its folder has been restored
- * here.
- */
+/** Outcome of standby. `new`: no host had started the run. `taken`: its host is down and this host took over. */
 export type StoodBy = 'new' | 'taken' | 'over' | 'stopped';
 
 /**

@@ -11,9 +11,7 @@ import { type Hosting, hostingSchema } from '../../run/folder/hosting-file.ts';
 
 export type Ask = (sql: string, values?: readonly Value[]) => Promise<readonly Row[]>;
 
-/**
- * Runs as one transaction. The lock is needed because PostgreSQL's IF NOT EXISTS races with a concurrent CREATE TABLE.
- */
+/** One transaction. The lock is needed because PostgreSQL's IF NOT EXISTS races with a concurrent CREATE TABLE. */
 const TABLES = `SELECT pg_advisory_xact_lock(hashtextextended('heliotrope tables', 0));
   ${META_TABLE};
   CREATE TABLE IF NOT EXISTS helio_hosts (host TEXT PRIMARY KEY, beat BIGINT NOT NULL, session BIGINT NOT NULL, told TEXT NOT NULL,

@@ -3,10 +3,7 @@
 import type { Look } from './presence.ts';
 import type { Peer, SharedRun } from './tables.ts';
 
-/**
- * Maximum concurrent takeovers per host. Each one reads the run's data and checkpoint, so many orphaned runs are taken
- * over in batches.
- */
+/** Maximum concurrent takeovers per host, because each one reads the run's data and checkpoint. */
 export const AT_ONCE = 4;
 /** A host with more runs than a peer leaves an orphaned run to that peer for this many polls. */
 const DEFER_POLLS = 3;
@@ -56,10 +53,7 @@ export const lostRuns = ({ runs }: Look, { held }: Pick<Standpoint, 'held'>): re
 /** Whether any peer has capacity for another run. */
 export const isRoomElsewhere = (peers: readonly Peer[]): boolean => peers.some(({ runs, mostRuns }) => runs < mostRuns);
 
-/**
- * Runs to release to peers when the disk is full. Here they would continue without logs and without data for new
- * islands.
- */
+/** Runs to release to peers when the disk is full. Here they could write neither logs nor data for new islands. */
 export const runsToLeave = <T extends Pick<SharedRun, 'hosting'>>(
   held: Iterable<T>,
   peers: readonly Peer[],

@@ -34,10 +34,7 @@ export interface IslandRow {
   readonly pace: Growth | null;
 }
 
-/**
- * Rate windows for an island and for the run. The run's is longer, because it advances merge by merge and is
- * extrapolated over hours.
- */
+/** Rate windows. The run's is longer, because the run advances merge by merge and is extrapolated over hours. */
 const ISLAND_WINDOW_S = 20;
 const RUN_WINDOW_S = 600;
 /** An island has no throughput once it has reported nothing for this long. */
@@ -144,10 +141,7 @@ export function stepsDone({ training, totalSteps, runStep }: View): number {
   return Math.min(totalSteps, Math.max(mean, runStep));
 }
 
-/**
- * An island's throughput in tokens per second, including time spent waiting and communicating.
- * @param nowS time on the coordinator's clock
- */
+/** An island's tokens per second, including waiting and communication. @param nowS on the coordinator's clock */
 export function speedOf({ islands, atS }: View, island: string, nowS = atS): number | null {
   const { status, heardS, pace, tokens } = entryOf(islands, island) ?? NEW_ROW;
   return status !== 'training' || pace === null || nowS - heardS > STALE_AFTER_S ? null : perS(pace, heardS, tokens);

@@ -14,9 +14,7 @@ export const commandSchema = z.discriminatedUnion('kind', [
   z.strictObject({ kind: z.literal('remove') }),
   /** `key` is a prefix of the public key, needed if several islands request the same name. */
   z.strictObject({ kind: z.literal('admit'), island, letIn: z.boolean(), key: z.string().max(43).optional() }),
-  /**
-   * Overrides the energy policy of the island on the host's own machine, like `heliotrope pause`, `resume` and `drain`.
-   */
+  /** Overrides the energy policy of the host machine's island, like `heliotrope pause`, `resume` and `drain`. */
   z.strictObject({ kind: z.literal('island'), island, what: z.enum(['pause', 'resume', 'drain']) }),
   /** Changes the mode in that island's site file, like `heliotrope provide --mode`. */
   z.strictObject({ kind: z.literal('mode'), island, mode: z.enum([...mode.options, 'sun', 'sun-and-battery']) }),

@@ -55,10 +55,7 @@ export const placesSchema = z.object({
 });
 export type Places = z.output<typeof placesSchema>;
 
-/**
- * GET /v1/runs/{run}/replay: island status changes in columns, oldest first, for replay on the map. Uses the same clock
- * as `places`.
- */
+/** GET /v1/runs/{run}/replay: island status changes in columns, oldest first, on the clock of `places`. */
 export const replaySchema = z.object({
   fromS: amount,
   toS: amount,

@@ -51,9 +51,7 @@ const MAX_BYTES: Readonly<Record<string, number>> = {
   'costs.json': 2 ** 26,
   'history.json': 400 * 2 ** 20,
 };
-/**
- * Decompression bomb limit. Tensors barely compress, so an archive may expand to this multiple of its size plus 1 GiB.
- */
+/** Decompression bomb limit, as a multiple of the archive's size beyond 1 GiB. Tensors barely compress. */
 const MAX_RATIO = 20;
 const FREE_BYTES = 2 ** 30;
 

@@ -4,9 +4,7 @@ import { recover } from '../../coordinator/recovery.ts';
 import type { History } from '../../coordinator/store/run-store.ts';
 import { HelioError } from '../../util/errors.ts';
 
-/**
- * A run's history in an archive. It is untrusted, so its schema is validated and its events must replay to its merges.
- */
+/** A run's history in an untrusted archive. Its schema is validated, and its events must replay to its merges. */
 
 const count = z.int().min(0);
 const hash = z.string().regex(/^[0-9a-f]{64}$/);

@@ -21,9 +21,7 @@ export async function receiptsOf(store: RunStore, folder: string): Promise<Reada
   );
 }
 
-/**
- * Imports the receipts signed with this run's key into the store. Receipts of another host stay in the run's folder.
- */
+/** Imports the receipts signed with this run's key into the store. Those of another host stay in the run folder. */
 export async function takeReceipts(folder: string, store: RunStore): Promise<void> {
   const file = path.join(folder, RECEIPTS_FILE);
   if (!existsSync(file)) return;

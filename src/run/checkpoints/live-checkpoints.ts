@@ -22,10 +22,7 @@ export interface CheckpointsOptions {
   readonly record: (record: RunRecord) => void;
 }
 
-/**
- * Writing a model blocks the process for about a second per gigabyte, so larger models are written only when the run
- * ends.
- */
+/** Writing a model blocks the process for about 1 s per GB, so larger models are written only when the run ends. */
 const MAX_PARAMETERS = 100_000_000;
 /** Sampling takes at most this share of the wall time. */
 const SAMPLE_SHARE = 0.05;

@@ -38,10 +38,7 @@ interface Slice {
   readonly shape: readonly number[];
 }
 
-/**
- * Writes a checkpoint one blob at a time, so that at most one blob of tensors is held in memory.
- * @returns the blob hashes by part
- */
+/** Writes a checkpoint, holding one blob of tensors in memory at a time. @returns the blob hashes by part */
 export async function saveCheckpoint(
   blobs: BlobStore,
   aggregation: Checkpointed,
@@ -120,10 +117,7 @@ async function sha256(bytes: Uint8Array<ArrayBuffer>): Promise<string> {
 
 const FILE = /^(parameters|velocity|second|residual|tail|fragments)(?:\.(\d+))?$/;
 
-/**
- * Opens a checkpoint. Blobs are read lazily.
- * @throws HelioError HELIO-3001 if a blob is missing, damaged or belongs to another model
- */
+/** Opens a checkpoint lazily. @throws HelioError HELIO-3001 if a blob is missing, damaged or of another model */
 export async function openCheckpoint(
   blobs: BlobStore,
   named: Readonly<Record<string, string>>,

@@ -3,10 +3,7 @@ import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
 import { type GenerateOptions, generate } from '../../ml/training/generate.ts';
 import { loadLanguageModel } from './trained-model.ts';
 
-/**
- * Low-priority child process that generates a text sample from a model folder. `sampler.ts` starts it and reads its
- * output.
- */
+/** Low-priority child process that prints a text sample from a model folder. `sampler.ts` starts it. */
 
 setPriority(constants.priority.PRIORITY_BELOW_NORMAL);
 const [, , folder, options] = process.argv as unknown as [string, string, string, string];

@@ -17,9 +17,7 @@ export interface TrainedLanguageModel extends SavedModel, FolderTokenizer {
   readonly model: LanguageConfig;
 }
 
-/**
- * @throws HelioError HELIO-1005 if the run does not exist, HELIO-1006 if its model is external or not a language model
- */
+/** @throws HelioError HELIO-1005 if the run does not exist, HELIO-1006 if it has no built-in language model */
 export function loadLanguageModel(runs: string, run: string): TrainedLanguageModel {
   const { parameters, close, ...trained } = openLanguageModel(runs, run);
   try {
@@ -52,10 +50,7 @@ export function openLanguageModel(runs: string, run: string): TrainedLanguageMod
 /** Context length for a model that was not trained here. It is capped because every position costs compute. */
 const DEFAULT_CONTEXT = 1024;
 
-/**
- * Limits a language model's context to the length it was trained with, which may be shorter than the base model's.
- * Other models are unchanged.
- */
+/** Limits a language model's context to its training length, which may be shorter than the base model's. */
 export function asUsed<M extends ModelConfig>(folder: string, model: M): M {
   if (!isLanguage(model)) return model;
   const file = path.join(folder, 'run.yaml');
@@ -65,10 +60,7 @@ export function asUsed<M extends ModelConfig>(folder: string, model: M): M {
 
 const WEIGHTS = ['model.safetensors', 'model.safetensors.index.json'] as const;
 
-/**
- * Whether a folder holds a model. A run's config.json is not enough: it is written before the weights, which may fail
- * on a full disk.
- */
+/** Whether a folder holds a model. A run's config.json is no proof: writing the weights after it may have failed. */
 export const hasModel = (folder: string): boolean =>
   [...WEIGHTS, ...(existsSync(path.join(folder, 'run.yaml')) ? [] : ['config.json'])].some((name) =>
     existsSync(path.join(folder, name)),

@@ -22,10 +22,7 @@ export async function findModel(runs: string, named: string): Promise<string> {
 const withHub = ({ code, what, remedy }: HelioError): HelioError =>
   new HelioError(code, what, `${remedy} A model of the Hugging Face Hub is named OWNER/NAME.`);
 
-/**
- * Reads a run file after downloading its base model, on which some defaults depend.
- * @throws HelioError as {@link readRunFile}
- */
+/** Like {@link readRunFile}, but first downloads the base model, on which some defaults depend. */
 export async function readRunFileAndBase(file: string, islands?: number): Promise<ReturnType<typeof readRunFile>> {
   const { base } = readRunFile(file).job.model;
   if (base !== undefined) await fetchHubModel(base);

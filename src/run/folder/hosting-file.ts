@@ -17,10 +17,7 @@ export const hostingSchema = z.discriminatedUnion('stage', [
 ]);
 export type Hosting = z.output<typeof hostingSchema>;
 
-/**
- * In a cluster, `copy` is the run's ID in the database, which is authoritative, and `host` is the process that last
- * owned it here.
- */
+/** In a cluster, `copy` is the run's ID in the (authoritative) database, and `host` is its last owner here. */
 const fileSchema = hostingSchema.and(z.object({ copy: z.string().optional(), host: z.string().optional() }));
 type HostingFile = z.output<typeof fileSchema>;
 

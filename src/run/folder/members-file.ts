@@ -4,10 +4,7 @@ import { HelioError } from '../../util/errors.ts';
 import { writeWhole } from '../../util/files.ts';
 import { secretFile } from './run-secrets.ts';
 
-/**
- * Addresses of admitted islands, which have priority when unauthenticated clients exhaust the connections. The file is
- * private.
- */
+/** A private file of admitted islands' addresses. They have priority when the connection limit is reached. */
 const fileIn = (folder: string): string => secretFile(folder, 'members.json');
 const schema = z.array(z.string().max(64)).max(20_000);
 

@@ -3,10 +3,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { writeWhole } from '../../util/files.ts';
 
-/**
- * The run's name plus a random suffix. Islands store checkpoints under it, so that they never load those of an earlier
- * run with the same name.
- */
+/** The run's name plus a random suffix, so that islands never load checkpoints of an earlier run of that name. */
 export function runIdentity(name: string, folder: string): string {
   const file = path.join(folder, 'run.id');
   if (!existsSync(file)) writeWhole(file, randomBytes(4).toString('hex'));

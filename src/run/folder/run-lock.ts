@@ -23,10 +23,7 @@ interface LockHolder {
   readonly since: string;
 }
 
-/**
- * Rejects a folder that another process is hosting, because two hosts would overwrite each other.
- * @throws HelioError HELIO-1005
- */
+/** Rejects a folder that another process hosts, to prevent conflicting writes. @throws HelioError HELIO-1005 */
 export function refuseIfHosted(folder: string): void {
   refuseIfLocked(lockIn(folder), folder);
   refuseIfLocked(databaseIn(folder), folder);
@@ -56,11 +53,7 @@ function refuseIfLocked(file: string, folder: string): void {
   }
 }
 
-/**
- * Locks a run folder for this process.
- * @returns a function that releases the lock
- * @throws HelioError HELIO-1005 if another process hosts the run
- */
+/** Locks a run folder. @returns the unlock function @throws HelioError HELIO-1005 if another process hosts it */
 export function lockRun(folder: string): () => void {
   const unlock = lockFolder(folder);
   const holder: LockHolder = { pid: process.pid, host: hostname(), since: new Date().toISOString() };

@@ -168,10 +168,7 @@ function createSecrets(folder: string, copyOf: string | undefined): string {
   return id;
 }
 
-/**
- * Both files exist if an older version hosted the run and created new keys. The new keys win, and the old are backed
- * up.
- */
+/** Both files exist if an older version hosted the run and created new keys. The old keys are then backed up. */
 function moveSecret(from: string, to: string): void {
   makeFolder(path.dirname(to));
   if (existsSync(to)) renameSync(to, `${to}.replaced-${randomBytes(4).toString('hex')}`);

@@ -58,10 +58,7 @@ async function openStore(
   );
 }
 
-/**
- * @param run the prefix under which the blobs are stored
- * @throws HelioError HELIO-1006 for an unsupported URL
- */
+/** @param run the prefix under which the blobs are stored @throws HelioError HELIO-1006 for an unsupported URL */
 export function openBlobs(
   place: string | undefined,
   folder: string,

@@ -4,10 +4,7 @@ import { siteQualitySchema } from '../../coordinator/core/site-quality.ts';
 import { islandShareSchema, runEnergySchema } from '../../coordinator/features/energy/run-energy.ts';
 import { readJson } from '../../util/files.ts';
 
-/**
- * The fields of `summary.json` that are displayed. Validated, because the file may be from an earlier version or an
- * imported archive.
- */
+/** The displayed fields of `summary.json`. Validated, because the file may be old or from an imported archive. */
 
 const amount = z.number();
 const known = amount.nullable();

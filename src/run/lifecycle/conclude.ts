@@ -4,8 +4,7 @@ import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { type Answer, answerOf } from '../../privacy/federated-analytics/answer.ts';
 import { SITES } from '../../privacy/federated-analytics/measures.ts';
 import { fromPairs } from '../../privacy/secure-sum/whole-numbers.ts';
-import type { Asking } from '../../protocol/run-file/job.ts';
-import { isQuestion } from '../../protocol/run-file/job.ts';
+import { type Asking, isQuestion } from '../../protocol/run-file/job.ts';
 import { answerPage } from '../../report/answer-page.ts';
 import { modelCard } from '../../report/model-card.ts';
 import { answerCsv } from '../../report/question-text.ts';
@@ -59,10 +58,7 @@ export async function conclude(
   return summary;
 }
 
-/**
- * Writes the answer to the run's folder as JSON, CSV and HTML.
- * @returns undefined if no secure sum was completed
- */
+/** Writes the answer to the run's folder as JSON, CSV and HTML. @returns undefined if no secure sum was completed */
 export function concludeQuestion(
   folder: string,
   { name, question }: Asking,

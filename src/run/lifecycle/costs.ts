@@ -157,10 +157,7 @@ export class CostCounter {
 /** Whether the run has saved its costs at least once. */
 export const hasCosts = (folder: string): boolean => existsSync(path.join(folder, FILE));
 
-/**
- * The costs saved by earlier processes, or undefined for a new run. A damaged file is set aside and does not fail the
- * run.
- */
+/** The costs saved by earlier processes, or undefined for a new run. A damaged file is renamed and ignored. */
 export function earlierCosts(folder: string, say: (sentence: string) => void): Costs | undefined {
   const file = path.join(folder, FILE);
   try {

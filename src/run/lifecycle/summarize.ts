@@ -1,8 +1,7 @@
 import { meanLoss, workMergesOf } from '../../coordinator/api/run-totals.ts';
 import { totalProgress } from '../../coordinator/core/membership.ts';
 import { allIslands } from '../../coordinator/core/roster.ts';
-import type { RunState } from '../../coordinator/core/state.ts';
-import { runStepOf } from '../../coordinator/core/state.ts';
+import { type RunState, runStepOf } from '../../coordinator/core/state.ts';
 import { spentEpsilon } from '../../coordinator/core/stop-rules.ts';
 import { islandShare, type RunEnergy } from '../../coordinator/features/energy/run-energy.ts';
 import type { Ending } from '../../coordinator/run-server.ts';

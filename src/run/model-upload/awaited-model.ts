@@ -81,10 +81,7 @@ export class AwaitedModel {
     this.#given.resolve(undefined);
   }
 
-  /**
-   * Accepts the parameters of an invited island that sends no model description.
-   * @throws Refused if the upload is rejected; the run keeps waiting
-   */
+  /** Accepts weights without a model description. @throws Refused if rejected; the run keeps waiting */
   take(request: IncomingMessage): Promise<void> {
     const { folder, awaits } = this.#opened;
     return this.#receive(request, async () => {

@@ -18,10 +18,7 @@ import { announcedOf, receiveModel } from './receive-model.ts';
 /** `POST /v1/runs/RUN/model`: the first island describes its model, and uploads the tensors that the host lacks (docs/protocol.md). */
 
 export type DescriptionAnswer =
-  /**
-   * The run accepts a description. `weights` says whether the run file sets model.weights, and `config` is their
-   * config.json.
-   */
+  /** The run accepts a description. `weights`: whether model.weights is set. `config`: their config.json. */
   | { readonly state: 'open'; readonly weights: boolean; readonly config: string | undefined }
   /** The island must send the description again with these tensors. */
   | { readonly state: 'incomplete'; readonly missing: readonly string[] }

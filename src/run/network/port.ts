@@ -99,9 +99,7 @@ export class HostPort {
     return !isLoopback(this.#options.host);
   }
 
-  /**
-   * The direct addresses for other hosts (ignoring `announced`), and the SHA-256 of the certificate presented there.
-   */
+  /** The direct addresses for other hosts (ignoring `announced`), and the SHA-256 of the certificate there. */
   get place(): { readonly addresses: readonly string[]; readonly fingerprint: string | null } {
     const fingerprint256 =
       this.#certificate === undefined ? null : new X509Certificate(this.#certificate).fingerprint256;

@@ -29,10 +29,7 @@ export function settingsOf(
   };
 }
 
-/**
- * Maximum tokens (or examples) per batch. The batch size of a user's own training loop is unknown, so a generous bound
- * is used.
- */
+/** Maximum tokens (or examples) per batch. A user's own loop has an unknown batch size, so its bound is generous. */
 function tokensPerBatch(job: Job): number {
   if (isExternal(job)) return job.model.tokensPerStep ?? 2 ** 24;
   // In a federated query, a site reveals only that it has answered.

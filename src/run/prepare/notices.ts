@@ -6,10 +6,7 @@ import { questionNotices } from '../../report/question-text.ts';
 import { linkNotices, privacyNotices } from '../../report/run-notices.ts';
 import type { PreparedRun } from './prepare-run.ts';
 
-/**
- * The notices that a run prints when it starts.
- * @param upBitsPerS the host's upload limit, or null if there is none
- */
+/** The notices that a run prints when it starts. @param upBitsPerS the host's upload limit, or null if there is none */
 export function noticesOf(
   { job, notices, fragments, trainedCount }: PreparedRun,
   upBitsPerS: number | null,

@@ -19,10 +19,7 @@ export function initialParameters({ model, job, base, fragments }: PreparedRun):
   return new LazyArrays(new Map([...fresh, ...momentum, ...(base?.sources ?? [])]));
 }
 
-/**
- * Completes the trained tensors with the base model's frozen tensors or, with `model.personal`, with the initial last
- * layer.
- */
+/** Adds the base model's frozen tensors or, with `model.personal`, the initial last layer to the trained ones. */
 export function withTrained(prepared: PreparedRun, trained: ParameterArrays): ParameterArrays {
   if (prepared.job.model.personal !== undefined) return joinArrays(initialParameters(prepared), trained);
   return prepared.base === undefined ? trained : joinArrays(prepared.base, trained);

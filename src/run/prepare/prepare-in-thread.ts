@@ -3,10 +3,7 @@ import { ThreadClient } from '../../util/threads.ts';
 import type { Prepared } from './preparation-thread.ts';
 import { type OwnRun, prepareRun } from './prepare-run.ts';
 
-/**
- * Prepares a run in a worker thread, so that tokenizer training and data scaling do not block other runs.
- * @throws HelioError as {@link prepareRun}
- */
+/** Runs {@link prepareRun} in a worker thread, so that tokenizer training and scaling do not block other runs. */
 export async function prepareAside(job: Job, dataFolder: string): Promise<OwnRun> {
   const thread = new ThreadClient(new URL('./preparation-thread', import.meta.url), 'preparation');
   try {

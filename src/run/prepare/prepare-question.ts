@@ -8,10 +8,7 @@ import type { PreparedRun } from './prepare-run.ts';
 /** The tensor in which the sites' statistics are summed. Each number is encoded as a pair of elements. */
 export const NUMBERS = 'numbers';
 
-/**
- * Prepares a federated query, with all sums at zero.
- * @throws HelioError HELIO-1001 if there are too few or too many sites
- */
+/** Prepares a federated query with all sums at zero. @throws HelioError HELIO-1001 for too few or too many sites */
 export function prepareQuestion(job: Asking, folder: string): PreparedRun {
   checkOuter(job);
   const count = numbersIn(measuresOf(job.question));

@@ -145,10 +145,7 @@ export function keptReader(folder: string): { readonly reader?: number } {
   }
 }
 
-/**
- * Replaces the job's model settings with the base model's config.
- * @throws HelioError HELIO-1002 if the job contradicts that config
- */
+/** Gives the job the base model's config. @throws HelioError HELIO-1002 if the job contradicts it */
 function withBaseSizes(job: Job, base: ModelConfig): Job {
   if (!isLanguage(base)) {
     throw new HelioError(

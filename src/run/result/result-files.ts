@@ -9,10 +9,7 @@ import { requireWeights, whyPartial } from '../checkpoints/trained-model.ts';
 import { isOfModel } from '../folder/model-files.ts';
 import { sharedJob } from '../prepare/shared-job.ts';
 
-/**
- * Allowlist of the run files that may be shared. Summaries, reports, logs and the database are excluded, because they
- * contain each site's scores.
- */
+/** Allowlist of shareable run files. Summaries, reports, logs and the database would reveal each site's scores. */
 
 /** A file on disk, or generated text. */
 export type ResultFile = { readonly name: string; readonly bytes: number } & (

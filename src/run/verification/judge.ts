@@ -22,10 +22,7 @@ export interface Judgement {
   readonly verdict: 'stands' | 'false' | 'open';
 }
 
-/**
- * On CPUs, results differ only by summation order: the measured relative distance is 10⁻⁶. Other devices have larger
- * rounding errors.
- */
+/** On CPUs only the summation order differs (measured distance: 10⁻⁶). Other devices have larger rounding errors. */
 const TOLERANCE = { processor: 0.002, other: 0.03 };
 
 export const toleranceOf = (device: string | undefined): number =>
@@ -37,10 +34,7 @@ const MAX_TOLERANCE = 0.25;
 /** An honest 4-bit update with error feedback has a cosine of 0.98. Noise, or another round's update, has about 0. */
 const MIN_COSINE = 0.5;
 
-/**
- * @param global the packed parameters at the start of the round
- * @param found the recomputed parameters at its end
- */
+/** @param global the packed parameters at the start of the round @param found the recomputed parameters at its end */
 export function judge(
   { work, update, tokens: claimedTokens }: Pick<Claimed, 'work' | 'update' | 'tokens'>,
   layout: Fragment,

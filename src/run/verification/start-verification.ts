@@ -17,10 +17,7 @@ export interface BegunChecks {
   readonly close: (isOver: boolean) => Promise<void>;
 }
 
-/**
- * Starts verifying the work of paid islands, identified by their invitations. Undefined if the run's rounds cannot be
- * recomputed.
- */
+/** Starts verifying the work of paid islands. Undefined if the run's rounds cannot be recomputed. */
 export function beginChecks({
   run,
   prepared,

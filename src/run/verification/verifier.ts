@@ -8,10 +8,7 @@ import type { Judgement } from './judge.ts';
 
 export interface RunChecksOptions {
   readonly job: Pick<Job, 'outer'>;
-  /**
-   * Probability of verifying an update from an island with this invitation. Undefined for unpaid islands, which are
-   * never verified.
-   */
+  /** Probability of verifying an update of an island with this invitation. Undefined (never) for unpaid islands. */
   readonly chanceOf: (invitation: string) => number | undefined;
   readonly repeat: (work: HandedInWork, moments: Uint8Array) => Promise<Judgement>;
   /** Called when the queue is empty. */
@@ -35,9 +32,7 @@ const MAX_ROUNDS_AHEAD = 4;
 /** Timeout for the remaining checks after the run has ended. */
 const FINISH_TIMEOUT_MS = 120_000;
 
-/**
- * Verifies the work of rented islands: samples their updates, recomputes them one at a time, and records the verdicts.
- */
+/** Verifies rented islands: samples their updates, recomputes them one at a time, and records the verdicts. */
 export class RunChecks implements WorkChecks {
   readonly #options: RunChecksOptions;
   readonly #unrevealed = new Map<string, number>();
@@ -109,10 +104,7 @@ export class RunChecks implements WorkChecks {
     if (Object.keys(this.#findings.islands).length > 0) this.#options.keep(this.#findings);
   }
 
-  /**
-   * Rejects islands whose checks were all inconclusive. Otherwise, dodging checks in a short run would earn payment
-   * without work.
-   */
+  /** Rejects islands whose checks were all inconclusive, or dodging checks in a short run would earn payment. */
   #refuteNeverVerified(): void {
     for (const [key, { island, times }] of this.#inconclusive) {
       const known = this.#findings.islands[key];

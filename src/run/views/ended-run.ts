@@ -34,10 +34,7 @@ interface Costs {
   readonly traffic?: readonly (readonly [string, { readonly sentBytes: number; readonly receivedBytes: number }])[];
 }
 
-/**
- * Opens a run that this process does not host, read-only, from its folder.
- * @param hosted whether another process is hosting it
- */
+/** Opens a run's folder read-only. @param hosted whether another process is hosting the run */
 export async function openEndedRun(
   folder: string,
   hosted = isHosted(folder),

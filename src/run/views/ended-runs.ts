@@ -19,10 +19,7 @@ interface Opened {
   keepMs: number;
 }
 
-/**
- * A run hosted by another process changes constantly and can take seconds to read. Rereading takes at most this share
- * of the wall time.
- */
+/** Maximum share of time spent rereading a run that another process hosts. A long run takes seconds to read. */
 const READING_SHARE = 0.05;
 const MIN_CACHE_MS = 2_000;
 const keepUntil = (beganMs: number): number => {

@@ -30,10 +30,7 @@ const matches = ({ island, standing, machine }: IslandView, wanted: string): boo
   wanted === '' ||
   [island, standing.reason, standing.next?.what, machine?.device].some((text) => text?.toLowerCase().includes(wanted));
 
-/**
- * Natural order: island-2 before island-10. The collator is shared, because creating one per comparison is 100 times
- * slower.
- */
+/** Natural order: island-2 before island-10. Creating a collator per comparison would be 100 times slower. */
 const { compare } = new Intl.Collator('en', { numeric: true });
 const byName = (a: IslandView, b: IslandView): number => compare(a.island, b.island);
 const STATUSES: readonly IslandView['status'][] = ['training', 'joining', 'away', 'gone'];

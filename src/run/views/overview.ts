@@ -44,10 +44,7 @@ async function newestLosses({ history }: RunSource): Promise<readonly number[]> 
   return evaluations.flatMap(({ record }) => (record.kind === 'evaluation' ? [record.loss] : []));
 }
 
-/**
- * The overview of a run: its state, its trend and what happens next.
- * @param may whether the visitor is allowed an action
- */
+/** The overview of a run: its state, trend and next step. @param may whether the visitor is allowed an action */
 export async function runOf(source: RunSource, may: (action: Run['may'][number]) => boolean): Promise<Run> {
   const line = await lineOf(source);
   const { job } = source;

@@ -55,10 +55,7 @@ const NEW: ReplayedIsland = {
   receivedBytes: 0,
 };
 
-/**
- * Rebuilds a run's history in memory from `metrics.jsonl`. Used for runs of earlier versions, and for runs whose
- * database is remote or locked.
- */
+/** Rebuilds a run's history from `metrics.jsonl`, for runs of earlier versions or with a remote or locked database. */
 export async function replay(options: ReplayOptions): Promise<Replayed> {
   const { folder, job, startedAtS, coordinatorCpuS, isLocal } = options;
   const store = await SqlRunStore.open(openSqlite(':memory:'), job.name);

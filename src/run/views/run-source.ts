@@ -80,9 +80,6 @@ export interface Runs {
   list(): Promise<readonly RunLine[]>;
   /** `latest` names the newest run. @throws HelioError if the run's folder cannot be read */
   find(run: string): Promise<RunSource | undefined>;
-  /**
-   * Starts a new run. @returns its name and an invitation link
-   * @throws HelioError if the submission is invalid or the server accepts no runs
-   */
+  /** Starts a run. @returns its name and an invitation @throws HelioError if invalid or no runs are accepted */
   submit(submission: Submission): Promise<{ readonly run: string; readonly invitation: string }>;
 }

@@ -22,10 +22,7 @@ const MAX_MERGES = 2_000;
 const COUNTED = { computeS: 'train', evaluateS: 'train', exchangeS: 'exchange', waitS: 'wait' } as const;
 type Counted = keyof typeof COUNTED;
 
-/**
- * Island activity over time. Joins and departures are exact. In between, each bucket shows the activity that took the
- * most time.
- */
+/** Island activity over time. Joins and departures are exact. Other buckets show their dominant activity. */
 export async function timelineOf(
   source: RunSource,
   { from, most, island: only, ...range }: TimelineQuery,

@@ -6,10 +6,7 @@ import type { TensorLayout } from '../../../outer/fragments.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { severalOf } from '../../../util/format.ts';
 
-/**
- * Decides which tensors of an external (PyTorch) model are trained and how they are merged, from only their names,
- * shapes and values.
- */
+/** Decides from names, shapes and values which tensors of an external (PyTorch) model are trained, and how. */
 
 /**
  * `parameters`: an island's `named_parameters()`, used as is. `state`: a saved `state_dict()`, which may also contain
@@ -27,14 +24,9 @@ export interface Exchanged {
   readonly notices: readonly string[];
 }
 
-/**
- * Recognizes embeddings by module name: `model.embed_tokens.weight`, `transformer.wte.weight`, `shared.weight`,
- * `output.weight`.
- */
+/** Matches embeddings such as `model.embed_tokens.weight`, `transformer.wte.weight` and `output.weight`. */
 const EMBEDDING = /(^|\.)(\w*embed\w*|wte|wpe|shared|(lm_)?head)(\.weight)?$|^output\.weight$/i;
-/**
- * PyTorch names a tied weight after its first occurrence in the model. A shared embedding comes first, and a head last.
- */
+/** PyTorch names a tied weight after its first occurrence. A shared embedding comes first, and a head last. */
 const SHARED = /(^|\.)shared\.weight$/;
 const HEAD = /(^|\.)((lm_)?head|embed_out|decoder|output)\.weight$/;
 
@@ -103,10 +95,7 @@ export function layoutOf(name: string, source: TensorSource): TensorLayout {
   };
 }
 
-/**
- * Finds tied embeddings and heads that were saved under several names.
- * @returns a map from each duplicate name to the name that is trained
- */
+/** Finds tied embeddings and heads saved under several names. @returns the trained name for each duplicate */
 function tiedNames(sources: Exchanged['sources']): ReadonlyMap<string, string> {
   const rank = (name: string): number => (SHARED.test(name) ? 0 : HEAD.test(name) ? 2 : 1);
   const candidates = [...sources.keys()]

@@ -96,10 +96,7 @@ async function findSources(
 
 const SAME_FILES = 'Load the model from the same files as the host, or remove model.weights from the run file.';
 
-/**
- * Allows a new head or an adapter (fine-tuning). Rejects a different width or depth, which would silently discard the
- * weights.
- */
+/** Allows a new head or an adapter. Rejects a different width or depth, which would silently discard the weights. */
 function requireSameModel(
   matched: readonly MatchedTensor[],
   weights: Weights['tensors'],

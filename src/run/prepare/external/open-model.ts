@@ -25,10 +25,7 @@ export interface Weights {
   close(): void;
 }
 
-/**
- * @param place a safetensors file, or a folder in Hugging Face layout
- * @throws HelioError HELIO-3001 when it is neither, or cannot be trained
- */
+/** Opens a safetensors file or a Hugging Face folder. @throws HelioError HELIO-3001 if invalid or untrainable */
 export function openExternal(place: string, origin: Origin): OpenedExternal {
   const { files, beside, close } = openWeightFiles(place);
   try {

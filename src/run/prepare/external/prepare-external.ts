@@ -31,10 +31,7 @@ export interface ExternalRun extends PreparedRun {
   readonly described: MatchedModel | undefined;
 }
 
-/**
- * Validates the run file of an external model before the model is available.
- * @throws HelioError HELIO-1001 for contradictory settings
- */
+/** Validates an external run's settings before its model is available. @throws HelioError HELIO-1001 */
 export function checkExternal(job: Job): void {
   checkOuter(job);
   checkEnergyPlan(job);

@@ -9,9 +9,7 @@ import type { PreparedRun } from '../prepare-run.ts';
 import { savedFrom } from './described-model.ts';
 import type { ExternalRun } from './prepare-external.ts';
 
-/**
- * Saves an external (PyTorch) model in its library's layout: exchanged tensors, unchanged tensors and companion files.
- */
+/** Saves an external (PyTorch) model in its library's layout, with its unchanged tensors and companion files. */
 export function saveExternal(
   folder: string,
   { fragments, beside, kept = new Map(), described }: PreparedRun & Partial<ExternalRun>,
@@ -33,10 +31,7 @@ export function saveExternal(
 const sorted = (tensors: readonly (readonly [string, TensorSource])[]): ReadonlyMap<string, TensorSource> =>
   new Map(tensors.toSorted(([a], [b]) => (a < b ? -1 : 1)));
 
-/**
- * Sets the dtype in config.json to float32, because `from_pretrained` rounds weights to it. Latin-1 preserves all other
- * bytes.
- */
+/** Sets the dtype in config.json to float32, or `from_pretrained` would round. Latin-1 preserves all other bytes. */
 const inFloat32 = (config: Uint8Array): Uint8Array =>
   Buffer.from(
     Buffer.from(config)

@@ -47,7 +47,7 @@ it('invites islands to a run of another host, which makes the link', async () =>
 
 it('says who keeps the invitations of a run of another host', async () => {
   const { context } = await hostThatSays(200, {});
-  await expect(invite('x', { role: 'island', uses: 1, list: true }, context)).rejects.toThrow(/is at another host/);
+  await expect(invite('x', { role: 'island', uses: 1, list: true }, context)).rejects.toThrow(/runs on another host/);
 });
 
 it('says of a run whose host has died that another takes it, and not that there is none', async () => {

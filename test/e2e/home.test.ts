@@ -99,7 +99,7 @@ describe('an island in a home', { timeout: 180_000 }, () => {
     const later = (await attic())!;
     expect(later.status).toBe('away');
     const resumed = await run(['resume'], folder);
-    expect(resumed.stdout).toBe('The policy decides again.\n');
+    expect(resumed.stdout).toBe('The energy policy applies again.\n');
     await expect.poll(async () => (await attic())?.status, { timeout: 30_000, interval: 300 }).toBe('training');
     await expect
       .poll(async () => (await attic())?.tokens, { timeout: 30_000, interval: 500 })

@@ -25,7 +25,7 @@ outer: { innerSteps: 5 }\nstop: { steps: 1000000 }\nislands: 1\n`,
   const { invitation } = JSON.parse(submitted.stdout) as { readonly invitation: string };
   expect(invitation).toMatch(new RegExp(`^http://127\\.0\\.0\\.1:${port}/join/irises#invitation=`));
   const second = await run(['run', 'submit', file, '--name', 'others'], folder);
-  expect(second.stdout).toMatch(/^others waits for islands/);
+  expect(second.stdout).toMatch(/^others is waiting for islands/);
   writeFileSync(path.join(folder, 'greedy.yaml'), 'data: /etc/passwd\n');
   const greedy = await run(['run', 'submit', 'greedy.yaml'], folder);
   expect([greedy.status, greedy.stderr]).toEqual([2, expect.stringMatching(/HELIO-1007.*\/etc\/passwd.*--data-root/s)]);
@@ -36,7 +36,7 @@ outer: { innerSteps: 5 }\nstop: { steps: 1000000 }\nislands: 1\n`,
   const refused = await run(['run', 'submit', wrong, '--name', 'corrected'], folder);
   expect([refused.status, refused.stderr]).toEqual([2, expect.stringMatching(/HELIO-1003.*no column colour/s)]);
   const corrected = await run(['run', 'submit', file, '--name', 'corrected'], folder);
-  expect(corrected.stdout).toMatch(/^corrected waits for islands/);
+  expect(corrected.stdout).toMatch(/^corrected is waiting for islands/);
   expect((await run(['run', 'stop', 'corrected'], folder)).status).toBe(0);
 
   const lines = async (): Promise<ReadonlyMap<string, RunLine>> => {

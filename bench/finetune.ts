@@ -10,7 +10,7 @@ import { type Figure, publish } from './figures.ts';
 
 /**
  * `npm run bench finetune`: what the default rates do to a base, and one rate on either side. The quickstart's model goes on with its own text, which it must not
- * unlearn, and with another author's, which it is to learn; whole and with adapters. docs/decisions/0015-fine-tuning-rates.md rests on it.
+ * unlearn, and with another author's, which it is to learn; whole and with adapters. docs/design/decisions.md rests on it.
  */
 
 interface Trial {

@@ -1,7 +1,7 @@
 /**
  * Finds and installs the two platform-specific parts of an installed package: Node 24 and ONNX Runtime.
  *
- * They are not ordinary dependencies (docs/decisions/0003-node-24.md). `onnxruntime-node` unpacks the binaries of
+ * They are not ordinary dependencies (docs/design/decisions.md). `onnxruntime-node` unpacks the binaries of
  * five platforms, and its install script downloads CUDA libraries from outside the registry. `node` is installed
  * even where Node 24 is present. Here `npm pack` downloads each package with the user's registry settings and
  * verifies its checksum, and only the files that this machine can use are unpacked.

@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=../schema/run.schema.json
 # What `npm run quickstart` trains. How the islands learn together is left to the default rule:
-# docs/decisions/0025-default-rule.md; why this model: docs/decisions/0006-quickstart-calibration.md
+# docs/design/decisions.md; why this model: docs/design/decisions.md
 name: quickstart
 data: ../data/austen/*.txt
 tokenizer: { vocabularySize: 1024 }

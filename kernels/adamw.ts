@@ -1,6 +1,6 @@
 /**
  * One AdamW update in AssemblyScript, for WebAssembly with SIMD. `npm run kernels` compiles this file into
- * src/ml/training/adamw-wasm.ts. Why not as a graph: docs/decisions/0001-onnx-runtime.md.
+ * src/ml/training/adamw-wasm.ts. Why not as a graph: docs/design/decisions.md.
  *
  * It works on one chunk of at most 4,096 numbers, at fixed places in memory.
  */

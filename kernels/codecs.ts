@@ -1,6 +1,6 @@
 /**
- * The codecs' inner loops in AssemblyScript, for WebAssembly with SIMD; docs/protocol.md specifies them to the bit.
- * `npm run kernels` compiles this file into src/outer/codecs/kernels-wasm.ts. Why not plain TypeScript: docs/decisions/0009-codec-kernels.md.
+ * The codecs' inner loops in AssemblyScript, for WebAssembly with SIMD; docs/reference/protocol.md specifies them to the bit.
+ * `npm run kernels` compiles this file into src/outer/codecs/kernels-wasm.ts. Why not plain TypeScript: docs/design/decisions.md.
  *
  * All work on one chunk of at most 32,768 numbers, at fixed places in memory. Counts are rounded up to whole blocks of 256 by
  * the caller, who fills what is beyond with zeros.

@@ -1,6 +1,6 @@
 /**
  * Runs a script of this project on Node 24, installing what is missing first. Any Node from 20 on can run this
- * file: the `node` package of npm brings the right one (docs/decisions/0003-node-24.md).
+ * file: the `node` package of npm brings the right one (docs/design/decisions.md).
  *
  * Usage: node scripts/with-node24.mjs SCRIPT [ARGUMENT…]
  */

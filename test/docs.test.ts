@@ -26,7 +26,7 @@ describe('the docs', () => {
   });
 
   /** Pages that a benchmark writes. */
-  const WRITTEN = ['docs/results/quality.md', 'docs/results/scale.md'];
+  const WRITTEN = ['bench/results/quality.md', 'bench/results/scale.md'];
   const MOST_LETTERS = 110;
   const MOST_COLUMNS = 5;
 
@@ -68,7 +68,7 @@ describe('the docs', () => {
   });
 
   it('metrics.md names each kind of record', () => {
-    const text = readFileSync(path.join(root, 'docs/metrics.md'), 'utf8');
+    const text = readFileSync(path.join(root, 'docs/reference/http-api.md'), 'utf8');
     expect(['progress', ...RECORD_KINDS].filter((kind) => !text.includes(`\`${kind}\``))).toEqual([]);
   });
 
@@ -79,7 +79,7 @@ describe('the docs', () => {
   });
 
   it('security.md names tests that are there', () => {
-    const text = readFileSync(path.join(root, 'docs/security.md'), 'utf8');
+    const text = readFileSync(path.join(root, 'docs/design/security.md'), 'utf8');
     const cells = [...text.matchAll(/^\| .* \| ([^|]*) \|$/gm)].map(([, cell]) => cell!);
     const brackets = [...text.matchAll(/\(((?:`[\w/-]+`(?:, )?)+)\)/g)].map(([, list]) => list!);
     const names = [...cells, ...brackets].flatMap((list) =>

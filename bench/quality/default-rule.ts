@@ -2,7 +2,7 @@ import { effect, type Row, type Section } from './section.ts';
 import { SIZES, type SizeName, type Trial } from './trial.ts';
 import { auto, byDefault, changed, muon, together } from './trials.ts';
 
-/** What a run file gets that says nothing of `inner` and `outer`, and why (docs/decisions/0025-default-rule.md). */
+/** What a run file gets that says nothing of `inner` and `outer`, and why (docs/design/decisions.md). */
 
 type Shape = readonly [model: SizeName, steps: number, islands: number, batch?: number];
 type Unseeded = Omit<Trial, 'seed'>;
@@ -20,7 +20,7 @@ function parallel([model, steps, islands, batch]: Shape) {
   return { ...trial, inner: { ...muon(rate, adamRate), ...decay(matrix) } };
 }
 
-/** The best of data-parallel's with 32 sequences a step, by `bench scale` (docs/results/scale.md). */
+/** The best of data-parallel's with 32 sequences a step, by `bench scale` (bench/results/scale.md). */
 function tunedOnGpu(steps: number, islands: number) {
   const rate = steps > 1600 ? 0.02 : islands < 8 ? 0.04 : 0.045;
   return { ...muon(rate, 0.8 * rate, 0.9), weightDecay: 0.1 };

@@ -7,7 +7,7 @@ import { figuresOf, readPage, writeReport } from './report.ts';
 import type { Trial } from './trial.ts';
 
 /**
- * How good training across islands is: every setting against synchronous data-parallel, by the contract in docs/results/quality.md.
+ * How good training across islands is: every setting against synchronous data-parallel, by the contract in bench/results/quality.md.
  * What is done stays done: broken off, it goes on where it was.
  */
 export async function quality({
@@ -52,7 +52,7 @@ export async function quality({
     results.keep(trial, outcome);
     console.error(`${done}/${open.length} ${what}: ${outcome.test.toFixed(4)} in ${outcome.wallS.toFixed(0)} s`);
   });
-  const folder = path.join(root, short ? 'runs/quality/short' : 'docs/results');
+  const folder = path.join(root, short ? 'runs/quality/short' : 'bench/results');
   makeFolder(folder);
   const page = readPage(folder);
   writeReport(folder, all, results, page);

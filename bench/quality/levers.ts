@@ -2,7 +2,7 @@ import { asynchronous } from './rule.ts';
 import { effect, type Section } from './section.ts';
 import { auto, four, muon, oneWorker, together } from './trials.ts';
 
-/** What may bring islands closer to one machine, each alone and together (docs/decisions/0024-levers.md). */
+/** What may bring islands closer to one machine, each alone and together (docs/design/decisions.md). */
 
 const INT2 = { upCodec: 'int2', downCodec: 'int2' } as const;
 const FORGETFUL = { ...INT2, errorFeedback: false } as const;

@@ -185,7 +185,7 @@ comes. A run with too few merged tokens is invalid, and left out.
 context 128, vocabulary 1,024, 1.14 M. Inner optimizer Muon with three Newton–Schulz steps, unless a row says AdamW.
 
 **Two kinds of section.** Those named \`default-…\` and \`endless\` have exactly what a run file gets that says nothing: two bits a number
-([decision 0025](../decisions/0025-default-rule.md)). All others have *DiLoCo in four bits* ([decision 0010](../decisions/0010-default-outer-settings.md)): H √steps / 2,
+([the default rule](../../docs/design/decisions.md#default-rule)). All others have *DiLoCo in four bits*: H √steps / 2,
 int4 with error feedback, Muon's momentum 0.8, AdamW at 0.8 of the rate for the rest. That is where a run starts from whose file names a codec, η or a rule of averaging.
 
 *Bytes* are

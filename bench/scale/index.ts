@@ -51,7 +51,7 @@ export async function scale({ short, json }: { readonly short: boolean; readonly
     if (spawnSync(python, [script, folder, String(BEGUN_FOR_S)], { stdio: 'inherit' }).status !== 0) return false;
   }
   const found = readResults(results);
-  const page = path.join(root, 'docs/results/scale.md');
+  const page = path.join(root, 'bench/results/scale.md');
   writeReport(page, found);
   publish('scale', startedAt, figuresOf(found), json);
   const left = jobsOf(ROWS).filter(({ runs }) => runs.some(({ key }) => !found.has(key))).length;

@@ -5,7 +5,7 @@ Appends a line {key, validation, test, device} for each run to results.jsonl the
 
 It is a second writing of what src/ml, src/outer and bench/quality do, for machines on which 10⁹ tokens take minutes: the Llama
 of src/ml/models/llama.ts, the Muon and AdamW of src/ml/training/optimizer.ts, the merge of src/outer/merge.ts and the codecs
-of docs/protocol.md. Parameters of R models are one array [R, P]; those of a kind are worked on together, [R, n, rows, columns].
+of docs/reference/protocol.md. Parameters of R models are one array [R, P]; those of a kind are worked on together, [R, n, rows, columns].
 """
 import json
 import math
@@ -138,7 +138,7 @@ def orthogonal(x):
 
 
 def coded(x, codec):
-    """What a reader of `codec` gets of x, [..., P] (docs/protocol.md; blocks of 256, groups of 4,096 for top-k)."""
+    """What a reader of `codec` gets of x, [..., P] (docs/reference/protocol.md; blocks of 256, groups of 4,096 for top-k)."""
     if codec == "f32":
         return x
     P = x.shape[-1]

@@ -56,7 +56,7 @@ export function named<T>(key: string, exported: Readonly<Record<string, T>>): Na
   };
 }
 
-const MEND = 'If it is your own, mend it and resume the run (docs/research.md).';
+const MEND = 'If it is your own, mend it and resume the run (docs/design/extending.md).';
 
 /** The sum of squares is fast, but may overflow where no number does. */
 const allFinite = (numbers: Float32Array): boolean =>

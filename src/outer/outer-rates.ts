@@ -1,4 +1,4 @@
-/** η and μ of Nesterov outside, for islands with Muon inside. Measured: docs/decisions/0025-default-rule.md. */
+/** η and μ of Nesterov outside, for islands with Muon inside. Measured: docs/design/decisions.md. */
 
 export interface OuterRates {
   readonly rate: number;

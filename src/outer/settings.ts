@@ -79,7 +79,7 @@ export interface OuterSettings {
   /** Codec from island to coordinator, and back; all but f32 carry differences with error feedback. What the latter is good for: {@link sendsWhole}. */
   readonly upCodec: CodecName;
   readonly downCodec: CodecName;
-  /** Whether what a codec left out of one difference is added to the next, both ways; undefined: it is (docs/decisions/0024-levers.md). */
+  /** Whether what a codec left out of one difference is added to the next, both ways; undefined: it is (docs/design/decisions.md). */
   readonly errorFeedback?: boolean | undefined;
   /** Updates are added up under masks, of so many islands at least, each number within the range; undefined: in the clear. */
   readonly secureAggregation?: SecureAggregation | undefined;
@@ -216,7 +216,7 @@ const ROUNDS: OuterSettings = {
  *   served it best in a speed run (arXiv 2505.23725; KellerJordan/modded-nanogpt, pull request 277).
  * - data-parallel: the synchronous baseline, everything in float32 after every step, and nobody goes on before. With SGD without
  *   momentum inside it is one step on the batches of all. Muon and AdamW step on each island's own gradient before parameters are
- *   averaged: Muon's loss is then 1.4 % above that of one optimizer with all batches (docs/results/quality.md, short-rounds).
+ *   averaged: Muon's loss is then 1.4 % above that of one optimizer with all batches (bench/results/quality.md, short-rounds).
  * - streaming: fragments of layers in turn, read and written by the paper's timetable, mixed by halves, four bits up (arXiv 2501.18512: H 100,
  *   η 0.4, α 0.5).
  * - decoupled: fragments on a minimum quorum, overlapped with training, so that nobody holds (arXiv 2604.21428).
@@ -293,9 +293,9 @@ export const STRATEGIES: Readonly<Record<Strategy, (run: RunShape) => OuterSetti
 };
 
 /**
- * The default, by the measurements in docs/decisions/0025-default-rule.md and 0010-default-outer-settings.md: H grows with the square root of the run's
+ * The default, by the measurements in docs/design/decisions.md: H grows with the square root of the run's
  * length (a fifth more or less, so that rounds end with the run), from 5 at 400 steps to 100; no synchronous start. In two bits nothing is fed back. In four
- * bits islands with Muon have rounds twice as long, for the same bytes. Without an end H grows with the run (docs/decisions/0023-no-end-date.md).
+ * bits islands with Muon have rounds twice as long, for the same bytes. Without an end H grows with the run (docs/design/decisions.md).
  */
 export function chooseSettings(run: RunShape): OuterSettings {
   const { islands, steps, inner, twoBits = false, upCodec = 'int4', downCodec = 'int4' } = run;

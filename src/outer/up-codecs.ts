@@ -9,7 +9,7 @@ export interface UpCodec {
   readonly bytes: readonly number[];
 }
 
-/** For thin links, from the one that loses least: all of them keep every number, as what sparse ones hold back comes too late (docs/decisions/0022-links.md). */
+/** For thin links, from the one that loses least: all of them keep every number, as what sparse ones hold back comes too late (docs/design/decisions.md). */
 const THRIFTY: readonly NumberCodecName[] = ['int8', 'int4', 'int2', 'sign'];
 
 export type Exchanging = Pick<OuterSettings, 'upCodec' | 'secureAggregation' | 'sampling' | 'averaging'>;

@@ -121,8 +121,8 @@ describe('the command', () => {
 });
 
 describe('errors', () => {
-  it('are all in docs/errors.md, with the exit status that they lead to', () => {
-    const page = readFileSync(path.resolve(import.meta.dirname, '../../docs/errors.md'), 'utf8');
+  it('are all in docs/reference/errors.md, with the exit status that they lead to', () => {
+    const page = readFileSync(path.resolve(import.meta.dirname, '../../docs/reference/errors.md'), 'utf8');
     const documented = [...page.matchAll(/\| (HELIO-\d+) \| (\d) \|/g)].map(([, code, status]) => [
       code,
       Number(status),

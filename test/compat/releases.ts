@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 
-/** The released commits, and how to run their code. See docs/compatibility.md. */
+/** The released commits, and how to run their code. See docs/reference/compatibility.md. */
 
 export interface Release {
   readonly commit: string;

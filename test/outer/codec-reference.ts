@@ -1,7 +1,7 @@
 import type { NumberCodecName } from '../../src/protocol/codec-names.ts';
 
 /**
- * The codecs once more, in plain loops written from docs/protocol.md alone: what the kernels are held against, to the bit.
+ * The codecs once more, in plain loops written from docs/reference/protocol.md alone: what the kernels are held against, to the bit.
  * All arithmetic is in float32, which `Math.fround` rounds to after each operation.
  */
 

@@ -69,7 +69,7 @@ const BITS: Readonly<Record<NumberCodecName, number>> = {
 };
 /** Those that have no code for zero: only a block of zeros comes back as zeros. */
 const WITHOUT_ZERO: readonly NumberCodecName[] = ['int2', 'sign'];
-const page = readFileSync(path.resolve(import.meta.dirname, '../../docs/protocol.md'), 'utf8');
+const page = readFileSync(path.resolve(import.meta.dirname, '../../docs/reference/protocol.md'), 'utf8');
 const hexOf = (name: string): string =>
   new RegExp(`\\| ${name.replaceAll(/[+/]/g, '\\$&')} \\| \`([0-9a-f]+)\` \\|`).exec(page)![1]!;
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex');
@@ -133,7 +133,7 @@ describe.each(NUMBER_CODECS)('codec %s', (name) => {
     expect((8 * mostBytes) / 2 ** 20).toBeCloseTo(BITS[name] + (BITS[name] <= 8 ? 32 / 256 : 0), 6);
   });
 
-  it('is the test vector of docs/protocol.md', () => {
+  it('is the test vector of docs/reference/protocol.md', () => {
     expect(hex(encodeNumbers(name, Float32Array.of(1, -0.5, 0.3, 0, -0.01, 0.75)))).toBe(hexOf(name));
   });
 });
@@ -239,7 +239,7 @@ describe('top-k', () => {
     expect([back[3], back[200], back[4_095], back[8_096], back[8_201]]).toEqual([-5, 7, 0, 2, 0.5]);
   });
 
-  it('is the test vector of docs/protocol.md', () => {
+  it('is the test vector of docs/reference/protocol.md', () => {
     const values = Float32Array.of(1, -0.5, 0.3, 0, -0.01, 0.75);
     expect(hex(sent(codecFor('top-1/3+int4', vector(6)), values).payload)).toBe(hexOf('top-1/3+int4'));
   });
@@ -293,7 +293,7 @@ describe('low rank', () => {
     expect(errors[3]!).toBeLessThan(errors[0]!);
   });
 
-  it('is the test vector of docs/protocol.md', () => {
+  it('is the test vector of docs/reference/protocol.md', () => {
     const values = Float32Array.from({ length: 36 }, (_, i) => (1 + Math.floor(i / 6)) * ((i % 6) - 2));
     expect(hex(sent(codecFor('low-rank-1+int8', matrix(6, 6)), values).payload)).toBe(hexOf('low-rank-1+int8'));
   });

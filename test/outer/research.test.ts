@@ -10,7 +10,7 @@ import { ROOT, run, scratch, tinyRun } from '../e2e/command.ts';
 
 const read = (source: string) => resolveJob(parseRunFile(source, 'f'), 'f');
 
-describe('a copy of the source with the files and lines that docs/research.md shows', () => {
+describe('a copy of the source with the files and lines that docs/design/extending.md shows', () => {
   const copy = scratch();
   const node = (...args: readonly string[]) =>
     spawnSync(process.execPath, ['--disable-warning=ExperimentalWarning', ...args], {
@@ -23,7 +23,7 @@ describe('a copy of the source with the files and lines that docs/research.md sh
     for (const part of ['src', 'bin', 'package.json'])
       cpSync(path.join(ROOT, part), path.join(copy, part), { recursive: true });
     symlinkSync(path.join(ROOT, 'node_modules'), path.join(copy, 'node_modules'), 'junction');
-    const page = readFileSync(path.join(ROOT, 'docs/research.md'), 'utf8');
+    const page = readFileSync(path.join(ROOT, 'docs/design/extending.md'), 'utf8');
     const [rule, ruleLine, optimizer, optimizerLine] = [...page.matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code!);
     writeFileSync(path.join(copy, 'src/outer/averaging/even.ts'), rule!);
     appendFileSync(path.join(copy, 'src/outer/averaging/by-name.ts'), ruleLine!);

@@ -65,7 +65,7 @@ describe('the ring of a large sum', () => {
     ).toBe(false);
   });
 
-  // docs/security.md tells these figures.
+  // docs/design/security.md tells these figures.
   it.each([129, 256, 512, 1_000, 1_024, 2_000])('of %i sites a tenth may conspire, and 30 %% vanish', (sites) => {
     const [conspire, there] = [Math.floor(sites / 10), Math.ceil(0.7 * sites)];
     const reach = reachOf(sites);

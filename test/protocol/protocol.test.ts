@@ -165,8 +165,8 @@ describe('frames', () => {
     }
   });
 
-  it('are the test vector of docs/protocol.md', async () => {
-    const documented = readFileSync(path.resolve(import.meta.dirname, '../../docs/protocol.md'), 'utf8');
+  it('are the test vector of docs/reference/protocol.md', async () => {
+    const documented = readFileSync(path.resolve(import.meta.dirname, '../../docs/reference/protocol.md'), 'utf8');
     const hex = /```hex\n([0-9a-f\s]+)```/.exec(documented)![1]!.replace(/\s/g, '');
     const [frame] = await framesOf(DOCUMENTED);
     expect(Buffer.from(frame!).toString('hex')).toBe(hex);

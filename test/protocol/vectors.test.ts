@@ -97,7 +97,7 @@ const MERGED = ['coordinator pull', 'island contribution', 'coordinator merged',
 describe('the recorded session', async () => {
   const { order, transfers, said } = await sessionOf('session');
 
-  it('follows docs/protocol.md', () => {
+  it('follows docs/reference/protocol.md', () => {
     const joined = ['coordinator preparation', 'coordinator global', 'coordinator start'];
     expectWithin(order, [...JOINING, ...joined, 'island energy', 'island due', ...MERGED, 'island leaving']);
     // The island-specific message precedes the shared frames.

@@ -16,7 +16,7 @@ import { MINUTES, type World } from './world.ts';
 
 const FEDAVG = STRATEGIES.fedavg({ islands: PER_ROUND, steps: 1, inner: 'sgd' });
 
-/** The outer step that islands with Muon have by default (docs/decisions/0010-default-outer-settings.md). */
+/** The outer step that islands with Muon have by default (docs/design/decisions.md). */
 const OURS = { rate: 0.8, momentum: 0.7 };
 
 export interface Ways {

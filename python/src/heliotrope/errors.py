@@ -1,6 +1,6 @@
 """The one error that a user is meant to read: what was wrong, and what to do.
 
-Codes are those of docs/errors.md.
+Codes are those of docs/reference/errors.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The number codecs in plain loops, written from docs/protocol.md alone: what the fast ones are held against.
+"""Reference codecs in plain loops, written from docs/reference/protocol.md alone, to test the fast ones.
 
 All arithmetic is on single numbers of numpy, which rounds to them after each operation.
 """

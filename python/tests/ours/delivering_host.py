@@ -1,4 +1,4 @@
-"""A host that delivers data over HTTP as docs/protocol.md says, for the tests."""
+"""A host that delivers data over HTTP as docs/reference/protocol.md says, for the tests."""
 
 from __future__ import annotations
 

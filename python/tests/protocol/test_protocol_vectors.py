@@ -1,4 +1,4 @@
-"""What `docs/protocol.md` says, as its vectors have it."""
+"""What `docs/reference/protocol.md` says, as its vectors have it."""
 
 import base64
 import gzip
@@ -240,7 +240,7 @@ def pem_of(secret_key: str) -> str:
 
 
 def test_the_documented_frame() -> None:
-    documented = (Path(__file__).parents[3] / "docs/protocol.md").read_text()
+    documented = (Path(__file__).parents[3] / "docs/reference/protocol.md").read_text()
     frame = bytes.fromhex(documented.split("```hex\n")[1].split("```")[0].replace("\n", ""))
     transfer = assembler().accept(frame)
     assert transfer is not None

@@ -41,7 +41,7 @@ export function resolveInner(file: RunFile, twoBits: { readonly innerSteps: numb
   };
 }
 
-/** Inner settings for 2-bit updates, tuned at widths of 64 and 128 (docs/decisions/0025-default-rule.md). */
+/** Inner settings for 2-bit updates, tuned at widths of 64 and 128 (docs/design/decisions.md). */
 function twoBitInnerDefaults(file: RunFile, innerSteps: number, lengthRate: number) {
   const { inner, stop, batch } = file;
   const { width = NARROW } = file.model;
@@ -65,7 +65,7 @@ function twoBitInnerDefaults(file: RunFile, innerSteps: number, lengthRate: numb
     ...(isEndless(stop.steps) ? ENDLESS_INNER : {}),
   };
 }
-/** With earlier decay, the learning rate is too low after a few thousand steps (docs/decisions/0023-no-end-date.md). */
+/** With earlier decay, the learning rate is too low after a few thousand steps (docs/design/decisions.md). */
 const ENDLESS_INNER = { holdSteps: 300, weightDecay: { matrix: 0.025, embedding: 0 } } as const;
 const twoDigits = (rate: number): number => Number(rate.toPrecision(2));
 const MAX_ADAM_RATE = 0.05;
@@ -76,8 +76,8 @@ const SCAFFOLD_INNER = { sgdMomentum: 0, clipNorm: 10 } as const;
 
 /**
  * The default learning rate. Muon's falls with the square root of the run's length
- * (docs/decisions/0012-inner-optimizer.md). Fine-tuning uses lower rates for wider base models, to limit forgetting
- * (docs/decisions/0015-fine-tuning-rates.md).
+ * (docs/design/decisions.md). Fine-tuning uses lower rates for wider base models, to limit forgetting
+ * (docs/design/decisions.md).
  */
 function defaultRate(optimizer: Job['inner']['optimizer'], { model, stop, outer }: RunFile, baseWidth: number): number {
   if (model.base !== undefined && model.lora !== undefined) return ADAPTER_RATES[optimizer];

@@ -29,7 +29,7 @@ export function resolveOuter(file: RunFile, twoBits: boolean) {
   };
 }
 
-/** γ of the weight average that a run ends with (docs/decisions/0023-no-end-date.md and 0025-default-rule.md). */
+/** γ of the weight average that a run ends with (docs/design/decisions.md). */
 function tailAverageOf(steps: number, rounds: number, twoBits: boolean): number {
   // With 2-bit updates the learning rate stays high for longer, so there is more noise to average out.
   if (isEndless(steps)) return twoBits ? 10 : 16;

@@ -9,7 +9,7 @@ const BUSY_TIMEOUT_MS = 1_000;
 
 /**
  * Opens a run's SQLite file with an exclusive lock. WAL with full sync makes each commit durable, and discards a torn
- * last record (docs/decisions/0005-embedded-store.md).
+ * last record (docs/design/decisions.md).
  *
  * @throws HelioError HELIO-3001 if the file is corrupt, HELIO-3005 if another process holds it
  */

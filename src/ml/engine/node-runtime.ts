@@ -10,7 +10,7 @@ import { type CompileOptions, floatsOf, type Provider, type Runtime, type Sessio
  * ONNX Runtime in Node.
  *
  * Idle worker threads sleep and do not spin: islands share machines with each other and with their owners
- * (spinning cost up to two thirds of the speed on a busy machine; docs/decisions/0001-onnx-runtime.md).
+ * (spinning cost up to two thirds of the speed on a busy machine; docs/design/decisions.md).
  *
  * @throws HelioError HELIO-2003 when this machine's ONNX Runtime has no such provider
  */

@@ -202,7 +202,7 @@ function orthogonalUpdate(g: Builder, updates: Value, spec: ParameterSpec, steps
 
 /** Coefficients of the quintic iteration, from the same source. */
 const [QUINTIC_A, QUINTIC_B, QUINTIC_C] = [3.4445, -4.775, 2.0315] as const;
-/** The source has five; what three cost and save is in docs/decisions/0008-muon-steps.md. */
+/** The source has five; what three cost and save is in docs/design/decisions.md. */
 const NEWTON_SCHULZ_STEPS = 3;
 
 /** From this ratio of sides on the iteration goes by the Gram matrix: its small products then cost less than X's. */

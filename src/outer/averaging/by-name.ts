@@ -1,4 +1,4 @@
-/** Every rule by its name in the run file (`outer.averaging`). A new one is a file of this folder and a line here (docs/research.md). */
+/** Every rule by its name in the run file (`outer.averaging`). A new one is a file of this folder and a line here (docs/design/extending.md). */
 
 export { coordinateMedian as median, trimmedMean as 'trimmed-mean' } from './coordinate.ts';
 export { geometricMedian as 'geometric-median' } from './geometric-median.ts';

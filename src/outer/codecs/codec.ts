@@ -2,7 +2,7 @@ import type { CodecName } from '../../protocol/codec-names.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /**
- * How the float32 numbers of one fragment travel. Every codec is specified to the bit, with test vectors, in docs/protocol.md.
+ * How the float32 numbers of one fragment travel. Every codec is specified to the bit, with test vectors, in docs/reference/protocol.md.
  * Payloads are read and written a chunk at a time, so that beside the payload itself no more memory is needed than a chunk's.
  */
 export interface Codec {

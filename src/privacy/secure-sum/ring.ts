@@ -16,7 +16,7 @@ export interface Ring {
 
 /**
  * 8 ⌈log₂ n⌉: that many neighbours on each side, and members of the committee. A tenth of the sites may conspire with the coordinator, and 30 % vanish; what is
- * left to chance is computed in `test/privacy/large-sum.test.ts`, and told in docs/security.md.
+ * left to chance is computed in `test/privacy/large-sum.test.ts`, and told in docs/design/security.md.
  */
 export const reachOf = (sites: number): number => 8 * Math.ceil(Math.log2(sites));
 

@@ -1,6 +1,6 @@
 /**
  * Computes GPU power limits for a machine's power budget. A lower limit gives more compute per Wh, down to a floor
- * (Zeus, NSDI 2023, figure 2; docs/decisions/0016-energy-policy.md). Below the floor, pausing between steps is more
+ * (Zeus, NSDI 2023, figure 2; docs/design/decisions.md). Below the floor, pausing between steps is more
  * efficient. Pure.
  */
 

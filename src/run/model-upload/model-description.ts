@@ -15,7 +15,7 @@ import { givenModelIn, matchedModelIn, prepareDescribed } from '../prepare/exter
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { announcedOf, receiveModel } from './receive-model.ts';
 
-/** `POST /v1/runs/RUN/model`: the first island describes its model, and uploads the tensors that the host lacks (docs/protocol.md). */
+/** `POST /v1/runs/RUN/model`: the first island describes its model, and uploads the tensors that the host lacks (docs/reference/protocol.md). */
 
 export type DescriptionAnswer =
   /** The run accepts a description. `weights`: whether model.weights is set. `config`: their config.json. */

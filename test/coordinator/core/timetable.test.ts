@@ -7,7 +7,7 @@ import { seededRandom } from '../../../src/util/random.ts';
 import { Numbers } from '../numbers.ts';
 import { SHAPE, settingsFor, World } from '../world.ts';
 
-/** The table in docs/protocol.md of when a fragment is read and written, held against islands that are merged. */
+/** The table in docs/reference/protocol.md of when a fragment is read and written, held against islands that are merged. */
 
 interface Row {
   readonly overlapSteps: number;
@@ -17,7 +17,7 @@ interface Row {
   readonly after: string;
 }
 
-const protocol = readFileSync(path.resolve(import.meta.dirname, '../../../docs/protocol.md'), 'utf8');
+const protocol = readFileSync(path.resolve(import.meta.dirname, '../../../docs/reference/protocol.md'), 'utf8');
 const rows = protocol
   .slice(protocol.indexOf('### When a fragment is read and written'))
   .split('\n')
@@ -64,7 +64,7 @@ function seen({ overlapSteps, localShare }: Row, seed: number) {
   return found;
 }
 
-describe('a fragment of streaming is read and written as docs/protocol.md says', () => {
+describe('a fragment of streaming is read and written as docs/reference/protocol.md says', () => {
   it('for τ 0, 1 and more, and α 0, ½ and 1', () => {
     expect(rows.map(({ overlapSteps, localShare }) => [overlapSteps, localShare])).toEqual(
       [0, 1, 4].flatMap((tau) => [0, 0.5, 1].map((alpha) => [tau, alpha])),

@@ -1,4 +1,4 @@
-"""How the float32 numbers of one fragment travel. docs/protocol.md specifies every codec to the bit.
+"""Encodings of one fragment of float32 values, specified bit by bit in docs/reference/protocol.md.
 
 Numbers are worked on a chunk at a time, so that all passes over a chunk find it in the processor's cache, and
 a fragment needs no second one of its size.

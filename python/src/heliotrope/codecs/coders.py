@@ -1,4 +1,4 @@
-"""The arithmetic of each number codec, on whole blocks of 256. docs/protocol.md has the layouts.
+"""The arithmetic of each number codec, on whole blocks of 256. docs/reference/protocol.md has the layouts.
 
 An encoder takes (numbers, count, scales, codes, spare) and writes `scales` and `codes`:
 - numbers: blocks × 256, of which the first `count` in a block belong to it; zeros fill it up;

@@ -1,4 +1,4 @@
-"""A run that has no model yet gets its first island's (docs/protocol.md, models that only PyTorch knows)."""
+"""Uploads the initial model to a run that has none (docs/reference/protocol.md, "External models")."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""What islands and the coordinator say to each other: docs/protocol.md, in Python. Read `messages.py`."""
+"""What islands and the coordinator say to each other: docs/reference/protocol.md. Read `messages.py`."""

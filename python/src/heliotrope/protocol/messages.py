@@ -1,4 +1,4 @@
-"""Control messages: JSON objects, each with a `kind`, named and typed as docs/protocol.md has them.
+"""Control messages: JSON objects, each with a `kind`, named and typed as docs/reference/protocol.md has them.
 
 A field that is not known is left out, a kind that is not known is passed over: so that one side may be newer.
 What must not be passed over is a capability (`versions.py`), and only sent to those who have it.

@@ -30,7 +30,7 @@ class Standing(TypedDict):
 def standing(
     state: State, reason: str, what: str | None = None, at_s: float | None = None, fix: str | None = None
 ) -> Standing:
-    """`reason` is a word of docs/protocol.md, such as `quiet-hours`."""
+    """`reason` is a word of docs/reference/protocol.md, such as `quiet-hours`."""
     return {
         "state": state,
         "reason": reason,

@@ -16,7 +16,7 @@ export interface AuditEntry {
   /** The message as sent, or a transfer's header. */
   readonly sent: Readonly<Record<string, unknown>> & { readonly kind: string };
   readonly bytes: number;
-  /** For a transfer, the hash of its payload (see frames in docs/protocol.md). */
+  /** For a transfer, the hash of its payload (see frames in docs/reference/protocol.md). */
   readonly sha256?: string;
 }
 type Line = AuditEntry & { readonly hash: string };
